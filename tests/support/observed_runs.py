@@ -225,7 +225,7 @@ def find_causes(record):
 
 
 class LoadOnlySession(RunSession):
-    def _examine_boards(self, workload):
+    def examine_boards(self, workload):
         """Saves the time: the examination is in no figure."""
 
 

@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import Any
 
 from ..config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Needs, select_protocol_rows, select_rows
-from ..history.folder import TRIALS_KEY, VERDICT, RunFolder, load_history
+from ..history.folder import VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
 from ..history.integrity import read_verdict
 from ..history.types import Check, History, Verdict
@@ -40,7 +40,7 @@ def _import_module_of(row: CheckRow) -> ModuleType:
     """Checks load on demand."""
     if row.is_of_protocol:
         return import_module(f"..subjects.protocols.check_{row.name}", __name__)
-    return import_module(f"{__name__}.{row.module or row.name}")
+    return import_module(row.module if row.module.startswith("brownout.") else f"{__name__}.{row.module or row.name}")
 
 
 def _sort_rows(rows: Sequence[CheckRow]) -> list[CheckRow]:
@@ -105,23 +105,7 @@ def _run_applicable_checks(run: Run) -> list[Check]:
 def check_history(history: History) -> dict[str, Any]:
     """Checks a history and returns the contents of verdict.json."""
     run = Run(history)
-    if TRIALS_KEY in history.manifest:
-        return _check_trials(history, run)
-    return build_verdict(history, run_checks(history, run), run)
-
-
-def _check_trials(history: History, run: Run) -> dict[str, Any]:
-    """For an outage test whose kinds of outage were runs of their own."""
-    from .outage import power_cuts, provisions, trial_verdicts
-
-    trials = trial_verdicts.TrialVerdicts(history, check_history)
-    checks = trials.checks + ([power_cuts.check(run)] if history.plan["under_test"]["search_s"] else [])
-    document = build_verdict(history, checks, run)
-    return document | {
-        "first": trials.first or document["first"],
-        "outages": trials.rows,
-        "provisions": provisions.build_provision_rows(checks, trials.rows),
-    }
+    return run.subject.judge(run) or build_verdict(history, run_checks(history, run), run)
 
 
 @disable_gc()
@@ -130,9 +114,9 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     manifest = history.manifest
     indexed_run = run or Run(history)
     time_converter = indexed_run.times
-    is_outage_test = bool(history.plan.get("under_test"))
+    subject = indexed_run.subject
     check_documents = time_converter.convert_times(
-        [check_to_json(check, include_findings=is_outage_test) for check in checks]
+        [check_to_json(check, include_findings=subject.lists_every_finding) for check in checks]
     )
     document: dict[str, Any] = {
         "verdict": str(overall_verdict(checks)),
@@ -150,11 +134,7 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
         if check_document["name"] == "faults":
             metrics = check_document["metrics"]
             document |= {name: metrics.pop(name) for name in ("judged", "mishaps") if name in metrics}
-    if is_outage_test:
-        from .outage import kind_results, provisions
-
-        document["outages"] = kind_results.summarise_outages(indexed_run, checks)
-        document["provisions"] = provisions.build_provision_rows(checks, document["outages"])
+    subject.add_to_verdict(document, indexed_run, checks)
     if manifest.get("trace_hash") is not None:
         document["trace_hash"] = manifest["trace_hash"]
     return document

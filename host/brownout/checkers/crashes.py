@@ -66,10 +66,10 @@ def check(run: Run) -> Check:
         ):
             findings.open(f"{board} was suspended, which may explain {crash['error']}, at {run.moment(at_ns)}", entry)
             continue
-        prefix = f"{board}:" if run.history.plan.get("program") else f"the firmware of {board} ended with"
+        prefix = run.subject.crash_prefix.format(board=board)
         detail = f"{prefix} {crash['error']}, at {run.moment(at_ns)}"
         # The report of an outage run marks each crash in its timeline.
-        repeat_evidence = [{**entry, "trace": ""}] if run.history.plan.get("under_test") else []
+        repeat_evidence = [{**entry, "trace": ""}] if run.subject.lists_every_finding else []
         findings.wrong(detail, *([entry] if is_new else repeat_evidence))
     _report_unexplained_failures(run, degrading_faults, findings)
     missing_peripherals = _find_missing_peripherals(run)
@@ -77,7 +77,7 @@ def check(run: Run) -> Check:
     # PIO mostly drives lights; a program that waits for it fails other checks.
     if set(missing_peripherals) - {PIO} and run.piece.is_last:
         findings.open(f"the firmware may behave differently on a real chip; {caveat}")
-    has_console = not run.history.plan.get("under_test") or any(run.of("line"))
+    has_console = not run.subject.crashes_show_on_console or any(run.of("line"))
     result = findings.check("no board crashed") if has_console else findings.not_tested("no board printed anything")
     detail = result.detail if caveat in result.detail else f"{result.detail}; {caveat}"
     return replace(result, detail=detail + describe_caveats(run, len(logged)))

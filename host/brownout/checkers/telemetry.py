@@ -55,9 +55,7 @@ def check(run: Run) -> Check:
     _check_operation_count(run, findings)
     event_count = findings.count("events", len(run.piece.select(run.history.events)))
     boot_count = findings.count("boots", len(run.boots_in_piece))
-    operations_text = (
-        "" if run.history.plan.get("under_test") else f"; {findings.metrics['operations_done']} operations done"
-    )
+    operations_text = f"; {findings.metrics['operations_done']} operations done" if run.subject.has_clients else ""
     result = findings.check(
         f"{event_count} events from {boot_count} boots{'' if gap_note else ', with no gaps'}{operations_text}"
     )

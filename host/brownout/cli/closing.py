@@ -98,7 +98,7 @@ def print_verdict(document: Document, folder: Path | None = None, notes: Sequenc
     ending = [
         *(_fold_checks(document, story, layout) if is_folded else ()),
         *_describe_verdict(document, layout, is_folded),
-        *(line for note in notes for line in layout.wrap("", note)),
+        *(line for note in (*document.get("notes", ()), *notes) for line in layout.wrap("", note)),
         *(_list_next_steps(folder, story, layout) if folder else ()),
     ]
     if story is not None:

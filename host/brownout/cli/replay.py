@@ -89,6 +89,7 @@ def replay(
     """
     from ..execution.recording import recording
 
+    recording.require_replayable(run)
     until_s = None if until is None else parse_campaign_time(until)
     if lines:
         from .replay_lines import print_transcript

@@ -228,8 +228,7 @@ def run(
         for note in fit_campaign_to_rig(loaded_campaign, rig)[1]:
             echo_line(f"{loaded_campaign.name}: {note}", err=True)
         warn_of_ineffective_settings(loaded_campaign, rig, firmware)
-        if stop_at_violation and loaded_campaign.under_test:
-            warning = "a test of your own firmware is judged at its end; `stop_after_misses` stops it early"
+        if stop_at_violation and (warning := loaded_campaign.subject.why_judged_at_end):
             echo_line(f"{loaded_campaign.name}: warning: --stop-at-violation: {warning}", err=True)
     if not any(loaded_campaign.expects for loaded_campaign in campaigns.values()):
         warn_of_idle_options(["require_expected"], "no campaign has `expects`")
@@ -293,7 +292,7 @@ def run(
 
 def _needs_virtual_boards(campaign: Campaign) -> bool:
     """Whether it brings a program or brokers of its own, which real boards would not get."""
-    return bool(campaign.program or campaign.sites or (campaign.under_test and campaign.under_test.program))
+    return bool(campaign.sites) or campaign.subject.needs_virtual_boards
 
 
 def _firmware_to_flash(firmware: Path | None, rig_name: str) -> Path | None:

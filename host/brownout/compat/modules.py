@@ -128,7 +128,7 @@ MODULES = expand_rows(
         " sim.exhaustive_words=messages",
         "search.sags": "search.sags.course=sag_run",
         "subjects.programs": "programs.begin=scaffold programs.children=processes programs.last_words=exit_reason"
-        " programs.storing=journal_store",
+        " programs.storing=journal_store search.sweep.code_files",
         "subjects.protocols": "ballots=votes checkers.breaker=check_breaker"
         " checkers.breaker_answers=check_breaker_answers checkers.byzantine=check_byzantine"
         " checkers.byzantine_answers=check_byzantine_answers checkers.commit=check_commit"

@@ -16,7 +16,7 @@ from typing import Any
 from ..history.absences import format_time_of_day
 from ..history.folder import VERDICT, RunFolder
 from ..history.in_progress import NEWS, PROGRESS, JsonLinesTail, RunProgress, write_progress
-from .session import RunSession, RunStoppedError
+from .base_session import BaseSession, RunStoppedError
 
 NewsListener = Callable[[Mapping[str, Any]], None]
 
@@ -48,7 +48,7 @@ class LiveJudging:
         self._judged_s, self._surveyed_ns = 0.0, 0
         self._next_progress_s = self._next_survey_s = self._next_notice_s = 0.0
 
-    def on_tick(self, session: RunSession) -> None:
+    def on_tick(self, session: BaseSession) -> None:
         """For the session to call while the campaign lasts. Raises RunStoppedError at a violation, if asked to."""
         if (now_s := time.monotonic()) >= self._next_progress_s and self._roles:
             self._next_progress_s = now_s + PROGRESS_INTERVAL_S
@@ -59,7 +59,7 @@ class LiveJudging:
             time_of_day = format_time_of_day({**session.manifest, **self._facts}, at_ns)
             self._pass_on({"time_of_day": time_of_day, "folder": str(self._folder.path), **news})
 
-    def _write_progress(self, session: RunSession, now_s: float) -> None:
+    def _write_progress(self, session: BaseSession, now_s: float) -> None:
         testbed = session.testbed
         recorded_ns = testbed.now_ns()
         self._folder.flush()
@@ -71,7 +71,7 @@ class LiveJudging:
         facts = {**session.watch.add_to_facts(self._facts), "crashes": [asdict(crash) for crash in testbed.crashes]}
         write_progress(self._folder.path, RunProgress(recorded_ns, self._surveyed_ns, facts, testbed.telemetry.gaps()))
 
-    def _tend_workers(self, session: RunSession, now_s: float) -> None:
+    def _tend_workers(self, session: BaseSession, now_s: float) -> None:
         at_s = (session.testbed.now_ns() - session.manifest["began_ns"]) / 1e9
         for role in list(self._roles):
             if role not in self._workers:

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from ..errors import UsageError
+from ..subjects.interface import find_subject
 from ..util.atomic_write import replace_atomically, write_text
 from . import integrity, table_files
 from .examination import split_off_examination
@@ -278,7 +279,8 @@ def load_history(
         manifest = {**manifest, "damage": damage}
     if TRIALS_KEY in manifest:
         manifest = {**manifest, RUN_FOLDER_KEY: str(folder)}
-    if plan.get("under_test") and "crashes" not in manifest:  # the run is in progress, or its host was killed
+    # Without this key, the run is in progress, or its host was killed.
+    if "crashes" not in manifest and find_subject(plan).crashes_show_on_console:
         manifest = {**manifest, "crashes": [_crash_to_json(event) for event in events if event.kind == "crash"]}
     history = History(operations, events, faults, gaps, manifest, plan)
     return split_off_examination(end_at_last_event(history) if is_in_progress and kinds is None else history)

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from ..config.campaign.file import Campaign
-from ..config.campaign.fit import fault_support, fit_campaign_to_rig
+from ..config.campaign.fit import fit_campaign_to_rig
 from ..config.campaign.planner import Plan, plan
 from ..config.rig.file import Rig
 from ..contracts import Support
 from ..errors import RigError, UsageError
 from ..hardware.flashing.board_heap import STOCK_ESP32_HEAP, require_enough_heap
 from ..hardware.flashing.heap_needs import required_heap_kib
-from . import outage
 from .bench import BenchSpec
-from .kinds import lab_kind_for
 
 STOCK_HEAP_MODELS = ("esp32", "esp32-c3")  # without PSRAM, they have about the same memory
 
@@ -26,26 +24,23 @@ def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[
     lacks = []
     if fitted.boards > rig.capacity:
         lacks.append(f"{fitted.boards} boards")
-    support = fault_support(fitted, rig)
+    subject = fitted.subject
+    support = subject.fault_support(rig)
     if kinds := [kind for kind in fitted.kinds if support[kind] is Support.ABSENT]:
         lacks.append(f"the fault{'s' * (len(kinds) > 1)} {', '.join(kinds)}")
     if fitted.sites is not None and not rig.place.creates_boards:
         lacks.append("a broker for each site")
-    if fitted.under_test is not None and fitted.under_test.program and not rig.place.creates_boards:
-        lacks.append("its example firmware on the boards (`brownout new outage` tests yours)")
+    lacks += subject.list_missing_software(rig)
     if lacks:
         return lacks, notes
     try:
         run_plan = plan(fitted, rig, 1)
-        if run_plan.under_test is not None:
-            outage.require_rig_support(run_plan, rig, trust_switches=True)
-            return [], notes
-        lab_kind_for(rig).validate_plan(run_plan, trust_switches=True)
+        subject.validate_plan(run_plan, rig, trust_switches=True)
     except (UsageError, RigError) as error:
         if campaign.boards > rig.capacity:  # it cannot be made that small
             return [f"{campaign.boards} boards"], notes
         return [str(error).removeprefix(f"{rig.source}: ")], notes
-    return _find_lack_of_heap(run_plan, fitted, rig), notes
+    return _find_lack_of_heap(run_plan, fitted, rig) if subject.is_flashed else [], notes
 
 
 def _find_lack_of_heap(run_plan: Plan, campaign: Campaign, rig: Rig) -> list[str]:

@@ -119,4 +119,5 @@ def open_testbed(
     noise: NetworkNoise | None = None,
 ) -> SessionTestbed:
     """Returns the testbed for a plan on its rig. The other arguments are those of RunSetup."""
-    return lab_kind_for(rig).create_testbed(RunSetup(plan, directory, firmware, progress, noise))
+    testbed: SessionTestbed = plan.subject.create_testbed(rig, RunSetup(plan, directory, firmware, progress, noise))
+    return testbed

@@ -33,6 +33,7 @@ from ..hardware.flashing.heap_needs import required_heap_kib
 from ..hardware.flashing.install_advice import format_install_advice
 from ..hardware.flashing.session import FlashResult, FlashTarget
 from ..on_gateway.serial_agent import GatewayPort
+from ..subjects.interface import list_subject_classes
 from ..subjects.protocols.registry import DEFAULT_PROTOCOLS
 from . import cluster_file
 from .bench import budgets
@@ -313,7 +314,7 @@ def heal_rig(open_rig: OpenRig, timeout_s: float | None = None, retry_command: s
         open_rig.switches, open_rig.boards_by_gateway(), open_rig.wait_for_powered_ports, open_rig.lab.is_remote
     )
     try:
-        return healer.run(timeout_s, retry_command or open_rig.heal_command)
+        actions = healer.run(timeout_s, retry_command or open_rig.heal_command)
     except HealError as error:
         if not healer.dead_boards or open_rig.rig.rung != "bench":
             raise
@@ -327,6 +328,8 @@ def heal_rig(open_rig: OpenRig, timeout_s: float | None = None, retry_command: s
         )
         advice = format_set_aside_advice(open_rig.rig.source, healer.dead_boards)
         raise HealError({}, message="\n".join([str(error), *details, advice])) from error
+    # This comes last, since a subject can reach only boards that have power.
+    return actions + [action for subject in list_subject_classes() for action in subject.heal_rig(open_rig.rig)]
 
 
 def apply_link_fault(open_rig: OpenRig, kind: str, boards: Sequence[str], parameters: Mapping[str, Any]) -> list[str]:

@@ -24,7 +24,7 @@ from ..history.folder import load_history
 from ..history.integrity import VERDICT, read_json_object, read_verdict
 from ..history.types import CLOSING, FaultRecord, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
-from ..subjects.programs.command import MAELSTROM
+from ..subjects.interface import find_subject
 from ..subjects.protocols.operations import ClientOperation, unique_value
 
 MESSAGE_WINDOW_S = 0.03  # the margin around a message that can be identified only by its time
@@ -55,10 +55,8 @@ def read_failed_run(folder: Path) -> FailedRun:
             f"{folder}: this run violated nothing (its verdict is {verdict.get('verdict')}); nothing to shrink"
         )
     history = load_history(folder, kinds=("boot",))
-    if history.plan.get("under_test"):
-        raise UsageError(f"{folder}: its boards ran third-party firmware, which cannot be simulated")
-    if (history.plan.get("program") or {}).get("speaks") == MAELSTROM:
-        raise UsageError(f"{folder}: its boards ran Maelstrom nodes, which run only in real time")
+    if reason := find_subject(history.plan).why_not_simulated:
+        raise UsageError(f"{folder}: {reason}")
     noise = NetworkNoise(**history.manifest.get("weather", {}))
     times_s = {check["name"]: (check.get("first") or {}).get("at_s") for check in verdict["checks"]}
     return FailedRun(dict(history.plan), noise, history, violated_checks, times_s)
@@ -85,7 +83,7 @@ def make_explicit_campaign(
     requests = witnessed if "answers" in run.violated_checks else run.history.operations
     operations = _to_planned_operations(requests, started_ns, until_s, spread_clients, model)
     voter_count = sum(board.weight > 0 for board in run_plan.boards)
-    has_custom_code = run_plan.program is not None or set(run_plan.sources) - {run_plan.checker}
+    has_custom_code = not run_plan.subject.runs_in_this_process or set(run_plan.sources) - {run_plan.checker}
     campaign = Campaign(
         name=f"shrunk-{run_plan.campaign}"[:MAX_NAME_LENGTH],
         source="shrink",

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import slow_down_campaign, substitute_unsupported_faults
-from ..config.campaign.planner import Plan, load_custom_code, plan, require_fault_support
+from ..config.campaign.planner import Plan, load_code_of, plan, require_fault_support
 from ..config.faults.kinds import BYZANTINE_KINDS
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
@@ -187,7 +187,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         "faults" in inconclusive_checks,
         _effective_fault_kinds(simulated),
         reached_states,
-        {} if run_plan.program or run_plan.rung == "chip" else limits,  # their code does not run in this process
+        limits if run_plan.subject.runs_in_this_process and run_plan.rung != "chip" else {},
     )
 
 
@@ -199,7 +199,7 @@ def _effective_fault_kinds(simulated: Simulated) -> tuple[str, ...]:
 
 def try_seeds(campaign: Campaign, rig: Rig, seeds: Sequence[int], stop_at_first: bool) -> list[SeedResult]:
     """Tries the seeds of one task. Runs in a worker, which has not read the campaign."""
-    load_custom_code(campaign.checker, campaign.sources, campaign.program)
+    load_code_of(campaign)
     results = []
     for seed in seeds:
         results.append(try_seed(campaign, rig, seed))
@@ -263,7 +263,7 @@ def explore_seeds(
                     break
         # each rerun would wait many seconds
         has_hang = any(HANG_MESSAGE in result.detail for result in exploration.violations)
-        if check_repeatability and campaign.program is not None and completed_seeds and not has_hang:
+        if check_repeatability and not campaign.subject.runs_in_this_process and completed_seeds and not has_hang:
             seed = exploration.violations[0].seed if exploration.violations else completed_seeds[0]
             exploration.unrepeatable = None if _is_repeatable(campaign, rig, seed) else seed
     except KeyboardInterrupt:

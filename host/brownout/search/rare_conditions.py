@@ -144,7 +144,7 @@ def draw_rare_conditions(
     board_names = [f"b{number}" for number in range(1, run_campaign.boards + 1)]
     if theme == SPLIT_SIDES_THEME:
         # Only a program can store too late; Brownout's boards store everything before they send.
-        can_store_late = campaign.program is not None and POWER_FAULTS & set(campaign.kinds)
+        can_store_late = campaign.subject.stores_by_itself and POWER_FAULTS & set(campaign.kinds)
         splits = (fault_patterns.late_store_faults if can_store_late else fault_patterns.split_faults)(
             board_names, faulty_s, random
         )
@@ -282,7 +282,7 @@ def _slot_sharing_themes(campaign: Campaign) -> list[str]:
     """Returns the themes that share one slot in the rotation."""
     merges = [MERGES_THEME] if filter_protocols(lambda protocol: protocol.changes, campaign.protocols) else []
     # The first two themes restart boards, and a program need not survive that unless its campaign cuts power.
-    can_restart = campaign.program is None or any(KINDS[kind].power_effect for kind in campaign.kinds)
+    can_restart = not campaign.subject.stores_by_itself or any(KINDS[kind].power_effect for kind in campaign.kinds)
     return [LATE_MESSAGES_THEME, TORN_STEPS_THEME, *merges] if can_restart else merges
 
 

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any
 
 from ..config.campaign.file import Campaign, CheckLimits, FaultSpec, NemesisSpec, Selector
-from ..config.campaign.planner import FaultPlanner, load_custom_code
+from ..config.campaign.planner import FaultPlanner, load_code_of
 from ..config.campaign.workload import WorkloadPlan
 from ..config.faults import kinds
 from ..config.faults.voltage import total_sag_duration_s
@@ -61,7 +61,7 @@ class SwarmRun:
 
 def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     """Returns the run for this seed. The same campaign and seed always give the same run."""
-    load_custom_code(campaign.checker, campaign.sources, campaign.program)  # another process may have read the campaign
+    load_code_of(campaign)  # another process may have read the campaign
     random = Random(f"rarities {campaign.name}:{seed}")
     theme = rare_conditions.choose_theme(campaign, seed, random)
     slowdown = 1.0

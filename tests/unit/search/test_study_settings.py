@@ -15,8 +15,8 @@ from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.settings import format_setting_value, load_campaign_with_settings, parse_settings
 from brownout.config.campaign.sweep import SweepSpec
 from brownout.history.study_folder import write_run_tables
-from brownout.search.sweep.code_files import MAX_ENTRIES
 from brownout.search.sweep.grid import list_study_warnings, plan_study
+from brownout.subjects.programs.code_files import MAX_ENTRIES
 from brownout.util import resources
 from cli_runner import run_brownout
 

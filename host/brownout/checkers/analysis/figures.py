@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 from ...config.campaign.network import Network
@@ -163,15 +163,18 @@ class RunFigures:
     def _catch_ups(self) -> dict[str, dict[str, Duration | None]]:
         """Fault -> "store" and LOG -> the time to catch up; None if it was never healed, or nothing is replicated."""
         meters = {"store": self.run.store if self.spreads else None, LOG: self.run.log}
-        return {
-            fault.fault: {
-                name: meter.catch_up(self.run.timeline.recovered_ns(fault)).with_error(fault.end_error_ms())
-                if meter and fault.until_ns is not None
-                else None
-                for name, meter in meters.items()
-            }
-            for fault in self._faults
+        measures: dict[str, Callable[[int], Duration | None] | None] = {
+            name: meter.catch_up if meter else None for name, meter in meters.items()
         }
+        measures["store"] = measures["store"] or partial(self.run.subject.measure_catch_up, self.run)
+
+        def measure(name: str, fault: Outage) -> Duration | None:
+            if fault.until_ns is None or (measure_from := measures[name]) is None:
+                return None
+            catch_up = measure_from(self.run.timeline.recovered_ns(fault))
+            return None if catch_up is None else catch_up.with_error(fault.end_error_ms())
+
+        return {fault.fault: {name: measure(name, fault) for name in measures} for fault in self._faults}
 
     def _unavailable(self, fault: Outage) -> Duration | None:
         """The longest outage during a fault: of the log's operations, or of gossip's if there are no others."""

@@ -91,7 +91,6 @@ class Run(RunIndex):
         # (from_ns, until_ns) -> those that overlap it
         self.outages_in = IntervalIndex(self.outages, Outage.span).iter_overlapping
         self._events_by_kind_and_height: dict[str, dict[int, list[BoardEvent]]] = {}  # kind -> height -> events
-        self._is_cluster = not history.plan.get("under_test")
         self._own_states: dict[str, SpreadMeter | None] = {}
         check_limits = manifest.get("checks", {})
         self.progress_ns = int(float(check_limits.get("progress_within_s", 10.0)) * 1e9)
@@ -141,7 +140,7 @@ class Run(RunIndex):
     def store(self) -> SpreadMeter | None:
         """What each board held of the gossip store, or else of `mirror` or a user's own state; None if unknown."""
         holdings = None
-        if "gossip" in self.protocols and self._is_cluster:
+        if "gossip" in self.protocols and self.subject.reports_state:
             holdings = build_store_holdings(self, self.timeline)
         if holdings is None or not holdings.updates:
             holdings = build_mirror_holdings(self, self.timeline)
@@ -151,7 +150,7 @@ class Run(RunIndex):
     def own_store(self) -> SpreadMeter | None:
         """What each board held in a user's own protocol or program: as it says itself, or else by its digests."""
         own_states = (self.own_state(name) for name in self.history.manifest.get(DIGEST_CHANGES_KEY, ()))
-        reported = build_reported_holdings(self, self.timeline) if self._is_cluster else None
+        reported = build_reported_holdings(self, self.timeline) if self.subject.reports_state else None
         return self._make_meter(reported) or next(filter(None, own_states), None)
 
     def own_state(self, protocol: str) -> SpreadMeter | None:
@@ -165,7 +164,7 @@ class Run(RunIndex):
     @cached_property
     def log(self) -> SpreadMeter | None:
         """How long each board's log was; None if the boards keep none."""
-        holdings = build_log_holdings(self, self.timeline) if self._is_cluster else None
+        holdings = build_log_holdings(self, self.timeline) if self.subject.reports_state else None
         return self._make_meter(holdings)
 
     def _make_meter(self, holdings: Holdings | None) -> SpreadMeter | None:
@@ -174,7 +173,9 @@ class Run(RunIndex):
     @cached_property
     def views(self) -> Views | None:
         """What each board believed about the others; None if the boards detect no failures."""
-        has_views = self._is_cluster and filter_protocols(lambda row: row.acts_as == "membership", self.protocols)
+        has_views = self.subject.reports_state and filter_protocols(
+            lambda row: row.acts_as == "membership", self.protocols
+        )
         return Views(self, self.timeline) if has_views else None
 
     @cached_property

@@ -31,6 +31,7 @@ from ...history.types import (
     fault_end_ns,
     observed_changes,
 )
+from ...subjects.interface import find_subject
 from ...subjects.protocols.registry import single_board_config
 from .boots import Boot, Outage
 from .timebase import TimeConverter, campaign_start_ns
@@ -62,6 +63,7 @@ class RunIndex:
 
     def __init__(self, history: History) -> None:
         self.history = history
+        self.subject = find_subject(history.plan)
         self.piece, self.past = history.piece, history.past
         self.outages: list[Outage] = _build_outages(history)
         self.proven = frozenset(record.id for record in history.faults if record.stage is FaultStage.PROVEN)
@@ -160,8 +162,8 @@ class RunIndex:
         return min(outage.until_ns, max(planned_end_ns, records[-2].at_ns))
 
     def boots_after(self, outage: Outage) -> list[Boot]:
-        """The boots with which a fault's boards came back; none in a run of a user's own firmware."""
-        if self.history.plan.get("under_test"):
+        """The boots with which a fault's boards came back; none if the boards do not report them."""
+        if not self.subject.reports_state:
             return []
         evidence = self.fault_records[outage.fault][-1].evidence
         numbers = {board: entry.get("boot") for board, entry in evidence.items() if isinstance(entry, Mapping)}
@@ -308,6 +310,8 @@ def _find_cpu_starved_periods(history: History) -> list[tuple[int, int]]:
 
 def _build_outages(history: History) -> list[Outage]:
     outages = []
+    # A sign of work that only the host has timed must not seem to come after the cut.
+    may_date_back = find_subject(history.plan).has_clients
     for fault_id, records in history.fault_records().items():
         applied = next((record for record in records if record.stage is FaultStage.APPLIED), None)
         if applied is None:
@@ -317,12 +321,12 @@ def _build_outages(history: History) -> list[Outage]:
         proof = record_by_stage.get(FaultStage.PROVEN)
         heal_record = record_by_stage.get(FaultStage.HEALED)
         from_ns = applied.at_ns
-        if not history.plan.get("under_test"):  # whose signs of work must not seem to come after the cut
+        if may_date_back:
             from_ns = min([from_ns, *(change.earliest_ns for change in observed_changes([applied]))])
         if proof is not None and applied.kind in TRIGGERED_POWER_OFF_KINDS:  # when it had struck on all its boards
             from_ns = max((times_ns[0] for times_ns in proof.evidence.get("off_ns", {}).values()), default=proof.at_ns)
             cuts = [change for change in observed_changes([proof]) if change.is_taken and change.stops_or_starts_board]
-            if cuts and not history.plan.get("under_test"):
+            if cuts and may_date_back:
                 from_ns = max(cut.earliest_ns for cut in cuts)
         boards = frozenset(board for record in record_by_stage.values() for board in record.boards)
         cut_links = _links_proven_cut(proof)

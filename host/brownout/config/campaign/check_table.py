@@ -14,6 +14,7 @@ from functools import cache
 from typing import Any
 
 from ...history.types import CONVERGING_KEY, EXAMINATION_KEY
+from ...subjects.interface import find_subject
 from ...subjects.protocols.operations import LOG_OPERATIONS
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from ...util import resources
@@ -48,7 +49,7 @@ class RunFacts:
 
 @dataclass(frozen=True)
 class CheckRow:
-    """name: as in the verdict. module: under brownout.checkers, if it has another name."""
+    """name: as in the verdict. module: under brownout.checkers if it has another name, or its full path."""
 
     name: str
     applies: Callable[[RunFacts], object]
@@ -103,7 +104,7 @@ LEADING_ROWS = (
 )
 _CRASHES = CheckRow("crashes", ALWAYS, Holds.AT_ONCE)
 # These watch the run itself. That they pass says nothing yet about the system under test.
-_RUN_HEALTH_ROWS = (
+RUN_HEALTH_ROWS = (
     _CRASHES,
     CheckRow("faults",          ALWAYS,                                  Holds.AT_END),
     CheckRow("telemetry",       ALWAYS,                                  Holds.AT_END),
@@ -116,7 +117,7 @@ TRAILING_ROWS = (
     CheckRow("liveness",        ALWAYS,                                  Holds.AT_END),
     CheckRow("majority",        _with("vote"),                           Holds.IF_COMPLETE),
     CheckRow("recovery",        _with("vote"),                           Holds.AT_ONCE),
-    *_RUN_HEALTH_ROWS,
+    *RUN_HEALTH_ROWS,
 )
 _CAMPAIGN_ROWS = (
     CheckRow("majority",        _declares_progress,                      Holds.IF_COMPLETE),
@@ -126,20 +127,7 @@ _CAMPAIGN_ROWS = (
     CheckRow("availability",    _has_workload_key("availability"),       Holds.AT_END, Needs.OPERATIONS),
 )
 # fmt: on
-# A test of a user's own firmware runs these in place of the protocols' checks.
-_OUTAGE_NAMES = "comes_back remembers reconnects works_alone reset_reasons still_listens presence retained_commands"
-_OUTAGE_ROWS = (
-    *_RUN_HEALTH_ROWS,
-    *(CheckRow(name, ALWAYS, Holds.AT_END, Needs.EVERYTHING, f"outage.{name}") for name in _OUTAGE_NAMES.split()),
-    CheckRow(
-        "power_cuts",
-        lambda facts: facts.plan["under_test"].get("search_s"),
-        Holds.AT_END,
-        Needs.EVERYTHING,
-        "outage.power_cuts",
-    ),
-)
-RUN_HEALTH_CHECKS = tuple(row.name for row in _RUN_HEALTH_ROWS)
+RUN_HEALTH_CHECKS = tuple(row.name for row in RUN_HEALTH_ROWS)
 
 
 @cache
@@ -161,18 +149,21 @@ def select_protocol_rows(protocols: Iterable[str], operation_names: Iterable[str
     return [row for row in (*LEADING_ROWS, *_list_protocol_rows(), *TRAILING_ROWS) if row.applies(facts)]
 
 
+def list_replica_rows(manifest: Mapping[str, Any]) -> list[CheckRow]:
+    """The checks that may apply to boards that serve Brownout's clients."""
+    rows = [*LEADING_ROWS, *_list_protocol_rows(), *_CLIENT_ROWS, *TRAILING_ROWS]
+    if "crashes" not in manifest:  # they were not watched for, so nobody can claim that there were none
+        rows.remove(_CRASHES)
+    return rows
+
+
 def select_rows(
     plan: Mapping[str, Any], manifest: Mapping[str, Any], operation_names: Iterable[str] = ()
 ) -> list[CheckRow]:
     """The checks of a run. Before it begins, its manifest is empty. operation_names: those that clients have used."""
     protocols = (manifest or plan).get("protocols", DEFAULT_PROTOCOLS)
     facts = RunFacts(plan, manifest, _find_subjects(protocols, operation_names))
-    rows = [*LEADING_ROWS, *_list_protocol_rows(), *_CLIENT_ROWS, *TRAILING_ROWS]
-    if plan.get("under_test"):
-        rows = [*_OUTAGE_ROWS]
-    elif "crashes" not in manifest:  # they were not watched for, so nobody can claim that there were none
-        rows.remove(_CRASHES)
-    rows += _CAMPAIGN_ROWS
+    rows = [*find_subject(plan).list_checks(plan, manifest), *_CAMPAIGN_ROWS]
     if (file := plan.get("checker")) is not None:
         holds = Holds.IF_COMPLETE if AT_ONCE_PATTERN.search(plan["sources"][file]) else Holds.AT_END
         rows.append(CheckRow(file, ALWAYS, holds, Needs.FOLDER, "custom"))

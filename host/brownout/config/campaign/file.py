@@ -16,8 +16,8 @@ from brownout_node.core.schema import MAX_KEYS
 
 from ...consistency.protocols.work import slowest_answer_s
 from ...errors import UsageError
-from ...subjects.programs.command import MAELSTROM, PROGRAM_KEYS, Program, read_program
-from ...subjects.programs.protocol import PROGRAM, register_program_protocol
+from ...subjects.interface import FOLDER_BY_TABLE, Subject, find_subject, find_subject_class, list_subject_classes
+from ...subjects.programs.command import Program
 from ...subjects.protocols import registry
 from ...subjects.protocols.declarations import check_declarations
 from ...subjects.protocols.imports import check_imports, check_schema_use
@@ -46,7 +46,7 @@ from ...util.toml_keys import (
 )
 from ...util.toml_reader import MAX_DOCUMENT_BYTES, TomlTable, short_repr, spelling_hint
 from ..faults import kinds
-from ..rig.boards import MAX_BOARDS, MAX_SIMULATED_BOARDS
+from ..rig.boards import MAX_SIMULATED_BOARDS
 from ..rig.sim_timing import SIM_KEYS, read_sim_timing
 from ..rig.sites import SITE_KEYS, Sites, read_sites
 from .board_settings import BOUND_KEYS, TIMING_KEYS, read_board_settings
@@ -56,12 +56,7 @@ from .fault_spec import FaultSpec as FaultSpec
 from .fault_spec import Selector as Selector
 from .field_failures import CHURN_KEYS, OUTAGES_KEYS, Churn, derive_field_names, read_churn, read_outages
 from .network import LISTED, NETWORK_KEYS, Network, read_network
-from .under_test import (
-    UNDER_TEST_KEYS,
-    UnderTest,
-    read_under_test,
-    require_black_box_faults,
-)
+from .under_test import UnderTest
 from .workload import MAX_TIMEOUT_S, OPERATION_KEYS, WORKLOAD_KEYS, PlannedOperation, WorkloadPlan, read_workload
 
 MAX_VOTERS = 16
@@ -176,6 +171,11 @@ class Campaign:
     document: TomlTable | None = field(default=None, compare=False, repr=False)  # what it was read from
     # The campaign before `--for` changed its duration. The planner draws its faults first, so that they stay the same.
     as_written: Campaign | None = field(default=None, compare=False, repr=False)
+    subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
+
+    @property
+    def subject(self) -> Subject:
+        return find_subject({**vars(self), **self.subject_tables})
 
     @property
     def boards(self) -> int:
@@ -233,7 +233,7 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
 })  # fmt: skip
 CAMPAIGN_TABLES = {keys.header.strip("[]"): keys for keys in (
     CAMPAIGN_KEYS, TIMING_KEYS, BOUND_KEYS, SITE_KEYS, WORKLOAD_KEYS, OPERATION_KEYS, FAULT_KEYS, NEMESIS_KEYS,
-    CHECK_KEYS, UNDER_TEST_KEYS, PROGRAM_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS,
+    CHECK_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS,
 )}  # fmt: skip
 
 
@@ -258,22 +258,33 @@ def read_campaign(path: Path) -> Campaign:
     return parse_campaign(TomlTable.read(path))
 
 
+def list_campaign_tables() -> dict[str, TableKeys]:
+    """The tables that a campaign file may have, by name. This imports every subject."""
+    subject_keys = (subject_class.keys for subject_class in list_subject_classes())
+    return CAMPAIGN_TABLES | {keys.header.strip("[]"): keys for keys in subject_keys if keys is not None}
+
+
 def parse_campaign(document: TomlTable) -> Campaign:
-    document.reject_unknown_keys(*CAMPAIGN_TABLES, "protocol", "sweep")
-    if "under_test" in document:
-        return _parse_outage_campaign(document)
+    document.reject_unknown_keys(*CAMPAIGN_TABLES, *FOLDER_BY_TABLE, "protocol", "sweep")
+    return _find_subject_class_of(document).parse_campaign(document)
+
+
+def _find_subject_class_of(document: TomlTable) -> type[Subject]:
+    return find_subject_class(next((table for table in FOLDER_BY_TABLE if table in document), None))
+
+
+def parse_replica_campaign(
+    document: TomlTable, fixed_protocols: tuple[str, ...] = (), max_voters: int = MAX_VOTERS
+) -> Campaign:
+    """Reads a campaign for boards that serve Brownout's clients. fixed_protocols: in place of campaign.protocols."""
     campaign_table = document.get_table("campaign")
     campaign_table.reject_unknown_keys(*CAMPAIGN_KEYS)
-    program = read_program(document.get_table("program")) if "program" in document else None
-    voter_count, learner_count = _read_board_counts(campaign_table, program)
-    if program is not None and "protocols" in campaign_table:
-        raise campaign_table.make_error("protocols", "cannot be combined with [program]", "one of the two")
-    register_program_protocol(program)
-    protocols, sources = _read_protocols(campaign_table) if program is None else ((PROGRAM,), {})
+    voter_count, learner_count = _read_board_counts(campaign_table, max_voters)
+    protocols, sources = (fixed_protocols, {}) if fixed_protocols else _read_protocols(campaign_table)
     values = CAMPAIGN_KEYS.read(campaign_table, serial_only=integer_in(0, voter_count + learner_count))
     values.pop("boards", None)
     values |= {"voters": voter_count, "learners": learner_count, "protocols": protocols}
-    values |= _read_faults_and_check(document, values["duration_s"], sources)
+    values |= read_faults_and_check(document, values["duration_s"], sources)
     options = _read_protocol_options(document, protocols)
     answer_s = _slowest_answer_s(protocols, options)
     check_keys = CHECK_KEYS.with_defaults(progress_within_s=max(CheckLimits.progress_within_s, answer_s))
@@ -286,16 +297,14 @@ def parse_campaign(document: TomlTable) -> Campaign:
         workload=read_workload(document, values["duration_s"], protocols, answer_s),
         checks=CheckLimits(**limits),
         sites=read_sites(document.get_table("sites")) if "sites" in document else None,
-        program=program,
     )
     if not campaign.workload.has_load and "operations_at_least" not in document.get_table("checks", {}):
         campaign = replace(campaign, checks=replace(campaign.checks, operations_at_least=0))
     return _add_surroundings(campaign, document)
 
 
-def _read_board_counts(table: TomlTable, program: Program | None) -> tuple[int, int]:
+def _read_board_counts(table: TomlTable, max_voters: int) -> tuple[int, int]:
     """Returns (voters, learners)."""
-    max_voters = MAX_MAELSTROM_NODES if program and program.speaks == MAELSTROM else MAX_VOTERS
     voter_count = CAMPAIGN_KEYS.get(table, "voters", integer_in(1, max_voters))
     if "boards" not in table:
         return voter_count, CAMPAIGN_KEYS.get(table, "learners", integer_in(0, MAX_SIMULATED_BOARDS - voter_count))
@@ -325,34 +334,11 @@ def _add_surroundings(campaign: Campaign, document: TomlTable) -> Campaign:
     )
 
 
-def _parse_outage_campaign(document: TomlTable) -> Campaign:
-    """Parses an outage test: a campaign for third-party firmware, which is observed only from outside."""
-    document.reject_unknown_keys("campaign", "under_test", "fault", "nemesis", "checks", "sweep")
-    document.get_table("checks", {}).reject_unknown_keys("file")
-    values = CAMPAIGN_KEYS.without("voters", "learners", "serial_only", "protocols", "names").read(
-        document.get_table("campaign"),
-        boards=integer_in(1, MAX_BOARDS),
-        expects=texts_of('a list of names of checks, such as ["remembers"]'),
-    )
-    values["voters"] = values.pop("boards", 3)
-    campaign = Campaign(
-        **values,
-        **_read_faults_and_check(document, values["duration_s"], {}),
-        workload=WorkloadPlan(clients=0, operations_per_s=0.0, mix={}, rumours_per_s=0.0),
-        checks=CheckLimits(operations_at_least=0),
-        under_test=read_under_test(document.get_table("under_test")),
-    )
-    require_black_box_faults(document, campaign.kinds)
-    return campaign
-
-
-def _read_faults_and_check(document: TomlTable, duration_s: float, sources: Mapping[str, str]) -> dict[str, Any]:
-    """Reads the fields of Campaign that outage tests have too. sources: the files of the user's protocols."""
+def read_faults_and_check(document: TomlTable, duration_s: float, sources: Mapping[str, str]) -> dict[str, Any]:
+    """Reads the fields of Campaign that all subjects have. sources: the files of the user's protocols."""
     for table in document.get_table_array("fault"):
-        if "body" in table and "program" not in document:
+        if "body" in table and not _find_subject_class_of(document).has_message_bodies:
             raise table.make_error("body", "only the messages of a [program] have a body", "kinds and height")
-        if kinds.FOR_GOOD in table and "under_test" in document:
-            raise table.make_error(kinds.FOR_GOOD, "an outage test judges how boards come back", "for_s")
     checks_table = document.get_table("checks", {})
     custom_sources, nemesis = {}, None
     if (file := CHECK_KEYS.get(checks_table, "file")) and not _is_bundled_protocol(checks_table, file):

@@ -9,19 +9,16 @@ A campaign that already fits is returned unchanged. The number of boards is redu
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from math import ceil
 
 from ...contracts import Support
 from ...errors import UsageError
-from ...subjects.programs.command import MAELSTROM
-from ...subjects.programs.maelstrom import FAULTS
 from ...subjects.protocols.registry import single_board_config
 from ..faults import kinds
 from ..rig.file import Rig
 from ..rig.ledger import read_set_aside_boards
-from ..rig.wired import PROMPT_KINDS, needs_outlet
+from ..rig.wired import needs_outlet
 from .board_settings import TIMING_KEYS
 from .fault_spec import FAULT_KEYS
 from .field_failures import CHURN_KEYS
@@ -39,7 +36,7 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     notes: list[str] = []
     if campaign.as_written is not None:
         campaign = replace(campaign, as_written=fit_campaign_to_rig(campaign.as_written, rig)[0])
-    rig = rig if campaign.under_test else rig.to_flash()
+    rig = rig.to_flash() if campaign.subject.is_flashed else rig
     campaign = substitute_unsupported_faults(campaign, rig, notes)
     if rig.place.fits_campaigns:
         campaign = _reduce_to_available_boards(campaign, rig, notes)
@@ -53,7 +50,7 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     reason, slowdown = rig.pace
     if slowdown > 1 and (own_times := times_set_by(campaign)):
         notes.append(f"not made {slowdown:g} times as slow, since it sets timing.{own_times[0]} itself: {reason}")
-    elif slowdown > 1 and campaign.under_test is None:
+    elif slowdown > 1 and campaign.subject.can_slow_down:
         campaign = slow_down_campaign(campaign, slowdown)
         notes.append(f"{slowdown:g} times as slow: {reason}")
     return campaign, tuple(dict.fromkeys(notes))
@@ -69,7 +66,7 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
 
     Their waiting requests would take an ESP32's memory for WiFi, and keep Picos overloaded long after a fault.
     """
-    if campaign.workload.spare_clients != WorkloadPlan.spare_clients or campaign.under_test is not None:
+    if campaign.workload.spare_clients != WorkloadPlan.spare_clients or not campaign.subject.is_flashed:
         return campaign
     platforms = {model.platform for model in rig.board_models} | {rig.place.heap}
     platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory
@@ -85,28 +82,10 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
     return campaign
 
 
-def fault_support(campaign: Campaign, rig: Rig) -> Mapping[str, Support]:
-    """Returns which faults the rig supports for this campaign's boards.
-
-    Emulated chips have no network when they run third-party firmware, and Maelstrom nodes are black boxes.
-    """
-    if campaign.program is not None and campaign.program.speaks == MAELSTROM:
-        return {kind: support if kind in FAULTS else Support.ABSENT for kind, support in rig.support.items()}
-    if campaign.program is not None:  # it is told the time, by a number that never wraps
-        return {**rig.support, kinds.UPTIME: Support.ABSENT}
-    if campaign.under_test is not None and rig.place.is_wired:  # only Brownout's firmware opens its journal
-        absent_kinds = ("bitrot",) if "wipe" in rig.place.jig else PROMPT_KINDS
-        return {**rig.support, **dict.fromkeys(absent_kinds, Support.ABSENT)}
-    if campaign.under_test is None or not rig.place.is_serial_only:
-        return rig.support
-    wired_kinds = (*kinds.POWER_FAULTS, *kinds.SUPPLY_KINDS, *kinds.CABLE_KINDS, kinds.PAUSE, kinds.UPTIME)
-    return {kind: support if kind in wired_kinds else Support.ABSENT for kind, support in rig.support.items()}
-
-
 def substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
     """Uses `instead` for each fault that the rig cannot do, and says so in `notes`."""
     faults = []
-    support = dict(fault_support(campaign, rig))
+    support = dict(campaign.subject.fault_support(rig))
     if any(board.computer and not board.outlet for board in rig.for_campaigns):
         support |= dict.fromkeys(filter(needs_outlet, support), Support.ABSENT)
     for fault in campaign.faults:
@@ -202,8 +181,7 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
     for fault in campaign.faults:
         if fault not in faults:
             campaign = _leave_out(campaign, fault, f"the run ends at {duration_s:g} s")
-    if campaign.under_test is not None:  # a length is one of a single timeline
-        campaign = replace(campaign, under_test=replace(campaign.under_test, by_kind=False))
+    campaign = campaign.subject.with_other_duration(campaign)
     return replace(campaign, duration_s=duration_s, faults=faults, as_written=as_written)
 
 

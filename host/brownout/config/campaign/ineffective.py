@@ -21,7 +21,7 @@ from ...util.toml_reader import TomlTable, parse_quantity
 from ..rig.file import Rig
 from .board_settings import TIMING_KEYS
 from .fault_spec import FAULT_KEYS, keys_of_kind
-from .file import CAMPAIGN_TABLES, Campaign
+from .file import Campaign, list_campaign_tables
 from .portability import list_portability_problems
 
 _IMPORT_PATTERN = re.compile(r"^\s*(?:from \S+ )?import (?:\([^)]*\)|.*)", re.MULTILINE)
@@ -58,7 +58,7 @@ def list_ineffective_settings(
     problems = list_portability_problems(campaign) if asks_micropython else []
     warnings += [str(problem) for problem in problems if not (problem.is_fatal and is_flashed)]
     if rig is not None:
-        warnings += rig.place.describe_idle_keys(rig.boards, campaign.kinds, campaign.under_test is not None)
+        warnings += rig.place.describe_idle_keys(rig.boards, campaign.kinds, campaign.subject.has_device_proxy)
     return warnings
 
 
@@ -75,7 +75,7 @@ def _describe_own_protocols(names: tuple[str, ...]) -> Iterator[str]:
 
 def _iter_tables(campaign: Campaign, rig: Rig | None) -> Iterator[KeyUse]:
     document = campaign.document or TomlTable({}, campaign.source)
-    for name, keys in CAMPAIGN_TABLES.items():
+    for name, keys in list_campaign_tables().items():
         for table in document.get_table_array(name) if "[[" in keys.header else [document.get_table(name, {})]:
             yield KeyUse(campaign, rig, keys_of_kind(keys.get(table, "kind")) if keys is FAULT_KEYS else keys, table)
 

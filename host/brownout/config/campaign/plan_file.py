@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import fields
 from typing import Any
 
+from ...subjects.interface import FOLDER_BY_TABLE
 from ...subjects.programs.command import Program
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS
 from ..faults.planned import PlannedFault
 from ..rig.file import PlannedBoard
 from ..rig.sites import Sites
 from .network import Network
-from .planner import Plan, load_custom_code
+from .planner import Plan, load_code_of
 
 
 def read_plan(document: dict[str, Any]) -> Plan:
@@ -22,15 +24,18 @@ def read_plan(document: dict[str, Any]) -> Plan:
         "sites": None,
         **document,
     }
-    program = Program.from_json(document["program"]) if document.get("program") else None
-    load_custom_code(document["checker"], document["sources"], program)
+    further_tables = (FOLDER_BY_TABLE.keys() & document.keys()) - {field.name for field in fields(Plan)}
+    subject_tables = {table: document.pop(table) for table in further_tables}
     parsed_fields: dict[str, Any] = {
         "boards": tuple(PlannedBoard(**entry) for entry in document["boards"]),
         "faults": tuple(PlannedFault(**{**entry, "boards": tuple(entry["boards"])}) for entry in document["faults"]),
         "protocols": tuple(document["protocols"]),
         "sites": None if document["sites"] is None else Sites.from_json(document["sites"]),
-        "program": program,
+        "program": Program.from_json(document["program"]) if document.get("program") else None,
+        "subject_tables": subject_tables,
         "network": Network.from_json(document["network"]) if "network" in document else None,
         "left_out": tuple(document.get("left_out", ())),
     }
-    return Plan(**{**document, **parsed_fields})
+    plan = Plan(**{**document, **parsed_fields})
+    load_code_of(plan)
+    return plan

@@ -16,9 +16,8 @@ from typing import Any
 
 from ...contracts import Support
 from ...errors import UsageError
-from ...subjects.programs.command import BACKENDS_BY_LINE_PROTOCOL, MAELSTROM, Program
-from ...subjects.programs.maelstrom import OPERATION_FORMATS
-from ...subjects.programs.protocol import program_options, register_program_protocol
+from ...subjects.interface import Subject, find_subject
+from ...subjects.programs.command import Program
 from ...subjects.protocols.registry import (
     PROTOCOLS,
     filter_protocols,
@@ -36,14 +35,25 @@ from ..rig.ledger import SET_ASIDE_BOARD_ADVICE, read_set_aside_boards
 from ..rig.sites import Sites, validate_site_boards
 from .fault_draws import NEMESIS, draw_faults, draw_nemesis_specs
 from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
-from .fit import fault_support, fit_campaign_to_rig
+from .fit import fit_campaign_to_rig
 from .network import Network, abbreviate_boards
 from .topology_support import connect_boards
 from .under_test import UnderTest
 
 PROPOSER = "proposer"
 # copied to the plan
-COPIED_FIELDS = ("protocols", "options", "checker", "sources", "sites", "under_test", "program", "network", "sim")
+COPIED_FIELDS = (
+    "protocols",
+    "options",
+    "checker",
+    "sources",
+    "sites",
+    "under_test",
+    "program",
+    "subject_tables",
+    "network",
+    "sim",
+)
 MIN_DRIFT_MS = 50  # a smaller drift is hard to tell from the errors of reading a clock
 
 
@@ -71,12 +81,16 @@ class Plan:
     left_out: tuple[str, ...] = ()  # the campaign's faults that this run does not have, and why
     network: Network | None = None
     sim: Mapping[str, Any] = field(default_factory=dict)  # replaces times in a simulated rig's [sim]
+    subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
+
+    @property
+    def subject(self) -> Subject:
+        return find_subject({**vars(self), **self.subject_tables})
 
     @property
     def configuration(self) -> dict[str, Any]:
         """The part of config.json that all boards of this plan share."""
-        has_clock_faults = any(fault.kind in kinds.CLOCK_KINDS for fault in self.faults)
-        extra_options = {} if self.program is None else program_options(self.program, shows_clock=has_clock_faults)
+        extra_options = self.subject.board_options(self)
         return {**self.timing, **protocol_config_entries(self.protocols, {**self.options, **extra_options})}
 
     def to_document(self) -> dict[str, Any]:
@@ -84,6 +98,7 @@ class Plan:
             "sites",
             "under_test",
             "program",
+            "subject_tables",
             "left_out",
             "network",
             "sim",
@@ -93,6 +108,7 @@ class Plan:
         document["faults"] = [fault.to_json() for fault in self.faults]
         if self.under_test is not None:
             document["under_test"] = asdict(self.under_test)
+        document |= self.subject_tables
         if self.network is not None:
             document["network"] = self.network.to_json()
         if self.sim:
@@ -107,19 +123,15 @@ class Plan:
 def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     """Plans the campaign on this rig. Raises UsageError if the rig lacks something or the campaign is wrong."""
     require_fault_support(campaign, rig)
-    load_custom_code(campaign.checker, campaign.sources, campaign.program)
+    load_code_of(campaign)
     if campaign.sites is not None and not rig.place.creates_boards:
         raise UsageError(
             f"{rig.source}: campaign {campaign.name!r} has [sites], whose brokers are started for each run, "
             f"but rig {rig.name!r} has its own broker; try --rig virtual, or --rig sim"
         )
-    rig = rig if campaign.under_test else rig.to_flash()
+    rig = rig.to_flash() if campaign.subject.is_flashed else rig
     boards = choose_boards(rig, campaign.name, campaign.voters, campaign.learners, campaign.serial_only)
-    if campaign.under_test is not None:
-        names = [board.name for board in boards]
-        campaign = replace(
-            campaign, under_test=campaign.under_test.with_rig_settings(names, rig.boards, campaign.source)
-        )
+    campaign = campaign.subject.with_chosen_boards(campaign, rig, [board.name for board in boards])
     if campaign.sites is None and rig.sites is not None:
         campaign = replace(campaign, sites=rig.sites.restrict_to_boards(board.name for board in boards))
     campaign = connect_boards(campaign, rig, [board.name for board in boards], seed)
@@ -161,12 +173,19 @@ def _skew_end_s(fault: PlannedFault) -> float:
 
 def progress_needs(campaign: Campaign) -> str:
     """Who must be connected for progress to be due; empty if nobody promises any. Its custom code must be loaded."""
-    return "" if campaign.under_test else campaign.checks.progress_needs or promised_progress(campaign.protocols)
+    if not campaign.subject.has_clients:
+        return ""
+    return campaign.checks.progress_needs or promised_progress(campaign.protocols)
 
 
-def load_custom_code(checker: str | None, sources: Mapping[str, str], program: Program | None = None) -> None:
-    """Loads the user's protocols or program. This process may be a worker that has not read the campaign."""
-    register_program_protocol(program)
+def load_code_of(source: Campaign | Plan) -> None:
+    """Loads what the user has brought for the boards. This process may be a worker that has not read the campaign."""
+    source.subject.load_code()
+    load_custom_code(source.checker, source.sources)
+
+
+def load_custom_code(checker: str | None, sources: Mapping[str, str]) -> None:
+    """Loads the user's protocols."""
     protocol_files = [file for file in sources if file != checker]
     for index, file in enumerate(protocol_files):
         register_custom_protocol(file, sources[file], sibling_files=protocol_files[:index])
@@ -174,35 +193,15 @@ def load_custom_code(checker: str | None, sources: Mapping[str, str], program: P
 
 def require_fault_support(campaign: Campaign, rig: Rig) -> None:
     """Refuses a campaign if the rig does not support one of its faults, or cannot run its firmware."""
-    if campaign.under_test is not None and rig.place.imports_firmware:
-        raise UsageError(
-            f"{rig.source}: simulated boards run only Brownout's own firmware; for campaign {campaign.name!r}, --rig"
-            " virtual runs programs for MicroPython, and --rig chip any image for the RP2040"
-        )
-    if campaign.program is not None and not (
-        rig.rung in BACKENDS_BY_LINE_PROTOCOL[campaign.program.speaks] and rig.place.creates_boards
-    ):
-        line_protocol = campaign.program.speaks
-        raise UsageError(
-            f"{rig.source}: a program that speaks {line_protocol!r} runs with --rig"
-            f" {' or '.join(BACKENDS_BY_LINE_PROTOCOL[line_protocol])}"
-        )
-    if campaign.under_test is None and (
+    subject = campaign.subject
+    subject.require_rig(campaign, rig)
+    if not subject.has_device_proxy and (
         device_kinds := [kind for kind in campaign.kinds if kind in kinds.DEVICE_KINDS]
     ):
         raise UsageError(
             f"{campaign.source}: {device_kinds[0]} is a fault for your own firmware, and needs [under_test]"
         )
-    model = campaign.workload.model
-    if (
-        campaign.program is not None
-        and campaign.program.speaks == MAELSTROM
-        and model
-        and model not in OPERATION_FORMATS
-    ):
-        allowed = ", ".join(OPERATION_FORMATS)
-        raise UsageError(f"{campaign.source}: workload.model: {model!r} is not a Maelstrom model; allowed: {allowed}")
-    support = fault_support(campaign, rig)
+    support = subject.fault_support(rig)
     unsupported_kinds = [kind for kind in campaign.kinds if support[kind] is Support.ABSENT]
     if not unsupported_kinds:
         return
@@ -319,7 +318,7 @@ class FaultPlanner:
             raise self._fault_error(
                 spec, "when", f"no loaded protocol has a log, so none has a {spec.when}", "no `when`"
             )
-        if spec.kind == "isolate" and "way" in spec.parameters and self.campaign.under_test is None:
+        if spec.kind == "isolate" and "way" in spec.parameters and not self.campaign.subject.has_device_proxy:
             raise self._fault_error(spec, "way", "it is for your own firmware", "[under_test], or no `way`")
         if spec.kind in kinds.SITE_KINDS:
             self._validate_fault_sites(spec)

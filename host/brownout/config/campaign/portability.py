@@ -14,7 +14,7 @@ from ...subjects.protocols.operations import OperationContext
 from ...subjects.protocols.portability import find_portability_problems
 from ...subjects.protocols.portability.problem import PortabilityProblem
 from .file import Campaign
-from .planner import load_custom_code
+from .planner import load_code_of
 
 MAX_TRIAL_BOARDS, SMALL_TRIAL_BOARDS = 9, 5  # a cluster of more than the first is tried with the second
 REQUEST_COUNT = 30
@@ -25,7 +25,7 @@ def list_portability_problems(campaign: Campaign) -> list[PortabilityProblem]:
     sources.pop(campaign.checker or "", None)
     if not sources:
         return []
-    load_custom_code(campaign.checker, campaign.sources, campaign.program)
+    load_code_of(campaign)
     scenario = {
         "configs": _list_board_configs(campaign),
         "requests": _list_requests(campaign),

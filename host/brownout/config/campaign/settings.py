@@ -16,7 +16,7 @@ from ...errors import UsageError
 from ...util.toml_keys import SHARE
 from ...util.toml_reader import TomlTable, parse_quantity, parse_toml, short_repr
 from ..faults.kinds import KINDS, canonical_kind_name
-from .file import CAMPAIGN_TABLES, Campaign, find_campaign_file, parse_campaign
+from .file import Campaign, find_campaign_file, list_campaign_tables, parse_campaign
 
 TABLE_ARRAYS = ("fault", "operation")
 AMOUNT_KEYS = ("percent", "ms", "ppm", "copies", "times")
@@ -91,7 +91,8 @@ def _parse_value(text: str) -> Any:
 def parse_setting_quantity(key: str, value: Any) -> Any:
     """The number that a valid setting such as 1s or 10% stands for. Returns all else as it is."""
     table, _, name = key.rpartition(".")
-    declaration = CAMPAIGN_TABLES[table].keys.get(name) if table in CAMPAIGN_TABLES else None
+    keys = list_campaign_tables().get(table)
+    declaration = None if keys is None else keys.keys.get(name)
     if isinstance(value, str) and declaration and declaration.type is SHARE:
         return SHARE.read(TomlTable({name: value}, "--set"), name)
     return parse_quantity(name, value)

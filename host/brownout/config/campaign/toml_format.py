@@ -5,8 +5,7 @@ Must not have its own rules about what a campaign may contain.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import asdict
+from collections.abc import Iterable
 from typing import Any
 
 from ...util.toml_writer import format_table
@@ -15,34 +14,31 @@ from .board_settings import BOUND_KEYS, TIMING_KEYS
 from .fault_spec import FAULT_KEYS
 from .file import CAMPAIGN_KEYS, Campaign, FaultSpec
 from .network import LINK_KEYS
-from .under_test import LINE, UnderTest
 from .workload import OPERATION_KEYS, SCRIPTED_WORKLOAD_KEYS, WORKLOAD_KEYS, WorkloadPlan
 
 
 def format_campaign(campaign: Campaign, comment: str = "") -> str:
     """Returns the campaign as the text of a TOML file, with `comment` at the top."""
-    is_brownout_firmware = campaign.under_test is None
-    omitted = ["boards" if is_brownout_firmware else "voters", *["protocols"] * bool(campaign.program)]
+    subject = campaign.subject
+    omitted = ["boards" if subject.has_clients else "voters", *["protocols"] * (subject.keys is not None)]
     campaign_values = CAMPAIGN_KEYS.without(*omitted).values_of(campaign, "voters")
     if "protocols" in campaign_values:
         campaign_values["protocols"] = [_protocol_name_or_file(campaign, name) for name in campaign.protocols]
     sections = ["".join(f"# {line}\n" for line in comment.splitlines()), format_table("[campaign]", campaign_values)]
-    sections += (
-        _format_firmware_tables(campaign) if campaign.under_test is None else [_format_under_test(campaign.under_test)]
-    )
+    sections += subject.format_tables(campaign)
     sections += [format_table("[[fault]]", _fault_toml_values(fault)) for fault in campaign.faults]
     if campaign.nemesis is not None:
         sections.append(format_table("[nemesis]", vars(campaign.nemesis)))
     check_limits = {
-        key: value for key, value in vars(campaign.checks).items() if is_brownout_firmware and value not in ({}, "")
+        key: value for key, value in vars(campaign.checks).items() if subject.has_clients and value not in ({}, "")
     }
     if check_limits or campaign.checker:
         sections.append(format_table("[checks]", {**check_limits, "file": campaign.checker}))
     return "\n".join(section for section in sections if section)
 
 
-def _format_firmware_tables(campaign: Campaign) -> list[str]:
-    """Returns the tables for boards that run Brownout's firmware or a program."""
+def format_replica_tables(campaign: Campaign, *subject_tables: str) -> list[str]:
+    """Returns the tables for boards that serve Brownout's clients, with those of their subject."""
     sections = []
     for name, allowed in (("timing", TIMING_KEYS), ("bounds", BOUND_KEYS)):
         settings = {key: value for key, value in campaign.timing.items() if key in allowed}
@@ -58,38 +54,13 @@ def _format_firmware_tables(campaign: Campaign) -> list[str]:
         sections.append(format_table("[churn]", vars(campaign.churn)))
     if campaign.sim:
         sections.append(format_table("[sim]", campaign.sim))
-    if campaign.program is not None:
-        sections.append(
-            format_table("[program]", {**asdict(campaign.program), "operations": campaign.program.operations or None})
-        )
+    sections += subject_tables
     sections += [format_table(f"[protocol.{name}]", options) for name, options in campaign.options.items()]
     sections.append(format_table("[workload]", _workload_toml_values(campaign.workload)))
     return sections + [
         format_table("[[operation]]", OPERATION_KEYS.values_of(entry, "client"))
         for entry in campaign.workload.operations
     ]
-
-
-def _format_under_test(under_test: UnderTest) -> str:
-    settings = asdict(under_test)
-    overrides_by_board = settings.pop("boards")
-    settings["ask"] = settings["ask"] and {key: value for key, value in settings["ask"].items() if value}
-    tables = {"[under_test]": settings} | {
-        f"[under_test.boards.{name}]": overrides for name, overrides in overrides_by_board.items()
-    }
-    return "\n".join(
-        format_table(header, _under_test_toml_values(table_settings)) for header, table_settings in tables.items()
-    )
-
-
-def _under_test_toml_values(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the keys that are set, with `works` and `alone` in the form used in a file."""
-    toml_values = {
-        key: dict([value]) if key in ("works", "alone") else value for key, value in settings.items() if value
-    }
-    if settings["works"] and settings["works"][0] == LINE and not settings["alone"]:
-        return {"works": toml_values["works"], "alone": False, **toml_values}
-    return toml_values
 
 
 def _protocol_name_or_file(campaign: Campaign, name: str) -> str:

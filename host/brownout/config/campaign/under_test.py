@@ -36,7 +36,6 @@ from ...util.toml_keys import (
     text_up_to,
 )
 from ...util.toml_reader import TomlTable, short_repr
-from ..faults.kinds import KINDS
 from ..faults.outage_kinds import OUTAGE_KINDS
 from ..rig.boards import BoardSpec
 from ..rig.health_checks import HEALTH_CHECK_KINDS as HEALTH_CHECK_KINDS
@@ -59,12 +58,6 @@ DEFAULT_PROMISED_PATTERN = r"^promised (?P<key>\S+) (?P<value>.*)"
 DEFAULT_FOUND_PATTERN = r"^found (?P<key>\S+) (?P<value>.*)"
 DEFAULT_SAVING_PATTERN = r"^saving (?P<key>\S+) (?P<value>.*)"
 DEFAULT_RESTARTS_PATTERN = r"(?i)^restarting\b|\brestarting\W*$"
-# Faults that act on a board from outside, and so work with any firmware.
-BLACK_BOX_FAULTS = (
-    *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag", "pause", "uptime"),
-    *("isolate", "loss", "delay", "bandwidth", "link_flap", "roaming"),
-    *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "broker_drop", "retained_command", "unplug"),
-)
 MAX_AWAITED_KEEP_ALIVE_S = 300  # without `notice_within_s`, a longer one gives no more time than this one
 UNANNOUNCED_NOTICE_S = 60  # the time to notice a dead connection without a keep-alive
 MAX_REQUEST_LENGTH = 400  # characters of a text or topic that the host sends
@@ -339,14 +332,6 @@ def read_under_test(table: TomlTable) -> UnderTest:
             name: _read_board_overrides(board_table) for name, board_table in table.get_named_tables("boards").items()
         },
     )
-
-
-def require_black_box_faults(table: TomlTable, kinds: Sequence[str]) -> None:
-    """Raises UsageError for a fault that needs Brownout's own firmware."""
-    for kind in kinds:
-        if kind not in BLACK_BOX_FAULTS:
-            allowed = ", ".join(name for name in KINDS if name in BLACK_BOX_FAULTS)
-            raise table.make_error("fault", f"{kind} needs boards with Brownout's firmware", allowed)
 
 
 def _read_board_overrides(table: TomlTable) -> BoardOverrides:

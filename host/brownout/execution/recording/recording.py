@@ -19,8 +19,9 @@ from ...errors import UsageError
 from ...history import integrity
 from ...history.events import SERIAL
 from ...history.examination import whole_history
-from ...history.folder import count_events, load_history
+from ...history.folder import PLAN, count_events, load_history, read_json_object
 from ...history.types import BoardEvent, History
+from ...subjects.interface import find_subject
 from ...subjects.programs.processes import register_program
 from . import tap
 from .contents import MessageStore
@@ -94,8 +95,15 @@ class Recording:
     events_on_disk: EventsOnDisk | None = None  # set for a long run, whose `history` has only the boot events
 
 
+def require_replayable(folder: Path) -> None:
+    """Raises UsageError if this is a run of a subject that cannot be replayed."""
+    if (folder / PLAN).exists() and (reason := find_subject(read_json_object(folder, PLAN)).why_not_replayed):
+        raise UsageError(f"{folder}: {reason}")
+
+
 def read_recording(folder: Path, program_folder: Path | None = None) -> Recording:
     """Raises UsageError if the folder is not a recorded run. program_folder: where its program is now, if it moved."""
+    require_replayable(folder)
     boards_json = tap.read_board_configs(folder)
     is_long = (folder / integrity.EVENTS).exists() and count_events(folder) >= MIN_EVENTS_ON_DISK
     history = whole_history(load_history(folder, ("boot",) if is_long else None, include_recordings=True))

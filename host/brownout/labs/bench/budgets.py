@@ -58,7 +58,7 @@ def require_study_budget(plans: Iterable[Plan], rig: Rig) -> None:
     for plan in plans:
         for board, times_s in _planned_cuts_s(plan, rig).items():
             cuts_s[board] += [start_s + time_s for time_s in times_s]
-            if plan.under_test is None and start_s < DAY_S:
+            if plan.subject.is_flashed and start_s < DAY_S:
                 erases_in_first_day[board] += JOURNAL_BLOCKS
         erases_in_first_day += _planned_upgrade_erases(plan) if start_s < DAY_S else Counter()
         start_s += plan.duration_s + MIN_PAUSE_BETWEEN_RUNS_S

@@ -1,4 +1,4 @@
-"""Carries out a run against users' own firmware: like execution/session.py, but without clients and protocols.
+"""Carries out a run against users' own firmware: there are no clients and no protocols.
 
 The boards do their normal work while faults come and go. At the end everything is healed, and the boards get the time
 that the campaign allows them to recover. Must not judge.
@@ -13,8 +13,8 @@ from functools import partial
 from typing import Any
 
 from ...errors import TerminationInterrupt
+from ...execution.base_session import BaseSession
 from ...execution.faults.injector import FaultInjector
-from ...execution.session import RunSession
 from ...util.clock import Signal
 from .health import require_capable_broker
 from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
@@ -24,11 +24,12 @@ PROGRESS_INTERVAL_S = 600.0
 POST_RECOVERY_NS = 1_000_000_000  # the last sign of work must come this long after the boards have recovered
 
 
-class OutageSession(RunSession):
+class OutageSession(BaseSession):
     """An outage run. testbed: a BlackBoxTestbed or a BlackBoxChipTestbed."""
 
     testbed: Any
     injector_class = RecoveryAwareInjector
+    announces_end = False
     was_interrupted = False  # whether Ctrl-C ended the campaign early
     _recovery: RecoveryMonitor
 
@@ -38,23 +39,20 @@ class OutageSession(RunSession):
         if self.was_interrupted:
             raise KeyboardInterrupt
 
-    def _initial_manifest(self) -> dict[str, Any]:
+    def initial_manifest(self) -> dict[str, Any]:
         assert self.plan.under_test is not None
-        return {**super()._initial_manifest(), "under_test": asdict(self.plan.under_test)}
+        return {**super().initial_manifest(), "under_test": asdict(self.plan.under_test)}
 
-    def _raise_background_error(self) -> None:
-        super()._raise_background_error()
+    def raise_background_error(self) -> None:
+        super().raise_background_error()
         require_capable_broker(self.testbed.observer.sessions.lacking_features)
         if self.testbed.observer.slow_pattern_errors:
             raise self.testbed.observer.slow_pattern_errors[0]
 
-    def _create_workload(self) -> Any:
+    def create_workload(self) -> Any:
         return self.testbed.requester
 
-    def _run_final_reads(self, workload: Any) -> None:
-        """Does nothing: Brownout cannot read from unknown firmware."""
-
-    def _wait_for_campaign_duration(self, start_ns: int) -> None:
+    def wait_for_campaign_duration(self, start_ns: int) -> None:
         """Also reports the number of power cuts and crashes periodically, for users who watch an overnight run."""
         stop_signal = self.testbed.clock.signal()
         reporter = self.testbed.clock.start(
@@ -67,7 +65,7 @@ class OutageSession(RunSession):
                     if self.testbed.has_missed_too_often:
                         break
                     self.progress(name, int(elapsed_s * 10), int(duration_s * 10))
-                    self._raise_background_error()
+                    self.raise_background_error()
                     self.testbed.clock.sleep(min(0.2, duration_s - elapsed_s))
                 self.progress(name, int(duration_s * 10), int(duration_s * 10))
         finally:
@@ -89,7 +87,7 @@ class OutageSession(RunSession):
             cut_count, crash_count = self.testbed.observer.power_cut_count, len(self.testbed.crashes)
             self.progress(f"{cut_count} power cuts, {crash_count} crashes", 1, 1)
 
-    def _end_faults(self, injector: FaultInjector) -> None:
+    def end_faults(self, injector: FaultInjector) -> None:
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
         assert isinstance(injector, RecoveryAwareInjector)
         self._recovery = injector.recovery
@@ -98,14 +96,14 @@ class OutageSession(RunSession):
                 if self.was_interrupted:
                     injector.skip_pending_faults()
                 self.progress("waiting until the boards work again, before the next fault", 0, 1)
-                self._raise_background_error()
+                self.raise_background_error()
                 self.testbed.clock.sleep(0.2)
-        super()._end_faults(injector)
+        super().end_faults(injector)
         if self.was_interrupted or injector.skipped_fault_ids:
             self.manifest["not_begun"] = sorted(injector.skipped_fault_ids)
             self.manifest["missed_too_often"] = self.testbed.has_missed_too_often
 
-    def _wait_for_progress(self) -> None:
+    def wait_for_progress(self) -> None:
         """Waits until each board has recovered and then shown one more sign of work, or has run out of time."""
         self.progress("waiting until the boards work again", 0, 1)
         self._wait_for_recovery(since_ns=0)
@@ -127,13 +125,9 @@ class OutageSession(RunSession):
 
     def _wait_for_recovery(self, since_ns: int) -> None:
         while self._recovery.is_any_board_undecided(self.testbed.names, since_ns):
-            self._raise_background_error()
+            self.raise_background_error()
             self.testbed.clock.sleep(POLL_INTERVAL_S)
 
-    def _collect_final_events(self) -> None:
+    def collect_final_events(self) -> None:
         self.testbed.collect_link_events()
         self.testbed.check_standing()
-
-    def _initial_metadata(self) -> dict[str, Any]:
-        boards = [{**asdict(board), "files": {}} for board in self.plan.boards]
-        return {"boards": boards, **self.testbed.facts()}

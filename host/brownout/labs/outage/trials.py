@@ -100,7 +100,7 @@ class TrialsSession(OutageSession):
             raise
         finally:  # after Ctrl-C, the trials so far are worth a verdict
             self.manifest |= {"ended_ns": time.monotonic_ns() - started_ns, "finished": reason is None}
-            self._finish_record(finished=reason is None, reason=reason)
+            self.finish_record(finished=reason is None, reason=reason)
 
     def _count_labs(self) -> int:
         under_test = self.plan.under_test

@@ -17,9 +17,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from ...config.campaign.under_test import BLACK_BOX_FAULTS
 from ...config.faults.kinds import DEVICE, KINDS, LINKS
 from ...contracts import Support
+from ...subjects.own_firmware.faults import BLACK_BOX_FAULTS
 from ...subjects.programs.command import Program
 from ...util.toml_reader import TomlTable, short_repr
 

@@ -15,8 +15,9 @@ from ...checkers.analysis.latency import VOTE_DELAY_NAMES
 from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.run_metrics import compute_samples_and_analysis
 from ...checkers.streaming.stored import is_long_run, load_current_verdict
-from ...history.folder import REPORT
+from ...history.folder import REPORT, read_manifest_and_plan
 from ...history.gc_tuning import disable_gc
+from ...subjects.interface import find_subject
 from ...subjects.protocols.registry import filter_protocols
 from ...util.atomic_write import write_text
 from ..story import tell_story
@@ -34,10 +35,9 @@ def write_report(folder: Path) -> Path:
         write_text(path, long_run.render_long_run_report(folder, load_current_verdict(folder)))
         return path
     verdict = load_verdict(folder)
-    if "provisions" in verdict:
-        from .outage import render_outage_report
-
-        write_text(path, render_outage_report(folder, verdict))
+    _manifest, plan = read_manifest_and_plan(folder)
+    if (own_page := find_subject(plan).render_report(folder, verdict)) is not None:
+        write_text(path, own_page)
         return path
     with RunDatabase(folder) as database:
         write_text(path, _render_run_report(database, verdict, folder))

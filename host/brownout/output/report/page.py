@@ -83,6 +83,7 @@ def render_run_page(
         consoles=console_excerpts(run, failed_check_evidence(checks), folder),
         judged_text=describe_judged_share(verdict),
         mishap_table=mishap_table(verdict),
+        subject_sections=run.subject.list_report_sections(run, verdict),
         faults=faults,
         shades={timelines.fault_css_class(fault["kind"]) for fault in faults},
         **context,

@@ -12,7 +12,7 @@ from typing import Any
 from ...execution.recording.firmware import BOARDS_FILE, FLIGHT_FOLDER
 from ...execution.recording.transcript import TRANSCRIPT_FILE
 from ...history.folder import PLAN, read_json_object
-from ...subjects.programs.command import MAELSTROM
+from ...subjects.interface import find_subject
 from . import Story
 
 # What a check says -> what to do about it. The first that matches counts.
@@ -56,9 +56,8 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
     """Label -> shell command, for those of `shrink` and `replay` that work on this run."""
     plan = read_json_object(folder, PLAN) if (folder / PLAN).exists() else {}
     commands = {}
-    is_maelstrom = (plan.get("program") or {}).get("speaks") == MAELSTROM
     has_uptime_fault = any(fault.get("kind") == "uptime" for fault in plan.get("faults", ()))
-    if plan.get("boards") and not (plan.get("under_test") or is_maelstrom or has_uptime_fault):
+    if plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
         commands["smaller"] = ["shrink", str(folder)]
     if _has_recording(folder, story.board):
         commands["replay"] = ["replay", str(folder), *_select_replay_stop(story)]

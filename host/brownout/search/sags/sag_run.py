@@ -65,7 +65,7 @@ class SagSearchSession(OutageSession):
                 elif event.kind == "reason":
                     self._reset_reasons[event.board].append(event.fields["reason"])
 
-    def _wait_for_campaign_duration(self, start_ns: int) -> None:
+    def wait_for_campaign_duration(self, start_ns: int) -> None:
         clock = self.testbed.clock
         search_threads = [clock.start(partial(self._search_band, band), f"sags {band.board}") for band in self._bands]
         try:

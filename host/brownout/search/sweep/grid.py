@@ -16,7 +16,7 @@ from ...checkers.analysis.run_summary import METRIC_LABELS, metric_label
 from ...config.campaign.file import Campaign, find_campaign_file
 from ...config.campaign.fit import fit_campaign_to_rig
 from ...config.campaign.ineffective import list_ineffective_settings
-from ...config.campaign.planner import Plan, load_custom_code, plan
+from ...config.campaign.planner import Plan, load_code_of, plan
 from ...config.campaign.record_size import require_checkable_size
 from ...config.campaign.settings import apply_settings, format_setting_value, settings_arguments
 from ...config.campaign.sweep import SweepSpec
@@ -28,7 +28,6 @@ from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...util import resources
 from ...util.toml_reader import TomlTable, spelling_hint
-from .code_files import list_code_files
 from .theory import apply_formulas
 
 MAX_CELLS, MAX_RUNS = 1000, 100_000
@@ -56,7 +55,7 @@ class Cell:
         return self.rig.place.imports_firmware
 
     def plan_run(self, seed: int) -> Plan:
-        load_custom_code(self.campaign.checker, self.campaign.sources, self.campaign.program)
+        load_code_of(self.campaign)
         return plan(fit_campaign_to_rig(self.campaign, self.rig)[0], self.rig, seed)
 
     def require_unchanged_files(self) -> None:
@@ -131,12 +130,8 @@ def list_study_warnings(study: Study) -> list[str]:
         package, is_new = cell.firmware and cell.firmware / PACKAGE, cell.campaign.protocols not in tried_protocols
         warnings += list_ineffective_settings(cell.campaign, package, cell.rig, asks_micropython=is_new)
         tried_protocols.add(cell.campaign.protocols)
-    for folder in sorted({cell.campaign.program.folder for cell in study.cells if cell.campaign.program}):
-        if not list_code_files(Path(folder)).has_subfolders:
-            warnings.append(
-                f"{folder} holds too much to watch, so a change to code in its subfolders will not repeat the runs;"
-                " give the program a folder of its own"
-            )
+    for cell in study.cells:
+        warnings += cell.campaign.subject.list_study_warnings()
     return list(dict.fromkeys(warnings))
 
 
@@ -192,13 +187,7 @@ def list_firmware_files(firmware: Path | None) -> list[Path]:
 def list_input_files(campaign: Campaign, rig: Rig, firmware: Path | None) -> tuple[Path, ...]:
     """The files that a run reads, besides its campaign. Of a program, its code and what its command names."""
     files = [*list_firmware_files(firmware), Path(rig.source), Path(getattr(rig.place, "image", None) or "")]
-    if program := campaign.program:
-        files += [Path(program.executable or ""), *(Path(program.folder, argument) for argument in program.run[1:])]
-        files += list_code_files(Path(program.folder)).paths
-    if campaign.under_test and campaign.under_test.program:
-        path = Path(campaign.under_test.program)
-        files += [path, *sorted(path.rglob("*.*py"))]
-    return tuple(files)
+    return (*files, *campaign.subject.list_own_files())
 
 
 def hash_files(paths: Iterable[Path]) -> str:

@@ -35,7 +35,6 @@ from ...history.folder import MANIFEST, read_json_object
 from ...history.gc_tuning import raise_gc_threshold
 from ...history.study_folder import FAILED, RUNS, SLOWDOWN, ResultStore, RunRow
 from ...history.types import History
-from ...labs.kinds import lab_kind_for
 from ...labs.simulated.runs import simulate
 from ...labs.simulated.transcript import BoardFactories
 from ...subjects.programs.journal_store import STORE_ADDRESS
@@ -82,8 +81,7 @@ def require_rigs_ready(study: Study, runs: Sequence[StudyRun]) -> None:
     for cell, seed in {run.cell.fingerprint: run for run in runs}.values():
         if not cell.is_simulated:
             require_portable_protocols(cell.campaign)
-        if cell.campaign.under_test is None:
-            lab_kind_for(cell.rig).validate_plan(cell.plan_run(seed), trust_switches=study.trust_switches)
+        cell.campaign.subject.validate_plan(cell.plan_run(seed), cell.rig, trust_switches=study.trust_switches)
     for name, rig in {run.cell.rig_name: run.cell.rig for run in runs if run.cell.rig.safety}.items():
         from ...labs.bench.budgets import require_study_budget
 
@@ -143,7 +141,7 @@ def _iter_results(
             for fingerprint, row in workers.results(tasks):
                 if dask_address and not row.is_expected:  # the folder belongs on this machine
                     row = record_run(StudyRun(cells[fingerprint], row.seed), folder)
-                elif cells[fingerprint].campaign.program:  # every run starts it anew
+                elif not cells[fingerprint].campaign.subject.runs_in_this_process:  # every run reads its files anew
                     cells[fingerprint].require_unchanged_files()
                 yield fingerprint, row
     failure_count = 0
@@ -245,7 +243,7 @@ def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches
         cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
         force=force, trust_switches=trust_switches,
     )  # fmt: skip
-    metrics, distributions = ({}, {}) if cell.campaign.under_test else summarise_run_folder(result.folder)
+    metrics, distributions = summarise_run_folder(result.folder) if cell.campaign.subject.has_clients else ({}, {})
     row = _make_row(
         run, result.verdict, result.document["checks"], metrics, distributions, f"{RUNS}/{result.folder.name}"
     )

@@ -15,7 +15,7 @@ from ...checkers.analysis.distribution import Figure
 from ...checkers.analysis.run_summary import MAIN_METRICS, metric_label, metric_sort_key, summarise_mean, summarise_runs
 from ...checkers.expected_violations import merge_outcomes
 from ...config.campaign.fit import fit_campaign_to_rig
-from ...config.campaign.planner import load_custom_code
+from ...config.campaign.planner import load_code_of
 from ...config.campaign.settings import format_setting_value, parse_setting_quantity
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import (
@@ -85,7 +85,7 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
         key: parse_setting_quantity(key, value) if type(value) in (int, float, str) else format_setting_value(value)
         for key, value in cell.settings.items()
     }
-    load_custom_code(campaign.checker, campaign.sources, campaign.program)
+    load_code_of(campaign)
     predictions = predict_metrics(campaign) | apply_formulas(study.spec.formulas, campaign, cell.settings)
     measured_factors = {row.slowdown or 1.0 for row in rows} - {1.0, cell.rig.pace[1]}
     surprises = [row for row in rows if not row.is_expected]

@@ -22,12 +22,6 @@ MessageBody = dict[str, Any]
 KEY_DOES_NOT_EXIST = 20  # the error code for a key that does not exist
 # error codes: the operation will never take effect
 DEFINITE_ERRORS = frozenset((1, 10, 11, 12, 14, KEY_DOES_NOT_EXIST, 21, 22, 30))
-# Faults that can be applied to a node from outside.
-FAULTS = (
-    *("cut", "cycle", "power_flap", "blackout", "reset", "wipe", "pause"),
-    *("isolate", "split", "one_way", "loss", "delay", "bandwidth", "link_flap", "broker_kill", "broker_stall"),
-    *("drop", "hold", "duplicate"),
-)
 REFUSED, INDEFINITE = "refused", "unsure"  # statuses other than "ok"
 
 

@@ -178,7 +178,7 @@ def test_notification_comes_while_the_run_goes_on(broken_firmware, tmp_path):
 
 def test_host_that_stalls_in_the_final_reads_gives_unknown(tmp_path):
     class StallingSession(RunSession):
-        def _run_final_reads(self, workload):
+        def run_final_reads(self, workload):
             raise queue.Empty
 
     run_plan = plan(parse_campaign_text('[campaign]\nname = "c"\nduration_s = 2\nvoters = 3\n'), SIM_RIG, 1)

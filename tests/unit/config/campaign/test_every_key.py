@@ -10,7 +10,7 @@ from functools import cache
 import pytest
 from brownout import load_campaign, load_rig, plan, read_study
 from brownout.config.campaign.fault_spec import FAULT_KEYS, keys_of_kind
-from brownout.config.campaign.file import CAMPAIGN_TABLES
+from brownout.config.campaign.file import list_campaign_tables
 from brownout.config.campaign.fit import fit_campaign_to_rig
 from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.network import LINK_KEYS
@@ -34,7 +34,7 @@ HEAD = '[campaign]\nname = "c"\nduration_s = 30\n'
 SITES = '[sites]\nboards = { a = ["b1"], b = ["b2"], c = ["b3"] }\n'
 PROGRAM = '[program]\nrun = ["sh"]\n'
 OUTAGE = '[under_test]\nworks = { line = "ok" }\ncertificate = "a.csv"\nkey = "a.csv"\n'
-TABLES = CAMPAIGN_TABLES | {"under_test.ask": REQUEST_KEYS, "under_test.boards.b1": OVERRIDE_KEYS}
+TABLES = list_campaign_tables() | {"under_test.ask": REQUEST_KEYS, "under_test.boards.b1": OVERRIDE_KEYS}
 # What a campaign must have before it can have a table, or a key.
 CONTEXTS = {
     "sites": SITES,

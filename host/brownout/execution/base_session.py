@@ -1,0 +1,402 @@
+"""Carries out one run of any subject: starts the boards, applies the load and the faults, and heals them.
+
+A run ends in a fixed order: all faults are healed, the boards get time to work again, clients make their final reads,
+the boards' last events are collected, and each board is examined. A subject's session fills in these steps, which are
+the public methods below. The same code runs in real and in simulated time, because it waits only through the testbed's
+clock. Checkers give the verdict.
+"""
+
+from __future__ import annotations
+
+import importlib.metadata
+import os
+import queue
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict
+from datetime import datetime, timedelta
+from functools import cache, partial
+from typing import Any, Protocol, Self
+
+from ..config.campaign.planner import Plan
+from ..config.campaign.slow_boots import with_boot_pauses
+from ..config.rig.file import Rig
+from ..contracts import Progress
+from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
+from ..hardware.transport.mqtt import Connector
+from ..history.absences import BEGAN_AT_KEY
+from ..history.types import (
+    BoardEvent,
+    FaultRecord,
+    Gap,
+    Operation,
+)
+from ..util.durations import format_duration
+from .faults.campaign_clock import CampaignClock
+from .faults.injector import FaultInjector
+from .faults.testbed import FaultTestbed
+from .mishap_watch import MishapWatch
+
+FAULT_END_TIMEOUT_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
+POLL_INTERVAL_S = 0.05
+TICK_S = 0.2  # how often a long wait looks after the live judging
+MAX_PHASE_ATTEMPTS = 3  # a closing phase that a mishap has disturbed begins again
+MIN_ANNOUNCED_S = 60.0  # a run says when it will end, unless that is sooner than this
+
+
+@cache
+def brownout_version() -> str:
+    return importlib.metadata.version("brownout")
+
+
+class RunStoppedError(Exception):
+    """Ends a run early, for a reason that is no failure of the rig. What was recorded until then is judged."""
+
+
+class RunRecorder(Protocol):
+    """Where a run is recorded: history.folder.RunFolder, or the in-memory one of labs.simulated.runs."""
+
+    def write_plan(self, plan: Mapping[str, Any]) -> Any: ...
+
+    def write_manifest(self, manifest: Mapping[str, Any]) -> Any: ...
+
+    def append_events(self, events: Sequence[BoardEvent]) -> None: ...
+
+    def append_fault(self, record: FaultRecord) -> None: ...
+
+    def append_operation_invoke(self, operation: Operation) -> Any: ...
+
+    def append_operation_complete(self, operation: Operation) -> None: ...
+
+    def confirm(self) -> None:
+        """Raises OSError if something that was appended could not be written."""
+
+    def finish(self, manifest: Mapping[str, Any], gaps: Iterable[Gap] = ()) -> None: ...
+
+
+class SessionTestbed(FaultTestbed, Protocol):
+    """What a session needs from the boards and their surroundings, in addition to what faults need."""
+
+    described: dict[str, dict[str, str]]  # board -> firmware file -> its hash, as the board reported it
+    lost_boards: frozenset[str]  # `heal` does not wait for these
+
+    def drive(self, function: Callable[[], None]) -> None:
+        """Calls `function` in a context in which it may wait: directly, or as a task of the simulator."""
+
+    def __enter__(self) -> Self: ...
+
+    def __exit__(self, *exception: object) -> None: ...
+
+    def now_ns(self) -> int: ...
+
+    @property
+    def connect(self) -> Connector: ...
+
+    def facts(self) -> dict[str, Any]:
+        """Entries for the manifest, once the boards are up."""
+
+    def last_facts(self) -> dict[str, Any]:
+        """Entries for the manifest, at the end of the run."""
+
+    def custom_protocol_digests(self) -> dict[str, dict[str, str]]:
+        """For users' own protocols: protocol -> board -> the last digest of its state that the board reported."""
+
+    def check_standing(self) -> None:
+        """Raises RigError if something that the boards need, such as the broker, has died unexpectedly."""
+
+    def heal(self) -> list[str]: ...
+
+
+class BaseSession:
+    """The state of one run while it lasts."""
+
+    injector_class: type[FaultInjector] = FaultInjector  # the class that carries out the run's faults
+    announces_end = True  # False if the faults wait for the boards, so that the end is not known
+    injector: FaultInjector  # once the faults have started
+    workload: Any  # what `create_workload` has returned
+    _campaign_clock: CampaignClock
+
+    def __init__(
+        self,
+        plan: Plan,
+        rig: Rig,
+        record: RunRecorder,
+        testbed: SessionTestbed,
+        progress: Progress = lambda *_arguments: None,
+    ) -> None:
+        self.plan = plan
+        self.rig = rig
+        self.record = record
+        self.progress = progress
+        self.testbed = testbed
+        self.watch = MishapWatch(testbed)
+        self.manifest: dict[str, Any] = self.initial_manifest()
+        self.on_tick: Callable[[Any], None] = lambda _session: None  # called now and then during the campaign
+        self.gaps: list[Gap] = []
+
+    def run(self) -> None:
+        """Carries out the run, and completes its record.
+
+        RigError, KeyboardInterrupt and OSError (the record could not be written) are noted in the record and raised
+        again. One case is not: after a firmware crash, a RigError is the firmware's doing, so the run is judged as it
+        is, unless the rig could not be healed.
+        """
+        try:
+            self.testbed.drive(self._run_phases)
+        except (RigError, OSError) as error:
+            if isinstance(error, HealError):
+                self.manifest["unhealed"] = str(error)
+            self.manifest["crashes"] = self._crashes_to_json()
+            self.finish_record(finished=False, reason=str(error))
+            if isinstance(error, (OSError, HealError)) or not self.testbed.crashes:
+                raise
+        except RunStoppedError as error:
+            self.finish_record(finished=False, reason=str(error))
+        except KeyboardInterrupt:
+            self.finish_record(finished=False, reason="interrupted")
+            raise
+        except UsageError as error:
+            self.finish_record(finished=False, reason=str(error))
+            raise
+        else:
+            self.finish_record(finished=True)
+
+    def _run_phases(self) -> None:
+        self.record.write_manifest(self.manifest)
+        with self.testbed as testbed:
+            self.manifest |= self.describe_boards()
+            self._add_boot_pauses()
+            self.record.write_manifest(self.manifest)
+            stop_recording = testbed.telemetry.subscribe(self.record.append_events)
+            self.record.append_events(testbed.telemetry.events())  # earlier ones; readers drop duplicates
+            self.on_boards_up()
+            workload = self.create_workload()
+            start_ns = self._begin_campaign()
+            injector = self.injector_class(testbed, self.plan.faults, self.record.append_fault, start_ns)
+            injector.network = self.plan.network or injector.network
+            injector.is_brief = bool(self.plan.workload.get("is_brief"))
+            injector.watch = self.watch
+            self._campaign_clock, self.injector, self.workload = injector.campaign_clock, injector, workload
+            try:
+                workload.start(testbed.connect)
+                self.start_watch()
+                injector.start()
+                self.record.write_manifest(self.manifest)  # the live page needs `began_ns`
+                self.wait_for_campaign_duration(start_ns)
+                self.end_faults(injector)
+                self.outlast_mishaps(self.wait_for_progress)
+                self.outlast_mishaps(testbed.check_standing)  # so that clients do not wait for a broker that has died
+                workload.stop()
+                self.raise_background_error()
+                try:
+                    self.outlast_mishaps(partial(self.run_final_reads, workload))
+                    self.outlast_mishaps(self.collect_final_events)
+                    for _fault, confirm in injector.lasting:
+                        confirm()
+                    self.examine_boards(workload)
+                except queue.Empty:
+                    raise RunStoppedError("the host was too slow: its clients stalled in the final reads") from None
+                self.manifest["finished"] = True
+            except BaseException as error:
+                injector.abort()
+                injector.join(FAULT_END_TIMEOUT_S)
+                self._heal_after_error(error)
+                raise
+            finally:
+                self.watch.stop()
+                workload.close()
+                self.gaps = testbed.telemetry.gaps()
+                self.manifest |= self._final_metadata()
+            if (injector.lasting or self.plan.network) and not self.rig.place.creates_boards:
+                stop_recording()
+                testbed.heal()  # what lasted for the run must not outlast it
+
+    # The steps that a subject's session may fill in or extend, in the order in which they happen.
+
+    def initial_manifest(self) -> dict[str, Any]:
+        """The manifest as it is before the boards start."""
+        plan = self.plan
+        return {
+            "campaign": plan.campaign,
+            "seed": plan.seed,
+            "rung": plan.rung,  # the kind of rig: sim, chip, virtual or bench
+            "rig": plan.rig,
+            "rig_file": self.rig.source,
+            "started_utc": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+            "brownout_version": brownout_version(),
+            "host_pid": os.getpid(),
+            "roster": [[board.board, board.name, board.weight] for board in plan.boards],
+            "timing": dict(plan.timing),
+            "protocols": list(plan.protocols),
+            "checks": dict(plan.checks),
+            "finished": False,
+        }
+
+    def describe_boards(self) -> dict[str, Any]:
+        """Entries for the manifest, once the boards are up."""
+        boards = [{**asdict(board), "files": {}} for board in self.plan.boards]
+        return {"boards": boards, **self.testbed.facts()}
+
+    def on_boards_up(self) -> None:
+        """Called once their events are recorded, before any load."""
+
+    def create_workload(self) -> Any:
+        """The load: an object with `start(connect)`, `stop()` and `close()`."""
+        raise NotImplementedError
+
+    def start_watch(self) -> None:
+        """Starts to look for mishaps, if the boards have ports that must stay."""
+
+    def wait_for_campaign_duration(self, start_ns: int) -> None:
+        """Waits for the campaign's duration, and reports progress."""
+        duration_s = self.plan.duration_s
+        while (elapsed_s := self._measure_elapsed_s(start_ns)) < duration_s:
+            self.progress(f"campaign {self.plan.campaign}", int(elapsed_s * 10), int(duration_s * 10))
+            self._tick()
+            self.on_campaign_tick()
+            self.testbed.clock.sleep(min(TICK_S, duration_s - elapsed_s))
+        self.progress(f"campaign {self.plan.campaign}", int(duration_s * 10), int(duration_s * 10))
+
+    def on_campaign_tick(self) -> None:
+        """Called now and then until the campaign's duration is over."""
+
+    def raise_background_error(self) -> None:
+        """Raises an error that another thread has met, if the run cannot go on after it."""
+        self.record.confirm()
+        if self.watch.error is not None:
+            raise self.watch.error
+
+    def end_faults(self, injector: FaultInjector) -> None:
+        self.progress("healing", 0, 1)
+        self._wait_for_last_faults(injector)
+        # A board is back once it has booted and joined, and the deadlines begin only then.
+        self.watch.look()
+        self._wait_while(lambda: self.watch.is_any_boot_awaited() or injector.list_joining_boards())
+        self._wait_while(lambda: not self.watch.is_calm)
+        if injector.errors:
+            raise injector.errors[0]
+        if self.rig.place.is_wired:
+            self.manifest["waited_s"] = round(injector.campaign_clock.paused_ns / 1e9, 1)
+        if not (injector.lasting or self.plan.network):  # it would undo those too
+            self.outlast_mishaps(self.testbed.heal)
+        self.watch.accepts_returns = False
+        if injector.lasting or self.watch.absent_boards:
+            self.keep_to_survivors()
+        self.manifest["healed_ns"] = self.testbed.now_ns()
+        self.progress("healing", 1, 1)
+
+    def keep_to_survivors(self) -> None:
+        """Called if some boards are gone for good, so that later steps do not wait for them."""
+
+    def wait_for_progress(self) -> None:
+        """Gives the boards the time that they are allowed to work again after the last heal."""
+
+    def run_final_reads(self, workload: Any) -> None:
+        """Reads what the boards hold, after the load has stopped."""
+
+    def collect_final_events(self) -> None:
+        """Waits for what the boards have yet to report."""
+
+    def examine_boards(self, workload: Any) -> None:
+        """Makes the closing examination, if there is one."""
+
+    # What all subjects share.
+
+    def _begin_campaign(self) -> int:
+        """Notes the campaign's time zero, and returns it. A long run in real time also says when it will end."""
+        start_ns: int = self.testbed.now_ns()
+        self.manifest["began_ns"] = start_ns
+        self.manifest["time_origin"] = "stored times count from before flashing; subtract began_ns for printed ones"
+        if self.plan.rung in ("virtual", "bench"):
+            now, duration_s = datetime.now().astimezone(), self.plan.duration_s
+            self.manifest[BEGAN_AT_KEY] = now.isoformat(timespec="milliseconds")
+            if duration_s >= MIN_ANNOUNCED_S and self.announces_end:
+                end = now + timedelta(seconds=duration_s)
+                end_text = f"{end:%H:%M}" if end.date() == now.date() else f"{end:%H:%M on %A}"
+                self.progress(f"the campaign takes {format_duration(duration_s)}, and ends at about {end_text}", 1, 1)
+        return start_ns
+
+    def _wait_while(self, condition: Callable[[], object]) -> None:
+        """Keeps the live judging and the errors of other threads in view meanwhile."""
+        while condition():
+            self._tick()
+            self.testbed.clock.sleep(POLL_INTERVAL_S)
+
+    def _tick(self) -> None:
+        self.raise_background_error()
+        if "healed_ns" not in self.manifest:
+            self.on_tick(self)
+
+    def outlast_mishaps(self, phase: Callable[[], object]) -> None:
+        """Runs a closing phase while all is calm. If a mishap disturbs it, the boards get their whole time again."""
+        for attempt in range(1, MAX_PHASE_ATTEMPTS + 1):
+            self.watch.look()
+            if obstacle := self.watch.obstacle:
+                self.progress(f"waiting, since {obstacle}", 1, 1)
+            self._wait_while(lambda: not self.watch.is_calm)
+            started_ns, error = self.testbed.now_ns(), None
+            try:
+                phase()
+            except (RigError, queue.Empty) as raised:  # the latter: clients that a stall has held up
+                error = raised
+            self.watch.survey_lab()
+            if self.watch.calm_since_ns() <= started_ns or attempt == MAX_PHASE_ATTEMPTS:
+                if error is not None:
+                    raise error
+                return
+
+    def _add_boot_pauses(self) -> None:
+        """If switches or boots are slow, adds a pause to the plan after each fault that restarts boards."""
+        if "boot_s" not in self.manifest:
+            return
+        boot_s = self.manifest["boot_s"]
+        paused_plan = with_boot_pauses(self.plan, boot_s, self.manifest.get("switch_times", {}))
+        if paused_plan is not self.plan:
+            extra_s = self.manifest["paused_s"] = round(paused_plan.duration_s - self.plan.duration_s, 3)
+            self.progress(f"{extra_s:g} s of pauses for switches, and for boots of {boot_s:g} s", 1, 1)
+            self.plan = paused_plan
+            self.record.write_plan(paused_plan.to_document())
+
+    def finish_record(self, *, finished: bool, reason: str | None = None) -> None:
+        """Writes the final manifest, which completes the record."""
+        if not finished:
+            self.manifest["finished"] = False
+            self.manifest["reason"] = reason
+        self.record.finish(self.manifest, self.gaps)
+
+    def _measure_elapsed_s(self, start_ns: int) -> float:
+        """By the campaign's clock. Before it counts as over, the watch may set that back for a stall."""
+        if self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns >= self.plan.duration_s * 1e9:
+            self.watch.look()
+        return (self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns) / 1e9
+
+    def _wait_for_last_faults(self, injector: FaultInjector) -> None:
+        """Gives the faults time to end, and their boards time to boot. That time begins again after a stall."""
+        from_ns = self.testbed.now_ns()
+        limit_ns = (FAULT_END_TIMEOUT_S + max(self.watch.boot_limits_s.values(), default=0.0)) * 1e9
+        while not injector.join(TICK_S):
+            self._tick()
+            if self.testbed.now_ns() - max(from_ns, self.watch.last_stall_ns()) > limit_ns:
+                injector.abort()
+                injector.join(FAULT_END_TIMEOUT_S)
+                return
+
+    def _heal_after_error(self, error: BaseException) -> None:
+        """Heals the rig after an error. If healing fails too, the message names both failures."""
+        if isinstance(error, HealError):
+            return
+        try:
+            self.testbed.heal()
+        except RigError as heal_error:
+            if isinstance(heal_error, HealError):
+                self.manifest["unhealed"] = str(heal_error)
+            if isinstance(error, RigError) and str(heal_error) != str(error):
+                raise RigError(join_with_cleanup_error(error, heal_error), definite=False) from error
+
+    def _final_metadata(self) -> dict[str, Any]:
+        metadata = {"ended_ns": self.testbed.now_ns(), "crashes": self._crashes_to_json(), "surroundings": []}
+        facts = self.watch.add_to_facts(self.testbed.last_facts())
+        return {**metadata, **facts, **self.testbed.telemetry.malformed_summary()}
+
+    def _crashes_to_json(self) -> list[dict[str, Any]]:
+        return [asdict(crash) for crash in self.testbed.crashes]

@@ -1,0 +1,66 @@
+"""Reads and writes a campaign with [under_test]."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict
+from typing import Any
+
+from ...config.campaign.file import CAMPAIGN_KEYS, Campaign, CheckLimits, read_faults_and_check
+from ...config.campaign.under_test import LINE, UnderTest, read_under_test
+from ...config.campaign.workload import WorkloadPlan
+from ...config.faults.kinds import FOR_GOOD, KINDS
+from ...config.rig.boards import MAX_BOARDS
+from ...util.toml_keys import integer_in, texts_of
+from ...util.toml_reader import TomlTable
+from ...util.toml_writer import format_table
+from .faults import BLACK_BOX_FAULTS
+
+
+def parse_outage_campaign(document: TomlTable) -> Campaign:
+    """Parses an outage test: a campaign for third-party firmware, which is observed only from outside."""
+    document.reject_unknown_keys("campaign", "under_test", "fault", "nemesis", "checks", "sweep")
+    document.get_table("checks", {}).reject_unknown_keys("file")
+    values = CAMPAIGN_KEYS.without("voters", "learners", "serial_only", "protocols", "names").read(
+        document.get_table("campaign"),
+        boards=integer_in(1, MAX_BOARDS),
+        expects=texts_of('a list of names of checks, such as ["remembers"]'),
+    )
+    values["voters"] = values.pop("boards", 3)
+    for table in document.get_table_array("fault"):
+        if FOR_GOOD in table:
+            raise table.make_error(FOR_GOOD, "an outage test judges how boards come back", "for_s")
+    campaign = Campaign(
+        **values,
+        **read_faults_and_check(document, values["duration_s"], {}),
+        workload=WorkloadPlan(clients=0, operations_per_s=0.0, mix={}, rumours_per_s=0.0),
+        checks=CheckLimits(operations_at_least=0),
+        under_test=read_under_test(document.get_table("under_test")),
+    )
+    for kind in campaign.kinds:
+        if kind not in BLACK_BOX_FAULTS:
+            allowed = ", ".join(name for name in KINDS if name in BLACK_BOX_FAULTS)
+            raise document.make_error("fault", f"{kind} needs boards with Brownout's firmware", allowed)
+    return campaign
+
+
+def format_under_test(under_test: UnderTest) -> str:
+    settings = asdict(under_test)
+    overrides_by_board = settings.pop("boards")
+    settings["ask"] = settings["ask"] and {key: value for key, value in settings["ask"].items() if value}
+    tables = {"[under_test]": settings} | {
+        f"[under_test.boards.{name}]": overrides for name, overrides in overrides_by_board.items()
+    }
+    return "\n".join(
+        format_table(header, _under_test_toml_values(table_settings)) for header, table_settings in tables.items()
+    )
+
+
+def _under_test_toml_values(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the keys that are set, with `works` and `alone` in the form used in a file."""
+    toml_values = {
+        key: dict([value]) if key in ("works", "alone") else value for key, value in settings.items() if value
+    }
+    if settings["works"] and settings["works"][0] == LINE and not settings["alone"]:
+        return {"works": toml_values["works"], "alone": False, **toml_values}
+    return toml_values
