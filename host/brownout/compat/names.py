@@ -81,6 +81,7 @@ NAMES = expand_rows(
         "execution.faults.lifecycle": "injector.PROOF_WITHIN_S=PROOF_TIMEOUT_S",
         "execution.faults.holds": "injector.PowerHolds=Holds",
         "execution.faults.power": "injector.GIVEN_BACK_WITHIN_S=RESTORE_TIMEOUT_S injector.SILENCE_S",
+        "execution.base_session": "session.FAULTS_WITHIN_S=FAULT_END_TIMEOUT_S",
         "execution.session": "session.SessionBed=SessionTestbed",
         "hardware.flashing.flash": "flash.RESCUES=MAX_ATTEMPTS",
         "hardware.flashing.ownership": "flash.CONFIG=CONFIG_FILE",

@@ -313,9 +313,8 @@ RENAMED = {
     " StateClient.probe_quorum(name=board,within_s=timeout_s)"
     " StateClient.send_state(name=board,within_s=timeout_s)",
     "execution.session": "AFTERWARDS_S=POST_HEAL_LOAD_S COLLECT_WITHIN_S=COLLECT_TIMEOUT_S"
-    " FAULTS_WITHIN_S=FAULT_END_TIMEOUT_S LOOK_S=POLL_INTERVAL_S Record=RunRecorder"
-    " Session=RunSession SessionTestbed(watch=cluster_state) SessionTestbed.watch=cluster_state"
-    " cluster_of=cluster_id_for_seed",
+    " LOOK_S=POLL_INTERVAL_S Record=RunRecorder Session=RunSession cluster_of=cluster_id_for_seed",
+    "execution.base_session": "SessionTestbed(watch=cluster_state) SessionTestbed.watch=cluster_state",
     "hardware.flashing.board_image": "FEWEST_BLOCKS=MIN_BLOCKS journal_image=build_journal_image"
     " littlefs_image=build_littlefs_image read_image=read_littlefs_image",
     "hardware.flashing.build": "ENTRY=ENTRY_FILES FLAGS=COMPILER_FLAGS"
