@@ -14,7 +14,7 @@ from brownout.config.rig.file import load_rig
 from brownout.hardware.flashing.uf2 import encode_uf2
 from brownout.labs.simulated import SimSpec
 from brownout.labs.weak_supply import CHIP_THRESHOLDS
-from brownout.search.sags.find import find_voltage_bands
+from brownout.subjects.own_firmware.sags.find import find_voltage_bands
 from cli_runner import run_brownout_json
 from small_images import COMPILER, compile_image
 

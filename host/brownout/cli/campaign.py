@@ -83,14 +83,7 @@ def show(name: str, as_json: bool) -> None:
     console.print(f"{loaded_campaign.name} ({loaded_campaign.source})")
     if loaded_campaign.description:
         console.print(f"  {loaded_campaign.description}")
-    if loaded_campaign.under_test is not None:
-        kind, text = loaded_campaign.under_test.works
-        console.print(
-            f"  {loaded_campaign.boards} unmodified boards; this {kind} shows that they work: {text}; ", end=""
-        )
-        console.print(f"{loaded_campaign.duration_s:g} s")
-    else:
-        console.print(_format_cluster_line(loaded_campaign))
+    console.print(f"  {loaded_campaign.subject.describe_boards(loaded_campaign)}")
     if loaded_campaign.expects:
         console.print(f"  expects {', '.join(loaded_campaign.expects)} to fail")
     for fault in loaded_campaign.faults:
@@ -110,13 +103,6 @@ def show(name: str, as_json: bool) -> None:
             f"  random faults, one every {min_interval_s:g} to {max_interval_s:g} s:"
             f" {', '.join(loaded_campaign.nemesis.kinds)}"
         )
-
-
-def _format_cluster_line(campaign: Campaign) -> str:
-    return (
-        f"  {campaign.voters} voters, {campaign.learners} learners, {campaign.serial_only} of them on serial only; "
-        f"{campaign.duration_s:g} s; protocols {', '.join(campaign.protocols)}"
-    )
 
 
 def _campaign_summary(campaign: Campaign) -> dict[str, Any]:

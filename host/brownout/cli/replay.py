@@ -109,7 +109,7 @@ def replay(
             return _replay_all_boards(recorded_run, as_json)
         return _replay_one_board(recorded_run, board, until_s, expression, interactive, debug, as_json)
     except ProgramError as error:
-        folder = program_folder or recorded_run.history.plan["program"]["folder"]
+        folder = recorded_run.program_folder
         raise UsageError(f"{error}; it was run in {folder}, and --program-folder names another folder") from None
 
 

@@ -14,6 +14,7 @@ from ..checkers.analysis.timebase import campaign_start_ns
 from ..errors import UsageError
 from ..execution.recording.transcript import NOTE, READ, TRANSCRIPT_FILE, WROTE, TranscriptLine
 from ..history.folder import load_history
+from ..subjects.interface import find_subject
 from .printing import echo_line, print_json
 
 DIRECTION_KEYS = {READ: "input", WROTE: "effect", NOTE: "note"}
@@ -24,7 +25,9 @@ def print_transcript(run: Path, board: str | None, until_s: float | None, as_jso
     history = load_history(run, kinds=("boot",))
     if not (run / TRANSCRIPT_FILE).exists():
         reason = (
-            "an earlier release made it: run it again" if history.plan.get("program") else "its boards ran no program"
+            "an earlier release made it: run it again"
+            if find_subject(history.plan).has_transcript
+            else "its boards ran no program"
         )
         raise UsageError(f"--lines: {run} has no {TRANSCRIPT_FILE}; {reason}")
     board_names = [name for _, name, _ in history.manifest.get("roster", ())]

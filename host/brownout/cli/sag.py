@@ -16,7 +16,7 @@ from .progress import LiveProgress
 from .run import EXIT_CODES, out_option
 
 if TYPE_CHECKING:
-    from ..search.sags.band import VoltageBandSearch, VoltageRange
+    from ..subjects.own_firmware.sags.band import VoltageBandSearch, VoltageRange
 
 
 @click.command()
@@ -50,7 +50,7 @@ def sag(
     reports stored data. Exit code 3 means that no board lost data, but not all trials were run.
     """
     from .. import load_campaign, load_rig, runner
-    from ..search.sags import find
+    from ..subjects.own_firmware.sags import find
 
     low_s = parse_positive_duration(lasts, "--lasts")
     loaded_campaign, rig = load_campaign(campaign), load_rig(rig_name)

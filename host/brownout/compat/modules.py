@@ -26,6 +26,7 @@ PACKAGES = expand_rows(
         "labs": "outage sim=simulated",
         "output": "export live replay report",
         "subjects": "programs protocols shipped=bundled",
+        "subjects.own_firmware": "search.sags",
     }
 )
 
@@ -40,6 +41,8 @@ MODULES = expand_rows(
         " analysis.intervals=confidence analysis.lives=boots analysis.measures=run_metrics"
         " analysis.moments=timebase analysis.outside=uptime analysis.record=run_database"
         " checkers.run checkers.analysis.connectivity=timeline",
+        "checkers.outage": "checkers.analysis.answers checkers.analysis.expectations checkers.analysis.uptime"
+        " checkers.analysis.work_timeline",
         "cli": "cli.curve=explore cli.replay_shown=replay_output pytest_plugin",
         "cli.benchmarks": "bench.board_costs=chip bench.checkout=simulator bench.event_load=ingest"
         " bench.figures=measurements bench.growth=checking bench.load_costs=chip"
@@ -126,9 +129,11 @@ MODULES = expand_rows(
         " search.exhaustive_symmetry=steps search.exhaustive_ticks=steps"
         " search.exhaustive_words=messages sim.exhaustive=search sim.exhaustive_board=board"
         " sim.exhaustive_words=messages",
-        "search.sags": "search.sags.course=sag_run",
+        "subjects.own_firmware": "output.live.firmware=live_status output.report.excerpts output.report.outage=report"
+        " power_cuts.in_campaign=power_cut_search",
+        "subjects.own_firmware.sags": "search.sags.course=sag_run",
         "subjects.programs": "programs.begin=scaffold programs.children=processes programs.last_words=exit_reason"
-        " programs.storing=journal_store search.sweep.code_files",
+        " programs.storing=journal_store search.sweep.code_files checkers.side_channels",
         "subjects.protocols": "ballots=votes checkers.breaker=check_breaker"
         " checkers.breaker_answers=check_breaker_answers checkers.byzantine=check_byzantine"
         " checkers.byzantine_answers=check_byzantine_answers checkers.commit=check_commit"

@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import UsageError
+from ..subjects.interface import find_subject
 from .folder import MANIFEST, PLAN, REPORT, VERDICT, read_json_object
 from .in_progress import is_run_in_progress
 
 DEFAULT_RUNS_FOLDER = Path("runs")
 LATEST = "latest"
 BUNDLED_FIRMWARE = "shipped"  # the firmware name if the run specified none
-PREINSTALLED_FIRMWARE = "preinstalled"  # the firmware name if the boards were not flashed
 
 
 def list_run_folders(runs_folder: Path) -> list[Path]:
@@ -48,8 +48,8 @@ def newest_run_folder(runs_folder: Path = DEFAULT_RUNS_FOLDER) -> Path:
 
 def firmware_name(manifest: Mapping[str, Any]) -> str:
     """Returns the name of the --firmware folder, or `shipped`. For users' own firmware, returns the program's name."""
-    if isinstance(under_test := manifest.get("under_test"), Mapping):
-        return Path(under_test.get("program") or "").name or PREINSTALLED_FIRMWARE
+    if name := find_subject(manifest).firmware_name:
+        return name
     firmware_path = manifest.get("firmware")
     return Path(firmware_path).name if isinstance(firmware_path, str) and firmware_path else BUNDLED_FIRMWARE
 

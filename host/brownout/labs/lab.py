@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ..config.campaign.under_test import UnderTest
 from ..config.rig.file import PlannedBoard
+from ..config.rig.health_checks import BoardOverrides
 from ..config.rig.ledger import WearLedger
 from ..config.rig.sites import Sites
 from ..contracts import Progress, Switches
@@ -31,6 +31,18 @@ def wait_until(condition: Callable[[], bool], timeout_s: float, poll_interval_s:
 
 
 @dataclass(frozen=True)
+class ForeignBoards:
+    """What a lab has to know of boards that it can give no configuration."""
+
+    identities: Mapping[str, BoardOverrides]  # by board: the client id or address by which the broker knows it
+    broker_users: frozenset[str]  # the boards that cannot be judged without the broker
+    certificate: str  # PEM files for TLS between the broker and the boards; empty for no TLS
+    key: str
+    project: Mapping[str, Any]  # what virtual boards run, as fields of LabOptions
+    is_short_lived: bool  # the lab is one of many, so it is not worth an SSH server
+
+
+@dataclass(frozen=True)
 class LabSetup:
     """The settings of a lab that a run starts. directory: the lab's own. custom_protocols: file name -> text."""
 
@@ -40,7 +52,7 @@ class LabSetup:
     custom_protocols: Mapping[str, str]
     sites: Sites | None
     progress: Progress
-    under_test: UnderTest | None = None  # the boards' firmware, if it is not Brownout's
+    foreign: ForeignBoards | None = None  # set if the boards' firmware is not Brownout's
 
     @property
     def board_names(self) -> tuple[str, ...]:

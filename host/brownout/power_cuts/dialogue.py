@@ -6,9 +6,8 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from ..config.campaign.under_test import DEFAULT_RESTARTS_PATTERN
 from ..history.consoles import parser
-from ..util.patterns import TimeLimitedPattern, captured_key_values
+from ..util.patterns import DEFAULT_RESTARTS_PATTERN, TimeLimitedPattern, captured_key_values
 from .expected_values import FOUND, PROMISED, RESTART, RESTART_KEY, SAVING, ValueReport
 
 ReportPattern = re.Pattern[str] | TimeLimitedPattern

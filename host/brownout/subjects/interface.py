@@ -9,6 +9,7 @@ imported only when a campaign has its table. The defaults here suit a black box,
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import is_dataclass
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -19,6 +20,7 @@ from ..contracts import Support
 if TYPE_CHECKING:  # these layers are above this one, so only their types may be named
     from ..checkers.analysis.distribution import Duration
     from ..checkers.analysis.run import Run
+    from ..checkers.evidence import Findings
     from ..config.campaign.check_table import CheckRow
     from ..config.campaign.file import Campaign
     from ..config.campaign.planner import Plan
@@ -64,10 +66,17 @@ class Subject:
     why_judged_at_end = ""  # if set, no violation is found during a run, and --stop-at-violation says so
     lists_every_finding = False  # each finding is an incident of its own, and does not follow from the first
     crashes_show_on_console = False  # a crash is known only by what the board prints
+    has_transcript = False  # the lines that each board read and wrote are recorded, for `replay --lines`
+    firmware_name = ""  # what lists and comparisons of runs call its boards' software, if that is not Brownout's
     crash_prefix = "{board}:"  # what stands before the error of a crash
 
     def __init__(self, settings: Any = None) -> None:
         self.settings = settings
+
+    @property
+    def plan_fields(self) -> dict[str, Any]:
+        """The fields of a Campaign or a Plan that hold its table."""
+        return {} if self.keys is None else {"subject_tables": {self.keys.header.strip("[]"): self.settings}}
 
     # The campaign file.
 
@@ -79,6 +88,10 @@ class Subject:
     def format_tables(self, campaign: Campaign) -> list[str]:
         """The TOML tables that `parse_campaign` reads back, other than [campaign], faults and [checks]."""
         raise NotImplementedError
+
+    def describe_boards(self, campaign: Campaign) -> str:
+        """One line about the boards and the duration, for `brownout campaign show`."""
+        return f"{campaign.boards} boards; {campaign.duration_s:g} s"
 
     def with_other_duration(self, campaign: Campaign) -> Campaign:
         """Adapts a campaign whose duration `--for` changes."""
@@ -157,6 +170,10 @@ class Subject:
         """The rows of its checks, in the verdict's order. Those for the workload and the user's own check follow."""
         raise NotImplementedError
 
+    def report_void_faults(self, run: Run, findings: Findings) -> list[str]:
+        """For the check `faults`: reports the faults that were applied but cannot have acted. Returns their ids."""
+        return []
+
     def judge(self, run: Run) -> dict[str, Any] | None:
         """The contents of verdict.json, if the checks of `list_checks` do not give them."""
         return None
@@ -170,6 +187,10 @@ class Subject:
 
     def render_report(self, folder: Path, verdict: dict[str, Any]) -> str | None:
         """A page of its own; None for the usual one."""
+        return None
+
+    def create_live_section(self, plan: Mapping[str, Any]) -> Any:
+        """What the live page shows in place of votes and figures; see own_firmware/live_status.py. None: those."""
         return None
 
     def list_report_sections(self, run: Run, verdict: Mapping[str, Any]) -> list[tuple[str, str]]:
@@ -195,6 +216,6 @@ def list_subject_classes() -> list[type[Subject]]:
 def find_subject(tables: Mapping[str, Any]) -> Subject:
     """tables: the contents of plan.json, or the fields of a campaign or a plan."""
     for table in FOLDER_BY_TABLE:
-        if tables.get(table):
-            return find_subject_class(table)(tables[table])
+        if (settings := tables.get(table)) and (isinstance(settings, Mapping) or is_dataclass(settings)):
+            return find_subject_class(table)(settings)
     return find_subject_class(None)()

@@ -33,6 +33,7 @@ WALL_TIMEOUT_S = 20.0  # for systems that cannot limit processor time
 MAX_QUOTED_LENGTH = 120
 VALUE_GROUP = re.compile(r"value\d*")
 # Answers each request with a newline. The timer's signal ends the process, also if its parent is gone.
+DEFAULT_RESTARTS_PATTERN = r"(?i)^restarting\b|\brestarting\W*$"  # a line that announces a restart
 TRIAL_PROGRAM = f"""
 import re, signal, sys
 signal.signal(signal.SIGINT, signal.SIG_IGN)

@@ -3,8 +3,8 @@
 import json
 
 import pytest
-from brownout.search.sags import find
-from brownout.search.sags.band import SagOutcome, VoltageBandSearch
+from brownout.subjects.own_firmware.sags import find
+from brownout.subjects.own_firmware.sags.band import SagOutcome, VoltageBandSearch
 from cli_runner import run_in_process
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from brownout.search.sags.band import SagOutcome, SagTrial, VoltageBandSearch
+from brownout.subjects.own_firmware.sags.band import SagOutcome, SagTrial, VoltageBandSearch
 
 
 def simulate_trial(

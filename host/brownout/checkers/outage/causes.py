@@ -11,8 +11,8 @@ from ...history.consoles.tracebacks import LAB_FRAME, TRACEBACK_HEADER
 from ...history.types import MqttEventKind
 from ...on_gateway.devices.lwip import GIVES_UP_AFTER_S
 from ..analysis.run import Run
-from ..analysis.uptime import event_time_ns, sorted_board_events
-from ..analysis.work_timeline import WorkTimeline
+from .uptime import event_time_ns, sorted_board_events
+from .work_timeline import WorkTimeline
 
 CAUSE, REMEDY = "; usual cause: ", "; to fix: "  # how a finding ends
 GUIDE = "docs/guides/reconnecting.md"

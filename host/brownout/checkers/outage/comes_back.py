@@ -19,16 +19,6 @@ from ..analysis.boots import Outage
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
 from ..analysis.unplanned import SILENCE
-from ..analysis.uptime import (
-    NETWORK,
-    POWER,
-    event_time_ns,
-    find_console_gaps,
-    find_deep_sleep_wakes,
-    sorted_board_events,
-    under_test_config,
-)
-from ..analysis.work_timeline import BAD_NETWORK, OutagePeriod, OutageRecovery, WorkSilence, WorkTimeline
 from ..evidence import EvidenceSource, Findings
 from .causes import (
     REMEDY,
@@ -42,6 +32,16 @@ from .causes import (
 )
 from .retained_commands import RESTART_WINDOW_NS
 from .starved_boots import describe_starved_boots
+from .uptime import (
+    NETWORK,
+    POWER,
+    event_time_ns,
+    find_console_gaps,
+    find_deep_sleep_wakes,
+    sorted_board_events,
+    under_test_config,
+)
+from .work_timeline import BAD_NETWORK, OutagePeriod, OutageRecovery, WorkSilence, WorkTimeline
 from .wraps import explain_by_wrap, report_rushes
 
 WRONG = "a board did not work again in time after an outage, or stopped working without one"

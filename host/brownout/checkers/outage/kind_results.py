@@ -22,12 +22,12 @@ from ...config.faults.outage_kinds import (
 )
 from ...history.consoles.notices import is_end_of_program
 from ...history.types import DEAD_CONNECTION, Check, MqttEventKind, Verdict
-from ..analysis.expectations import CONNECT, BoardExpectations
 from ..analysis.run import Run
-from ..analysis.uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
 from .causes import CAUSE, REMEDY, STARTS_ONCE, describe_uncaught_exception, list_planned_faults
+from .expectations import CONNECT, BoardExpectations
 from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
+from .uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
 
 NOT_TRIED, NOT_APPLICABLE = "not tried", "not applicable"
 RESULTS = (NOT_APPLICABLE, "valid", NOT_TRIED, "unknown", "invalid")  # the worst last

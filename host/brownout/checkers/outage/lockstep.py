@@ -12,7 +12,7 @@ from ...config.faults.kinds import POWER_FAULTS, kinds_where
 from ...history.types import MqttEventKind
 from ..analysis.boots import Outage
 from ..analysis.run import Run
-from ..analysis.uptime import event_time_ns, sorted_board_events
+from .uptime import event_time_ns, sorted_board_events
 
 FLEET_WIDE_KINDS = kinds_where(lambda kind: kind.fails_fast)
 MIN_BOARDS = 3

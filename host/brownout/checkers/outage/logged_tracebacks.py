@@ -13,7 +13,7 @@ from typing import Any
 
 from ...history.consoles import notices
 from ..analysis.run import Run
-from ..analysis.uptime import sorted_board_events
+from .uptime import sorted_board_events
 
 TRACEBACK_ERROR = re.compile(r" \([^()]+:\d+\)$")  # as TracebackFinder words it
 

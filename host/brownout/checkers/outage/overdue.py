@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ..analysis.expectations import BoardExpectations, Expectation
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
 from ..evidence import Findings
+from .expectations import BoardExpectations, Expectation
 
 
 def report_if_overdue(

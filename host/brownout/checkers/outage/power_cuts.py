@@ -1,6 +1,6 @@
 """Reports the search of every state that a power cut can leave, for a campaign with `search_s`.
 
-The search runs after the faults, and leaves its summary in the manifest; see power_cuts/in_campaign.py.
+The search runs after the faults, and leaves its summary in the manifest; see subjects/own_firmware/power_cut_search.py.
 """
 
 from __future__ import annotations

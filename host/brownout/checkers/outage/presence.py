@@ -9,10 +9,10 @@ from __future__ import annotations
 from functools import partial
 
 from ...history.types import Check
-from ..analysis.expectations import CONFIGURATION, ONLINE, BoardExpectations, Expectation
 from ..analysis.run import Run
 from ..evidence import Findings
 from .causes import advise
+from .expectations import CONFIGURATION, ONLINE, BoardExpectations, Expectation
 from .overdue import report_if_overdue
 
 WRONG = "a board was back, but its last will remained its status, or the broker stayed without its configuration"

@@ -13,9 +13,7 @@ from ...config.campaign.under_test import TOPIC
 from ...config.faults.kinds import kind_named, kinds_where
 from ...history.types import Check, MqttEventKind
 from ...subjects.projects.imitated_links import IMITATED_LINK_NOTE, list_imitated_links
-from ..analysis.expectations import ALL_CONNECTIONS, CONNECT, BoardExpectations, Expectation
 from ..analysis.run import Run
-from ..analysis.uptime import event_time_ns, sorted_board_events, under_test_config
 from ..evidence import Findings
 from . import lockstep
 from .causes import (
@@ -25,9 +23,11 @@ from .causes import (
     explain_outage,
     find_last_faults,
 )
+from .expectations import ALL_CONNECTIONS, CONNECT, BoardExpectations, Expectation
 from .leaks import report_leak
 from .overdue import report_if_overdue
 from .restless import report_restless_connections
+from .uptime import event_time_ns, sorted_board_events, under_test_config
 
 WRONG = (
     "a board did not connect to its broker again, never stopped reconnecting, lost memory with each reconnect, or "

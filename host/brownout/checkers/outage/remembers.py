@@ -20,11 +20,11 @@ from ...config.faults.outage_kinds import FLICKER, OUTAGE_KINDS
 from ...history.types import BoardEvent, Check
 from ..analysis.interval_index import IntervalIndex
 from ..analysis.run import Run
-from ..analysis.uptime import find_console_gaps, find_unproven_power_cuts, sorted_board_events, under_test_config
 from ..evidence import Findings
 from .causes import explain_kind
 from .consoles import format_sample_lines
 from .promises import TRACKED_KINDS, ValueComparison, compare_stored_values, learn_value_patterns
+from .uptime import find_console_gaps, find_unproven_power_cuts, sorted_board_events, under_test_config
 from .value_patterns import ValuePattern
 
 WRONG = "after a restart, a board had lost a value that it had reported as stored"

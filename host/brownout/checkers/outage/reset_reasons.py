@@ -10,8 +10,8 @@ from ...history.consoles.parser import could_be_power_loss
 from ...history.types import BoardEvent, Check
 from ..analysis.interval_index import IntervalIndex
 from ..analysis.run import Run
-from ..analysis.uptime import find_unproven_power_cuts, sorted_board_events
 from ..evidence import Findings
+from .uptime import find_unproven_power_cuts, sorted_board_events
 
 WRONG = "a board reported a wrong reset reason after a power cut"
 

@@ -11,9 +11,9 @@ from itertools import groupby
 from ...history.types import BoardEvent, MqttEventKind
 from ..analysis.run import Run
 from ..analysis.run_index import BROKER_KINDS
-from ..analysis.uptime import NETWORK, POWER, event_time_ns, sorted_board_events
 from ..evidence import Findings
 from .causes import advise
+from .uptime import NETWORK, POWER, event_time_ns, sorted_board_events
 
 MIN_CLOSES_IN_A_ROW = 3
 HELD_FACTOR = 1.5  # before the outage it held a connection at least this much longer

@@ -8,10 +8,10 @@ from itertools import groupby
 from ...config.faults.kinds import kinds_where
 from ...history.types import BoardEvent, Check, MqttEventKind
 from ..analysis.run import Run
-from ..analysis.uptime import POWER, event_time_ns, find_deep_sleep_wakes, sorted_board_events, under_test_config
 from ..evidence import Findings
 from .causes import advise
 from .starved_boots import TOO_SLOW
+from .uptime import POWER, event_time_ns, find_deep_sleep_wakes, sorted_board_events, under_test_config
 
 WRONG = "a retained command restarted a board again each time that it subscribed"
 RESTART_WINDOW_NS = 10_000_000_000  # a restart this soon after a command is put down to it

@@ -9,8 +9,8 @@ from ...config.faults.kinds import FLICKER_KINDS
 from ...history.types import MqttEventKind
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
-from ..analysis.uptime import event_time_ns, sorted_board_events
-from ..analysis.work_timeline import WorkTimeline
+from .uptime import event_time_ns, sorted_board_events
+from .work_timeline import WorkTimeline
 
 TOO_SLOW = "the machine was too slow to say whether"
 MIN_FLICKER_PERIOD_S = 1.0  # quicker power cycles are not meant to let a board boot

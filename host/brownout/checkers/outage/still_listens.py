@@ -9,13 +9,13 @@ from functools import partial
 
 from ...config.faults.kinds import kinds_where
 from ...history.types import Check
-from ..analysis.answers import DELIVERY
-from ..analysis.expectations import ANSWER, BoardExpectations, Expectation
 from ..analysis.run import Run
-from ..analysis.uptime import find_console_gaps, sorted_board_events, under_test_config
 from ..evidence import Findings
+from .answers import DELIVERY
 from .causes import advise, find_last_faults, join_fault_names
+from .expectations import ANSWER, BoardExpectations, Expectation
 from .overdue import is_proven_by, report_if_overdue
+from .uptime import find_console_gaps, sorted_board_events, under_test_config
 
 WRONG = "a board that answered requests before an outage did not answer them after it"
 STATE_LOSING_KINDS = frozenset(kinds_where(lambda kind: kind.loses_sessions))

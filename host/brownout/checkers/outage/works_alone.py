@@ -10,7 +10,10 @@ from ...config.campaign.under_test import LINE
 from ...history.types import Check
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
-from ..analysis.uptime import (
+from ..evidence import EvidenceSource, Findings
+from .consoles import format_sample_lines
+from .promises import MAX_LINE_DELAY_NS
+from .uptime import (
     NETWORK,
     find_console_gaps,
     max_work_pause_ns,
@@ -18,10 +21,7 @@ from ..analysis.uptime import (
     sorted_board_events,
     under_test_config,
 )
-from ..analysis.work_timeline import OutagePeriod, WorkTimeline, merge_periods
-from ..evidence import EvidenceSource, Findings
-from .consoles import format_sample_lines
-from .promises import MAX_LINE_DELAY_NS
+from .work_timeline import OutagePeriod, WorkTimeline, merge_periods
 
 WRONG = "a board stopped its local work while it had no network"
 

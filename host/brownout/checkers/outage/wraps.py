@@ -12,8 +12,8 @@ from typing import NamedTuple
 from ...config.faults.kinds import WRAP_US_BY_COUNTER, WRAPS, kind_named
 from ...history.types import FaultStage
 from ..analysis.run import Run
-from ..analysis.uptime import sorted_board_events, under_test_config
 from ..evidence import Findings
+from .uptime import sorted_board_events, under_test_config
 
 USUAL_CAUSE = (
     "usual cause: it subtracts or compares counter values in a way that does not survive a wrap"

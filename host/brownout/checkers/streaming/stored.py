@@ -102,7 +102,7 @@ def finish_judging(folder: Path, plan: Mapping[str, Any], judge: Judge, reader: 
     run = Run(open_history(folder, manifest, plan, list(judge.gaps), list(document["coverage"]["events"])))
     checks, rows = [], find_rows(last_run)
     operation_rows = [row for row in rows if row.needs is Needs.OPERATIONS]
-    if operation_rows or plan.get("program"):
+    if operation_rows or run.subject.counts_messages_of_load:
         with_operations = load_history(folder, kinds=("boot",))
         checks += run_excusing_surroundings(Run(with_operations), partial(run_rows, operation_rows))
         document["metrics"] |= node_metrics(with_operations)

@@ -29,8 +29,8 @@ from ...util.toml_keys import (
 )
 from ...util.toml_reader import REQUIRED, TomlTable, short_repr, spelling_hint
 from ..faults import kinds
+from ..faults.topics import MAX_REQUEST_LENGTH, PUBLISH_TOPIC
 from ..faults.voltage import total_sag_duration_s
-from .under_test import MAX_REQUEST_LENGTH, PUBLISH_TOPIC
 
 MIN_FAULT_S = 0.01
 MAX_DURATION_S = 86_400.0

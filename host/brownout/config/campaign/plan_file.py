@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import fields
 from typing import Any
 
-from ...subjects.interface import FOLDER_BY_TABLE
-from ...subjects.programs.command import Program
+from ...subjects.interface import FOLDER_BY_TABLE, find_subject
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS
 from ..faults.planned import PlannedFault
 from ..rig.file import PlannedBoard
@@ -24,15 +22,14 @@ def read_plan(document: dict[str, Any]) -> Plan:
         "sites": None,
         **document,
     }
-    further_tables = (FOLDER_BY_TABLE.keys() & document.keys()) - {field.name for field in fields(Plan)}
-    subject_tables = {table: document.pop(table) for table in further_tables}
+    subject = find_subject(document)
+    document = {key: value for key, value in document.items() if key not in FOLDER_BY_TABLE}
     parsed_fields: dict[str, Any] = {
         "boards": tuple(PlannedBoard(**entry) for entry in document["boards"]),
         "faults": tuple(PlannedFault(**{**entry, "boards": tuple(entry["boards"])}) for entry in document["faults"]),
         "protocols": tuple(document["protocols"]),
         "sites": None if document["sites"] is None else Sites.from_json(document["sites"]),
-        "program": Program.from_json(document["program"]) if document.get("program") else None,
-        "subject_tables": subject_tables,
+        **subject.plan_fields,
         "network": Network.from_json(document["network"]) if "network" in document else None,
         "left_out": tuple(document.get("left_out", ())),
     }

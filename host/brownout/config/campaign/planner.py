@@ -16,7 +16,7 @@ from typing import Any
 
 from ...contracts import Support
 from ...errors import UsageError
-from ...subjects.interface import Subject, find_subject
+from ...subjects.interface import FOLDER_BY_TABLE, Subject, find_subject
 from ...subjects.programs.command import Program
 from ...subjects.protocols.registry import (
     PROTOCOLS,
@@ -94,20 +94,12 @@ class Plan:
         return {**self.timing, **protocol_config_entries(self.protocols, {**self.options, **extra_options})}
 
     def to_document(self) -> dict[str, Any]:
-        optional_fields = (
-            "sites",
-            "under_test",
-            "program",
-            "subject_tables",
-            "left_out",
-            "network",
-            "sim",
-        )  # written only if they are set
+        # These are written only if they are set.
+        optional_fields = ("sites", "left_out", "network", "sim", "subject_tables", *FOLDER_BY_TABLE)
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
-        if self.under_test is not None:
-            document["under_test"] = asdict(self.under_test)
+        document |= {name: asdict(table) for name in FOLDER_BY_TABLE if (table := vars(self).get(name)) is not None}
         document |= self.subject_tables
         if self.network is not None:
             document["network"] = self.network.to_json()
@@ -115,8 +107,6 @@ class Plan:
             document["sim"] = _to_sorted_json(self.sim)
         if self.left_out:
             document["left_out"] = list(self.left_out)
-        if self.program is not None:
-            document["program"] = asdict(self.program)
         return document | ({} if self.sites is None else {"sites": self.sites.to_json()})
 
 

@@ -20,6 +20,7 @@ from typing import Any
 from ...errors import UsageError
 from ...subjects.projects.library import is_index_url
 from ...subjects.projects.project import BOARDS
+from ...util.patterns import DEFAULT_RESTARTS_PATTERN as DEFAULT_RESTARTS_PATTERN
 from ...util.toml_keys import (
     BOOLEAN,
     CAMPAIGN_FILE,
@@ -37,6 +38,8 @@ from ...util.toml_keys import (
 )
 from ...util.toml_reader import TomlTable, short_repr
 from ..faults.outage_kinds import OUTAGE_KINDS
+from ..faults.topics import MAX_REQUEST_LENGTH as MAX_REQUEST_LENGTH
+from ..faults.topics import PUBLISH_TOPIC
 from ..rig.boards import BoardSpec
 from ..rig.health_checks import HEALTH_CHECK_KINDS as HEALTH_CHECK_KINDS
 from ..rig.health_checks import HTTP as HTTP
@@ -57,10 +60,8 @@ from ..rig.health_checks import TOPIC as TOPIC
 DEFAULT_PROMISED_PATTERN = r"^promised (?P<key>\S+) (?P<value>.*)"
 DEFAULT_FOUND_PATTERN = r"^found (?P<key>\S+) (?P<value>.*)"
 DEFAULT_SAVING_PATTERN = r"^saving (?P<key>\S+) (?P<value>.*)"
-DEFAULT_RESTARTS_PATTERN = r"(?i)^restarting\b|\brestarting\W*$"
 MAX_AWAITED_KEEP_ALIVE_S = 300  # without `notice_within_s`, a longer one gives no more time than this one
 UNANNOUNCED_NOTICE_S = 60  # the time to notice a dead connection without a keep-alive
-MAX_REQUEST_LENGTH = 400  # characters of a text or topic that the host sends
 MAX_SEARCH_S = 86_400
 MAX_FILE_LENGTH = 4096  # characters per file in [under_test.files]
 
@@ -211,14 +212,6 @@ def _read_existing_path(table: TomlTable, name: str, allowed: str) -> str:
     return str(path.absolute()) if text else ""
 
 
-def _read_publish_topic(table: TomlTable, name: str) -> str:
-    topic: str = table.get_text(name, max_length=MAX_REQUEST_LENGTH)
-    if {*topic} & {*"+#"}:
-        raise table.make_error("topic", short_repr(topic), "a topic to publish to, without + and #")
-    return topic
-
-
-PUBLISH_TOPIC = TEXT.read_by(_read_publish_topic)
 VALUE_PATTERN = PATTERN.read_by(read_regex, groups=("key", "value"))
 PEM_FILE = PATH.read_by(_read_existing_path, allowed="a PEM file")
 UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a test of your own firmware.", {

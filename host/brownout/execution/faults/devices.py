@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 from typing import Protocol, cast
 
-from ...config.campaign.under_test import UnderTest
 from ...history.types import FaultStage
 from .brokers import REFUSES_LOGINS, STALLED, BrokerMode, make_broker_poll, take_brokers
 from .holds import BROKER, RETAINED_MESSAGE
@@ -19,14 +18,15 @@ DROP_POLL_INTERVAL_S = 0.2
 
 
 class CommandingTestbed(Protocol):
-    under_test: UnderTest
+    @property
+    def back_within_s(self) -> float: ...
 
     def publish_retained_command(self, board: str, topic: str, text: str) -> bool:
         """Returns whether the broker passed the message on. An empty text removes the command."""
 
 
 def _attempt_timeout_ns(active: ActiveFault) -> int:
-    return int(max(REFUSAL_TIMEOUT_S, cast("CommandingTestbed", active.testbed).under_test.back_within_s) * 1e9)
+    return int(max(REFUSAL_TIMEOUT_S, cast("CommandingTestbed", active.testbed).back_within_s) * 1e9)
 
 
 def refuse_logins(active: ActiveFault) -> None:

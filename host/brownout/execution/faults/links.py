@@ -111,7 +111,7 @@ def _poll_link_counters(active: ActiveFault, rule_ids: set[str], deadline_ns: in
         stop.wait(min(POLL_INTERVAL_S, max(0.0, (deadline_ns - testbed.now_ns()) / 1e9)))
     counts = testbed.link.counts(rule_ids)
     if not is_proven:
-        # A program may have nothing to send. If it has another way to send, checkers/side_channels.py finds that.
+        # A program may have nothing to send. subjects/programs/side_channels.py finds other ways that it sends.
         is_fully_blocked = bool(counts) and blocks_all_messages(kind) and not any(count.passed for count in counts)
         is_proven = is_link_fault_proven(kind, _list_boards_to_prove(active, counts), counts) or (
             is_fully_blocked and testbed.may_send_nothing

@@ -93,6 +93,7 @@ class Recording:
     by_events: bool
     truncation_reason: str | None = None  # why the recording of a finished run could be read only in part
     events_on_disk: EventsOnDisk | None = None  # set for a long run, whose `history` has only the boot events
+    program_folder: str = ""  # where the boards' program is run, if they have one
 
 
 def require_replayable(folder: Path) -> None:
@@ -142,7 +143,10 @@ def read_recording(folder: Path, program_folder: Path | None = None) -> Recordin
     source_hash, by_events = str(boards_json["source"]), bool(boards_json["by_events"])
     is_complete = not tap_errors or not history.manifest.get("finished")
     truncation_reason = None if is_complete else tap_errors[0]
-    return Recording(folder, history, boards, contents, source_hash, by_events, truncation_reason, events_on_disk)
+    working_folder = "" if program is None else str(program_folder or program.folder)
+    return Recording(
+        folder, history, boards, contents, source_hash, by_events, truncation_reason, events_on_disk, working_folder
+    )
 
 
 class RecordedPieces:

@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Any
 
-from ...config.campaign.planner import Plan
-from ...config.campaign.under_test import TOPIC
 from ...contracts import Gateway
 from ...errors import RigError
 from ...hardware.gateway.certificates import SERVER_NAME
@@ -24,18 +22,6 @@ from .links import PROXY_TIMEOUT_S
 
 LOGIN_FLAGS = 0xC2  # a user, a password and a clean session
 REFUSAL_CODES = (b"\x04", b"\x05")  # CONNACK's "bad user name or password" and "not authorised"
-PROXY_KINDS = frozenset(("broker_off", "broker_refuse", "broker_drop", "retained_command", "loss", "delay"))
-
-
-def needs_device_proxy(plan: Plan, bed: str, kinds_by_tc: Collection[str]) -> bool:
-    """Whether the plan has a fault of this proxy, or a topic that the access list for Brownout's firmware drops."""
-    under_test = plan.under_test
-    assert under_test is not None
-    checks = [check for board in plan.boards for check in under_test.health_checks(board.name).values()]
-    topics = [text for kind, text in checks if kind == TOPIC] + ([under_test.ask.topic] if under_test.ask else [])
-    has_proxy_fault = any(fault.kind in PROXY_KINDS and fault.kind not in kinds_by_tc for fault in plan.faults)
-    has_proxy_fault |= any("way" in fault.parameters for fault in plan.faults)
-    return has_proxy_fault or any(topic and not topic.startswith(f"{bed}/") for topic in topics)
 
 
 def is_device_login_refused(address: tuple[str, int], ca: str, board: str, password: str) -> bool:

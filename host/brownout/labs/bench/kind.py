@@ -43,7 +43,7 @@ class BenchKind(FlashedLabKind):
             if setup is not None:
                 lab.undo_faults_if_host_dies(setup.board_names)
                 self._warn_of_computers(setup)
-            if setup is not None and setup.under_test is not None:
+            if setup is not None and setup.foreign is not None:
                 lab.prepare_for_devices()
             yield lab
 

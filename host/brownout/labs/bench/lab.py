@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec, WearLedger
 from ...contracts import CommandResult, Gateway, Power, Switches
@@ -42,7 +41,7 @@ from ..virtual.switches import LabControlClient
 from . import BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
 from .broker import BenchBroker, find_broker_unit, guard_file, revival_commands
-from .devices import DeviceBroker, DeviceEvents, is_device_login_refused, needs_device_proxy
+from .devices import DeviceBroker, DeviceEvents, is_device_login_refused
 from .hub_discovery import open_wired_outlets
 from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
@@ -236,11 +235,6 @@ class BenchLab(Lab):
         self._counts_syns = self._choose_proxy(DEVICES).get("counts_syns", False)
         gateway = self._exit_stack.enter_context(closing(open_gateway(self.rig.gateways[self.spec.links.gateway])))
         self.device_events = DeviceEvents(gateway, self.spec.links.control)
-
-    def require_device_support(self, plan: Plan) -> None:
-        """Raises RigError if the plan needs the proxy for users' own firmware, and the gateway lacks it."""
-        if self.device_proxy_problem and needs_device_proxy(plan, self.rig.bed, self.spec.links.by_tc):
-            raise RigError(self.device_proxy_problem)
 
     def fetch_device_events(self) -> list[dict[str, Any]]:
         return [] if self.device_events is None else self.device_events.fetch()

@@ -19,7 +19,7 @@ from typing import Any
 
 from ...config.rig.boards import BoardSpec
 from ...config.rig.file import Rig
-from ...config.rig.health_checks import TOPIC, BoardOverrides
+from ...config.rig.health_checks import BoardOverrides
 from ...config.rig.ledger import WearLedger
 from ...contracts import Gateway, LinkCount, Power, PowerState, Switches
 from ...errors import RigError, UsageError
@@ -129,10 +129,10 @@ class DeskLab(Lab):
         """Starts the broker and the links for a run's boards."""
         setup.directory.mkdir(parents=True, exist_ok=True)
         networked_boards = [name for name in setup.board_names if name not in setup.serial_only_boards]
-        self._runs_custom_firmware = setup.under_test is not None
+        self._runs_custom_firmware = setup.foreign is not None
         boards_by_client_key: dict[str, str] = {}
-        if setup.under_test is not None:
-            identities = {name: setup.under_test.board_overrides(name) for name in setup.board_names}
+        if setup.foreign is not None:
+            identities = setup.foreign.identities
             networked_boards = [
                 name
                 for name, identity in identities.items()
@@ -164,8 +164,8 @@ class DeskLab(Lab):
             listen=self._listen_address,
             passwords=passwords_path,
             foreign=self._runs_custom_firmware,
-            certificate=setup.under_test.certificate if setup.under_test else "",
-            key=setup.under_test.key if setup.under_test else "",
+            certificate=setup.foreign.certificate if setup.foreign else "",
+            key=setup.foreign.key if setup.foreign else "",
             ports={board.name: board.mqtt_port for board in fixed_port_boards},
             addresses=boards_by_client_key,
         )
@@ -173,7 +173,7 @@ class DeskLab(Lab):
 
     def _probe_mqtt_port(self, board: BoardSpec, setup: LabSetup) -> bool:
         """Whether the board's MQTT port is free. If not, raises RigError unless the board needs no broker."""
-        assert setup.under_test is not None
+        assert setup.foreign is not None
         try:
             for host in {self._listen_address, "127.0.0.1"}:
                 socket.create_server((host, board.mqtt_port)).close()
@@ -182,8 +182,7 @@ class DeskLab(Lab):
                 f"the run's broker cannot listen on {self._listen_address}:{board.mqtt_port}"
                 f" ({os.strerror(error.errno or 0)})"
             )
-            health_check_kinds = [kind for kind, _text in setup.under_test.health_checks(board.name).values()]
-            if TOPIC in health_check_kinds or setup.under_test.board_overrides(board.name).client_id:
+            if board.name in setup.foreign.broker_users:
                 raise RigError(
                     f"{problem}; stop what listens there, such as another mosquitto, or change `mqtt_port` of "
                     f"{board.name} or [broker] `host` in {self.rig.source}"

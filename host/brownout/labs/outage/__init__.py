@@ -10,6 +10,7 @@ from ...config.campaign.under_test import NETWORK_KINDS
 from ...config.rig.file import Rig
 from ...contracts import Progress
 from ...errors import UsageError
+from ...subjects.projects.project import find_start
 from ..bench import BenchSpec
 from ..emulated import ChipSpec
 from ..kinds import lab_kind_for
@@ -42,6 +43,13 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
             "boards on a bench use the bench's own broker, so `certificate` and `key` in [under_test] do not apply"
         )
     lab_kind_for(rig).validate_plan(plan, trust_switches=trust_switches)
+    if runs_project:
+        if not plan.under_test.program:
+            raise UsageError(
+                "virtual boards need firmware: `program` in [under_test], a folder with a main.py; or `run` in the "
+                "[virtual] table of a rig file, the command of an emulator"
+            )
+        find_start(Path(plan.under_test.program))
 
 
 def command_for_search(rig: Rig) -> BoardCommand:

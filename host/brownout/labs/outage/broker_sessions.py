@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from paho.mqtt.client import topic_matches_sub
 
-from ...checkers.analysis.expectations import CONFIGURATION_TOPIC
+from ...checkers.outage.expectations import CONFIGURATION_TOPIC
 from ...config.campaign.under_test import UnderTest
 from ...history.types import DEAD_CONNECTION, MqttEventKind
 

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from ...checkers.analysis.expectations import BIRTH_TOPIC
+from ...checkers.outage.expectations import BIRTH_TOPIC
 from ...config.campaign.under_test import LINE, MAX_REQUEST_LENGTH, PeriodicRequest, UnderTest
 from .listening import ObservedMqttClient, OutputCapture
 from .suggestions import device_name_in_topic

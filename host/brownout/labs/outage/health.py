@@ -52,6 +52,10 @@ class HealthCheckMixin:
     under_test: UnderTest
     requester: PeriodicRequester
 
+    @property
+    def back_within_s(self) -> float:
+        return self.under_test.back_within_s
+
     @contextmanager
     def _board_event_condition(self) -> Iterator[Any]:
         """Yields a condition that is notified by every board event."""

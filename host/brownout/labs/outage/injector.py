@@ -11,7 +11,7 @@ from __future__ import annotations
 import threading
 from typing import Any
 
-from ...checkers.analysis.work_timeline import DISTURBING_KINDS
+from ...checkers.outage.work_timeline import DISTURBING_KINDS
 from ...config.faults.kinds import KINDS, POWERS_OFF
 from ...config.faults.planned import PlannedFault
 from ...execution.faults.injector import POLL_INTERVAL_S, FaultInjector

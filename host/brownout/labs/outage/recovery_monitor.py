@@ -11,8 +11,8 @@ import threading
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from ...checkers.analysis.expectations import CONNECT, EVENT_KINDS, Expectation, ExpectationTracker
-from ...checkers.analysis.uptime import RecoveryTimeout, max_work_pause_ns, required_steady_work_ns
+from ...checkers.outage.expectations import CONNECT, EVENT_KINDS, Expectation, ExpectationTracker
+from ...checkers.outage.uptime import RecoveryTimeout, max_work_pause_ns, required_steady_work_ns
 from ...config.campaign.under_test import UnderTest
 from ...history.types import DEAD_CONNECTION, BoardEvent, MqttEventKind
 from .observer import BoardObserver

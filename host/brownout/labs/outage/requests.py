@@ -10,7 +10,7 @@ from ...config.campaign.workload import WorkloadPlan
 from ...util.clock import Signal, Task
 
 GOLDEN_RATIO = 1.618034  # its multiples spread evenly over the fractions
-MAX_LATENESS = 0.5  # of the period; see checkers/analysis/answers.py for why the intervals are uneven
+MAX_LATENESS = 0.5  # of the period; see checkers/outage/answers.py for why the intervals are uneven
 Publish = Callable[[str, str, bool], None]  # topic, text, retain
 
 

@@ -34,10 +34,11 @@ from ...hardware.transport.telemetry import Telemetry
 from ...history.types import BoardEvent
 from ..bench.lab import BenchLab
 from ..bench.power import BenchPower
-from ..lab import Lab, LabSetup
+from ..lab import Lab
 from ..virtual.switches import fetch_link_events
 from ..watched_rig import WatchedRig
 from .health import HealthCheckMixin
+from .lab_needs import build_lab_setup, needs_device_proxy
 from .observer import BoardObserver
 from .requests import Publish, fill_placeholders
 from .switches import OUTPUT_DRAIN_NS, ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
@@ -74,10 +75,14 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         return self
 
     def _bring_up_boards(self) -> None:
-        setup = LabSetup(self.directory / "lab", self.boards, self.seed, {}, None, self.progress, self.under_test)
+        setup = build_lab_setup(self.under_test, self.directory / "lab", self.boards, self.seed, self.progress)
         lab = self.acquire_lab(setup)
-        if isinstance(lab, BenchLab):
-            lab.require_device_support(self._plan)
+        if (
+            isinstance(lab, BenchLab)
+            and lab.device_proxy_problem
+            and needs_device_proxy(self._plan, self.rig.bed, lab.spec.links.by_tc)
+        ):
+            raise RigError(lab.device_proxy_problem)
         self.names = tuple(board.name for board in self.boards)
         power = self.power
         self._wrap_switches_with_observer()

@@ -28,11 +28,12 @@ from ...history.consoles.tracebacks import TRACEBACK_HEADER, without_lab_frames
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import HOST
 from ...subjects.projects.missing import explain_missing_part
-from ..lab import Lab, LabSetup
+from ..lab import Lab
 from ..virtual.kind import VirtualKind
 from ..virtual.switches import fetch_link_events
 from . import command_topics
 from .health import describe_unsupported_protocol, require_capable_broker
+from .lab_needs import build_lab_setup
 from .listening import MAX_ENTRIES, OutputCapture
 from .requests import request_lateness
 from .suggestions import MAX_LOCAL_PERIOD_S, MIN_OFFLINE_LINES, Suggestion, build_suggestions
@@ -77,9 +78,7 @@ def try_virtual_boards(
     before = os.times()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
-        setup = LabSetup(
-            folder, choose_boards(rig, "outage", board_count, 0, 0), 1, {}, None, quiet, options.under_test
-        )
+        setup = build_lab_setup(options.under_test, folder, choose_boards(rig, "outage", board_count, 0, 0), 1, quiet)
         lab = stack.enter_context(lab_kind.open_lab("brownout new outage", setup))
         capture = TrialRun(rig, lab, [*setup.board_names], options, notify, stack).run()
     after = os.times()

@@ -25,7 +25,9 @@ class RecordedSimTestbed(SimTestbed):
 
     def __init__(self, plan: Plan, rig: Rig, directory: Path, noise: NetworkNoise | None = None) -> None:
         self.recording_writer = RecordingWriter(directory, lambda: self.engine.now_ns, by_events=False)
-        self.transcript = TranscriptWriter(directory, lambda: self.engine.now_ns) if plan.program else None
+        self.transcript = (
+            TranscriptWriter(directory, lambda: self.engine.now_ns) if plan.subject.has_transcript else None
+        )
         super().__init__(plan, rig, noise=noise, factories=self._recording_factories)
 
     def _recording_factories(self, config: Mapping[str, Any]) -> BoardFactories:

@@ -23,6 +23,7 @@ from ...errors import RigError
 from ...history.events import SERIAL
 from ...history.types import Crash
 from ...on_gateway.links.rules import HOST
+from ...subjects.programs.command import Program
 from ...subjects.programs.lines import ProgramError
 from ...subjects.programs.maelstrom import TOPOLOGIES, MaelstromClients, MaelstromMessage, format_excerpt, parse_message
 from ...subjects.programs.maelstrom_services import create_services
@@ -212,15 +213,14 @@ class MaelstromWorld(SimWorld):
 
     engine: RealTimeEngine
 
-    def __init__(self, plan: Plan, *arguments: Any) -> None:
-        assert plan.program is not None
+    def __init__(self, program: Program, plan: Plan, *arguments: Any) -> None:
         self.message_count = 0  # between nodes, and between nodes and services
         self._board_by_node_id = {maelstrom_node_id(board.board): board.name for board in plan.boards}
-        self._topology = TOPOLOGIES[plan.program.topology](list(self._board_by_node_id))
+        self._topology = TOPOLOGIES[program.topology](list(self._board_by_node_id))
         if plan.network is not None and (neighbours := plan.network.neighbours):
             nodes = {board: node for node, board in self._board_by_node_id.items()}
             self._topology = {node: [nodes[other] for other in neighbours[board]] for board, node in nodes.items()}
-        self._latency_ns = int(plan.program.latency_ms * 1e6)  # clients have none, as in Maelstrom
+        self._latency_ns = int(program.latency_ms * 1e6)  # clients have none, as in Maelstrom
         self._services = create_services(plan.seed)
         self._maelstrom_clients = MaelstromClients(plan.workload.get("model") or "lin-kv")
         super().__init__(*arguments)
@@ -328,7 +328,7 @@ class MaelstromTestbed(ProgramTestbed):
         return has_booted
 
     def _make_world(self, *arguments: Any) -> SimWorld:
-        return MaelstromWorld(self.plan, *arguments)
+        return MaelstromWorld(self.program, self.plan, *arguments)
 
     def _make_board(self, world: Any, name: str, config: dict[str, Any], *_others: object) -> SimBoard:
         folder, log_path = self.directory / "lab" / name, self.directory / "serial" / f"{name}.log"

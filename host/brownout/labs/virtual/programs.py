@@ -16,6 +16,7 @@ from ...config.rig.file import Rig
 from ...execution.cluster_state import READY_TIMEOUT_S
 from ...execution.recording.transcript import TranscriptWriter
 from ...hardware.transport.host_lag import HostLagMonitor
+from ...subjects.programs.command import Program
 from ..processor_time import (
     POLL_INTERVAL_S,
     StarvationMonitor,
@@ -33,9 +34,8 @@ class ProgramTestbed(SimTestbed):
 
     engine: RealTimeEngine
 
-    def __init__(self, plan: Plan, rig: Rig, directory: Path) -> None:
-        assert plan.program is not None
-        self.program = plan.program
+    def __init__(self, program: Program, plan: Plan, rig: Rig, directory: Path) -> None:
+        self.program = program
         self.directory = directory
         super().__init__(plan, rig)
         self._transcript = TranscriptWriter(directory, self.now_ns)

@@ -32,7 +32,7 @@ from ...history.in_progress import NEWS, JsonLinesTail, is_process_alive, is_run
 from ...history.reader import iter_table_events
 from ...history.types import EXAMINATION_KEY
 from ...history.writer import EVENT_FIELD_NAMES
-from .firmware import check_partial_run
+from ...subjects.own_firmware.live_status import check_partial_run
 from .state import LiveState
 from .viewer_queue import ViewerQueue
 

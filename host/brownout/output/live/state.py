@@ -22,11 +22,12 @@ from ...config.faults.planned import PlannedFault, link_rules
 from ...config.rig.sites import Sites
 from ...history.events import BootArrivals
 from ...history.types import DIGEST_CHANGES_KEY, NOT_TESTED, FaultStage, check_status
+from ...subjects.interface import find_subject
+from ...subjects.own_firmware.live_status import FirmwareStatus
 from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...subjects.protocols.votes import VoteStep
 from ..report.convergence import describe_headline_figures
 from ..story.words import ShortNames
-from .firmware import FirmwareStatus
 from .site_links import site_fault_rules
 from .time_series import LatencyHistogram, TimeSeries
 from .votes import VoteTracker
@@ -133,8 +134,8 @@ class LiveState:
     def on_plan(self, plan: Mapping[str, Any]) -> None:
         self.run["duration_s"] = plan.get("duration_s")
         protocols = plan.get("protocols", DEFAULT_PROTOCOLS)
-        if plan.get("under_test") and self.firmware is None:
-            self.firmware = FirmwareStatus(plan)
+        if self.firmware is None:
+            self.firmware = find_subject(plan).create_live_section(plan)
         self._has_voting_log = bool(filter_protocols(lambda protocol: protocol.acts_as == "vote", protocols))
         logging_protocols = filter_protocols(lambda protocol: protocol.told, protocols)
         self._logged_events = {

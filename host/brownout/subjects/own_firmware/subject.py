@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from ...labs.kinds import RunSetup
     from ...util.toml_reader import TomlTable
 
+PREINSTALLED_FIRMWARE = "preinstalled"  # its name, if the boards had it before the run
 CHECK_NAMES = (
     *("comes_back", "remembers", "reconnects", "works_alone"),
     *("reset_reasons", "still_listens", "presence", "retained_commands"),
@@ -48,10 +49,15 @@ class OwnFirmware(Subject):
         super().__init__(settings)
         self._values = vars(settings) if isinstance(settings, UnderTest) else settings
         self.needs_virtual_boards = bool(self._values.get("program"))
+        self.firmware_name = Path(self._values.get("program") or "").name or PREINSTALLED_FIRMWARE
 
     @cached_property
     def under_test(self) -> UnderTest:
         return self.settings if isinstance(self.settings, UnderTest) else UnderTest.from_json(self.settings)
+
+    @property
+    def plan_fields(self) -> dict[str, Any]:
+        return {"under_test": self.under_test}
 
     @classmethod
     def parse_campaign(cls, document: TomlTable) -> Campaign:
@@ -59,6 +65,12 @@ class OwnFirmware(Subject):
 
     def format_tables(self, campaign: Campaign) -> list[str]:
         return [format_under_test(self.under_test)]
+
+    def describe_boards(self, campaign: Campaign) -> str:
+        kind, text = self.under_test.works
+        return (
+            f"{campaign.boards} unmodified boards; this {kind} shows that they work: {text}; {campaign.duration_s:g} s"
+        )
 
     def with_other_duration(self, campaign: Campaign) -> Campaign:
         """A duration is that of a single timeline, so there are no trials."""
@@ -114,7 +126,7 @@ class OwnFirmware(Subject):
         if not self.under_test.search_s:
             return False
         from ...checkers.outage.power_cuts import MANIFEST_KEY
-        from ...power_cuts.in_campaign import search_in_campaign
+        from .power_cut_search import search_in_campaign
 
         folder = setup.directory
         summary = search_in_campaign(setup.plan, rig, folder, setup.progress)
@@ -149,9 +161,14 @@ class OwnFirmware(Subject):
         document["provisions"] = provisions.build_provision_rows(checks, document["outages"])
 
     def render_report(self, folder: Path, verdict: dict[str, Any]) -> str | None:
-        from ...output.report.outage import render_outage_report
+        from .report import render_outage_report
 
         return render_outage_report(folder, verdict) if "provisions" in verdict else None
+
+    def create_live_section(self, plan: Mapping[str, Any]) -> Any:
+        from .live_status import FirmwareStatus
+
+        return FirmwareStatus(plan)
 
 
 SUBJECT = OwnFirmware

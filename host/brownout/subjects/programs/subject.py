@@ -18,6 +18,8 @@ from .maelstrom import OPERATION_FORMATS
 from .protocol import PROGRAM, program_options, register_program_protocol
 
 if TYPE_CHECKING:
+    from ...checkers.analysis.run import Run
+    from ...checkers.evidence import Findings
     from ...config.campaign.planner import Plan
     from ...config.rig.file import Rig
     from ...execution.clients import Workload
@@ -40,6 +42,7 @@ class Programs(Replicas):
     needs_virtual_boards = True
     stores_by_itself = True
     has_message_bodies = True
+    has_transcript = True
     crash_prefix = "{board}:"
 
     def __init__(self, settings: Program | Mapping[str, Any]) -> None:
@@ -50,6 +53,10 @@ class Programs(Replicas):
         if self._is_maelstrom:
             self.why_not_simulated = "its boards ran Maelstrom nodes, which run only in real time"
             self.counts_messages_of_load = True
+
+    @property
+    def plan_fields(self) -> dict[str, Any]:
+        return {"program": self.program}
 
     @classmethod
     def parse_campaign(cls, document: TomlTable) -> Campaign:
@@ -108,7 +115,7 @@ class Programs(Replicas):
         from ...labs.virtual.maelstrom import MaelstromTestbed
 
         testbed_class = MaelstromTestbed if self._is_maelstrom else JsonLinesTestbed
-        return testbed_class(setup.plan, rig, setup.directory)
+        return testbed_class(self.program, setup.plan, rig, setup.directory)
 
     def choose_clients(self) -> type[Workload]:
         from ...execution.program_clients import ChunkedReplyWorkload, JsonWorkload
@@ -117,6 +124,11 @@ class Programs(Replicas):
 
     def list_digest_protocols(self, protocols: Sequence[str]) -> Sequence[str]:
         return super().list_digest_protocols(protocols) if self.program.same is False else protocols
+
+    def report_void_faults(self, run: Run, findings: Findings) -> list[str]:
+        from .side_channels import report_side_channel
+
+        return report_side_channel(run, findings)
 
 
 SUBJECT = Programs

@@ -36,6 +36,12 @@ class Replicas(Subject):
 
         return format_replica_tables(campaign)
 
+    def describe_boards(self, campaign: Campaign) -> str:
+        return (
+            f"{campaign.voters} voters, {campaign.learners} learners, {campaign.serial_only} of them on serial only; "
+            f"{campaign.duration_s:g} s; protocols {', '.join(campaign.protocols)}"
+        )
+
     def validate_plan(self, plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
         from ...labs.kinds import lab_kind_for
 

@@ -1,7 +1,7 @@
 """Which of two lines that both show the requests' numbers a board is held to."""
 
 import pytest
-from brownout.checkers.analysis.answers import ECHO, AnswerFinder
+from brownout.checkers.outage.answers import ECHO, AnswerFinder
 from brownout.config.campaign.under_test import PeriodicRequest
 
 MS = 1_000_000

@@ -12,8 +12,8 @@ from pathlib import Path
 import brownout
 import pytest
 from brownout.checkers import crashes, promises, sites, voting
-from brownout.checkers.analysis import failover, reroutes, run, run_index, unplanned, work_timeline
-from brownout.checkers.outage import lockstep, reconnects
+from brownout.checkers.analysis import failover, reroutes, run, run_index, unplanned
+from brownout.checkers.outage import lockstep, reconnects, work_timeline
 from brownout.compat import left
 from brownout.config.faults import kinds
 from brownout.config.faults.kinds import KINDS

@@ -13,10 +13,10 @@ import pytest
 from brownout.checkers import check_run_folder
 from brownout.history.folder import VERDICT, RunFolder
 from brownout.history.runs import summarize_campaigns, summarize_runs
-from brownout.output.live.firmware import check_partial_run
 from brownout.output.live.state import LiveState
 from brownout.output.live.terminal import render_dashboard
 from brownout.output.report import write_report
+from brownout.subjects.own_firmware.live_status import check_partial_run
 from eventful_runs import write_run_folder
 from outage_nights import BACKTRACE, script_outage_night
 from outage_script import OutageScript

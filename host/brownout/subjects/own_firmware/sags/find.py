@@ -13,13 +13,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from ...config.campaign.file import Campaign, FaultSpec
-from ...config.campaign.planner import plan
-from ...config.campaign.toml_format import format_campaign
-from ...config.rig.file import Rig
-from ...contracts import Progress
-from ...errors import UsageError
-from ...util.earlier_files import write_and_keep_earlier
+from ....config.campaign.file import Campaign, FaultSpec
+from ....config.campaign.planner import plan
+from ....config.campaign.toml_format import format_campaign
+from ....config.rig.file import Rig
+from ....contracts import Progress
+from ....errors import UsageError
+from ....util.earlier_files import write_and_keep_earlier
 from .band import SagTrial, VoltageBandSearch
 from .sag_run import FALL_TIME_S, SagSearchSession, trial_faults
 

@@ -13,10 +13,10 @@ from typing import Any
 
 from ...checkers import check_to_json, run_checks
 from ...checkers.analysis.timebase import TimeConverter
-from ...checkers.analysis.uptime import max_work_pause_ns
+from ...checkers.outage.uptime import max_work_pause_ns
 from ...history.folder import load_history
-from ..report import incidents
-from ..report.time_format import format_duration
+from ...output.report import incidents
+from ...output.report.time_format import format_duration
 
 MAX_FINDING_GROUPS = 20  # the most groups of findings shown per check
 MAX_EVENT_DELAY_NS = 1_000_000_000  # how late events may reach the file

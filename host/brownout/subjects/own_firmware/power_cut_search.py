@@ -12,23 +12,23 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from ..config.campaign.planner import Plan
-from ..config.campaign.under_test import UnderTest
-from ..config.rig.file import Rig
-from ..contracts import Progress, quiet
-from ..errors import RigError, UsageError
-from ..labs.lab import LabSetup
-from ..labs.outage import command_for_search
-from ..labs.outage.testbed import fill_placeholders
-from ..labs.virtual.command import BoardCommand
-from ..labs.virtual.kind import VirtualKind
-from ..util.patterns import TimeLimitedPattern
-from .command_runner import search_command
-from .dialogue import Dialogue
-from .engine import SearchOptions
-from .flash_file import FlashFileTarget
-from .report import command_for_cut, describe_result, write_run_folder
-from .result import PowerCutResult, describe_mildest_cut, first_cut_per_damage_kind
+from ...config.campaign.planner import Plan
+from ...config.campaign.under_test import UnderTest
+from ...config.rig.file import Rig
+from ...contracts import Progress, quiet
+from ...errors import RigError, UsageError
+from ...labs.lab import LabSetup
+from ...labs.outage import command_for_search
+from ...labs.outage.testbed import fill_placeholders
+from ...labs.virtual.command import BoardCommand
+from ...labs.virtual.kind import VirtualKind
+from ...power_cuts.command_runner import search_command
+from ...power_cuts.dialogue import Dialogue
+from ...power_cuts.engine import SearchOptions
+from ...power_cuts.flash_file import FlashFileTarget
+from ...power_cuts.report import command_for_cut, describe_result, write_run_folder
+from ...power_cuts.result import PowerCutResult, describe_mildest_cut, first_cut_per_damage_kind
+from ...util.patterns import TimeLimitedPattern
 
 SEARCH_FOLDER = "power-cuts"  # within the run's folder
 TIME_AFTER_FINDING_S = 10.0  # by then the verdict is settled

@@ -11,23 +11,21 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import cache
 
-from ..config.faults.kinds import PAIR_CUT_KINDS
-from ..consistency.workloads import MODELS
-from ..consistency.workloads.counter import COUNTER, parse_counter_value
-from ..consistency.workloads.data_flow import list_seen_values, list_written_values
-from ..history.types import CARRIED_KEY, Operation
-from .analysis.link_faults import CUT, Link
-from .analysis.run import Run
-from .analysis.timeline import Period
-from .evidence import Findings
+from ...checkers.analysis.link_faults import CUT, Link
+from ...checkers.analysis.run import Run
+from ...checkers.analysis.timeline import Period
+from ...checkers.evidence import Findings
+from ...config.faults.kinds import PAIR_CUT_KINDS
+from ...consistency.workloads import MODELS
+from ...consistency.workloads.counter import COUNTER, parse_counter_value
+from ...consistency.workloads.data_flow import list_seen_values, list_written_values
+from ...history.types import CARRIED_KEY, Operation
 
 SLACK_NS = 50_000_000  # a fault is recorded as healed a moment after its rules were removed
 
 
 def report_side_channel(run: Run, findings: Findings) -> list[str]:
     """Reports the first value that went from board to board without a message. Returns the faults that this voids."""
-    if not run.history.plan.get("program"):
-        return []
     link_faults = [fault for fault in run.timeline.link_faults if not fault.frozen]
     fault_ids = [
         outage.fault for outage in run.outages_in_piece if any(fault.fault == outage.fault for fault in link_faults)

@@ -13,13 +13,13 @@ from typing import Any
 from markupsafe import Markup
 
 from ...checkers.analysis.run import Run
-from ...checkers.analysis.uptime import POWER, find_power_network_intervals, sorted_board_events, under_test_config
-from ...checkers.analysis.work_timeline import WorkTimeline
 from ...checkers.outage.kind_results import format_back_after
+from ...checkers.outage.uptime import POWER, find_power_network_intervals, sorted_board_events, under_test_config
+from ...checkers.outage.work_timeline import WorkTimeline
 from ...history.folder import TRIALS_KEY, load_history
-from . import incidents, page, svg, timelines
+from ...output.report import incidents, page, svg, timelines
+from ...output.report.time_format import format_duration
 from .excerpts import BoardOutputExcerpter
-from .time_format import format_duration
 
 LANE_HEIGHT = 30.0
 LONG_RUN_LANE_HEIGHT = 46.0

@@ -12,7 +12,7 @@ from ...config.campaign.under_test import UnderTest
 from ...config.faults.kinds import CABLE_KINDS, POWER_FAULTS
 from ...history.consoles.parser import classify_reset_reason
 from ...history.types import DEAD_CONNECTION, BoardEvent, MqttEventKind
-from .run import Run
+from ..analysis.run import Run
 
 POWER, NETWORK = "power", "network"
 RECORDING_SLACK_NS = 1_000_000_000  # the time allowed for a sign of work to be recorded

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 from ...config.campaign.under_test import TOPIC, UnderTest
 from ...history.types import BoardEvent, MqttEventKind
+from ..analysis.run import Run
 from .answers import AnswerChannel, AnswerFinder
-from .run import Run
 from .uptime import NETWORK, POWER, event_time_ns, max_work_pause_ns, sorted_board_events, under_test_config
 from .work_timeline import OutagePeriod, WorkTimeline, merge_periods
 

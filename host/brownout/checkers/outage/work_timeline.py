@@ -21,9 +21,9 @@ from ...config.campaign.under_test import LINE, TOPIC
 from ...config.faults.kinds import KINDS, SLOWED, WRAPS, kinds_where
 from ...config.faults.planned import AMOUNT_PARAMETERS
 from ...history.types import ANNOUNCED_RESTART, FaultStage, MqttEventKind
-from .boots import Outage
-from .run import Run
-from .run_index import TRIGGERED_POWER_OFF_KINDS
+from ..analysis.boots import Outage
+from ..analysis.run import Run
+from ..analysis.run_index import TRIGGERED_POWER_OFF_KINDS
 from .uptime import (
     NETWORK,
     POWER,
