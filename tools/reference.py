@@ -551,7 +551,41 @@ def cli_page() -> str:
         f"{header}{_format_command_help(brownout)}\n{brownout.epilog or ''}\n{CLI_TERMS}"
         + markdown_table(OPTION_HEADERS, sorted(common_rows.values()))
         + "".join(_command_sections(brownout, "brownout", set(common_rows.values())))
+        + former_names_section()
     )
+
+
+FORMER_NAMES = """
+## Former names
+
+Earlier releases used other names for some things. They all keep working.
+
+| former name | name now |
+| --- | --- |
+| `export --as` | `export --format` |
+| `power cycle --off-s` | `power cycle --for` |
+| `rig lock --hours 10` | `rig lock --for 10h` |
+| `link delay --ms` | `link delay --by` |
+| the command `bench` | `benchmark` |
+| the figure *outage* | *downtime*. In the JSON of a run and in Prometheus, its key is still `outage` |
+| `gossip_outage_ms` in `faults.csv` | `gossip_downtime_ms` |
+| `gossip_ms_to_all` in the JSON of a run | `overall.spread_ms` |
+| `unavailable_ms` and `converged_ms` in the JSON of a fault | `during.outage` and `catch_up.store` |
+| `rung` | the kind of rig. A rig file needs no such key, since its tables show the kind. JSON still has the key |
+{metrics}
+
+Options and `[sweep]` tables accept both names of a metric. CSV and Parquet files have the former columns at their end,
+`study.json` and `curves.csv` have each metric under both names, and charts are saved under both. In the JSON of
+`brownout compare`, a row has the former name in `metric`, and the new one in `name`. If your own check reports a
+metric under one of the new names, it keeps that name, and Brownout's metric appears only under its former one.
+"""
+
+
+def former_names_section() -> str:
+    from brownout.util.renamed_metrics import FORMER_METRIC_NAMES
+
+    rows = (f"| `{former}` | `{current}` |" for current, former in FORMER_METRIC_NAMES.items())
+    return FORMER_NAMES.format(metrics="\n".join(rows))
 
 
 def _option_rows(command: Any) -> list[OptionRow]:
@@ -688,8 +722,8 @@ def metrics_page() -> str:
         "Your protocol gets spread, catch-up, staleness and `failover_takeover_ms` if it\n"
         "[reports its updates and its leader](../concepts/convergence.md#your-own-protocol). Your check can\n"
         "[add metrics](../guides/studies.md#your-own-metrics).\n\n"
-        "If there are several outages during one fault, the longest counts as that fault's outage. Outages are\n"
-        "measured on the requests to the log; if the run has none, they are measured on those to the store.\n\n"
+        "If service stops several times during one fault, the longest stop is that fault's downtime. It is\n"
+        "measured on the requests to the log; if the run has none, it is measured on those to the store.\n\n"
         "For the vote, `failover` metrics need a campaign that cuts the proposer's power, with a `cut` or\n"
         '`cycle` fault that has `select = "proposer"`. When the dead board\'s turn to propose comes, the others\n'
         "need a further round of voting to replace it. So `failover_takeover_ms` ends at the first decision that\n"
@@ -697,9 +731,9 @@ def metrics_page() -> str:
         'If the fault first asks the board to give up its role (`first = "hand over"`), that request takes the\n'
         "place of the cut in both metrics. If the board returns and takes its turn before it is replaced, the time\n"
         "that the others waited for it counts as a lower bound of `failover_takeover_ms`.\n\n"
-        "`operation_NAME_ms` and `rumour_to_all_ms` also have 90th and 99th percentiles, such as\n"
+        "`operation_NAME_ms` and `spread_ms` also have 90th and 99th percentiles, such as\n"
         "`operation_put_p99_ms`. If a run has fewer than 100 samples, the 99th percentile is the longest of them.\n"
-        f"{', '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `rumour_to_all_mean_ms`.\n"
+        f"{', '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `spread_mean_ms`.\n"
     )
 
 

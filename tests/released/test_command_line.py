@@ -9,6 +9,7 @@ from typing import Any
 import click
 import pytest
 from brownout.cli import brownout, main
+from brownout.cli.common import RenamedOption
 from brownout.cli.explore import LEGACY_OPTION_COMMANDS, translate_legacy_options
 
 DATA_FOLDER = Path(__file__).parent / "data"
@@ -35,6 +36,7 @@ def test_command_keeps_released_options_and_arguments(
 ) -> None:
     command = find_command(command_path)
     options = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
+    options |= {parameter.former_name for parameter in command.params if isinstance(parameter, RenamedOption)}
     if command_path == "explore":  # whose options for other searches lead to commands of their own
         options |= {*LEGACY_OPTION_COMMANDS, "--script"} | {
             name

@@ -70,7 +70,7 @@ def test_released_protocol_template_passes_its_tests(folder: Path, tmp_path: Pat
 
 def test_stored_study_is_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["compare", str(unpack(DATA_FOLDER / "2bcbe19" / "study" / "study.tar.gz", tmp_path))]) == 0
-    assert re.search(r"^rumour_to_all_ms +173\.8 +3\.156 ", capfd.readouterr().out, re.MULTILINE)
+    assert re.search(r"^spread_ms +173\.8 +3\.156 ", capfd.readouterr().out, re.MULTILINE)
 
 
 @pytest.mark.rest

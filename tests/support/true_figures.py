@@ -535,7 +535,7 @@ class Truth:
             "during": self.period(begin, end),
             "after": self.period(end, min([self.end, *(edge for edge in edges if edge > end)])),
         }
-        return row, {"fault_unavailable_ms": unavailable, "heal_to_agreement_ms": store, "heal_to_log_catch_up_ms": log}
+        return row, {"downtime_ms": unavailable, "store_catch_up_ms": store, "log_catch_up_ms": log}
 
     def recovery_row(self, fault):
         healed, has_log = fault["end"], "vote" in self.protocols
@@ -597,9 +597,9 @@ class Truth:
             **{f"operation_{name}_ms": times for name, times in latencies.items()},
             **{
                 name: [times[name] for _, times in rows if times[name]]
-                for name in ("fault_unavailable_ms", "heal_to_agreement_ms", "heal_to_log_catch_up_ms")
+                for name in ("downtime_ms", "store_catch_up_ms", "log_catch_up_ms")
             },
-            "rumour_to_all_ms": self.spreads[1],
+            "spread_ms": self.spreads[1],
             "first_suspicion_ms": self.first_suspicions(),
             "failover_commit_ms": commits,
             "failover_takeover_ms": takeovers,

@@ -44,7 +44,7 @@ def test_power_commands_switch_boards(shell: CliSession) -> None:
     assert shell.run_json("power", "off", "b2")["b2"]["on"] is False
     states = shell.run_json("power", "state", "all")
     assert {name: state["on"] for name, state in states.items()} == {"b1": True, "b2": False, "b3": True}
-    assert shell.run_json("power", "cycle", "b1", "--off-s", "0.05")["b1"]["on"] is True
+    assert shell.run_json("power", "cycle", "b1", "--for", "0.05")["b1"]["on"] is True
     assert "b2           on" in shell.run("power", "on", "b2").stdout
     shell.run("power", "off", "b2")
     assert "has no power" in shell.run("power", "reset", "b2", code=4).stderr
@@ -91,7 +91,7 @@ def test_console_starts_with_board_status(shell: CliSession) -> None:
     wait_until(lambda: status_pattern.search(shell.run("console", "b1").stderr), "it says how it is", 60)
     shell.run("console", "b2", "--exec", "print('[done]')", "--stay")
     assert "b2 is at its prompt" in shell.run("console", "b2").stderr
-    shell.run("power", "cycle", "b2", "--off-s", "50ms")
+    shell.run("power", "cycle", "b2", "--for", "50ms")
 
 
 def test_console_exec_runs_code_then_resumes_firmware(shell: CliSession) -> None:

@@ -162,7 +162,7 @@ def test_check_works_on_full_disk(tmp_path: Path, run_folder: Callable[[str, Pat
         *BROWNOUT_ARGV,
         "export",
         str(folder),
-        "--as",
+        "--format",
         "csv",
         "--out",
         str(tmp_path / "run.csv"),

@@ -104,7 +104,7 @@ def assert_only_read_only_commands_work(shell: CliSession, run: CampaignProcess)
 
 
 def test_concurrent_manual_commands_are_serialized(shell: CliSession) -> None:
-    argv = [*BROWNOUT_ARGV, "power", "cycle", "b1", "--off-s", "2"]
+    argv = [*BROWNOUT_ARGV, "power", "cycle", "b1", "--for", "2"]
     with subprocess.Popen(argv, env=shell.environment, cwd=shell.home, stdout=subprocess.DEVNULL) as first_command:
         wait_until(lambda: not shell.run_json("power", "state", "b1")["b1"]["on"], "the first is at work")
         assert shell.run_json("power", "off", "b1")["b1"]["on"] is False

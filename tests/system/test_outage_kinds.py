@@ -76,7 +76,7 @@ def test_each_kind_gets_its_own_result(tmp_path, labs):
     assert run_brownout_json(tmp_path, "check", str(run)) == verdict
     links = re.findall(r'href="(\./outages/[^"]+)"', (run / "report.html").read_text())
     assert [(run / link).is_file() for link in links] == [True] * 3
-    run_in_process("export", str(run), "--as", "csv", folder=tmp_path)
+    run_in_process("export", str(run), "--format", "csv", folder=tmp_path)
     assert len([*tmp_path.glob("*.csv")]) == 3
     suite = ElementTree.fromstring(run_in_process("report", str(run), "--format", "junit", folder=tmp_path).stdout)
     assert suite.find("testcase[@name='outage: broker restart']/skipped") is not None

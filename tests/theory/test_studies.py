@@ -11,8 +11,8 @@ from cli_runner import run_brownout_json
 
 # Study -> the settings of one cell, and its published values.
 PUBLISHED = {
-    "spread-by-size": ("campaign.learners=12", {"rumour_to_all_ms": 100 * (log2(16) + log(16))}),
-    "spread-under-loss": ("fault.loss.percent=50", {"fault_rumour_to_all_ms": 100 * (log(16, 1.5) + 2 * log(16))}),
+    "spread-by-size": ("campaign.learners=12", {"spread_ms": 100 * (log2(16) + log(16))}),
+    "spread-under-loss": ("fault.loss.percent=50", {"fault_spread_ms": 100 * (log(16, 1.5) + 2 * log(16))}),
     "residue-and-traffic": ("timing.gossip_rounds=2", {"residue": 0.037, "copies_per_board": 3.3}),
     "detection-by-size": ("campaign.learners=12", {"first_suspicion_mean_ms": 1551}),
     "catch-up": ("timing.sync_period_ms=200 --set fault.split.for_s=15", {"longest_catch_up_ms": 799}),
@@ -25,7 +25,7 @@ def run_study(folder, arguments):
 
 def assert_agrees(cell, name):
     figure, predicted = cell["metrics"][name], cell["theory"][name]["value"]
-    if (name, cell["boards"]) == ("rumour_to_all_ms", 64):
+    if (name, cell["boards"]) == ("spread_ms", 64):
         predicted = 1112  # the published mean, with the constant that log2 n + ln n leaves out
     is_within = figure["low"] <= predicted <= (figure["high"] or float("inf"))
     assert is_within or figure["median"] == pytest.approx(predicted, rel=0.1), (cell["values"], figure, predicted)

@@ -24,7 +24,7 @@ import click
 from ..errors import CannotStartError, RigError, TerminationInterrupt, UsageError, describe_disk_error
 from .common import RIG_ADVICE_META_KEY
 from .firmware import FirmwareRestartError
-from .help import add_examples, handle_guessed_command, write_command_sections
+from .help import add_examples, handle_guessed_command, keep_only_likely_suggestion, write_command_sections
 from .linux_only import guard_linux_commands
 from .printing import echo_line
 from .terminal import survive_terminal_close
@@ -60,6 +60,12 @@ HELP_SECTIONS = {
     "By hand": "lab.lab flash.flash power.power link.link console.console backup.backup backup.restore",
     "Set up": "rig.rig chip.chip new.new bench.benchmark completion.completion",
 }
+# The three routes of the manual, each with its first commands.
+ROUTES = (
+    ("I study or write a protocol", "demo, sweep, new protocol, explore"),
+    ("I build a bench", "rig new, rig doctor, rig qualify, run"),
+    ("I ship a device", "new outage, run, power-cuts"),
+)
 HIDDEN_COMMANDS = "bench.bench"  # the former name of `benchmark`
 
 
@@ -138,6 +144,8 @@ class LazyCommandGroup(click.Group):
             for heading, locations in HELP_SECTIONS.items()
         }
         write_command_sections(sections, formatter)
+        with formatter.section("Where to start"):
+            formatter.write_dl(ROUTES)
 
 
 @click.group(
@@ -147,7 +155,7 @@ class LazyCommandGroup(click.Group):
 )
 @click.version_option(package_name="brownout", prog_name="brownout")
 def brownout() -> None:
-    """Cut the power and links of boards, judge them, and measure convergence."""
+    """Test whether replicas and devices survive power cuts and partitions."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -183,6 +191,7 @@ def _run_command_for_exit_code(arguments: Sequence[str] | None) -> int:
         _print_interruption(detail)
         return EXIT_INTERRUPTED
     except click.ClickException as error:
+        keep_only_likely_suggestion(error)
         message = io.StringIO()
         error.show(message)
         echo_line(message.getvalue() + _multiple_runs_hint(error.message), err=True, end="")

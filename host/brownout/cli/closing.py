@@ -239,7 +239,7 @@ def _describe_figures(document: Document, layout: Layout, max_faults: int) -> li
         return lines
     if summary := convergence.describe_convergence(metrics["overall"]):
         lines += layout.wrap("spread     ", summary)
-    kinds = convergence.fault_kind_table(metrics["faults"], ("log outage", "store catch-up"))
+    kinds = convergence.fault_kind_table(metrics["faults"], ("log downtime", "store catch-up"))
     faults = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
     if max_faults < MAX_FAULTS_SHOWN and kinds.rows:  # one screen has room for one table
         kinds = kinds._replace(rows=[])

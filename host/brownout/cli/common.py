@@ -140,6 +140,18 @@ class TimeParamType(click.ParamType):
         return time
 
 
+class RenamedOption(click.Option):
+    """An option that also accepts the name it had in earlier releases. Help and error messages leave that name out."""
+
+    def __init__(self, *arguments: Any, former_name: str, **settings: Any) -> None:
+        super().__init__(*arguments, **settings)
+        self.former_name = former_name
+
+    def add_to_parser(self, parser: Any, context: click.Context) -> None:
+        super().add_to_parser(parser, context)
+        parser.add_option(obj=self, opts=[self.former_name], dest=self.name, action="store", nargs=self.nargs)
+
+
 def split_names(text: str) -> tuple[str, ...]:
     """Splits a comma-separated list of board names."""
     return tuple(name for name in text.split(",") if name)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import click
 
 from ..util.earlier_files import keep_foreign_text
+from ..util.renamed_metrics import former_metric_name
 from .common import PATH, json_option
 from .printing import align_columns, echo_line, print_result
 from .progress import LiveProgress
@@ -105,8 +106,26 @@ def compare(
         document["caveats"] = _list_caveats(document, fail_above)
         last_lines += [*document["caveats"], result]
     rows = document["metrics"] if shows_all or metrics else select_main_rows(document["metrics"], groups)
-    print_result(as_json, document, lambda: _print_comparison(document, rows, last_lines))
+    json_document = _comparison_to_json(document, groups.own_metrics, fail_above)
+    print_result(as_json, json_document, lambda: _print_comparison(document, rows, last_lines))
     return exit_code
+
+
+def _comparison_to_json(
+    document: Mapping[str, Any], own_names: Container[str], fail_above: float | None
+) -> dict[str, Any]:
+    """Programs find a row by its `metric`, so that keeps its former name. The new one is in `name`."""
+    from ..checkers.analysis.compare import find_regressions
+    from ..output.report.comparison import name_row
+
+    rows = [
+        {**row, "name": row["metric"], "metric": former_metric_name(row["metric"], own_names)}
+        for row in document["metrics"]
+    ]
+    result = {**document, "metrics": rows}
+    if fail_above is not None:
+        result["regressions"] = [name_row(result, row) for row in find_regressions(result, fail_above)]
+    return result
 
 
 def _list_caveats(document: Mapping[str, Any], above_percent: float) -> list[str]:

@@ -9,7 +9,7 @@ import click
 
 from ..errors import UsageError, require_writable_file
 from ..util.earlier_files import keep_foreign_text
-from .common import PATH, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
+from .common import PATH, RenamedOption, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import firmware_option, import_firmware, recorded_firmware_source
 from .printing import echo_line, print_path
 from .progress import LiveProgress
@@ -24,23 +24,31 @@ FORMATS = ("test", *EXPORTER_MODULES)
 @click.command()
 @run_argument
 @click.option(
-    "--as", "form", type=click.Choice(FORMATS), required=True, help="The format to write, as described above."
+    "--format",
+    "form",
+    cls=RenamedOption,
+    former_name="--as",
+    type=click.Choice(FORMATS),
+    required=True,
+    help="The format to write, as described above.",
 )
 @click.option(
     "--out", type=PATH, help="The file to write; by default named after the run, or test_CAMPAIGN_CHECK.py for a test."
 )
 @click.option(
-    "--check", help="With --as test: the name of the check that must fail; by default one that the run failed."
+    "--check", help="With --format test: the name of the check that must fail; by default one that the run failed."
 )
-@click.option("--time-limit", default="2m", show_default=True, help="With --as test: stop shrinking after this time.")
-@firmware_option("With --as test: shrink with this firmware instead of the run's")
+@click.option(
+    "--time-limit", default="2m", show_default=True, help="With --format test: stop shrinking after this time."
+)
+@firmware_option("With --format test: shrink with this firmware instead of the run's")
 @plain_option
 def export(
     run: Path, form: str, out: Path | None, check: str | None, time_limit: str, firmware: Path | None = None
 ) -> int:
     """Export a RUN to another format.
 
-    Writes a file in the format that --as selects, and prints its path.
+    Writes a file in the format that --format selects, and prints its path.
 
     `test` is a regression test for a run that failed a check, if the simulator can reproduce the failure. The campaign
     is reduced as by `brownout shrink`, and written as a pytest file for simulated boards. The test fails with the run's
@@ -57,8 +65,8 @@ def export(
     if form != "test":
         for option, value in (("--check", check), ("--firmware", firmware)):
             if value is not None:
-                raise UsageError(f"{option} {value}: applies only to --as test, not to --as {form}")
-        warn_of_idle_options(["time_limit"], "only --as test shrinks the run")
+                raise UsageError(f"{option} {value}: applies only to --format test, not to --format {form}")
+        warn_of_idle_options(["time_limit"], "only --format test shrinks the run")
         return _export_with_module(run, EXPORTER_MODULES[form], out)
     return _export_regression_test(run, out, check, time_limit, firmware)
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import click
 
+from ..util.misspelling import find_intended_name
 from .printing import echo_line
 
 # Command -> example arguments. `*` is a shell wildcard for the timestamp at the start of a run's folder name.
@@ -35,7 +36,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "report": ("runs/*-demo-1", "runs/*-demo-1 --format md"),
     "compare": ("", "runs/* --by timing.gossip_period_ms", "before after --fail-above 20%"),
     "replay": ("runs/*-demo-1", "runs/*-demo-1 --board b1 --until 2.5s"),
-    "export": ("runs/*-demo-1 --as csv", "runs/*-demo-1 --as test --time-limit 90s"),
+    "export": ("runs/*-demo-1 --format csv", "runs/*-demo-1 --format test --time-limit 90s"),
     "bundle": ("runs/*-demo-1",),
     "power-cuts": ("firmware.uf2", "firmware.elf --depth 2", "app.py --image RPI_PICO.uf2"),
     "explore": ("split-brain --seeds 1-20", "demo --time-limit 8h --all"),
@@ -50,7 +51,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "flash": ("", "b1 b2", '--rig rig.toml --where "esp32 and wifi"'),
     "power on": ("b1", "all"),
     "power off": ("b1", "--where serial"),
-    "power cycle": ("b1 b2 --off-s 500ms",),
+    "power cycle": ("b1 b2 --for 500ms",),
     "power reset": ("b1",),
     "power state": ("all",),
     "link cut": ("b1 b2", "b1"),
@@ -58,7 +59,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "link split": ("b1,b2 b3,b4,b5",),
     "link one-way": ("--from b1 --to b2,b3",),
     "link loss": ("b1 --percent 10",),
-    "link delay": ("b1 --ms 250ms",),
+    "link delay": ("b1 --by 250ms",),
     "link clear": ("",),
     "link counts": ("",),
     "console": ("b1", 'b1 --exec "import os; print(os.uname())"'),
@@ -72,7 +73,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "rig setup": ("rig.toml",),
     "rig setup-gateway": ("--dry-run", "shelf-1 --rig rig.toml"),
     "rig qualify": ("rig.toml",),
-    "rig lock": ('--purpose "overnight runs" --hours 10h', "--wait"),
+    "rig lock": ('--purpose "overnight runs" --for 10h', "--wait"),
     "rig unlock": ("",),
     "rig who": ("",),
     "rig set-aside": ('b7 --why "loose cable"',),
@@ -147,3 +148,11 @@ def handle_guessed_command(group: click.Group, context: click.Context, args: Seq
     if name in GUESSED_COMMAND_HINTS:
         hint = GUESSED_COMMAND_HINTS[name].format(rest="".join(f" {arg}" for arg in rest))
         raise click.UsageError(f"no such command: {name}. {hint}", context)
+
+
+def keep_only_likely_suggestion(error: click.ClickException) -> None:
+    """For an unknown option or command, click suggests all that look similar. Keeps only one that was misspelt."""
+    typed = getattr(error, "option_name", None) or getattr(error, "command_name", None)
+    if typed and (possibilities := getattr(error, "possibilities", None)):
+        intended = find_intended_name(typed, possibilities)
+        vars(error)["possibilities"] = [intended] if intended else None

@@ -13,6 +13,7 @@ import click
 
 from ..errors import UsageError
 from .common import (
+    RenamedOption,
     TimeParamType,
     boards_command_decorator,
     json_option,
@@ -221,10 +222,13 @@ def loss(
     link,
     for_option,
     click.option(
-        "--ms",
+        "--by",
+        "ms",
+        cls=RenamedOption,
+        former_name="--ms",
         type=TimeParamType(1, 60_000, "ms"),
         required=True,
-        help="The delay of messages between these boards and any other board, in milliseconds or with a unit.",
+        help="The delay of messages between these boards and any other board, such as 250ms. A plain number is in ms.",
     ),
 )
 def delay(

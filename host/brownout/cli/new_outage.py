@@ -17,7 +17,7 @@ import click
 
 from ..errors import RigError, UsageError, require_writable_file
 from ..util.toml_writer import format_table
-from .common import NEW_FILE, bench_rig_option, find_local_rig_files
+from .common import NEW_FILE, TimeParamType, bench_rig_option, find_local_rig_files
 from .printing import echo_line, format_shell_command
 from .rig_new import NO_PORTS_MESSAGE
 
@@ -78,10 +78,9 @@ NO_POWER_SWITCH_NOTE = (
 @click.option(
     "--long-outage",
     "long_outage_min",
-    type=click.FloatRange(0.5, 50),
-    metavar="MINUTES",
-    help="Include an outage of the MQTT broker of at least this length, if the boards use it. With --night, the "
-    "default is 5 minutes.",
+    type=TimeParamType(0.5, 50, "min"),
+    help="Include an outage of the MQTT broker of at least this length, such as 90s or 5m, if the boards use it. "
+    "A plain number is in minutes. With --night, the default is 5m.",
 )
 @click.option(
     "--boards",
@@ -111,11 +110,11 @@ NO_POWER_SWITCH_NOTE = (
 @click.option(
     "--listen",
     "for_s",
-    type=click.FloatRange(0.1, 3600),
+    type=TimeParamType(0.1, 3600),
     default=DEFAULT_LISTEN_S,
     show_default=True,
-    help="How many seconds to listen to the boards. Virtual boards are started at least twice, for half of this time "
-    "each; without --listen and --works, they get longer if they are slow to show activity.",
+    help="How long to listen to the boards, such as 90s. Virtual boards are started at least twice, for half of this "
+    "time each; without --listen and --works, they get longer if they are slow to show activity.",
 )
 @click.option("--out", "path", type=NEW_FILE, default=Path("outage.toml"),
               show_default=True, help="The campaign to write.")  # fmt: skip

@@ -11,6 +11,7 @@ import click
 from ..errors import RigError, UsageError, join_with_cleanup_error
 from .common import (
     NO_POWER_SWITCH_MESSAGE,
+    RenamedOption,
     TimeParamType,
     boards_command_decorator,
     force_option,
@@ -25,11 +26,14 @@ if TYPE_CHECKING:
     from ..labs.open_rig import OpenRig
 
 off_time_option = click.option(
-    "--off-s",
+    "--for",
+    "off_s",
+    cls=RenamedOption,
+    former_name="--off-s",
     type=TimeParamType(0, 3600),
-    default=0.3,
+    default="300ms",
     show_default=True,
-    help="How long to wait between switching off and on, in seconds or with a unit.",
+    help="How long the power stays off, such as 500ms or 5s.",
 )
 
 STILL_POWERED_NOTE = (

@@ -46,14 +46,16 @@ for command in (new, setup, setup_gateway):
 @json_option
 def list_rigs(as_json: bool) -> None:
     """List the shipped rigs."""
+    from ..config.rig.file import lab_config_classes
     from ..util import resources
     from ..util.toml_reader import TomlTable
 
     rows = []
     directory = resources.rigs_directory()
     for name in resources.toml_names_in(directory):
-        rig_table = TomlTable.read(directory / f"{name}.toml").get_table("rig").values
-        rows.append({"name": name, "rung": rig_table["rung"], "description": rig_table["description"]})
+        document = TomlTable.read(directory / f"{name}.toml")
+        (kind,) = (config_class.rung for config_class in lab_config_classes() if config_class.is_selected_by(document))
+        rows.append({"name": name, "rung": kind, "description": document.get_table("rig").values["description"]})
     print_result(as_json, rows, (f"{row['name']:12} {row['rung']:8} {row['description']}" for row in rows))
 
 
@@ -85,7 +87,7 @@ def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
         ],
         "faults": {kind: str(support) for kind, support in loaded_rig.support.items()},
     }
-    lines = [f"{loaded_rig.name} ({loaded_rig.source}), rung {loaded_rig.rung}, up to {loaded_rig.capacity} boards"]
+    lines = [f"{loaded_rig.name} ({loaded_rig.source}), a {loaded_rig.rung} rig for up to {loaded_rig.capacity} boards"]
     for board in loaded_rig.for_campaigns:
         lines.append(f"  board {board.name:12} {board.mesh:8} {board.port}  {', '.join(tags_by_board[board.name])}")
     if missing_wifi := describe_missing_wifi(loaded_rig):
@@ -255,16 +257,18 @@ def discover(rig_name: str) -> None:
 @bench_rig_option()
 @click.option("--purpose", default="", help="What you need the bench for; others see this text.")
 @click.option(
-    "--hours",
-    type=TimeParamType(0.01, 168, "h"),
-    default=4.0,
+    "--for",
+    "for_s",
+    type=TimeParamType(30, 168 * 3600),
+    default="4h",
     show_default=True,
-    help="How long the reservation lasts, in hours or with a unit.",
+    help="How long the reservation lasts, such as 90m or 10h.",
 )
+@click.option("--hours", type=TimeParamType(0.01, 168, "h"), hidden=True)  # the former name, in another unit
 @click.option(
     "--wait", is_flag=True, help="If somebody else has the bench, wait in a queue for it. Ctrl-C leaves the queue."
 )
-def lock(rig_name: str, purpose: str, hours: float, wait: bool = False) -> None:
+def lock(rig_name: str, purpose: str, for_s: float, hours: float | None = None, wait: bool = False) -> None:
     """Reserve the bench.
 
     Keeps other users' commands off the boards until `brownout rig unlock`, or until the reservation expires. The
@@ -275,7 +279,8 @@ def lock(rig_name: str, purpose: str, hours: float, wait: bool = False) -> None:
     from ..labs.shared_lock import reserve_rig
 
     report_wait = partial(echo_line, err=True) if wait else None
-    echo_line(describe_lock(reserve_rig(load_hardware_rig(rig_name), purpose, hours * 3600, report_wait)))
+    duration_s = for_s if hours is None else hours * 3600
+    echo_line(describe_lock(reserve_rig(load_hardware_rig(rig_name), purpose, duration_s, report_wait)))
 
 
 @rig.command()

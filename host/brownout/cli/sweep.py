@@ -103,7 +103,7 @@ def sweep(
     metrics: tuple[str, ...], folder: Path | None, jobs: int | None, dask: str | None, image: Path | None,
     trust_switches: bool, force: bool, as_json: bool, require_expected: bool = False,
 ) -> int:  # fmt: skip
-    """Measure how figures change with settings.
+    """Repeat CAMPAIGN over a grid of settings.
 
     Runs CAMPAIGN with every combination of the given values, rigs and firmware, each with the same seeds. The result is
     a study: a folder with a table of all runs (runs.csv) and a report with charts. If you repeat the command after an
@@ -123,6 +123,7 @@ def sweep(
     from ..history.study_folder import FIRMWARE, RIG, STUDIES_FOLDER, ResultStore
     from ..search.sweep.grid import plan_study, require_known_metrics
     from ..search.sweep.runs import list_missing_runs, require_rigs_ready
+    from ..search.sweep.summary import summary_to_json
 
     spec, grid = read_campaign_sweep(campaign), parse_settings(settings)
     grid |= {key: [*grid.get(key, ()), *names] for key, names in ((RIG, rigs), (FIRMWARE, firmwares)) if names}
@@ -150,7 +151,7 @@ def sweep(
         summary = _write_results(study, store)
     if not any(cell["unexpected"] for cell in summary["cells"]):  # a check that fails may not get to its metrics
         require_known_metrics(spec, summary["own_metrics"])
-    print_result(as_json, summary, lambda: _print_summary(summary, store.folder))
+    print_result(as_json, summary_to_json(summary), lambda: _print_summary(summary, store.folder))
     if require_expected and any(is_any_missed(cell["expected"]) for cell in summary["cells"]):
         return 1
     return combine_exit_codes(verdict for cell in summary["cells"] for verdict in cell["unexpected"])

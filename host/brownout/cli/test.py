@@ -10,7 +10,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..util.operating_system import require_linux
-from .common import json_option, parse_positive_duration, parse_seed_range, plain_option, warn_of_idle_options
+from .common import (
+    TimeParamType,
+    json_option,
+    parse_positive_duration,
+    parse_seed_range,
+    plain_option,
+    warn_of_idle_options,
+)
 from .explore import (
     choose_exit_code,
     exploration_to_json,
@@ -74,14 +81,13 @@ MAELSTROM_FAULTS = ("partition", "kill", "none")
 @click.option(
     "--concurrency",
     metavar="N|Nn",
-    help="The number of clients for Maelstrom nodes, at most 31; 2n means two per node. Up to 128 extra clients help "
+    help="The number of clients for Maelstrom nodes, at most 31; 2n means two per node. Up to 128 spare clients help "
     "to keep up --rate while these are stuck waiting for answers.",
 )
 @click.option(
     "--latency",
-    metavar="MS",
-    type=click.FloatRange(0, 10_000),
-    help="The delay of each message between Maelstrom nodes, in milliseconds; 0 by default.",
+    type=TimeParamType(0, 10_000, "ms"),
+    help="The delay of each message between Maelstrom nodes, such as 20ms; 0 by default. A plain number is in ms.",
 )
 @click.option(
     "--topology",

@@ -285,7 +285,7 @@ def _compare_distribution(
 def calibrated_rig_text(rig: Rig, spec: SimSpec, comment: str) -> str:
     """Returns the text of a rig file with this [sim] table."""
     sim_table = {name: getattr(spec, name) for name in SimSpec.__dataclass_fields__ if name != "model"}
-    rig_table = {"name": "calibrated", "rung": rig.rung, "bed": rig.bed, "description": comment[:400]}
+    rig_table = {"name": "calibrated", "bed": rig.bed, "description": comment[:400]}
     support = {kind: str(rig.support[kind]) for kind in KINDS if kind in rig.support}
     return "\n".join(
         (format_table("[rig]", rig_table), format_table("[sim]", sim_table), format_table("[faults]", support))

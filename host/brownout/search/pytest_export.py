@@ -22,7 +22,7 @@ from .shrink import ShrinkResult, shrink_run
 
 DEFAULT_TIME_LIMIT_S = 120.0
 
-TEST_FILE_TEMPLATE = '''"""Made by `brownout export {run} --as test`: {check} was violated by {firmware}.
+TEST_FILE_TEMPLATE = '''"""Made by `brownout export {run} --format test`: {check} was violated by {firmware}.
 
 Fails while simulated boards violate it again with {culprit}.
 {found}

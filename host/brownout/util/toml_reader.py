@@ -6,7 +6,6 @@ the allowed keys, then read them. Must not depend on the meaning of any document
 
 from __future__ import annotations
 
-import difflib
 import math
 import re
 import tomllib
@@ -16,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ..errors import UsageError
+from .misspelling import find_intended_name
 from .text_decoding import decode_text, explain_typographic_characters
 
 MAX_DOCUMENT_BYTES = 32_000_000  # 100,000 operations of a campaign take 9 MB; with long values three times as much
@@ -54,8 +54,8 @@ REQUIRED: Final = _RequiredMarker()
 
 def spelling_hint(name: str, allowed: Iterable[str]) -> str:
     """Returns a hint for a misspelt name, such as " (did you mean 'x'?)", or an empty string."""
-    matches = difflib.get_close_matches(name, sorted(allowed), n=1, cutoff=0.6)
-    return f" (did you mean {matches[0]!r}?)" if matches else ""
+    intended = find_intended_name(name, allowed)
+    return f" (did you mean {intended!r}?)" if intended else ""
 
 
 def short_repr(value: Any) -> str:

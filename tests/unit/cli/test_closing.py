@@ -113,7 +113,7 @@ def test_wrapped_command_can_be_pasted(width: int) -> None:
 
 def test_news_line_breaks_between_words() -> None:
     line = (
-        f"00:00:07  {'f02 split b1 b2 / b3 b4 b5':30}   outage 1.20 s   spread 300 ms   caught up 2 ms   valid so far"
+        f"00:00:07  {'f02 split b1 b2 / b3 b4 b5':30}   downtime 1.20 s   spread 300 ms   catch-up 2 ms   valid so far"
     )
     assert fit_line(line, 200) == line
     for width in (50, 80, 100):

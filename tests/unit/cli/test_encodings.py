@@ -138,7 +138,7 @@ def brownout(*words):
 brownout("run", "campaign.toml", "--rig", "sim", "--seed", "1", "--json", "--out", sys.argv[1])
 (run,) = pathlib.Path(sys.argv[1]).iterdir()
 brownout("check", run, "--json")
-brownout("export", run, "--as", "csv", "--out", "run.csv")
+brownout("export", run, "--format", "csv", "--out", "run.csv")
 brownout("campaign", "show", "campaign.toml")
 """
 

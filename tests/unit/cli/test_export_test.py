@@ -48,7 +48,7 @@ def test_exported_test_fails_only_with_bug(tmp_path: Path, capfd: pytest.Capture
     code, stdout, _ = run_in_process("replay", str(folder), "--own-firmware")
     assert code == 1 and "differs at step" in stdout
 
-    argv = ("export", str(folder), "--as", "test", "--check", "voting", "--out", str(exported))
+    argv = ("export", str(folder), "--format", "test", "--check", "voting", "--out", str(exported))
     code, stdout, stderr = run_in_process(*argv)
     assert code == 0 and stdout.strip() == str(exported), stderr
     (printed_args,) = re.findall("^it fails with the firmware of the run: pytest (.*)$", stderr, re.MULTILINE)
@@ -63,7 +63,7 @@ def test_valid_run_cannot_be_exported_as_test(tmp_path: Path, capsys: pytest.Cap
     campaign = write_small_campaign(tmp_path)
     assert main(["run", str(campaign), "--rig", "sim", "--seed", "1", "--out", str(tmp_path / "runs"), "--json"]) == 0
     (folder,) = (tmp_path / "runs").iterdir()
-    assert main(["export", str(folder), "--as", "test", "--out", str(tmp_path / "test_none.py")]) == 2
+    assert main(["export", str(folder), "--format", "test", "--out", str(tmp_path / "test_none.py")]) == 2
     assert "violated nothing" in capsys.readouterr().err
     assert not (tmp_path / "test_none.py").exists()
 
@@ -71,7 +71,7 @@ def test_valid_run_cannot_be_exported_as_test(tmp_path: Path, capsys: pytest.Cap
 def test_exported_test_passes_after_protocol_fix(tmp_path: Path, run_folder: Callable[[str, Path], Path]) -> None:
     folder = run_folder(tickets.write_ticket_campaign(tmp_path), tmp_path / "runs")
     exported = tmp_path / "test_tickets.py"
-    assert main(["export", str(folder), "--as", "test", "--out", str(exported)]) == 0
+    assert main(["export", str(folder), "--format", "test", "--out", str(exported)]) == 0
     pytest_argv = (sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(exported))
     with_bug = run_with_firmware(None, *pytest_argv)
     assert with_bug.returncode == 1 and "gave 1 twice" in with_bug.stdout, with_bug.stdout

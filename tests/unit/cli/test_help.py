@@ -36,7 +36,7 @@ RUNNABLE_EXAMPLES = (
     "report runs/*-demo-1 --format md",
     "replay runs/*-demo-1",
     "replay runs/*-demo-1 --board b1 --until 2.5s",
-    "export runs/*-demo-1 --as csv",
+    "export runs/*-demo-1 --format csv",
     "bundle runs/*-demo-1",
     "rig list",
     "rig show virtual",
@@ -44,7 +44,7 @@ RUNNABLE_EXAMPLES = (
     "rig who",
     'rig set-aside b7 --why "loose cable"',
     "rig take-back b7",
-    'rig lock --purpose "overnight runs" --hours 10h',
+    'rig lock --purpose "overnight runs" --for 10h',
     "rig unlock",
     "new protocol tally",
     "completion",
@@ -80,9 +80,9 @@ def test_help_is_grouped_and_fits_small_terminal(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("COLUMNS", "80")
     assert main(["--help"]) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert len(lines) <= 41
+    assert len(lines) <= 46
     assert max(map(len, lines)) <= 80
-    headings = [line[2:14].strip() for line in lines if re.match(r"  [A-Z][a-z ]+ {2,}[a-z]", line)]
+    headings = [line[2:14].strip() for line in lines if re.match(r"  [A-Z][a-z ]{1,9} {2,}[a-z]", line)]
     assert headings == list(HELP_SECTIONS) == ["Run", "Understand", "Search", "By hand", "Set up"]
     for name, command in brownout.commands.items():
         assert command.hidden or any(re.match(rf".{{14}}{name} +[A-Z]", line) for line in lines), name

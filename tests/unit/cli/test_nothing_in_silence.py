@@ -155,8 +155,8 @@ def test_exports_keep_a_users_file_but_not_their_own(tmp_path):
 
     (tmp_path / "c.toml").write_text(HEAD.replace("86400", "1") + "voters = 3")
     assert list_idle_options("explore c.toml --seed 1 --seeds 1..5 --all") == ["--seeds", "--all"]
-    assert list_idle_options("export --as csv --time-limit 1s") == ["--time-limit"]
-    for command in "export --as csv", "bundle":
+    assert list_idle_options("export --format csv --time-limit 1s") == ["--time-limit"]
+    for command in "export --format csv", "bundle":
         (path := tmp_path / f"{command[0]}.csv").write_text("board,start,end\n")
         for _ in range(2):
             assert not list_idle_options(f"{command} --out {path.name}")

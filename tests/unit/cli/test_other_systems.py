@@ -38,7 +38,7 @@ def test_simulator_checks_and_reports_work(system: str, tmp_path: Path) -> None:
         "check": 0,
         "report": 0,  # replaces a file
         "replay": 0,
-        "export --as csv": 0,
+        "export --format csv": 0,
         "bundle": 0,
         "runs": 0,
         "watch --once": 0,

@@ -64,10 +64,10 @@ def test_worst_faults_come_first_and_all_are_in_the_csv(result):
     assert list(lines) == [fault["fault"] for fault in faults]
     for fault in faults:
         outage = fault["during"]["outage"]["log"]
-        assert lines[fault["fault"]]["log_outage_ms"] == (str(outage["ms"]) if outage else "")
-    worst = sorted((float(line["log_outage_ms"] or 0) for line in lines.values()), reverse=True)[:10]
+        assert lines[fault["fault"]]["log_downtime_ms"] == (str(outage["ms"]) if outage else "")
+    worst = sorted((float(line["log_downtime_ms"] or 0) for line in lines.values()), reverse=True)[:10]
     printed = [line.split()[0] for line in run_brownout("check", str(result.folder)).stdout.splitlines() if line]
-    assert [float(lines[word]["log_outage_ms"] or 0) for word in printed if word in lines] == worst
+    assert [float(lines[word]["log_downtime_ms"] or 0) for word in printed if word in lines] == worst
 
 
 def test_each_kind_has_its_median_and_worst(result):

@@ -43,7 +43,7 @@ def test_each_topology_has_its_number_of_links():
 def test_an_update_takes_the_delay_of_each_hop(parse):
     run = run_on_sim(parse(LINE))
     assert set(verdicts_by_check(run).values()) == {"valid"}
-    assert 400 < summarise_run(measure_run(run.history), None)["rumour_to_all_ms"].value < 420
+    assert 400 < summarise_run(measure_run(run.history), None)["spread_ms"].value < 420
 
 
 def test_a_protocol_that_never_forwards_is_valid_only_in_a_mesh(parse, tmp_path):

@@ -159,7 +159,7 @@ def test_impossible_clock_still_allows_verdict_and_report(
     assert main(["check", str(folder)]) == 3
     assert "events left out, as the clock of their board is impossible: 1" in capsys.readouterr().out
     assert main(["report", str(folder)]) == 0
-    assert main(["export", str(folder), "--as", "perfetto", "--out", str(tmp_path / "trace.json")]) == 0
+    assert main(["export", str(folder), "--format", "perfetto", "--out", str(tmp_path / "trace.json")]) == 0
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])

@@ -44,7 +44,7 @@ def test_more_messages_are_a_regression(tmp_path):
     small = "campaign.boards=4", "workload.operations_per_s=5", "campaign.duration_s=1"
     rows = sweep(tmp_path, "broadcast/broadcast.toml", "network.topology=star,mesh", *small, seeds="1-6")
     assert {round(row["messages_per_update"]) for row in rows} == {3, 9}
-    assert (tmp_path / "study/charts/rumour_to_all_ms-cdf.svg").exists()
+    assert (tmp_path / "study/charts/spread_ms-cdf.svg").exists()
     options = "--by", "network.topology", "--metric", "messages_per_update", "--fail-above", "20%"
     run_brownout("compare", "study", *options, folder=tmp_path, code=1)
 
@@ -55,7 +55,7 @@ def test_without_holds_the_spread_is_an_upper_bound(tmp_path):
     protocol = tmp_path / "trickle/trickle.py"
     protocol.write_text("".join(line for line in protocol.read_text().splitlines(True) if ".holds(" not in line))
     (bound,) = sweep(tmp_path, *settings)
-    assert not exact["upper_bounds"] and "rumour_to_all_ms" in bound["upper_bounds"]
+    assert not exact["upper_bounds"] and "spread_ms" in bound["upper_bounds"]
     assert "≤" in (tmp_path / "study/report.html").read_text(encoding="utf-8")
 
 

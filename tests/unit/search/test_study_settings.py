@@ -122,7 +122,7 @@ def test_table_has_quantities_as_numbers_and_a_baseline(folder):
     baseline, lossy = read_study(folder / "s")
     assert (baseline["fault.loss.percent"], lossy["fault.loss.percent"]) == (0, 30)
     assert lossy["timing.gossip_period_ms"] == 500 and "--force" in lossy["command"]
-    assert baseline["fault_unavailable_ms"] is None and lossy["fault_unavailable_ms"] is not None
+    assert baseline["downtime_ms"] is None and lossy["downtime_ms"] is not None
 
 
 def test_settings_take_ranges_and_bare_fractions():

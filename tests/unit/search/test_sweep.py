@@ -70,7 +70,7 @@ def test_table_shows_median_and_interval_of_the_rows(finished):
         for fanout in (1, 2):
             cell = [row for row in rows if (row["campaign.voters"], row["timing.gossip_fanout"]) == (voters, fanout)]
             assert [row["seed"] for row in cell] == [1, 2, 3, 4, 5, 6]
-            values = [row["rumour_to_all_ms"] for row in cell]
+            values = [row["spread_ms"] for row in cell]
             expected += [statistics.median(values), min(values), max(values)]
         assert list(map(float, re.findall(r"[\d.]+", line))) == pytest.approx(expected, rel=0.005)
     assert re.search(r"the widest interval is ±[\d.]+ % \(.*boards [35], fan-out [12]\);", output.stdout)
@@ -83,7 +83,7 @@ def test_csv_and_parquet_hold_the_same_rows(finished):
 
 
 def test_chart_puts_intervals_where_its_axis_says(finished):
-    chart = ElementTree.parse(finished[0] / "charts" / "rumour_to_all_ms.svg").getroot()
+    chart = ElementTree.parse(finished[0] / "charts" / "spread_ms.svg").getroot()
     texts = {element.text for element in chart.iterfind(".//{*}text")}
     assert {"boards", "time until every board has an update, ms", "fan-out 2"} <= texts
     zero, *_, top = chart.iterfind(".//{*}text[@class='tick']")
@@ -93,9 +93,7 @@ def test_chart_puts_intervals_where_its_axis_says(finished):
         (float(bar.get(end)) - zero_y) / (top_y - zero_y) * float(top.text) for bar in bars for end in ("y1", "y2")
     ]
     cells = json.loads((finished[0] / "study.json").read_text())["cells"][::2]
-    assert drawn == pytest.approx(
-        [c["metrics"]["rumour_to_all_ms"][end] for c in cells for end in ("low", "high")], abs=1
-    )
+    assert drawn == pytest.approx([c["metrics"]["spread_ms"][end] for c in cells for end in ("low", "high")], abs=1)
 
 
 def test_command_of_a_row_repeats_its_figures(folder):
@@ -135,7 +133,7 @@ def test_changed_campaign_is_never_mixed_in(folder):
     run_sweep(folder, "--seeds 1-2")
     (folder / "g.toml").write_text(CAMPAIGN + CUT)
     assert "2 earlier runs are left out" in run_sweep(folder, "--seeds 1-3").stderr
-    assert [row["heal_to_agreement_ms"] is not None for row in read_study(folder / "s")] == [True] * 3
+    assert [row["store_catch_up_ms"] is not None for row in read_study(folder / "s")] == [True] * 3
 
 
 @pytest.mark.rest
@@ -200,7 +198,7 @@ def test_invalid_run_is_counted_and_keeps_its_folder(folder):
     (folder / "g.toml").write_text(f"{CAMPAIGN}learners = 9\n{sweep_table}")
     assert "(1 invalid)" in run_sweep(folder, "", 1).stdout
     valid, invalid = read_study(folder / "s")
-    assert valid["folder"] is None and "rumour_to_all_p99_ms" in invalid["lower_bounds"]
+    assert valid["folder"] is None and "spread_p99_ms" in invalid["lower_bounds"]
     assert json.loads((folder / "s" / invalid["folder"] / "verdict.json").read_text())["verdict"] == "invalid"
     assert f'href="{invalid["folder"]}/report.html"' in (folder / "s/report.html").read_text()
     assert "1 invalid as the campaign expects" in run_sweep(folder, "--set campaign.expects=[gossip,durability]").stdout
@@ -221,7 +219,7 @@ def test_invalid_run_is_counted_and_keeps_its_folder(folder):
         ("--set fault.for_s=1 --set fault.cut.for_s=2", "change the same key"),
         ("--set fault.select=[b1],[b9]", "b9"),
         ("--set campaign.voters=3,4 --seeds 1-50001", "100,000 runs"),
-        ("--metric rumor_to_all_ms", "did you mean 'rumour_to_all_ms'"),
+        ("--metric spred_ms", "did you mean 'spread_ms'"),
         ("--firmware nowhere", "has no brownout_node"),
         ("--image x.uf2", "not emulated chips"),
     ],
@@ -290,8 +288,5 @@ def test_setting_changes_only_the_named_faults():
 def test_study_runs_on_virtual_boards_beside_the_simulator(folder):
     run_sweep(folder, "--rig sim --rig virtual --seeds 1")
     simulated, virtual = read_study(folder / "s")
-    assert (
-        virtual["rumour_to_all_ms"]
-        == summarise_run_folder(folder / "s" / virtual["folder"])[0]["rumour_to_all_ms"].value
-    )
+    assert virtual["spread_ms"] == summarise_run_folder(folder / "s" / virtual["folder"])[0]["spread_ms"].value
     assert virtual["copies_per_board"] == pytest.approx(simulated["copies_per_board"], rel=0.3)

@@ -11,8 +11,8 @@ from .distribution import Duration, summarise_durations
 FaultRow = Mapping[str, Any]
 # Figure -> its value in a row, as `Duration.to_json` gives it; None if the fault has no case of it.
 MAIN_FIGURES: Mapping[str, Callable[[FaultRow], Mapping[str, Any] | None]] = {
-    "log outage": lambda row: row["during"]["outage"]["log"],
-    "gossip outage": lambda row: row["during"]["outage"]["gossip"],
+    "log downtime": lambda row: row["during"]["outage"]["log"],
+    "gossip downtime": lambda row: row["during"]["outage"]["gossip"],
     "store catch-up": lambda row: row["catch_up"]["store"],
     "log catch-up": lambda row: row["catch_up"]["log"],
     "boot": lambda row: row.get("boot"),  # the verdicts of earlier releases lack these two

@@ -219,8 +219,8 @@ class RunFigures:
     def study_samples(self) -> dict[str, list[Duration]]:
         """`samples`, and those that only studies show."""
         run = self.run
-        samples = {**self.samples, "fault_rumour_to_all_ms": self.spreads_during_faults()}
-        for name, waits in (("log_outage_ms", run.waits[LOG]), ("store_outage_ms", run.waits[GOSSIP])):
+        samples = {**self.samples, "fault_spread_ms": self.spreads_during_faults()}
+        for name, waits in (("log_downtime_ms", run.waits[LOG]), ("gossip_downtime_ms", run.waits[GOSSIP])):
             samples[name] = list(filter(None, (waits.longest_outage(*self._span_ns(fault)) for fault in run.outages)))
         if (own := run.own_store) is not None and own is not run.store and own.spreads:
             heals_ns = [run.timeline.recovered_ns(fault) for fault in run.outages if fault.until_ns is not None]
@@ -299,10 +299,10 @@ class RunFigures:
             "failover_commit_ms": [failover.commit for failover in self.failovers],
             "failover_takeover_ms": [failover.takeover for failover in self.failovers],
             **{f"operation_{name}_ms": latencies for name, latencies in self.latencies_by_operation().items()},
-            "rumour_to_all_ms": [spread.all for spread in self.spreads],
-            "fault_unavailable_ms": map(self._unavailable, faults),
-            "heal_to_agreement_ms": [catch_up["store"] for catch_up in catch_ups],
-            "heal_to_log_catch_up_ms": [catch_up[LOG] for catch_up in catch_ups],
+            "spread_ms": [spread.all for spread in self.spreads],
+            "downtime_ms": map(self._unavailable, faults),
+            "store_catch_up_ms": [catch_up["store"] for catch_up in catch_ups],
+            "log_catch_up_ms": [catch_up[LOG] for catch_up in catch_ups],
             "first_suspicion_ms": self.first_suspicions(),
         }
         return {name: [value for value in values if value is not None] for name, values in durations.items()}

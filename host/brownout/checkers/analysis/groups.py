@@ -11,6 +11,7 @@ from ...errors import RigError, UsageError
 from ...history.folder import MANIFEST, VERDICT, read_json_object
 from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.study_folder import FAILED, FIRMWARE, MARK_COLUMNS, SUMMARY, is_study_folder, read_study
+from ...util.renamed_metrics import avoid_own_names, current_metric_name
 from ...util.toml_reader import spelling_hint
 from .distribution import Figure
 from .long_run_summary import summarise_long_run
@@ -62,6 +63,7 @@ def read_groups(paths: Sequence[Path], key: str | None, progress: Progress) -> G
 
 
 def select_metrics(groups: Groups, names: Sequence[str]) -> Groups:
+    names = [current_metric_name(name, groups.own_metrics) for name in names]
     known = sorted({name for trials in groups.trials.values() for trial in trials for _, name in trial.figures})
     for name in (name for name in names if name not in known):
         raise UsageError(f"--metric: no run has {name!r}{spelling_hint(name, known)}; allowed: {', '.join(known)}")
@@ -111,7 +113,9 @@ def _group_studies(folders: Sequence[Path], key: str | None) -> Groups:
         )
         for name, cells in cells_by_group.items()
     }
-    main_metrics = dict.fromkeys(name for summary in summaries for name in summary.get("main_metrics", ()))
+    main_metrics = dict.fromkeys(
+        current_metric_name(name, own_metrics) for summary in summaries for name in summary.get("main_metrics", ())
+    )
     return Groups(key, trials, skipped, own_metrics, list(main_metrics))
 
 
@@ -129,7 +133,8 @@ def _join_by_seed(rows: Iterable[tuple[str, Mapping[str, Any]]], own_metrics: Co
         marked_names = [(row.get(column) or "").split() for column in MARK_COLUMNS]
         for name, value in row.items():
             if value is not None and (name in own_metrics or metric_label(name)):
-                trial.figures[cell, name] = Figure(value, *(name in names for names in marked_names))
+                figure = Figure(value, *(name in names for names in marked_names))
+                trial.figures[cell, current_metric_name(name, own_metrics)] = figure
     return list(trials.values())
 
 
@@ -154,7 +159,7 @@ def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, 
         own_values, own_details = read_own_metrics(checks)
         own_metrics |= own_details
         values = summarise_long_run(run) or summarise_run_folder(run)[0]
-        figures = {("", name): figure for name, figure in (values | own_values).items()}
+        figures = {("", name): figure for name, figure in (avoid_own_names(values, own_values) | own_values).items()}
         trials.setdefault(group_name, []).append(Trial(manifests[run].get("seed"), [read_stored_verdict(run)], figures))
     return Groups(key, trials, skipped, own_metrics)
 

@@ -30,7 +30,7 @@ def summarise_long_run(folder: Path) -> dict[str, Figure] | None:
 def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
     figures = summarise_overall(metrics["overall"])
     summaries = {f"operation_{name}": summary for name, summary in metrics["operation_ms"].items()}
-    for stem, summary in (summaries | {"rumour_to_all": metrics["overall"]["spread_ms"]}).items():
+    for stem, summary in (summaries | {"spread": metrics["overall"]["spread_ms"]}).items():
         figures[f"{stem}_ms"] = _pick_statistic(summary, "p50")
         figures |= {f"{stem}_p{rank}_ms": _pick_statistic(summary, f"p{rank}") for rank in TAIL_PERCENTILES}
     figures["longest_spread_ms"] = _pick_statistic(metrics["overall"]["spread_ms"], "max")
@@ -43,13 +43,13 @@ def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
     log_outages, store_outages = ([row["during"]["outage"][name] for row in faults] for name in ("log", "gossip"))
     outages = log_outages if metrics["overall"]["latency_ms"]["log"]["count"] else store_outages
     for name, documents, percent in (
-        ("heal_to_agreement_ms", store, 50),
+        ("store_catch_up_ms", store, 50),
         ("longest_catch_up_ms", store, 100),
-        ("heal_to_log_catch_up_ms", log, 50),
-        ("log_outage_ms", log_outages, 50),
-        ("store_outage_ms", store_outages, 50),
-        ("fault_unavailable_ms", outages, 50),
-        ("longest_outage_ms", outages, 100),
+        ("log_catch_up_ms", log, 50),
+        ("log_downtime_ms", log_outages, 50),
+        ("gossip_downtime_ms", store_outages, 50),
+        ("downtime_ms", outages, 50),
+        ("longest_downtime_ms", outages, 100),
     ):
         duration = duration_percentile(map(Duration.from_json, filter(None, documents)), percent)
         figures[name] = Figure(*duration) if duration else None

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from ...util.renamed_metrics import with_former_names
 from . import clocks, energy, theory
 from .confidence import round_significant
 from .distribution import Duration, Figure, duration_at_rank
@@ -49,9 +50,9 @@ def analyse_figures(figures: RunFigures) -> dict[str, Any]:
     false_suspicions = figures.overall["false_suspicions"]
     medians: dict[str, Any] = {name: median_json(values) for name, values in figures.samples.items()}
     if figures.spreads and "uncertain" in figures.overall["spread_ms"]:  # whole updates may be missing
-        medians["rumour_to_all_ms"]["uncertain"] = True
+        medians["spread_ms"]["uncertain"] = True
     return {
-        "metrics": medians,
+        "metrics": with_former_names(medians),
         "rumours": figures.measure_rumours(),
         "divergence": [[round(figures.run.since_s(at_ns), 3), count] for at_ns, count in state_counts if count],
         "faults": figures.fault_rows(),
@@ -74,7 +75,7 @@ def outline_analysis(verdict: dict[str, Any]) -> dict[str, Any]:
         "metrics": {
             name: {"median": summary["p50"], "low": None, "high": None, "count": summary["count"]}
             | Figure(0, "p50" in summary.get("more_than", ()), "uncertain" in summary, "at_most" in summary).marks
-            for name, summary in {**summaries, "rumour_to_all_ms": metrics["gossip_ms_to_all"]}.items()
+            for name, summary in with_former_names({**summaries, "spread_ms": metrics["gossip_ms_to_all"]}).items()
             if summary["count"]
         },
         "rumours": {"updates": metrics["gossip_items"]["written"], "residue": None, "round_ms": None, "curve": []},

@@ -14,6 +14,7 @@ from statistics import fmean
 from typing import Any
 
 from ...history.study_folder import FIXED_COLUMNS
+from ...util.renamed_metrics import current_metric_name, former_metric_name
 from .confidence import mean_interval, median_interval, round_significant
 from .distribution import Duration, Figure, duration_percentile
 from .figures import STALENESS_DELAYS_MS, RunFigures
@@ -23,30 +24,30 @@ from .run_database import RunDatabase
 from .traffic import measure_traffic
 
 # What a study or a comparison shows first, after the metrics of the user's own check.
-MAIN_METRICS = ("rumour_to_all_ms", "heal_to_agreement_ms", "heal_to_log_catch_up_ms", "fault_unavailable_ms")
+MAIN_METRICS = ("spread_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
 TAIL_PERCENTILES = (90, 99)
-METRICS_WITH_MEAN = ("rumour_to_all_ms", "first_suspicion_ms", "failover_takeover_ms")  # as in the literature
+METRICS_WITH_MEAN = ("spread_ms", "first_suspicion_ms", "failover_takeover_ms")  # as in the literature
 # Besides the operations' latencies.
-METRICS_WITH_DISTRIBUTION = (*METRICS_WITH_MEAN, "heal_to_agreement_ms", "own_spread_ms")
+METRICS_WITH_DISTRIBUTION = (*METRICS_WITH_MEAN, "store_catch_up_ms", "own_spread_ms")
 SENT_METRICS = ("messages_sent", "bytes_sent", "messages_sent_per_s", "bytes_sent_per_s")
 PER_UPDATE_METRICS = ("messages_per_update", "bytes_per_update")
 RECEIVED_METRICS = ("messages_received", "bytes_received")
 COST_METRICS = ("repair_interval_ms", "copies_per_board", "redundancy", "bytes_per_decision")
 # Metric -> what it is, and its unit. The metrics of operations, means and tails are named by a rule.
 METRIC_LABELS = {
-    "rumour_to_all_ms": "time until every board has an update, ms",
-    "longest_spread_ms": "longest time until every board has an update, ms",
-    "fault_rumour_to_all_ms": "spread of updates written during a fault, ms",
-    "heal_to_agreement_ms": "catch-up of the store after a heal, ms",
+    "spread_ms": "spread of an update to all boards, ms",
+    "longest_spread_ms": "longest spread of an update to all boards, ms",
+    "fault_spread_ms": "spread of updates written during a fault, ms",
+    "store_catch_up_ms": "catch-up of the store after a heal, ms",
     "longest_catch_up_ms": "longest catch-up of the store after a heal, ms",
-    "heal_to_log_catch_up_ms": "catch-up of the log after a heal, ms",
+    "log_catch_up_ms": "catch-up of the log after a heal, ms",
     "own_spread_ms": "spread in your protocol, if it runs beside gossip or mirror, ms",
     "own_catch_up_ms": "catch-up in your protocol, if it runs beside gossip or mirror, ms",
     "repair_interval_ms": "mean time between requests to a board to compare stores, ms",
-    "fault_unavailable_ms": "outage during a fault, ms",
-    "longest_outage_ms": "longest outage during any fault, ms",
-    "log_outage_ms": "outage of the log or of your own operations during a fault, ms",
-    "store_outage_ms": "outage of the gossip store during a fault, ms",
+    "downtime_ms": "downtime during a fault, ms",
+    "longest_downtime_ms": "longest downtime during any fault, ms",
+    "log_downtime_ms": "downtime of the log or of your own operations during a fault, ms",
+    "gossip_downtime_ms": "downtime of the gossip store during a fault, ms",
     "failover_commit_ms": "from the proposer's power cut to the next decision, ms",
     "failover_takeover_ms": "time until another board replaces a dead proposer or leader, ms",
     "first_suspicion_ms": "time from a fault to the first suspicion, ms",
@@ -76,6 +77,7 @@ _STATISTIC_PATTERN = re.compile(r"_(mean|p90|p99)(?=_ms$)")
 
 def metric_label(name: str) -> str | None:
     """What a metric is, and its unit; None if there is no such metric."""
+    name = current_metric_name(name)
     base_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
     operation = re.fullmatch(r"operation_(.+)_ms", base_name)
     label = f"latency of {operation[1]}, ms" if operation else METRIC_LABELS.get(base_name)
@@ -92,7 +94,7 @@ def metric_sort_key(name: str) -> tuple[int, str]:
 
 
 def _has_tails(name: str) -> bool:
-    return name == "rumour_to_all_ms" or name.startswith("operation_")
+    return name == "spread_ms" or name.startswith("operation_")
 
 
 def summarise_run_folder(folder: Path) -> tuple[dict[str, Figure], dict[str, Measure]]:
@@ -108,16 +110,16 @@ def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dic
     are_updates_missing = bool(store and store.holdings.unreported_count)
     for name, values in samples.items():
         stem = name.removesuffix("_ms")
-        if "rumour_to_all" in name and are_updates_missing:
+        if name in ("spread_ms", "fault_spread_ms") and are_updates_missing:
             values = samples[name] = [value._replace(is_uncertain=True) for value in values]
         times[name] = duration_percentile(values, 50)
         if name in METRICS_WITH_MEAN and values:
             times[f"{stem}_mean_ms"] = _mean_duration(values)
         if _has_tails(name):
             times |= {f"{stem}_p{rank}_ms": duration_percentile(values, rank) for rank in TAIL_PERCENTILES}
-    times["longest_spread_ms"] = duration_percentile(samples["rumour_to_all_ms"], 100)
-    times["longest_catch_up_ms"] = duration_percentile(samples["heal_to_agreement_ms"], 100)
-    times["longest_outage_ms"] = duration_percentile(samples["fault_unavailable_ms"], 100)
+    times["longest_spread_ms"] = duration_percentile(samples["spread_ms"], 100)
+    times["longest_catch_up_ms"] = duration_percentile(samples["store_catch_up_ms"], 100)
+    times["longest_downtime_ms"] = duration_percentile(samples["downtime_ms"], 100)
     metrics = {name: Figure(*time) for name, time in times.items() if time} | _summarise_whole_run(figures)
     if traffic:
         is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
@@ -181,12 +183,17 @@ def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Fig
     for check in checks:
         for written_name, measure in check.get("measures", {}).items():
             name = re.sub(r"\W+", "_", written_name)[:100] or "_"
-            while metric_label(name.lower()) or name.lower() in (*FIXED_COLUMNS, *map(str.lower, values)):
+            while _is_reserved_name(name) or name.lower() in map(str.lower, values):
                 name = f"check_{name}"
             if measure["value"] is not None:
                 values[name] = Figure(measure["value"])
                 details[name] = {key: entry for key, entry in measure.items() if key != "value"}
     return values, details
+
+
+def _is_reserved_name(name: str) -> bool:
+    """The new name of a renamed metric is not reserved, because users' checks were free to take it."""
+    return former_metric_name(name) == name and bool(metric_label(name.lower()) or name.lower() in FIXED_COLUMNS)
 
 
 def summarise_runs(figures: Sequence[Figure]) -> dict[str, Any]:

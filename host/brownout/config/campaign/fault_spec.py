@@ -77,7 +77,7 @@ def _read_selector(table: TomlTable, name: str) -> Selector:
     if not is_random_count and value not in valid_selectors and not value.startswith(kinds.SITE_SELECTOR_PREFIX):
         raise table.make_error(
             name,
-            f"unknown selector {short_repr(value)}{spelling_hint(value, valid_selectors)}",
+            f"unknown selector {short_repr(value)}{spelling_hint(value, (*valid_selectors, *kinds.SELECTOR_SYNONYMS))}",
             kinds.SELECTOR_HELP,
         )
     return value

@@ -22,8 +22,7 @@ SWEEP_KEYS = TableKeys(CAMPAIGN_FILE, "[sweep]",
     " [1, 2, 3]`. `brownout run` ignores this table.", {
     "seeds": Key(TEXT, "the range of random seeds; each combination of values runs once with each seed", DEFAULT_SEEDS),
     "metrics": Key(TEXTS,
-        "the [metrics](metrics.md) to show first; by default how long updates take to spread, how long boards take to"
-        " agree and catch up after a fault, and how long a fault interrupts service", ()),
+        "the [metrics](metrics.md) to show first; by default spread, catch-up and downtime", ()),
     "against": Key(TEXT, "what the x axis of the charts shows: `boards` (their number) or a metric. By default, and in"
                    " that metric's own chart, it shows the first varied key", None),
     "formulas": Key(TABLE,

@@ -127,7 +127,7 @@ class WorkloadPlan:
     availability: float = declare(SHARE,
         "the share of all operations that must succeed at the first board asked, even during faults", 0.0)
     spare_clients: int = declare(integer_in(0, 1000),
-        "how many extra clients may keep up the rate of operations while the regular ones wait for answers; by default"
+        "how many spare clients may keep up the rate of operations while the regular ones wait for answers; by default"
         " none on rigs with an ESP32 or a Pico", 128)
     quiet_s: float = declare(seconds_in(0, MAX_DURATION_S),
         "a pause without new requests that begins when `full_s` is over, to test that boards catch up without new"

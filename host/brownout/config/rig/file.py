@@ -30,9 +30,6 @@ RIG_KEYS = TableKeys(RIG_FILE, "[rig]",
     "A rig is the set of boards that a campaign runs on, with their switches and network. This table names it.", {
     "name": Key(IDENTIFIER, "the rig's name in reports; lower-case letters, digits, - and _"),
     "description": Key(text_up_to(400), "a one-line description of the rig", ""),
-    "rung": Key(one_of(("sim", "virtual", "chip", "bench")),
-        "the kind of boards: simulated (`sim`), processes on this machine (`virtual`), emulated Picos (`chip`) or real"
-        " boards (`bench`). Write `bench` for a desk too"),
     "bed": Key(IDENTIFIER, "the first level of all MQTT topics of Brownout's firmware", "bed"),
     "fit_campaigns": Key(BOOLEAN,
         "what a bench does if a campaign asks for more boards than it has. If false, it refuses the campaign. If true,"
@@ -299,9 +296,10 @@ def parse_rig(document: TomlTable) -> Rig:
             key, f"the file describes {len(selected)} kinds of boards", f"one of {', '.join(headers)}"
         )
     config_class = selected[0]
-    rig_table = document.get_table("rig", {"name": config_class.rung, "rung": config_class.rung})
-    rig_table.reject_unknown_keys(*RIG_KEYS)
-    if rig_table.get_choice("rung", tuple(headers_by_backend)) != config_class.rung:
+    rig_table = document.get_table("rig", {"name": config_class.rung})
+    # The tables show the kind of rig. Files of earlier releases also state it, as `rung`.
+    rig_table.reject_unknown_keys(*RIG_KEYS, *{"rung"} & rig_table.values.keys())
+    if "rung" in rig_table and rig_table.get_choice("rung", tuple(headers_by_backend)) != config_class.rung:
         choices = [
             f"{backend} with {' or '.join(headers_by_backend[backend])}" for backend in sorted(headers_by_backend)
         ]
@@ -313,7 +311,7 @@ def parse_rig(document: TomlTable) -> Rig:
                 f"cannot be used with {config_class.table_header}",
                 f"rig, {config_class.table_header.strip('[]')}, faults",
             )
-    values = {name: RIG_KEYS.get(rig_table, name) for name in RIG_KEYS.without("rung", "fit_campaigns")}
+    values = {name: RIG_KEYS.get(rig_table, name) for name in RIG_KEYS.without("fit_campaigns")}
     support = {kind: Support(text) for kind, text in FAULT_SUPPORT_KEYS.read(document.get_table("faults", {})).items()}
     rig = Rig(**values, source=document.source, rung=config_class.rung, support=support)
     if "sites" in document:

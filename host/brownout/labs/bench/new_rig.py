@@ -22,7 +22,6 @@ HEADER = """\
 # Written by `brownout rig new --bench`. docs/reference/rig-file.md explains every key.
 [rig]
 name = "bench"
-rung = "bench"
 fit_campaigns = true  # a campaign that names more boards runs with these, and says so
 """
 PLAIN_COMMENT = """\

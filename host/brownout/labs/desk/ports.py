@@ -76,7 +76,6 @@ RIG_FILE_HEADER = """\
 # docs/guides/boards.md explains the keys, and how to add switched power.
 [rig]
 name = "desk"
-rung = "bench"
 description = "boards at this machine"
 """
 LISTEN_S = 1.5  # how long to listen to a port before sending anything

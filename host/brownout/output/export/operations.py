@@ -41,7 +41,7 @@ def history_to_jepsen_events(history: History) -> list[JepsenEvent]:
         [operation for operation in history.operations if operation.operation in LOG_OPERATIONS]
     )
     if not operations:
-        raise UsageError(f"this run has no {', '.join(LOG_OPERATIONS)}; --as csv or parquet has every event")
+        raise UsageError(f"this run has no {', '.join(LOG_OPERATIONS)}; --format csv or parquet has every event")
     invocation_times = {(operation.process, operation.invoked_ns) for operation in operations}
     completion_times = {
         (operation.process, operation.finished_ns) for operation in operations if _has_known_outcome(operation)

@@ -37,7 +37,7 @@ METRIC_FAMILIES = (  # type, name, help text, and any labels in addition to RUN_
     (GAUGE, "violations", "Checks that have been violated so far"),
     (GAUGE, "check_violated", "1 for each of those checks", "check"),
     (GAUGE, "judging_lag_seconds", "How far the judging is behind the newest event"),
-    (GAUGE, "last_fault_seconds", "Outage and catch-up of the last fault that was measured, if exact", "figure"),
+    (GAUGE, "last_fault_seconds", "Downtime and catch-up of the last fault that was measured, if exact", "figure"),
     (COUNTER, "operations", "Client operations by outcome", "outcome"),
     (GAUGE, "faults", "Faults by stage", "stage"),
     (GAUGE, "different_digests", "Distinct states among the running boards; 1 if they agree", "protocol"),

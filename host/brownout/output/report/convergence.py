@@ -110,8 +110,8 @@ def _format_false_suspicions(period: Figures) -> str:
 Columns = Mapping[str, Callable[[Figures], str]]
 FAULT_COLUMNS: Columns = {
     "lasted": lambda row: format_ms(row["lasted_ms"]),
-    "log outage": lambda row: format_time(row["during"]["outage"]["log"]),
-    "gossip outage": lambda row: format_time(row["during"]["outage"]["gossip"]),
+    "log downtime": lambda row: format_time(row["during"]["outage"]["log"]),
+    "gossip downtime": lambda row: format_time(row["during"]["outage"]["gossip"]),
     "median spread": lambda row: format_statistic(row["during"]["spread_ms"], "p50"),
     "boot": lambda row: format_time(row.get("boot")),  # the verdicts of earlier releases lack these two
     "join": lambda row: format_time(row.get("join")),
@@ -122,7 +122,7 @@ FAULT_COLUMNS: Columns = {
     "first cleared": lambda row: _format_view(row["membership"]["heal"], "first"),
     "all cleared": lambda row: _format_view(row["membership"]["heal"], "last"),
 }
-TERMINAL_COLUMNS = ("log outage", "median spread", "store catch-up", "log catch-up", "boot", "join")
+TERMINAL_COLUMNS = ("log downtime", "median spread", "store catch-up", "log catch-up", "boot", "join")
 PERIOD_COLUMNS: Columns = {
     "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
     "median spread": lambda period: format_statistic(period["spread_ms"], "p50"),
@@ -132,8 +132,8 @@ PERIOD_COLUMNS: Columns = {
     "stale after 1 s": lambda period: _format_staleness(period, 1000),
     "stores differ": _format_divergence,
     "longest difference": lambda period: format_time(period["divergence"] and period["divergence"]["longest"]),
-    "log outage": lambda period: format_time(period["outage"]["log"]),
-    "gossip outage": lambda period: format_time(period["outage"]["gossip"]),
+    "log downtime": lambda period: format_time(period["outage"]["log"]),
+    "gossip downtime": lambda period: format_time(period["outage"]["gossip"]),
     "median log latency": lambda period: format_statistic(period["latency_ms"]["log"], "p50"),
     "longest log latency": lambda period: format_statistic(period["latency_ms"]["log"], "max"),
     "median gossip latency": lambda period: format_statistic(period["latency_ms"]["gossip"], "p50"),
@@ -180,10 +180,10 @@ def _build_table(label_header: str, labelled_rows: Sequence[tuple[str, Figures]]
 def describe_headline_figures(figures: Figures) -> str:
     """Those of `pick_headline_figures` that have a value, for one line."""
     texts = {
-        "outage": format_time(figures.get("outage")),
+        "downtime": format_time(figures.get("outage")),
         "spread": format_statistic(figures.get("spread_ms", {"count": 0}), "p50"),
         **{name: format_time(figures[name]) for name in ("boot", "join") if _is_noticeable(figures.get(name))},
-        "caught up": format_time(figures.get("catch_up")),
+        "catch-up": format_time(figures.get("catch_up")),
     }
     return "   ".join(f"{name} {text}" for name, text in texts.items() if text != NO_VALUE)
 

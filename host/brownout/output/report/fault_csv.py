@@ -17,9 +17,11 @@ FAULTS_CSV = "faults.csv"
 FIGURE_COLUMNS = {f"{name.replace(' ', '_').replace('-', '_')}_ms": read for name, read in MAIN_FIGURES.items()}
 MARKS = ("more_than", "uncertain", "at_most")
 LATER_COLUMNS = ("boot_ms", "join_ms", "is_judged")  # these come last, so that the others keep their places
+FORMER_COLUMNS = {"log_outage_ms": "log_downtime_ms", "gossip_outage_ms": "gossip_downtime_ms"}
+FIGURE_COLUMNS |= {former: FIGURE_COLUMNS[current] for former, current in FORMER_COLUMNS.items()}
 COLUMNS = (
     *("fault", "kind", "boards", "applied_s", "is_proven", "lasted_ms"),
-    *(column for column in FIGURE_COLUMNS if column not in LATER_COLUMNS),
+    *(column for column in FIGURE_COLUMNS if column not in (*LATER_COLUMNS, *FORMER_COLUMNS)),
     *MARKS,
 )
 
@@ -29,7 +31,9 @@ def write_fault_csv(folder: Path, run: Run, figure_rows: Sequence[FaultRow]) -> 
     figures_by_fault = {row["fault"]: row for row in figure_rows}
     text = io.StringIO()
     own_names = run.history.manifest.get("own_names", {})
-    writer = csv.DictWriter(text, (*COLUMNS, *["names"] * bool(own_names), *LATER_COLUMNS), lineterminator="\n")
+    writer = csv.DictWriter(
+        text, (*COLUMNS, *["names"] * bool(own_names), *LATER_COLUMNS, *FORMER_COLUMNS), lineterminator="\n"
+    )
     writer.writeheader()
     for fault in fault_rows(run):
         line = {"fault": fault["id"], "kind": fault["kind"], "boards": " ".join(fault["boards"])}

@@ -20,6 +20,7 @@ from ...execution.recording import rerun_command
 from ...history.folder import MANIFEST, REPORT, count_events, read_json_object
 from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
+from ...util.renamed_metrics import current_metric_name
 from ..story import Story, read_story
 from . import convergence, evidence
 from .mishaps import describe_judged_share, mishap_table
@@ -196,7 +197,7 @@ def _verdict_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[T
             statistics["count"],
         )
         for name, statistics in analysis["metrics"].items()
-        if statistics
+        if statistics and name == current_metric_name(name)
     ]
     faults = analysis["faults"]
     outages = [

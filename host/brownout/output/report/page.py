@@ -201,7 +201,7 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
     rows = [
         ("Campaign", manifest.get("campaign")),
         ("Seed", manifest.get("seed")),
-        ("Rung", manifest.get("rung")),
+        ("Kind of rig", manifest.get("rung")),
         ("Rig", manifest.get("rig")),
         ("Started", manifest.get("started_utc")),
         (

@@ -17,6 +17,7 @@ from ...checkers.analysis.run_summary import metric_label
 from ...history.folder import REPORT
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...util.atomic_write import write_text
+from ...util.renamed_metrics import former_metric_name
 from ...util.toml_reader import time_unit_of_key
 from . import templates
 from .convergence import MARKS_NOTE, NO_VALUE, Table, format_number, mark_figure
@@ -284,8 +285,11 @@ def write_study_report(summary: Summary, folder: Path) -> Path:
         ):  # drawn from an earlier grid
             path.unlink()
     for section in sections:
+        former_name = former_metric_name(section["name"], summary.get("own_metrics", ()))
         for file_name, chart in section["charts"].items():
-            (folder / CHARTS_FOLDER / file_name).write_text(f"{chart}\n", encoding="utf-8", errors="replace")
+            # A paper may include the chart of a renamed metric by its former file name.
+            for saved_name in {file_name, file_name.replace(section["name"], former_name, 1)}:
+                (folder / CHARTS_FOLDER / saved_name).write_text(f"{chart}\n", encoding="utf-8", errors="replace")
     html = (
         templates.create_environment()
         .get_template("study.html")

@@ -166,7 +166,7 @@ def require_known_metrics(spec: SweepSpec, own_names: Iterable[str] = ()) -> Non
         if name not in names and metric_label(name) is None:
             raise UsageError(
                 f"unknown metric {name!r}{spelling_hint(name, names)}; allowed: {', '.join(names)},"
-                " operation_NAME_ms, and tails such as rumour_to_all_p90_ms"
+                " operation_NAME_ms, and tails such as spread_p90_ms"
             )
 
 

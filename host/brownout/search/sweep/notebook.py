@@ -18,7 +18,7 @@ from ...output.report.study import describe_verdicts, draw_metric_charts, list_m
 from ...util.seeds import parse_seeds
 from .grid import list_study_warnings, plan_study, require_known_metrics
 from .runs import execute_runs, list_missing_runs, require_rigs_ready
-from .summary import write_study_tables
+from .summary import summary_to_json, write_study_tables
 
 
 @dataclass(frozen=True)
@@ -79,7 +79,7 @@ def run_study(
             write_study_report(summary, store.folder)
     if not any(cell["unexpected"] for cell in summary["cells"]):
         require_known_metrics(spec, summary["own_metrics"])
-    return StudyResult(store.folder, summary, read_study(store.folder))
+    return StudyResult(store.folder, summary_to_json(summary), read_study(store.folder))
 
 
 def _list_values(key: str, values: Iterable[Any]) -> list[Any]:

@@ -39,6 +39,7 @@ from ...labs.simulated.runs import simulate
 from ...labs.simulated.transcript import BoardFactories
 from ...subjects.programs.journal_store import STORE_ADDRESS
 from ...subjects.protocols.registry import single_board_config
+from ...util.renamed_metrics import avoid_own_names
 from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
 
@@ -263,5 +264,6 @@ def _make_row(
     findings = surprises or list_surprises((), verdict, checks)
     found = f"{findings[0]['name']}: {findings[0]['detail']}" if findings else ""
     own_values, own_details = read_own_metrics(checks)
+    metrics, distributions = avoid_own_names(metrics, own_values), avoid_own_names(distributions, own_values)
     expected, details = find_expected_violations(expects, checks), {**distributions, **own_details}
     return RunRow(run.seed, verdict, not surprises, found, {**metrics, **own_values}, folder, expected, details, 1.0)

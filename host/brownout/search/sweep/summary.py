@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from ...checkers.analysis.confidence import round_significant
@@ -32,42 +33,59 @@ from ...history.study_folder import (
     write_run_tables,
 )
 from ...util.atomic_write import write_text
+from ...util.renamed_metrics import avoid_own_names, current_metric_name, with_former_names
 from .curves import combine_curves, summarise_spread
 from .grid import Cell, Study
 from .theory import apply_formulas, predict_metrics
 
 MAX_LISTED_RUNS = 10  # of a cell's runs that are not valid; runs.csv has them all
 OWN_METRIC_KEYS = ("unit", "better", "x_label")
+TABLES_BY_METRIC = ("metrics", "means", "over_runs", "curves", "theory")  # in the summary of a cell
 
 
 def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
-    """Writes runs.csv, runs.parquet, curves.csv and study.json, and returns the contents of the last."""
+    """Writes runs.csv, runs.parquet, curves.csv and study.json, and returns the summary without former names."""
     cells = [_summarise_cell(study, cell, store.read_rows(cell.fingerprint, study.seeds)) for cell in study.cells]
     names = sorted({name for cell in cells for name in cell["metrics"]}, key=metric_sort_key)
     own_metrics = {name: entry for cell in cells for name, entry in cell.pop("own_metrics").items()}
     labels = {name: ", ".join(filter(None, [name, entry["unit"]])) for name, entry in own_metrics.items()}
+    spec, rename = study.spec, partial(current_metric_name, own_names=own_metrics)
+    formulas = {rename(name): formula for name, formula in spec.formulas.items()}
     summary = {
         "campaign": study.cells[0].campaign.name,
         "description": study.cells[0].campaign.description,
         "seeds": [study.seeds[0], study.seeds[-1]],
         "keys": list(cells[0]["values"]),
-        "against": study.spec.against,
-        "main_metrics": list(study.spec.metrics)
-        or [name for name in dict.fromkeys((*study.spec.formulas, *own_metrics, *MAIN_METRICS)) if name in names]
+        "against": spec.against and rename(spec.against),
+        "main_metrics": list(map(rename, spec.metrics))
+        or [name for name in dict.fromkeys((*formulas, *own_metrics, *MAIN_METRICS)) if name in names]
         or names[:1],
-        "metrics": {name: metric_label(name) or labels[name] for name in names},
+        "metrics": {name: labels.get(name) or metric_label(name) for name in names},
         "own_metrics": own_metrics,
-        "formulas": dict(study.spec.formulas),
-        "labels": dict(study.spec.labels),
+        "formulas": formulas,
+        "labels": {rename(name): label for name, label in spec.labels.items()},
         "cells": cells,
     }
     columns = {key: _column_type([cell["values"][key] for cell in cells]) for key in cells[0]["values"]}
     columns |= {"seed": "BIGINT", BOARDS: "BIGINT", "verdict": "VARCHAR"}
     columns |= dict.fromkeys(names, "DOUBLE") | dict.fromkeys(TEXT_COLUMNS, "VARCHAR") | {SLOWDOWN: "DOUBLE"}
-    write_run_tables(store.folder, columns, _iter_table_rows(study, store, cells))
-    write_curve_table(store.folder, _iter_curve_rows(cells))
-    write_text(store.folder / SUMMARY, json.dumps(summary, ensure_ascii=False) + "\n")
+    document = summary_to_json(summary)
+    write_run_tables(
+        store.folder, with_former_names(columns, own_metrics), _iter_table_rows(study, store, cells, own_metrics)
+    )
+    write_curve_table(store.folder, _iter_curve_rows(document["cells"]))
+    write_text(store.folder / SUMMARY, json.dumps(document, ensure_ascii=False) + "\n")
     return summary
+
+
+def summary_to_json(summary: Mapping[str, Any]) -> dict[str, Any]:
+    """The contents of study.json, in which each renamed metric can also be looked up by its former name."""
+
+    def add_former_names(parent: Mapping[str, Any], keys: Sequence[str]) -> dict[str, Any]:
+        return {**parent, **{key: with_former_names(parent[key], summary["own_metrics"]) for key in keys}}
+
+    cells = [add_former_names(cell, TABLES_BY_METRIC) for cell in summary["cells"]]
+    return add_former_names(summary, ("metrics", "formulas", "labels")) | {"cells": cells}
 
 
 def _column_type(values: Sequence[Any]) -> str:
@@ -86,7 +104,15 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
         for key, value in cell.settings.items()
     }
     load_code_of(campaign)
-    predictions = predict_metrics(campaign) | apply_formulas(study.spec.formulas, campaign, cell.settings)
+    own_metrics = {
+        name: {key: entry.get(key) for key in OWN_METRIC_KEYS}
+        for row in rows
+        for name, entry in row.details.items()
+        if "unit" in entry  # of Brownout's metrics, the details hold only the distribution
+    }
+    predictions = avoid_own_names(predict_metrics(campaign), own_metrics)
+    for name, prediction in apply_formulas(study.spec.formulas, campaign, cell.settings).items():
+        predictions[current_metric_name(name, own_metrics)] = prediction
     measured_factors = {row.slowdown or 1.0 for row in rows} - {1.0, cell.rig.pace[1]}
     surprises = [row for row in rows if not row.is_expected]
     return {
@@ -103,15 +129,10 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
         "ones": {  # a median says little about a metric that is either 0 or 1
             name: sum(figure[0] == 1 for figure in figures)
             for name, figures in samples.items()
-            if not metric_label(name) and {figure[0] for figure in figures} == {0, 1}
+            if name in own_metrics and {figure[0] for figure in figures} == {0, 1}
         },
         "curves": combine_curves(rows),
-        "own_metrics": {
-            name: {key: entry.get(key) for key in OWN_METRIC_KEYS}
-            for row in rows
-            for name, entry in row.details.items()
-            if not metric_label(name)
-        },
+        "own_metrics": own_metrics,
         "theory": {
             name: {"value": round_significant(value), "model": model} for name, (value, model) in predictions.items()
         },
@@ -123,17 +144,20 @@ def _describe_run(study: Study, cell: Cell, row: RunRow) -> dict[str, Any]:
     return {"seed": row.seed, "verdict": row.verdict, "found": row.found, "folder": row.folder, "command": command}
 
 
-def _iter_table_rows(study: Study, store: ResultStore, summaries: Sequence[Any]) -> Iterator[dict[str, Any]]:
+def _iter_table_rows(
+    study: Study, store: ResultStore, summaries: Sequence[Any], own_names: Container[str]
+) -> Iterator[dict[str, Any]]:
     for cell, summary in zip(study.cells, summaries, strict=True):
         for row in store.read_rows(cell.fingerprint, study.seeds):
+            metrics = with_former_names(row.metrics, own_names)
             yield {
                 **summary["values"],
                 BOARDS: summary[BOARDS],
                 SLOWDOWN: row.slowdown,
                 **_describe_run(study, cell, row),
-                **{name: figure[0] for name, figure in row.metrics.items()},
+                **{name: figure[0] for name, figure in metrics.items()},
                 **{
-                    column: " ".join(name for name, figure in row.metrics.items() if figure[place])
+                    column: " ".join(name for name, figure in metrics.items() if figure[place])
                     for place, column in enumerate(MARK_COLUMNS, 1)
                 },
             }

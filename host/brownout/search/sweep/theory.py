@@ -88,7 +88,7 @@ def _predict_gossip(campaign: Campaign, config: Any, faults: list[FaultSpec]) ->
     if not (arrival_share := prod(1 - fault.parameters["percent"] / 100 for fault in faults)):
         return {}
     rounds = theory.expected_push_rounds(campaign.boards, config.gossip_fanout, arrival_share)
-    names = ("fault_rumour_to_all_ms",) if faults else ("rumour_to_all_ms", "rumour_to_all_mean_ms")
+    names = ("fault_spread_ms",) if faults else ("spread_ms", "spread_mean_ms")
     return dict.fromkeys(names, (rounds * max(config.gossip_period_ms, config.tick_ms), PUSH))
 
 

@@ -67,7 +67,7 @@ def test_simulated_run_yields_all_measurements(
         assert 0 <= fault["unavailable_ms"] <= fault["lasted_ms"]
     if name == "split-brain":
         assert measurements["rumours"]["residue"] == 0
-        assert measurements["metrics"]["rumour_to_all_ms"]["count"] > 10
+        assert measurements["metrics"]["spread_ms"]["count"] > 10
         assert measurements["divergence"][-1][1] == 1
         assert any(fault["converged_ms"] is not None for fault in measurements["faults"])
     else:  # boards without gossip; one of them is dark for longer than it takes to be suspected

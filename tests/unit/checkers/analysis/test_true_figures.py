@@ -329,19 +329,19 @@ def test_row_of_a_study_matches_the_real_state(seed):
     overall, fault_times = figures["metrics"]["overall"], [truth.fault_row(fault)[1] for fault in truth.faults]
     is_during_fault = [any(fault["begin"] <= at < fault["end"] for fault in truth.faults) for at, *_ in truth.updates]
     tails = {f"operation_{name}": summary for name, summary in figures["metrics"]["operation_ms"].items()}
-    tails["rumour_to_all"] = overall["spread_ms"]
+    tails["spread"] = overall["spread_ms"]
     expected = {
         **{name: value["median"] for name, value in figures["analysis"]["metrics"].items() if value},
         **{f"{name}_{rank}_ms": summary[rank] for name, summary in tails.items() for rank in ("p90", "p99")},
         **{f"stale_{name}_share": share for name, share in overall["staleness"].items()},
         **{f"{name}_per_minute": overall[name]["per_minute"] for name in ("false_suspicions", "false_deaths")},
-        "rumour_to_all_mean_ms": fmean(time.ms for time in spreads),
+        "spread_mean_ms": fmean(time.ms for time in spreads),
         "first_suspicion_mean_ms": fmean(time.ms for time in truth.first_suspicions()),
-        "fault_rumour_to_all_ms": median_low(time.ms for time in compress(spreads, is_during_fault)),
-        "longest_catch_up_ms": max(times["heal_to_agreement_ms"].ms for times in fault_times),
-        "longest_outage_ms": max(times["fault_unavailable_ms"].ms for times in fault_times),
+        "fault_spread_ms": median_low(time.ms for time in compress(spreads, is_during_fault)),
+        "longest_catch_up_ms": max(times["store_catch_up_ms"].ms for times in fault_times),
+        "longest_downtime_ms": max(times["downtime_ms"].ms for times in fault_times),
         "longest_spread_ms": overall["spread_ms"]["max"],
-        "store_outage_ms": figures["analysis"]["metrics"]["fault_unavailable_ms"]["median"],
+        "gossip_downtime_ms": figures["analysis"]["metrics"]["downtime_ms"]["median"],
         "divergence_share": overall["divergence"]["share"],
         "longest_divergence_ms": overall["divergence"]["longest"]["ms"],
         "residue": figures["analysis"]["rumours"]["residue"],

@@ -143,7 +143,7 @@ def test_violation_reaches_watch_metrics_and_report(broken_firmware, tmp_path):
     while follower.poll():
         pass
     assert 'brownout_check_violated{campaign="many",check="voting"' in render_metrics([follower]).decode()
-    assert "caught up" in follower.state.faults["f01"]["figures"]
+    assert "catch-up" in follower.state.faults["f01"]["figures"]
     follower.close()
 
 

@@ -21,6 +21,6 @@ def test_tripled_run_has_triple_counts(tmp_path: Path, run_folder: Callable[[str
         after = analyse_run(database)
     assert after["events"] == 3 * before["events"]
     assert len(after["faults"]) == 3 * len(before["faults"])
-    for name in ("precommit_to_decision_ms", "operation_put_ms", "rumour_to_all_ms"):
+    for name in ("precommit_to_decision_ms", "operation_put_ms", "spread_ms"):
         assert after["metrics"][name]["count"] == 3 * before["metrics"][name]["count"]
         assert after["metrics"][name]["median"] == pytest.approx(before["metrics"][name]["median"])

@@ -147,7 +147,10 @@ def test_minimal_campaign_gets_default_values() -> None:
         ),
         (FAULT_HEADER + "kind = 'reset'\nfor_s = 1", "fault[0].for_s: unknown key"),
         (FAULT_HEADER + "kind = 'split'\nfor_s = 1", "fault[0].shape: needs either shape or groups"),
-        (FAULT_HEADER + "kind = 'split'\nfor_s = 1\nshape = 'half'", "unknown shape 'half' (did you mean 'halves'?)"),
+        (
+            FAULT_HEADER + "kind = 'split'\nfor_s = 1\nshape = 'halfes'",
+            "unknown shape 'halfes' (did you mean 'halves'?)",
+        ),
         (
             FAULT_HEADER + "kind = 'loss'\nfor_s = 1\npercent = 101",
             "fault[0].percent: 101; allowed: percent from 0.1 to 100",

@@ -88,7 +88,7 @@ def test_full_disk_leaves_existing_outputs_intact(recorded_run: Path, tmp_path: 
     manifest = json.loads((other_run / "manifest.json").read_text(encoding="utf-8"))
     (other_run / "manifest.json").write_text(json.dumps({**manifest, "seed": 4}), encoding="utf-8")
     commands = [
-        *(["export", str(recorded_run), "--as", export_format] for export_format in EXPORT_FORMATS),
+        *(["export", str(recorded_run), "--format", export_format] for export_format in EXPORT_FORMATS),
         ["bundle", str(recorded_run)],
         ["compare", str(recorded_run), str(other_run), "--by", "seed"],
         ["chip", "pack", str(image), "--chip", "rp2040", "--address", "0x10100000"],

@@ -125,7 +125,7 @@ def test_unknown_rig_or_model_lists_choices() -> None:
         ('name = "b2"', 'name = "all"', "board[1].name: 'all'; allowed: each name once"),
         ('name = "b2"', 'name = "B 2"', "board[1].name: 'B 2'; allowed: lower-case letters"),
         ("usb-2", "usb-1", "board[1].port: '/dev/serial/by-id/usb-1' belongs to another board"),
-        ('gateway = "east"', 'gateway = "west"', "board[0].gateway: unknown gateway 'west' (did you mean 'east'?)"),
+        ('gateway = "east"', 'gateway = "west"', "board[0].gateway: unknown gateway 'west'; allowed: east"),
         ('model = "esp32"', 'model = "esp"', "board[1].model: unknown model 'esp'"),
         (
             'model = "esp32"',

@@ -33,7 +33,7 @@ def eventful_run_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def export_run(run: Path, format_name: str, out: Path) -> Path:
-    assert main(["export", str(run), "--as", format_name, "--out", str(out)]) == 0
+    assert main(["export", str(run), "--format", format_name, "--out", str(out)]) == 0
     return out
 
 
@@ -286,11 +286,11 @@ def test_invalid_export_arguments_are_reported(
 ) -> None:
     for argv, message in (
         (
-            ["export", str(eventful_run_folder), "--as", "csv", "--out", str(tmp_path / "no" / "x")],
+            ["export", str(eventful_run_folder), "--format", "csv", "--out", str(tmp_path / "no" / "x")],
             "must name a file in an existing folder",
         ),
-        (["export", str(eventful_run_folder), "--as", "csv", "--check", "gossip"], "applies only to --as test"),
-        (["export", str(tmp_path), "--as", "perfetto", "--out", str(tmp_path / "x")], "it has no manifest.json"),
+        (["export", str(eventful_run_folder), "--format", "csv", "--check", "gossip"], "applies only to --format test"),
+        (["export", str(tmp_path), "--format", "perfetto", "--out", str(tmp_path / "x")], "it has no manifest.json"),
         (["bundle", str(eventful_run_folder), "--out", str(eventful_run_folder / "x.tar.gz")], "inside the run itself"),
         (["bundle", str(tmp_path), "--out", str(tmp_path / "x")], "it has no manifest.json"),
     ):
@@ -302,7 +302,7 @@ def test_run_without_register_operations_is_rejected(
     tmp_path: Path, run_folder: Callable[[str, Path], Path], capsys: pytest.CaptureFixture[str]
 ) -> None:
     folder, out = run_folder(tickets.write_ticket_campaign(tmp_path), tmp_path / "runs"), tmp_path / "empty.jsonl"
-    assert main(["export", str(folder), "--as", "jsonl", "--out", str(out)]) == 2
+    assert main(["export", str(folder), "--format", "jsonl", "--out", str(out)]) == 2
     assert "this run has no put, get, cas" in capsys.readouterr().err
     assert not out.exists()
     assert main(["check", str(folder), "--model", "cas-register"]) == 2

@@ -69,7 +69,7 @@ def test_program_run_replays_and_shrinks(
 def test_program_run_exports_as_test(tmp_path: Path, lost_write_run: tuple[Campaign, Path]) -> None:
     exported = tmp_path / "tests" / "test_registers.py"
     exported.parent.mkdir()
-    assert main(["export", str(lost_write_run[1]), "--as", "test", "--out", str(exported)]) == 0
+    assert main(["export", str(lost_write_run[1]), "--format", "test", "--out", str(exported)]) == 0
     pytest_command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(exported)]
     assert subprocess.run(pytest_command, cwd=tmp_path, check=False, capture_output=True).returncode == 1
     (tmp_path / "registers.py").write_text(sample_node_programs()["registers.py"].read_text(encoding="utf-8"))
