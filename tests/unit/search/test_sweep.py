@@ -27,6 +27,7 @@ from brownout.labs.bench.budgets import require_study_budget
 from brownout.search.sweep.grid import plan_study
 from brownout.search.sweep.runs import execute_runs, list_missing_runs
 from brownout.util import resources
+from brownout.util.renamed_metrics import current_metric_name
 from cli_runner import run_brownout
 from hypothesis import given
 from hypothesis import strategies as st
@@ -85,7 +86,7 @@ def test_csv_and_parquet_hold_the_same_rows(finished):
 def test_chart_puts_intervals_where_its_axis_says(finished):
     chart = ElementTree.parse(finished[0] / "charts" / "spread_ms.svg").getroot()
     texts = {element.text for element in chart.iterfind(".//{*}text")}
-    assert {"boards", "time until every board has an update, ms", "fan-out 2"} <= texts
+    assert {"boards", "spread of an update to all boards, ms", "fan-out 2"} <= texts
     zero, *_, top = chart.iterfind(".//{*}text[@class='tick']")
     zero_y, top_y = (float(tick.get("y")) - 4 for tick in (zero, top))
     bars = chart.iterfind(".//{*}line[@class='s0 range']")
@@ -103,7 +104,9 @@ def test_command_of_a_row_repeats_its_figures(folder):
     run_brownout(*shlex.split(row["command"])[1:], folder=folder, code=0)
     recorded = {name: figure.value for name, figure in summarise_run_folder(next(folder.glob("runs/*")))[0].items()}
     reported = json.loads(run_brownout("report", "--format", "json", folder=folder).stdout)["analysis"]["metrics"]
-    assert {name: recorded[name] for name in reported} == {name: value["median"] for name, value in reported.items()}
+    assert {name: recorded[current_metric_name(name)] for name in reported} == {
+        name: value["median"] for name, value in reported.items()
+    }
     assert recorded.keys() == set(filter(metric_label, row))
     for name, value in recorded.items():  # a recording lacks the last messages before a cut
         is_traffic = name.endswith("_received") or name in (
