@@ -107,7 +107,7 @@ def test_command_of_a_row_repeats_its_figures(folder):
     assert {name: recorded[current_metric_name(name)] for name in reported} == {
         name: value["median"] for name, value in reported.items()
     }
-    assert recorded.keys() == set(filter(metric_label, row))
+    assert recorded.keys() == set(map(current_metric_name, filter(metric_label, row)))
     for name, value in recorded.items():  # a recording lacks the last messages before a cut
         is_traffic = name.endswith("_received") or name in (
             "copies_per_board",

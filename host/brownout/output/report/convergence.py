@@ -22,13 +22,13 @@ from .timelines import draw_fault_shading, run_time_scale
 
 NO_VALUE = "–"
 MARKS_NOTE = (
-    "“>” marks a case that had not finished, “≤” an upper bound that comes from digests alone, and “?” a figure that"
+    "“>” marks a case that had not finished, “≤” an upper bound, and “?” a figure that"
     " lost events or the date of a fault make uncertain."
 )
 # The pattern of each mark in a figure, and its meaning.
 MARK_MEANINGS = {
     r"> \d": "> had not finished",
-    r"≤ \d": "≤ an upper bound, from digests alone",
+    r"≤ \d": "≤ an upper bound",
     r"[s%\d]\?": "? uncertain, by lost events or the date of a fault",
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
