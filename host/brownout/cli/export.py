@@ -97,7 +97,7 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
         with keep_foreign_text(folder_path):
             print_path(exporter.export(folder, folder_path))
         if module_name in TABLE_FORMATS and (began_ns := read_json_object(folder, MANIFEST).get("began_ns")):
-            echo_line(f"its times count from before flashing; the report's time 0 is at {began_ns} ns", err=True)
+            echo_line(f"its times in ns count from before flashing; the report's time 0 is at {began_ns} ns", err=True)
     return 0
 
 

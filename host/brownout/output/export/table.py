@@ -1,7 +1,7 @@
 """Writes all events of a run as one table, for the CSV and Parquet exports.
 
-at_ns is the board's time converted to host nanoseconds, and bound_ns its possible error (empty if unbounded). Events
-never pass through Python. This module must not judge a run.
+at_ns is the board's time converted to host nanoseconds, and bound_ns its possible error (empty if unbounded). at_s is
+the same moment as reports give it. Events never pass through Python. This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from ...checkers.analysis.run_database import RunDatabase
+from ...checkers.analysis.timebase import campaign_start_ns
 from ...history import table_files
 from ...util.atomic_write import replace_atomically
 
@@ -32,6 +33,7 @@ def open_frugal_database(run_folder: Path) -> Iterator[RunDatabase]:
 
 def write_event_table(run_folder: Path, output_path: Path, copy_options: str) -> Path:
     with open_frugal_database(run_folder) as database, replace_atomically(output_path) as draft:
-        query = f"SELECT {COLUMNS} FROM timed ORDER BY at_ns, board, boot, sequence"
+        at_s = f"round((at_ns - {campaign_start_ns(database.history):d}) / 1e9, 6) AS at_s"
+        query = f"SELECT {COLUMNS}, {at_s} FROM timed ORDER BY at_ns, board, boot, sequence"
         database.connection.execute(table_files.copy_to_file_sql(query, draft, copy_options))
     return output_path

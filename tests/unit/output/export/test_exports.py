@@ -47,6 +47,9 @@ def test_printed_origin_puts_faults_at_their_planned_times(tmp_path: Path, capsy
     history = load_history(run)
     assert first_row["time"] == min(operation.invoked_ns for operation in history.operations)
     assert history.faults[0].at_ns - origin_ns == pytest.approx(1e9, abs=1e7)
+    table = export_run(run, "csv", tmp_path / "out.csv")
+    times = duckdb.execute("SELECT at_ns, at_s FROM read_csv($1)", [str(table)]).fetchall()
+    assert times and all(at_s == pytest.approx((at_ns - origin_ns) / 1e9, abs=1e-6) for at_ns, at_s in times)
 
 
 def make_history(
