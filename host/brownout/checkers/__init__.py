@@ -77,7 +77,7 @@ def run_checks(history: History, run: Run | None = None) -> list[Check]:
     """
     run = run or Run(history)
     if run.never_began:
-        return [*([crashes.check(run)] if history.manifest.get("crashes") else []), telemetry.check(run)]
+        return [*([crashes.check(run)] if run.manifest.crashes else []), telemetry.check(run)]
     checks = run_excusing_surroundings(run, _run_applicable_checks)
     return downgrade_if_nothing_tested(checks) if run.piece.is_whole else checks
 
@@ -111,8 +111,8 @@ def check_history(history: History) -> dict[str, Any]:
 @disable_gc()
 def build_verdict(history: History, checks: list[Check], run: Run | None = None) -> dict[str, Any]:
     """Builds the contents of verdict.json from the results of `run_checks`."""
-    manifest = history.manifest
     indexed_run = run or Run(history)
+    manifest = indexed_run.manifest
     time_converter = indexed_run.times
     subject = indexed_run.subject
     check_documents = time_converter.convert_times(
@@ -120,9 +120,9 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     )
     document: dict[str, Any] = {
         "verdict": str(overall_verdict(checks)),
-        "campaign": manifest.get("campaign"),
-        "seed": manifest.get("seed"),
-        "rung": manifest.get("rung"),  # the kind of rig: sim, chip, virtual or bench
+        "campaign": manifest.campaign,
+        "seed": manifest.seed,
+        "rung": manifest.rung,  # the kind of rig: sim, chip, virtual or bench
         "checks": check_documents,
         "first": describe_first_violation(lambda: indexed_run, check_documents),
         "metrics": build_metrics(RunFigures(indexed_run)),
@@ -135,8 +135,8 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
             metrics = check_document["metrics"]
             document |= {name: metrics.pop(name) for name in ("judged", "mishaps") if name in metrics}
     subject.add_to_verdict(document, indexed_run, checks)
-    if manifest.get("trace_hash") is not None:
-        document["trace_hash"] = manifest["trace_hash"]
+    if manifest.trace_hash is not None:
+        document["trace_hash"] = manifest.trace_hash
     return document
 
 

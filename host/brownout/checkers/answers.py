@@ -14,7 +14,7 @@ from typing import Any
 from ..consistency.protocols import ProtocolModels
 from ..consistency.protocols.model import Circumstances, Cluster, Report
 from ..history.piece import FOREVER_NS, STATE_PREFIX
-from ..history.types import EXAMINATION_KEY, Check, Operation
+from ..history.types import Check, Operation
 from .analysis.circumstances import RunCircumstances
 from .analysis.run import Run
 from .evidence import Findings
@@ -66,7 +66,7 @@ def _follow_answers(run: Run, cluster: Cluster, report: Report) -> ProtocolModel
 
 
 def check(run: Run) -> Check:
-    findings, cluster = Findings("answers", run.piece), Cluster(**run.history.manifest[EXAMINATION_KEY]["cluster"])
+    findings, cluster = Findings("answers", run.piece), Cluster(**run.manifest.examination["cluster"])
     operations = [operation for operation in run.whole.history.operations if run.piece.has(operation.invoked_ns)]
     models = _follow_answers(run.whole, cluster, lambda problem: findings.wrong(problem.detail, *problem.evidence))
     report_silent_boards(run.whole, models.model_by_operation, findings)

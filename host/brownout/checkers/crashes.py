@@ -43,7 +43,7 @@ def check(run: Run) -> Check:
     memory_outages = [outage for outage in degrading_faults if kind_named(outage.kind).group == "memory"]
     logged = find_logged_tracebacks(run)
     logged_ids = {*map(id, logged)}
-    for crash in sorted(run.history.manifest.get("crashes", ()), key=lambda crash: crash["at_ns"]):
+    for crash in sorted(run.manifest.crashes, key=lambda crash: crash["at_ns"]):
         board, at_ns = crash["board"], crash["at_ns"]
         if id(crash) in logged_ids or not run.piece.has(at_ns):
             continue
@@ -112,5 +112,5 @@ def _report_unexplained_failures(run: Run, degrading_faults: list[Outage], findi
 
 def _find_missing_peripherals(run: Run) -> list[str]:
     """The peripherals that a program used and the emulator lacks."""
-    chips = run.history.manifest.get("chips", {})
+    chips = run.manifest.chips
     return sorted({peripheral for chip in chips.values() for peripheral in chip["lacks"]})

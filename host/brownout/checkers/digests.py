@@ -10,7 +10,7 @@ from collections import Counter
 
 from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads.model import end_time_ns
-from ..history.types import CONVERGING_KEY, Check
+from ..history.types import Check
 from ..subjects.programs.protocol import PROGRAM
 from .analysis.divergence import Divergence
 from .analysis.interval_index import subtract_spans
@@ -27,7 +27,7 @@ WRONG = (
 
 
 def check(run: Run) -> Check:
-    findings, final_states = Findings("digests"), run.history.manifest.get("digests", {})
+    findings, final_states = Findings("digests"), run.manifest.digests
     quiet_since_ns = max([run.healed_ns, *map(end_time_ns, run.history.operations)])
     summaries = []
     for protocol, final_state in final_states.items():
@@ -56,7 +56,7 @@ def check(run: Run) -> Check:
             findings.overdue(run, quiet_since_ns, run.converge_ns, detail, *evidence)
         summaries.append(f"{detail}, which the protocol allows")
     converging = {
-        *run.history.manifest.get(CONVERGING_KEY, ()),
+        *run.manifest.converging,
         *(name for name, row in final_states.items() if row["same"]),
     }
     for protocol in () if findings.invalid else sorted(converging):

@@ -12,7 +12,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Any
 
-from ..history.types import EXAMINATION_KEY, BoardEvent, Check, Operation, Outcome
+from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
 from .analysis.run import STATUS_NAMES, Run, implied_next_height
 from .evidence import Findings, operation
@@ -44,7 +44,7 @@ def check(run: Run) -> Check:
     elif run.piece.is_last:
         _check_final_reads(run, log_writes, findings)
     lost_count = run.piece.add_up("durability.lost", _check_gossip_writes_survive(run, gossip_writes, findings))
-    if "gossip" in run.history.manifest.get(EXAMINATION_KEY, {}).get("cluster", {}).get("models", ()):
+    if "gossip" in run.manifest.examination.get("cluster", {}).get("models", ()):
         findings.count("reads_held_to_ledger", check_reads_against_ledger(run.whole, findings))
     log_count = findings.count("acknowledged_in_the_log", len(log_writes))
     gossip_count = findings.count("acknowledged_by_gossip", len(gossip_writes))

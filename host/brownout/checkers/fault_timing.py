@@ -22,8 +22,8 @@ def measure_fault_timing(run: Run) -> dict[str, Any]:
     return {
         "dated_within_ms": round(worst_errors_ms[0], 1),
         "cuts_apart_ms": run.piece.add_up("faults.cuts_apart", apart_ms, or_),
-        "paused_s": run.history.manifest.get("paused_s", 0.0),
-        "waited_s": run.history.manifest.get("waited_s", 0.0),
+        "paused_s": run.manifest.paused_s,
+        "waited_s": run.manifest.waited_s,
     }
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import pairwise, product
 
-from ..history.types import EXAMINATION_KEY, Check
+from ..history.types import Check
 from .analysis.gossip_spread import SpreadMeter
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
@@ -82,7 +82,7 @@ def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> No
 
 def _fits_in_store(run: Run) -> bool:
     """Whether the boards have room for all keys that were written. A full store takes no new key from its peers."""
-    store_keys: int = run.history.manifest[EXAMINATION_KEY]["cluster"]["settings"]["store_keys"]
+    store_keys: int = run.manifest.examination["cluster"]["settings"]["store_keys"]
     return 2 * len({event.fields["key"] for event in run.of("written")}) <= 3 * store_keys
 
 

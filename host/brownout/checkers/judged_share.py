@@ -42,11 +42,11 @@ def allowed_unjudged_count(run: Run) -> int:
 
 
 def unjudged_percent(run: Run) -> float:
-    return float(run.history.manifest.get("checks", {}).get("unjudged_faults_percent", 0))
+    return float(run.limits.unjudged_faults_percent)
 
 
 def allowed_lost_count(run: Run) -> int:
-    limit = run.history.manifest.get("checks", {}).get("lost_boards_at_most", 0)
+    limit = run.limits.lost_boards_at_most
     return (len(run.boards) - 1) // 2 if limit == MINORITY else int(limit)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from functools import cache
 
 from ..consistency.workloads import operation_definition
-from ..history.types import EXAMINATION_KEY, Check, Operation, Outcome
+from ..history.types import Check, Operation, Outcome
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from .analysis.run import Run, implied_next_height
 from .evidence import Findings, step
@@ -65,7 +65,7 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
         and piece.has(operation.invoked_ns)
         and (operation.answered or operation.board) not in run.lost_boards
     ]
-    if not run.history.manifest.get(EXAMINATION_KEY, {}).get("is_due", True):  # otherwise it asks for each write
+    if not run.manifest.examination.get("is_due", True):  # otherwise it asks for each write
         operations_after_heal = select_writes(run, operations_after_heal) or operations_after_heal
     tried_count = findings.metrics["operations_after_heal"] = piece.add_up(f"{name} tried", len(operations_after_heal))
     done_count = piece.add_up(f"{name} done", sum(map(_was_decided, operations_after_heal)))

@@ -19,7 +19,7 @@ from itertools import pairwise
 from brownout_node.core import codec, schema
 
 from ..history.piece import STATE_PREFIX
-from ..history.types import IN_PROGRESS_KEY, Check, Operation, Outcome, Verdict
+from ..history.types import Check, Operation, Outcome, Verdict
 from ..subjects.protocols.operations import LOG_OPERATIONS
 from ..subjects.protocols.registry import HUB, MAJORITY
 from .analysis.run import Run
@@ -63,7 +63,7 @@ def check(run: Run) -> Check:
 class ProgressChecker:
     def __init__(self, run: Run, counts_only_writes: bool = False) -> None:
         self._run, self._counts_only_writes = run, counts_only_writes
-        self._needs = run.history.manifest.get("checks", {}).get("progress_needs") or MAJORITY  # in earlier releases
+        self._needs = run.limits.progress_needs or MAJORITY  # in earlier releases
         self._uses_log = run.has_log and any(entry.operation in LOG_OPERATIONS for entry in run.history.operations)
         self._has_takers = run.piece.add_up(f"{STATE_PREFIX}majority.has_takers", bool(run.takers), max)
         self._quorums = QuorumTimeline(run, self._needs)
@@ -148,7 +148,7 @@ class ProgressChecker:
                     height, at_ns = event.fields["height"], run.times.happened_ns(event)
                     decided_ns[height] = min(at_ns, decided_ns.get(height, at_ns))
             times_ns += decided_ns.values()
-        if not self._uses_log or run.gapped or run.history.manifest.get(IN_PROGRESS_KEY):
+        if not self._uses_log or run.gapped or run.manifest.is_in_progress:
             times_ns += [
                 operation.finished_ns
                 for operation in self._operations

@@ -15,7 +15,7 @@ from brownout_node.core import schema
 
 from ..config.faults.kinds import kinds_where
 from ..execution.cluster_state import probe_periods
-from ..history.types import IN_PROGRESS_KEY, BoardEvent, Check, FaultStage
+from ..history.types import BoardEvent, Check, FaultStage
 from . import wrong_views
 from .analysis.boots import Outage
 from .analysis.distribution import Duration
@@ -246,7 +246,7 @@ def _find_required_detections(
     detections: list[tuple[Outage, str, str, int]] = []
     for outage in run.outages_in_piece:
         until_ns = outage.until_ns if outage.until_ns is not None else run.ended_ns
-        if run.history.manifest.get(IN_PROGRESS_KEY) and run.ended_ns - until_ns < 2 * RESEND_NS:
+        if run.manifest.is_in_progress and run.ended_ns - until_ns < 2 * RESEND_NS:
             continue  # the fault may still hold up the observer's events
         if outage.kind in POWER_OFF_KINDS and outage.fault not in run.effective:
             continue  # the power may never have gone off: a switch can lie, and an armed cut may not fire

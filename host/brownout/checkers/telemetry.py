@@ -12,10 +12,11 @@ from collections import Counter
 from dataclasses import asdict, replace
 from itertools import pairwise
 
+from ..config.campaign.file import CheckLimits
 from ..config.faults.kinds import CABLE_KINDS
 from ..history.consoles.notices import UNPLUGGED
 from ..history.events import decode_omitted_events
-from ..history.types import BOOT_SERIES_GAP, IN_PROGRESS_KEY, BoardEvent, Check, Gap, Outcome
+from ..history.types import BOOT_SERIES_GAP, BoardEvent, Check, Gap, Outcome
 from ..subjects.protocols.registry import PROTOCOLS
 from .analysis.boots import Boot
 from .analysis.run import Run
@@ -24,7 +25,7 @@ from .analysis.views import RESEND_NS
 from .evidence import Findings, step
 from .judged_share import unjudged_percent
 
-DEFAULT_MIN_OPERATIONS = 10
+DEFAULT_MIN_OPERATIONS = CheckLimits.operations_at_least
 NON_SAFETY_MARKER = "none of them a safety event"  # marks a gap that can hide only membership and metrics
 BOOT_SLACK_NS = 15_000_000_000  # a boot that sent nothing may end this long after the fault that ended it
 LOST_FRAME_PLACES = {
@@ -36,16 +37,16 @@ LOST_FRAME_PLACES = {
 
 def check(run: Run) -> Check:
     findings = Findings("telemetry", run.piece)
-    reason, *extra_lines = str(run.history.manifest.get("reason") or "").splitlines() or [""]
+    reason, *extra_lines = str(run.manifest.reason or "").splitlines() or [""]
     evidence = [{"said": line.strip()} for line in extra_lines]
     if run.never_began:
         findings.open("the run never began" + (f": {reason}" if reason else ""), *evidence)
         return findings.check("")
-    if run.history.manifest.get(IN_PROGRESS_KEY):
+    if run.manifest.is_in_progress:
         findings.open(f"the run is still going; these checks cover it until {run.moment(run.ended_ns)}")
     elif not run.finished and run.piece.is_last:
         findings.open("the run was interrupted before its end" + (f": {reason}" if reason else ""), *evidence)
-    for line in run.history.manifest.get("damage", ()):
+    for line in run.manifest.damage:
         findings.open(f"the run's folder is damaged: {line}")
     _measure_host_load(run, findings)
     lost_count = _report_event_gaps(run, findings)
@@ -112,7 +113,7 @@ def _describe_dropped_events(run: Run, findings: Findings) -> str:
 
 def _describe_malformed_events(run: Run, findings: Findings) -> str:
     """Describes messages that could not be decoded as events. Any event lost that way also shows up as a gap."""
-    malformed = run.history.manifest.get("malformed")
+    malformed = run.manifest.malformed
     if not malformed:
         return ""
     findings.metrics["malformed"] = malformed["count"]
@@ -121,7 +122,7 @@ def _describe_malformed_events(run: Run, findings: Findings) -> str:
 
 def _describe_lost_frames(run: Run, findings: Findings) -> str:
     """Describes the frames that serial cables lost without a fault. To the protocols, they are lost messages."""
-    counts_by_board = run.history.manifest.get("lost_frames")
+    counts_by_board = run.manifest.lost_frames
     if not counts_by_board:
         return ""
     findings.metrics["lost_frames"] = sum(sum(counts.values()) for counts in counts_by_board.values())
@@ -134,10 +135,10 @@ def _describe_lost_frames(run: Run, findings: Findings) -> str:
 
 def _measure_host_load(run: Run, findings: Findings) -> None:
     """Gives the figures of the host's load. The times in which it read events late are mishaps of the timeline."""
-    lag = run.history.manifest.get("host_lag", {})
+    lag = run.manifest.host_lag
     if "worst_ms" in lag:
         findings.metrics["host_lag_worst_ms"] = lag["worst_ms"]
-    if "processor" in run.history.manifest:
+    if run.manifest.processor is not None:
         starved_ns = sum(until_ns - from_ns for from_ns, until_ns in run.starved_ns if run.piece.has(until_ns))
         findings.metrics["starved_s"] = round(run.piece.add_up("telemetry.starved", starved_ns) / 1e9, 1)
 
@@ -299,7 +300,7 @@ def _check_operation_count(run: Run, findings: Findings) -> None:
     operations = run.history.operations
     done = (operation for operation in operations if operation.outcome is Outcome.OK)
     done_count = findings.count("operations_done", sum(run.piece.has(operation.invoked_ns) for operation in done))
-    min_count = int(run.history.manifest.get("checks", {}).get("operations_at_least", DEFAULT_MIN_OPERATIONS))
+    min_count = int(run.limits.operations_at_least)
     has_no_operations = all(name in PROTOCOLS and not PROTOCOLS[name].operations for name in run.protocols)
     if done_count < min_count and not has_no_operations and run.piece.is_last:
         findings.open(f"only {done_count} operations were done, fewer than {min_count}: the run is too short to judge")

@@ -14,6 +14,7 @@ from ..checkers.analysis.timebase import campaign_start_ns
 from ..errors import UsageError
 from ..execution.recording.transcript import NOTE, READ, TRANSCRIPT_FILE, WROTE, TranscriptLine
 from ..history.folder import load_history
+from ..history.manifest import Manifest
 from ..subjects.interface import find_subject
 from .printing import echo_line, print_json
 
@@ -30,7 +31,7 @@ def print_transcript(run: Path, board: str | None, until_s: float | None, as_jso
             else "its boards ran no program"
         )
         raise UsageError(f"--lines: {run} has no {TRANSCRIPT_FILE}; {reason}")
-    board_names = [name for _, name, _ in history.manifest.get("roster", ())]
+    board_names = [name for _, name, _ in Manifest.of(history).roster]
     if board is not None and board not in board_names:
         raise UsageError(f"--board {board}: the run had {', '.join(board_names)}")
     start_ns = campaign_start_ns(history)

@@ -22,6 +22,7 @@ from ..errors import UsageError
 from ..history.examination import all_operations
 from ..history.folder import load_history
 from ..history.integrity import VERDICT, read_json_object, read_verdict
+from ..history.manifest import Manifest
 from ..history.types import CLOSING, FaultRecord, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
 from ..subjects.interface import find_subject
@@ -57,7 +58,7 @@ def read_failed_run(folder: Path) -> FailedRun:
     history = load_history(folder, kinds=("boot",))
     if reason := find_subject(history.plan).why_not_simulated:
         raise UsageError(f"{folder}: {reason}")
-    noise = NetworkNoise(**history.manifest.get("weather", {}))
+    noise = NetworkNoise(**Manifest.of(history).weather)
     times_s = {check["name"]: (check.get("first") or {}).get("at_s") for check in verdict["checks"]}
     return FailedRun(dict(history.plan), noise, history, violated_checks, times_s)
 
@@ -75,7 +76,7 @@ def make_explicit_campaign(
     started_ns = int(run.history.manifest["began_ns"])
     faults = _to_explicit_faults(run_plan.faults, run.history)
     duration_s = max(
-        [run_plan.duration_s + run.history.manifest.get("waited_s", 0), *(fault.at_s + fault.for_s for fault in faults)]
+        [run_plan.duration_s + Manifest.of(run.history).waited_s, *(fault.at_s + fault.for_s for fault in faults)]
     )
     until_s = math.inf if include_after_heal else duration_s
     model = run_plan.workload.get("model")
@@ -155,7 +156,7 @@ def _to_explicit_faults(faults: Sequence[PlannedFault], history: History) -> tup
     for fault in faults:
         # On a bench the faults wait for slow switches and boots, so over a night they fall behind their plan. The
         # operations are listed at their real times, and the faults have to keep up with them.
-        if history.manifest.get("waited_s") and fault.when is None and fault.id in applied:
+        if Manifest.of(history).waited_s and fault.when is None and fault.id in applied:
             delay_s = max(0.0, (applied[fault.id].at_ns - history.manifest["began_ns"]) / 1e9 - fault.at_s)
         specs.append(_to_explicit_fault(replace(fault, at_s=round(fault.at_s + delay_s, 3)), applied.get(fault.id)))
     return tuple(specs)

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from ...history.manifest import Manifest
 from ...history.types import BoardEvent, History
 from .clocks import MAX_DRIFT_PPM, first_send_times, group_events_by_boot
 from .run import Run
@@ -66,7 +67,7 @@ def find_anomalies(history: History, run: Run | None = None) -> list[Anomaly]:
     anomalies = [
         *_find_divergent_digests(events),
         *_find_open_breakers(events),
-        *_find_out_of_range_writes(events, history.manifest.get("checks", {}).get("ranges", {})),
+        *_find_out_of_range_writes(events, Manifest.of(history).checks.get("ranges", {})),
         *_find_contradicting_votes(events, history.board_names()),
         *_find_runaway_clocks(history),
         *(

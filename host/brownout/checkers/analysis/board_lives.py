@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ...config.faults import kinds
-from ...history.absences import BOOT_LIMITS_KEY, POWERED_NS
+from ...history.absences import POWERED_NS
 from ...history.events import MQTT
 from ...history.types import BoardEvent, FaultRecord
 from .boots import Boot, Outage
@@ -100,7 +100,7 @@ def _find_power_return(returns: Sequence[tuple[int, float]], since_ns: int, boot
 
 def _find_join(run: RunIndex, boot: Boot, from_ns: int, until_ns: int) -> tuple[int, bool]:
     """Returns `joined_ns` and `has_joined` for a boot of a board that uses a broker."""
-    limit_s = run.history.manifest.get(BOOT_LIMITS_KEY, {}).get(boot.board, DEFAULT_JOIN_LIMIT_S)
+    limit_s = run.manifest.boots_within_s.get(boot.board, DEFAULT_JOIN_LIMIT_S)
     latest_ns = max(from_ns, min(until_ns, from_ns + int(limit_s * 1e9)))
     if connections := boot.of(CONNECTED_KINDS):  # dated by the board's last step, so up to one tick early
         joined_ns = max(from_ns, run.times.happened_ns(connections[0]))

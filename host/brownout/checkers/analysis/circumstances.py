@@ -66,7 +66,7 @@ class RunCircumstances(Circumstances):
 
     @cached_property
     def _disturbances(self) -> IntervalIndex[Span]:
-        run, noise = self.run, self.run.history.manifest.get("weather") or {}
+        run, noise = self.run, self.run.manifest.weather
         spans = [
             (min(outage.applied.planned_ns, outage.applied.at_ns), outage.until_ns or NEVER_NS)
             for outage in run.outages

@@ -23,6 +23,7 @@ from itertools import pairwise
 from typing import Any
 
 from ...config.faults.kinds import kinds_where
+from ...history.manifest import Manifest
 from ...history.types import BoardEvent, FaultRecord, FaultStage, History, Operation, observed_changes
 from ...subjects.protocols.operations import LOG_OPERATIONS
 from .distribution import Duration, summarise_distribution, summarise_durations
@@ -80,7 +81,7 @@ def measure_failovers(history: History) -> list[FailOver]:
     heights = _HeightIndex(history)
     waits = ClientWaitIndex(history.operations, history.received("submitted"))
     return [
-        _measure_failover(record, board, heights, answers_ns, waits, healed_ns, history.manifest.get("ended_ns"))
+        _measure_failover(record, board, heights, answers_ns, waits, healed_ns, Manifest.of(history).ended_ns)
         for record, healed_ns in applied_faults_with_heal_times(history)
         if record.id in proposer_fault_ids and record.kind in FAILOVER_KINDS
         for board in record.boards

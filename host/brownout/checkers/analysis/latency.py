@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from ...history.manifest import Manifest
 from ...history.types import BoardEvent, History
 from ...subjects.protocols.registry import vote_steps_by_event
 from ...subjects.protocols.votes import DECISION, HEIGHT_SUBJECT, PROPOSAL
@@ -32,7 +33,7 @@ class DecisionTiming:
 
 def voter_names(history: History) -> list[str]:
     """The names of the boards that have voting weight."""
-    return [name for _, name, weight in history.manifest.get("roster", ()) if weight > 0]
+    return [name for _, name, weight in Manifest.of(history).roster if weight > 0]
 
 
 def time_decisions(run: RunIndex) -> list[DecisionTiming]:

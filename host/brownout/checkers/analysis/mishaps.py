@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from ...history.absences import GATEWAY_AWAY, GONE, LAB_FAILURE_KEY, BoardAbsence
+from ...history.absences import GATEWAY_AWAY, GONE, BoardAbsence
 from ...history.types import BoardEvent, InfrastructureFailure
 from .board_lives import NEVER_NS
 from .run_index import RunIndex
@@ -59,7 +59,7 @@ def find_mishaps(run: RunIndex, incidents: Sequence[UnplannedIncident]) -> list[
     stalls = _add_host_lag(run, [_convert_failure(run, failure) for failure in run.failures])
     absences = [_convert_absence(run, one) for one in run.absences if not _was_own_restart(one, incidents)]
     mishaps = [*stalls, *absences, *map(_convert_incident, _drop_known_absences(run, incidents))]
-    if (failure := run.history.manifest.get(LAB_FAILURE_KEY)) is not None:
+    if (failure := run.manifest.lab_failure) is not None:
         # A virtual lab lists such a failure among its surroundings as well.
         mishaps = [mishap for mishap in mishaps if failure["what"] not in mishap.text]
         detail = f"the lab failed at {run.moment(failure['from_ns'])} ({failure['what']})"

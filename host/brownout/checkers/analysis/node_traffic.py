@@ -13,7 +13,8 @@ from typing import Any
 from ...consistency.workloads import MODELS
 from ...consistency.workloads.model import ok_operations
 from ...consistency.workloads.set import SET, parse_element_spans
-from ...history.types import EXAMINATION_KEY, History, Operation
+from ...history.manifest import Manifest
+from ...history.types import History, Operation
 from .distribution import summarise_distribution
 
 NODE_MESSAGES_KEY = "node_messages"  # manifest key: how many the nodes sent to each other or exchanged with services
@@ -21,11 +22,12 @@ NODE_MESSAGES_KEY = "node_messages"  # manifest key: how many the nodes sent to 
 
 def node_metrics(history: History) -> dict[str, Any]:
     """Empty for other kinds of run. starved: nodes had to wait for a processor, which adds latency and retries."""
-    facts = history.manifest.get(EXAMINATION_KEY, {}).get("load_facts", history.manifest)
+    manifest = Manifest.of(history)
+    facts = manifest.examination.get("load_facts", history.manifest)
     message_count, operations = facts.get(NODE_MESSAGES_KEY), history.operations
     if message_count is None or not operations:
         return {}
-    starved_periods = (history.manifest.get("processor") or {}).get("spells", ())
+    starved_periods = (manifest.processor or {}).get("spells", ())
     metrics = {
         "messages": message_count,
         "messages_per_operation": round(message_count / len(operations), 2),

@@ -91,6 +91,6 @@ def _iter_untraced_writes(run: RunIndex, timeline: Timeline) -> Iterator[tuple[i
 
 def _do_digests_contradict(run: RunIndex, fingerprints: Mapping[str, int]) -> bool:
     """Whether the boards ended in the same state, but with different reports: then some update was not reported."""
-    states = [state["boards"] for state in run.history.manifest.get("digests", {}).values() if state["same"]]
+    states = [state["boards"] for state in run.manifest.digests.values() if state["same"]]
     are_equal = bool(states) and all(len(set(digests.values())) == 1 for digests in states)
     return are_equal and len({fingerprints.get(board) for board in states[0]}) > 1

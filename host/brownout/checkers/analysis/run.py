@@ -15,11 +15,11 @@ from typing import Any
 
 from brownout_node.core import schema
 
+from ...config.campaign.file import CheckLimits
 from ...config.faults.kinds import kinds_where
-from ...execution.survivors import NO_QUORUM_KEY
 from ...history.examination import whole_history
-from ...history.types import DIGEST_CHANGES_KEY, EXAMINATION_KEY, BoardEvent, History, Operation, Outcome
-from ...subjects.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
+from ...history.types import EXAMINATION_KEY, BoardEvent, History, Operation, Outcome
+from ...subjects.protocols.registry import PROTOCOLS, filter_protocols
 from . import unplanned
 from .boots import Boot, Outage
 from .digest_holdings import build_digest_holdings
@@ -71,12 +71,11 @@ class Run(RunIndex):
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
-        manifest = history.manifest
-        roster = [tuple(roster_row) for roster_row in manifest.get("roster", ())]
+        roster = self.manifest.roster
         self.ids: dict[str, int] = {name: number for number, name, _ in roster}
         self.names = history.board_names()
         self.weights: dict[str, int] = {name: weight for _, name, weight in roster}
-        self.protocols: tuple[str, ...] = tuple(manifest.get("protocols", DEFAULT_PROTOCOLS))
+        self.protocols: tuple[str, ...] = tuple(self.manifest.protocols)
         # Without this log, the heights in events and answers have a meaning that the protocol defines.
         self.has_log = bool(filter_protocols(lambda protocol: protocol.acts_as == "vote", self.protocols))
         self._can_refuse_operations = bool(filter_protocols(lambda protocol: protocol.refuses, self.protocols))
@@ -84,17 +83,21 @@ class Run(RunIndex):
         self.voters: list[str] = [name for name in self.boards if self.weights[name] > 0]
         self.total_weight = sum(self.weights.values())
         # Runs of earlier releases have none. They keep their verdicts, so the rules that came with it spare them too.
-        self.has_examination = EXAMINATION_KEY in manifest
-        self.never_began = not (self.finished or "began_ns" in manifest or history.events or history.operations)
+        self.has_examination = EXAMINATION_KEY in history.manifest
+        self.never_began = not (
+            self.finished or self.manifest.began_ns is not None or history.events or history.operations
+        )
         self.gapped = frozenset((gap.board, gap.boot) for gap in history.gaps)  # boots with missing events
         self.gapped_boards = frozenset(gap.board for gap in history.gaps)
         # (from_ns, until_ns) -> those that overlap it
         self.outages_in = IntervalIndex(self.outages, Outage.span).iter_overlapping
         self._events_by_kind_and_height: dict[str, dict[int, list[BoardEvent]]] = {}  # kind -> height -> events
         self._own_states: dict[str, SpreadMeter | None] = {}
-        check_limits = manifest.get("checks", {})
-        self.progress_ns = int(float(check_limits.get("progress_within_s", 10.0)) * 1e9)
-        self.converge_ns = int(float(check_limits.get("converge_within_s", 10.0)) * 1e9)
+        # The campaign's limits. Those that an earlier release did not know have their defaults.
+        known_limits = CheckLimits.__dataclass_fields__.keys() & self.manifest.checks.keys()
+        self.limits = CheckLimits(**{name: self.manifest.checks[name] for name in known_limits})
+        self.progress_ns = int(float(self.limits.progress_within_s) * 1e9)
+        self.converge_ns = int(float(self.limits.converge_within_s) * 1e9)
 
     @cached_property
     def whole(self) -> Run:
@@ -129,7 +132,7 @@ class Run(RunIndex):
     @cached_property
     def lacks_quorum(self) -> bool:
         """Whether too many voters are gone for good to promise progress. The log may have given them more weight."""
-        if self.history.manifest.get(NO_QUORUM_KEY):
+        if self.manifest.no_quorum:
             return True
         weights = self.weights_at(max(1, self.highest())) if self.lost_boards and self.has_log else None
         return weights is not None and 2 * sum(weights.get(board, 0) for board in self.lost_boards) >= sum(
@@ -149,14 +152,14 @@ class Run(RunIndex):
     @cached_property
     def own_store(self) -> SpreadMeter | None:
         """What each board held in a user's own protocol or program: as it says itself, or else by its digests."""
-        own_states = (self.own_state(name) for name in self.history.manifest.get(DIGEST_CHANGES_KEY, ()))
+        own_states = (self.own_state(name) for name in self.manifest.digest_changes)
         reported = build_reported_holdings(self, self.timeline) if self.subject.reports_state else None
         return self._make_meter(reported) or next(filter(None, own_states), None)
 
     def own_state(self, protocol: str) -> SpreadMeter | None:
         """What each board held in a user's own protocol; None unless the boards reported each change of its digest."""
         if protocol not in self._own_states:
-            is_reported = protocol in self.history.manifest.get(DIGEST_CHANGES_KEY, ())
+            is_reported = protocol in self.manifest.digest_changes
             holdings = build_digest_holdings(self, self.timeline, protocol) if is_reported else None
             self._own_states[protocol] = self._make_meter(holdings)
         return self._own_states[protocol]

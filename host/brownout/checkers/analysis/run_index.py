@@ -15,8 +15,8 @@ from typing import Any
 from ...config.campaign.network import NETWORK_KEY, Network
 from ...config.faults.kinds import FOR_GOOD, OFF_WHEN_TRIGGERED, PAIR_CUT_KINDS, kinds_where
 from ...config.faults.planned import AMOUNT_PARAMETERS
-from ...execution.survivors import LOST_BOARDS_KEY
 from ...history.absences import format_time_of_day, read_absences
+from ...history.manifest import Manifest
 from ...history.on_demand import EventsOnDemand
 from ...history.types import (
     BOOT_SERIES_GAP,
@@ -63,6 +63,7 @@ class RunIndex:
 
     def __init__(self, history: History) -> None:
         self.history = history
+        self.manifest = Manifest.of(history)
         self.subject = find_subject(history.plan)
         self.piece, self.past = history.piece, history.past
         self.outages: list[Outage] = _build_outages(history)
@@ -73,10 +74,10 @@ class RunIndex:
         self.healed_ns, self.ended_ns = _heal_and_end_times(history)
         self.absences = read_absences(history.manifest)
         # The boards that are dead or cut off for good, by a fault or by a mishap.
-        self.lost_boards = frozenset(history.manifest.get(LOST_BOARDS_KEY, ())).union(
+        self.lost_boards = frozenset(self.manifest.lost_boards).union(
             absence.board for absence in self.absences if absence.until_ns is None
         )
-        self.finished = bool(history.manifest.get("finished"))  # if not, it was interrupted and may not have settled
+        self.finished = bool(self.manifest.finished)  # if not, it was interrupted and may not have settled
         self.starved_ns = _find_cpu_starved_periods(history)
         self.troubles = _find_infrastructure_failures(history, self.outages)
         self.late_ns = _find_host_lag_periods(history, self.outages, self.troubles)
@@ -189,7 +190,7 @@ class RunIndex:
     def crashed_ns(self) -> dict[str, list[int]]:
         """Board -> when its firmware ended with an error."""
         crashed: dict[str, list[int]] = defaultdict(list)
-        for crash in self.history.manifest.get("crashes", ()):
+        for crash in self.manifest.crashes:
             crashed[crash["board"]].append(crash["at_ns"])
         return crashed
 
@@ -251,7 +252,7 @@ def _find_host_lag_periods(
     broker_stalls = [(failure.from_ns, failure.until_ns) for failure in failures if failure.what == "broker"]
     return [
         (from_ns, until_ns)
-        for from_ns, until_ns in history.manifest.get("host_lag", {}).get("late_ns", ())
+        for from_ns, until_ns in Manifest.of(history).host_lag.get("late_ns", ())
         if not any(outage.kind in BROKER_KINDS and outage.overlaps(from_ns, until_ns) for outage in outages)
         and not any(
             stall_from_ns <= until_ns and stall_until_ns >= from_ns for stall_from_ns, stall_until_ns in broker_stalls
@@ -266,7 +267,7 @@ def _find_infrastructure_failures(history: History, outages: Iterable[Outage]) -
         (outage for outage in outages if outage.kind in BROKER_KINDS), key=lambda outage: outage.from_ns
     )
     failures = []
-    for entry in history.manifest.get("surroundings", ()):
+    for entry in Manifest.of(history).surroundings:
         failure = InfrastructureFailure(**entry)
         from_ns = max(failure.from_ns, start_ns)
         for broker_outage in broker_outages if failure.what == "broker" else ():
@@ -286,10 +287,10 @@ def _find_cpu_starved_periods(history: History) -> list[tuple[int, int]]:
 
     Ignores late ticks if the kernel's counters were recorded: with processors free, a late tick is the board's fault.
     """
-    processor_stats = history.manifest.get("processor")
+    processor_stats = Manifest.of(history).processor
     if processor_stats is not None:
         return [(int(from_ns), int(until_ns)) for from_ns, until_ns, _percent in processor_stats["spells"]]
-    if history.manifest.get("rung") != "virtual":
+    if Manifest.of(history).rung != "virtual":
         return []
     worst_delay_by_slice: dict[int, dict[str, int]] = defaultdict(dict)
     for event in history.events:

@@ -162,7 +162,7 @@ def overlaps_of(stretches: list[Span], from_ns: int, until_ns: int, min_ns: int 
 
 def find_noise_end_ns(run: RunIndex) -> int:
     """When the simulated network's random losses and delays were over; 0 if it had none."""
-    noise = run.history.manifest.get("weather") or {}
+    noise = run.manifest.weather
     if not any(noise.get(key) for key in NOISE_KEYS):
         return 0
     late_s = noise["late_ms"] / 1e3 if noise.get("late_percent") else 0.0

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
+from ...history.manifest import Manifest
 from ...history.types import BOOT_TIMES_KEY, BoardEvent, History
 from .clock_faults import find_clock_changes
 from .clocks import NS_PER_MS, estimate_boot_clock, first_send_times, group_events_by_boot, list_true_windows
@@ -23,7 +24,7 @@ TIME_KEYS = ("at_s", "invoked_s", "finished_s", "healed_s")  # keys of verdict.j
 
 def campaign_start_ns(history: History) -> int:
     """When the campaign began; 0 if the run never got that far."""
-    return int(history.manifest.get("began_ns") or 0)
+    return int(Manifest.of(history).began_ns or 0)
 
 
 class TimeConverter:

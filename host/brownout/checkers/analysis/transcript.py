@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from ...execution.recording import transcript
 from ...execution.recording.transcript import NOTE, READ, TranscriptLine
+from ...history.manifest import Manifest
 from ...history.types import FaultStage, History
 
 MESSAGE, CLIENT, OTHER = "message", "client", "other"
@@ -40,11 +41,10 @@ def annotated_lines(folder: Path, history: History) -> Iterator[TranscriptLine]:
         TranscriptLine(record.at_ns, board, NOTE, f"{record.id} {record.kind.replace('_', ' ')} {record.stage}")
         for record in history.faults
         if record.stage in (FaultStage.APPLIED, FaultStage.HEALED)
-        for board in (record.boards if len(record.boards) < len(history.manifest.get("roster", ())) else ()) or ("",)
+        for board in (record.boards if len(record.boards) < len(Manifest.of(history).roster) else ()) or ("",)
     ]
     notes += [
-        TranscriptLine(crash["at_ns"], crash["board"], NOTE, crash["error"])
-        for crash in history.manifest.get("crashes", ())
+        TranscriptLine(crash["at_ns"], crash["board"], NOTE, crash["error"]) for crash in Manifest.of(history).crashes
     ]
     return heapq.merge(transcript.read_transcript(folder), sorted(notes), key=lambda line: line.at_ns)
 

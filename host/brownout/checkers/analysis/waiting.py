@@ -39,7 +39,7 @@ class Request(NamedTuple):
 def find_requests(run: RunIndex, timeline: Timeline) -> dict[str, list[Request]]:
     """LOG and GOSSIP -> the run's operations of that class, in order of their planned start."""
     timeout_ns = round(run.history.plan.get("workload", {}).get("operation_timeout_s", DEFAULT_TIMEOUT_S) * 1e9)
-    has_gossip = "gossip" in run.history.manifest.get("protocols", ("gossip",))
+    has_gossip = "gossip" in run.manifest.protocols
     gossip_names = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS) if has_gossip else ()
     requests: dict[str, list[Request]] = {LOG: [], GOSSIP: []}
     for operation in run.history.operations:

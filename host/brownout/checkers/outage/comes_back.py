@@ -59,7 +59,7 @@ def check(run: Run) -> Check:
         if not run.boots.get(board):
             findings.open(f"nothing was seen of {board}: is its port in use, or its cable loose?", {"board": board})
         elif not sorted_board_events(run, board, "works"):
-            error = run.history.manifest.get("sign_errors", {}).get(board)
+            error = run.manifest.sign_errors.get(board)
             is_observed = not find_console_gaps(run, board)
             report = findings.wrong if is_observed else findings.open
             report(f"{board} never worked" + (f": {error}" if error else ""), {"board": board})

@@ -159,7 +159,7 @@ def _shorten_finding(check_and_detail: tuple[str, str]) -> str:
 def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> str:
     """For the last exception that ended a Python program, from which the other findings follow."""
     logged = find_logged_tracebacks(run)
-    for crash in reversed(run.history.manifest.get("crashes", ())):
+    for crash in reversed(run.manifest.crashes):
         if not from_ns <= crash["at_ns"] < until_ns or crash in logged:
             continue
         if text := describe_uncaught_exception(run, crash["board"], crash["at_ns"], crash["error"]):

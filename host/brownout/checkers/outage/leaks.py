@@ -25,7 +25,7 @@ RECONNECTING_KINDS = kinds_where(lambda kind: kind.group == "broker" and kind.is
 
 
 def report_leak(run: Run, board: str, findings: Findings) -> None:
-    memory = run.history.manifest.get("memory", {}).get(board)
+    memory = run.manifest.memory.get(board, {})
     leak_bytes = measure_leak(memory) if memory else None
     if leak_bytes is None:
         return

@@ -8,20 +8,19 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
-from collections.abc import Mapping
-from typing import Any
 
 from ...history.consoles import notices
+from ...history.manifest import CrashEntry
 from ..analysis.run import Run
 from .uptime import sorted_board_events
 
 TRACEBACK_ERROR = re.compile(r" \([^()]+:\d+\)$")  # as TracebackFinder words it
 
 
-def find_logged_tracebacks(run: Run) -> list[Mapping[str, Any]]:
+def find_logged_tracebacks(run: Run) -> list[CrashEntry]:
     """Those of the manifest's `crashes` that are none."""
     under_test = run.history.plan.get("under_test")
-    crashes = run.history.manifest.get("crashes", ()) if under_test else ()
+    crashes = run.manifest.crashes if under_test else ()
     logged = []
     for board in {crash["board"] for crash in crashes}:
         events = sorted_board_events(run, board, "line", "works", "boot", "crash")
@@ -45,6 +44,6 @@ def find_logged_tracebacks(run: Run) -> list[Mapping[str, Any]]:
 
 def describe_caveats(run: Run, logged_count: int) -> str:
     """Clauses for the check `crashes`: the tracebacks that it left out, and the stand-ins that the program used."""
-    stand_ins = run.history.manifest.get("stand_ins")
+    stand_ins = run.manifest.stand_ins
     logged_text = f"; {logged_count} traceback{' was' if logged_count == 1 else 's were'} logged without a crash"
     return (logged_text if logged_count else "") + (f"; stand-ins used: {', '.join(stand_ins)}" if stand_ins else "")

@@ -43,7 +43,7 @@ def check(run: Run) -> Check:
         board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
         for board in run.boards
     }
-    imitated_links = " and ".join(list_imitated_links(run.history.manifest.get("stand_ins", ())))
+    imitated_links = " and ".join(list_imitated_links(run.manifest.stand_ins))
     if imitated_links and not any(attempts_by_board.values()):
         findings.open(f"the program's only link was not tested: {imitated_links} {IMITATED_LINK_NOTE}")
         return findings.check("")
@@ -127,7 +127,7 @@ def _report_uncounted_attempts(run: Run, findings: Findings) -> str:
     kinds = {outage.kind for outage in run.outages}
     if any(kind_named(kind).refuses_logins for kind in kinds):
         findings.metrics["retries_seen"] = True
-    if run.history.manifest.get("counts_syns", True) or not kinds & PORT_CLOSING_KINDS:
+    if run.manifest.counts_syns or not kinds & PORT_CLOSING_KINDS:
         return ""
     if "retries_seen" not in findings.metrics:
         findings.metrics["retries_unseen"] = True

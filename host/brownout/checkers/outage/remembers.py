@@ -121,7 +121,7 @@ def _compare_board_stored_values(
 
 def _describe_flash_cut_coverage(run: Run, findings: Findings) -> str:
     """For boards that are a command: how many changes of the flash were cut, and what a cut there cannot test."""
-    counts_by_board = run.history.manifest.get("flash_changes")
+    counts_by_board = run.manifest.flash_changes
     if counts_by_board is None:
         return ""
     seen_count, cut_count = (

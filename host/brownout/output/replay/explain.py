@@ -17,6 +17,7 @@ from typing import Any
 from ...execution.recording.contents import MissingMessageError
 from ...execution.recording.recording import Recording
 from ...execution.recording.stream import STATE, StreamEntry
+from ...history.manifest import Manifest
 from ...subjects.protocols.portability.members import find_first_float
 from .engine import BoardReplay, BootReplayResult, RunReplay, state_target_name
 
@@ -48,7 +49,7 @@ def _explain_by_floats(recording: Recording, board: str) -> str | None:
     """A microcontroller computes with floats of 32 bits, and a replay with those of 64."""
     plan = recording.history.plan
     model = next(entry.get("model") for entry in plan["boards"] if entry["name"] == board)
-    if recording.history.manifest.get("rung") != "chip" and model in (None, *MODELS_WITH_64_BIT_FLOATS):
+    if Manifest.of(recording.history).rung != "chip" and model in (None, *MODELS_WITH_64_BIT_FLOATS):
         return None
     for file, source in plan.get("sources", {}).items():
         if file != plan.get("checker") and (line := find_first_float(source)):

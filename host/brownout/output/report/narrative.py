@@ -27,9 +27,9 @@ def describe_run(
     outcomes = sum(map(Counter, coverage.get("operations", {}).values()), Counter[str]())
     answered_count = outcomes.total() - outcomes[Outcome.INFO]
     parts = [f"{opening} in {format_duration(round(run.since_s(run.ended_ns)))}"]
-    if pace := run.history.manifest.get("pace"):
+    if pace := run.manifest.pace:
         parts.append(f"the campaign was {pace}")
-    if dead_boards := run.history.manifest.get("dead_boards"):
+    if dead_boards := run.manifest.dead_boards:
         parts.append(dead_boards)
     results = []
     if outcomes:

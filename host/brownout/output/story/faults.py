@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from ...checkers.analysis.first_violation import describe_affected_boards
 from ...config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED, POWERS_OFF
+from ...history.manifest import Manifest
 from ...history.types import UNDONE_NS, FaultStage, History
 
 MIN_LINGERING_S = 1.0  # a shorter fault leaves a board nothing to get over
@@ -62,7 +63,7 @@ def list_fault_spans(history: History) -> list[FaultSpan]:
         until_s = None
         if (heal := by_stage.get(FaultStage.HEALED)) is not None:
             until_s = (max(start.at_ns, heal.evidence.get(UNDONE_NS) or heal.at_ns) - zero_ns) / 1e9
-        board_count = len(history.manifest.get("roster", ()))
+        board_count = len(Manifest.of(history).roster)
         targets = describe_affected_boards(planned_faults.get(fault_id, {}), start.boards, board_count)
         spans.append(FaultSpan(fault_id, start.kind, start.boards, targets, (start.at_ns - zero_ns) / 1e9, until_s))
     return sorted(spans, key=lambda span: span.from_s)

@@ -76,7 +76,7 @@ def _check_headline(check: Mapping[str, Any]) -> str:
 
 def _describe_early_stop(run: Run) -> str:
     """Says how far a stopped run got, in faults rather than seconds, since faults wait for boards to recover."""
-    if (run.finished and not run.history.manifest.get("not_begun")) or run.never_began:
+    if (run.finished and not run.manifest.not_begun) or run.never_began:
         return page.describe_early_stop(run)
     return f"It ended after {len(run.outages)} of {len(run.history.plan['faults'])} faults."
 

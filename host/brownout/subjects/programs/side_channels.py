@@ -19,7 +19,7 @@ from ...config.faults.kinds import PAIR_CUT_KINDS
 from ...consistency.workloads import MODELS
 from ...consistency.workloads.counter import COUNTER, parse_counter_value
 from ...consistency.workloads.data_flow import list_seen_values, list_written_values
-from ...history.types import CARRIED_KEY, Operation
+from ...history.types import Operation
 
 SLACK_NS = 50_000_000  # a fault is recorded as healed a moment after its rules were removed
 
@@ -50,7 +50,7 @@ class _MessagePaths:
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        carried = run.history.manifest.get(CARRIED_KEY, {})
+        carried = run.manifest.carried
         self._senders = frozenset(carried.get("senders", run.boards))
         # Maelstrom's services lead from each of their users to each other. Earlier releases did not name the users.
         may_use_services = run.history.plan["program"].get("speaks") == "maelstrom"

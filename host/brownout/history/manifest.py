@@ -1,0 +1,112 @@
+"""A run's manifest as a typed record, for those who read it.
+
+    run.manifest.crashes              in a check or a report
+    Manifest.of(history).roster       where there is no index of the run
+
+The stored form is manifest.json, whose keys are the fields' names. Sessions and testbeds write it as a dictionary, and
+`History.manifest` keeps that. A default is what holds if the key is missing, as in runs of earlier releases.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, TypedDict
+
+from ..subjects.protocols.registry import DEFAULT_PROTOCOLS
+from .types import History
+
+Entries = Mapping[str, Any]
+
+
+class CrashEntry(TypedDict):
+    board: str
+    at_ns: int
+    error: str
+    trace: str
+
+
+class FinalDigests(TypedDict):
+    same: bool  # the protocol promises that all boards reach the same state
+    boards: dict[str, str]  # the last digest of each board
+
+
+@dataclass(frozen=True)
+class Manifest:
+    """All times count on the host's clock, from before the boards were flashed."""
+
+    # What was run. This is known before the boards start.
+    campaign: str | None = None
+    seed: int | None = None
+    rung: str | None = None  # the kind of rig: sim, chip, virtual or bench
+    rig: str | None = None
+    started_utc: str | None = None
+    brownout_version: str | None = None
+    roster: Sequence[tuple[int, str, int]] = ()  # each board's number, name and weight
+    protocols: Sequence[str] = DEFAULT_PROTOCOLS
+    timing: Mapping[str, int] = field(default_factory=dict)  # the boards' settings that the campaign has changed
+    checks: Entries = field(default_factory=dict)  # the campaign's limits; `Run.limits` has them with their defaults
+    expects: Sequence[str] = ()  # the checks that should find a violation
+    digest_changes: Sequence[str] = ()  # the protocols whose boards report each change of their digest
+    converging: Sequence[str] = ()  # the users' protocols that promise that all boards reach the same state
+    weather: Entries = field(default_factory=dict)  # the simulator's random loss and delay
+    pace: str = ""  # says why the campaign was slowed down, if the boards' measured speed was the reason
+
+    # The boards, once they are up.
+    boards: Sequence[Entries] = ()  # each one's versions and firmware files
+    firmware_flashed: Entries = field(default_factory=dict)
+    boots_within_s: Mapping[str, float] = field(default_factory=dict)  # by board: the time allowed for a boot
+    broker: Entries = field(default_factory=dict)
+    gateway: Entries = field(default_factory=dict)  # with the commands that were run over SSH
+
+    # The course of the run. A time is None if the run did not get that far.
+    began_ns: int | None = None  # the campaign's time zero
+    healed_ns: int | None = None
+    ended_ns: int | None = None
+    paused_s: float = 0.0  # what was added to the plan for slow switches and boots
+    waited_s: float = 0.0  # how long the campaign's clock stood still while faults waited for real boards
+    finished: bool = False  # if not, it was stopped or is still going, and the boards may not have settled
+    reason: str | None = None  # why it was stopped
+    examination: Entries = field(default_factory=dict)  # what the closing examination asked of which cluster, and when
+
+    # What became of the boards.
+    crashes: Sequence[CrashEntry] = ()
+    lost_boards: Sequence[str] = ()  # those that were gone for good when the faults had ended
+    dead_boards: str = ""  # a sentence about those that fell silent for good, and may be broken
+    no_quorum: bool = False  # too few voters were left to promise progress
+    digests: Mapping[str, FinalDigests] = field(default_factory=dict)  # by protocol, for those of users
+    boot_times_ns: Mapping[str, Entries] = field(default_factory=dict)  # simulated: board -> boot -> its clock's zero
+    chips: Mapping[str, Entries] = field(default_factory=dict)  # by board: what its emulated chip has noticed
+    carried: Entries = field(default_factory=dict)  # the programs that sent any message, to boards or to services
+    trace_hash: str | None = None  # of all that happened in a simulation
+
+    # How well the run was observed.
+    surroundings: Sequence[Entries] = ()  # failures of the test equipment
+    lab_failure: Entries | None = None  # `from_ns` and `what` of a failure that changed what boards had stored
+    host_lag: Entries = field(default_factory=dict)  # when the host read events late
+    processor: Entries | None = None  # when virtual boards had to wait for a processor
+    lost_frames: Entries | None = None  # by board: what its serial cable lost
+    malformed: Entries | None = None  # what arrived from boards and could not be read
+
+    # Only in outage tests.
+    not_begun: Sequence[str] = ()  # the ids of the faults that were skipped
+    missed_too_often: bool = False  # they were skipped because of `stop_after_misses`, not Ctrl-C
+    sign_errors: Mapping[str, str] = field(default_factory=dict)  # by board: why its sign of work could not be read
+    memory: Entries = field(default_factory=dict)  # by board: its heap over time
+    flash_changes: Entries | None = None  # by board: how many were seen, and how many were cut
+    stand_ins: Sequence[str] = ()  # the hardware that virtual boards imitated
+    counts_syns: bool = True  # attempts to connect were seen even while the broker's port was closed
+
+    # Added when the folder is loaded, and never stored.
+    is_in_progress: bool = False
+    damage: Sequence[str] = ()  # a sentence for each part of the record that could not be read
+
+    @classmethod
+    def from_json(cls, document: Mapping[str, Any]) -> Manifest:
+        """Ignores the keys that have no field, which only their writer or one check knows."""
+        known = cls.__dataclass_fields__
+        return cls(**{key: value for key, value in document.items() if key in known and value is not None})
+
+    @classmethod
+    def of(cls, history: History) -> Manifest:
+        return cls.from_json(history.manifest)
