@@ -87,6 +87,25 @@ def power_cuts(name: str, folder: Path | None) -> int:
     return 0
 
 
+@new.command()
+@click.argument("name", default="etcd")
+@click.option("--out", "folder", type=PATH, help="The new folder; by default NAME.")
+def server(name: str, folder: Path | None) -> int:
+    """Create a campaign for an existing server.
+
+    Writes a start script, a client and a campaign for etcd. Adapt them to test another server. NAME is `etcd` by
+    default.
+    """
+    from ..subjects.servers.scaffold import create_starter_server
+
+    written_paths = create_starter_server(folder or Path(name))
+    _print_written_paths(written_paths)
+    if shutil.which("etcd") is None:
+        rich_console().print("install   sudo apt install etcd-server")
+    rich_console().print(f"run it    {format_shell_command('run', written_paths[-1], '--rig', 'virtual')}")
+    return 0
+
+
 def _print_written_paths(paths: Iterable[Path]) -> None:
     for path in paths:
         rich_console().print(f"written   {path}")

@@ -33,7 +33,7 @@ if TYPE_CHECKING:  # these layers are above this one, so only their types may be
     from ..util.toml_reader import TomlTable
 
 # The table of a campaign that selects a subject -> the subject's folder. The first that a campaign has counts.
-FOLDER_BY_TABLE = {"under_test": "subjects.own_firmware", "program": "subjects.programs"}
+FOLDER_BY_TABLE = {"under_test": "subjects.own_firmware", "program": "subjects.programs", "server": "subjects.servers"}
 DEFAULT_FOLDER = "subjects.protocols"
 
 

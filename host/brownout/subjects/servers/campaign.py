@@ -1,0 +1,157 @@
+"""The [server] table, and what else a campaign for servers may contain. Must not run any of the user's code."""
+
+from __future__ import annotations
+
+import ast
+import shlex
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from ...config.campaign.file import Campaign, parse_replica_campaign
+from ...config.campaign.workload import WORKLOAD_KEYS
+from ...consistency.workloads.model import EVENTUAL, STRONG
+from ...util.toml_keys import CAMPAIGN_FILE, PATH, TEXT, TableKeys, declare, keys_of, seconds_in
+from ...util.toml_reader import TomlTable, short_repr
+from ..programs import protocol
+from ..programs.command import Program
+from ..protocols import registry
+from .catch_up import MARKER_KEY
+
+TABLE = "server"
+DEFAULT_BOARD_COUNT = 3
+MAX_BOARDS = 16
+TABLES = ("campaign", TABLE, "workload", "operation", "fault", "nemesis", "churn", "outages", "checks", "sweep")
+CAMPAIGN_KEY_NAMES = ("name", "description", "duration_s", "boards", "voters", "learners", "expects", "names")
+# These belong to other data types, or send values that a client is not promised.
+UNUSED_WORKLOAD_KEYS = ("model", "rumours_per_s", "deletes", "odd", "ebb")
+
+
+@dataclass(frozen=True)
+class ServerTable:
+    # fmt: off
+    start: str = declare(TEXT.read_by(TomlTable.get_text, max_length=1024),
+        "the command that runs one board's server in the foreground, such as `./start-etcd.sh`. Its words may name"
+        " files beside the campaign. It gets `BROWNOUT_NAME`, `BROWNOUT_ADDRESS`, `BROWNOUT_FOLDER` and"
+        " `BROWNOUT_PEERS`")
+    client: str = declare(PATH.read_by(TomlTable.get_text, max_length=1024),
+        "a Python file with the functions `put(address, key, value)` and `get(address, key)`, and optionally"
+        " `cas(address, key, expected, value)`")
+    starts_within_s: float = declare(seconds_in(1, 3600),
+        "how long the servers may take to answer their first requests, before the campaign begins", 60.0)
+    folder: str = declare(PATH.read_by(TomlTable.get_text, max_length=1024),
+        "the folder from which the paths in `start` and `client` count", ".")
+    # fmt: on
+    has_cas: bool = False
+
+    @property
+    def words(self) -> list[str]:
+        return shlex.split(self.start)
+
+    @property
+    def files(self) -> list[str]:
+        """The words of the command that name the user's own files. An absolute path names one on the board."""
+        return [word for word in self.words if not Path(word).is_absolute() and _is_file(Path(self.folder, word))]
+
+    @property
+    def client_path(self) -> Path:
+        return Path(self.folder, self.client)
+
+
+SERVER_KEYS = TableKeys(CAMPAIGN_FILE, "[server]",
+    "Runs [an existing server](../guides/programs.md#an-existing-server), such as etcd, on each board. Paths count from"
+    " the campaign's folder. There are 3 boards by default, and `[workload]` may set `consistency` without a `model`.",
+    keys_of(ServerTable))  # fmt: skip
+
+
+def _is_file(path: Path) -> bool:
+    try:
+        return path.is_file()
+    except OSError:  # the word is too long for a file name, as an inline script may be
+        return False
+
+
+def register_operations() -> None:
+    """Clients ask a server for the operations that they ask a program for."""
+    registry.register_host_protocol(protocol.PROGRAM, protocol)
+
+
+def parse_server_campaign(document: TomlTable) -> Campaign:
+    document.reject_unknown_keys(*TABLES)
+    server = _read_server_table(document.get_table(TABLE))
+    campaign_table, workload_table = document.get_table("campaign"), document.get_table("workload", {})
+    campaign_table.reject_unknown_keys(*CAMPAIGN_KEY_NAMES)
+    # A campaign that Brownout has saved spells out the defaults.
+    saved_defaults = [name for name in UNUSED_WORKLOAD_KEYS if not workload_table.values.get(name) or name == "deletes"]
+    workload_table.reject_unknown_keys(*WORKLOAD_KEYS.without(*UNUSED_WORKLOAD_KEYS), *saved_defaults)
+    consistency = workload_table.get_choice("consistency", (STRONG, EVENTUAL), None)
+
+    # The rest is read like any campaign with clients. All boards vote, unless the campaign names voters.
+    board_count = campaign_table.get_integer("boards", 1, MAX_BOARDS, DEFAULT_BOARD_COUNT)
+    workload_values = {name: value for name, value in workload_table.values.items() if name != "consistency"}
+    tables = {"campaign": {"voters": board_count, **campaign_table.values}, "workload": workload_values}
+    register_operations()
+    campaign = parse_replica_campaign(
+        TomlTable({**document.values, **tables}, document.source), (protocol.PROGRAM,), MAX_BOARDS
+    )
+    if campaign.boards > MAX_BOARDS:
+        raise campaign_table.make_error("learners", f"that makes {campaign.boards} boards", f"up to {MAX_BOARDS}")
+
+    _require_callable_operations(document, campaign, server)
+    mix = {name: weight for name, weight in campaign.workload.mix.items() if name != "cas" or server.has_cas}
+    workload = replace(campaign.workload, mix=mix, consistency=consistency)
+    return replace(campaign, workload=workload, document=document, subject_tables={TABLE: asdict(server)})
+
+
+def _require_callable_operations(document: TomlTable, campaign: Campaign, server: ServerTable) -> None:
+    workload_table = document.get_table("workload", {})
+    if "mix" in workload_table and "cas" in campaign.workload.mix and not server.has_cas:
+        raise workload_table.make_error("mix", f"{server.client} has no function `cas`", "put and get")
+    for table, operation in zip(document.get_table_array("operation"), campaign.workload.operations, strict=True):
+        if operation.operation == "cas" and not server.has_cas:
+            raise table.make_error("operation", f"{server.client} has no function `cas`", "put and get")
+        if operation.null:
+            raise table.make_error("null", "a server's client cannot delete", "a value")
+        if operation.again:
+            raise table.make_error("again", "a server would carry out each copy", "one request")
+        if operation.key == MARKER_KEY:
+            raise table.make_error("key", "Brownout measures the catch-up by this key", "any other")
+
+
+def _read_server_table(table: TomlTable) -> ServerTable:
+    server = ServerTable(**SERVER_KEYS.read(table))
+    folder = Path(table.source).absolute().parent / Path(server.folder).expanduser()
+    server = replace(server, folder=str(folder.resolve()))
+    allowed = "a command, such as ./start-etcd.sh beside the campaign"
+    try:
+        program = server.words[0]
+    except (ValueError, IndexError):
+        raise table.make_error("start", f"{short_repr(server.start)} is not a command", allowed) from None
+    # Any other program need be installed only on the boards.
+    is_own_file = "/" in program and "=" not in program and not Path(program).is_absolute()
+    if (is_own_file or program in server.files) and (problem := Program((program,), server.folder).start_error):
+        raise table.make_error("start", problem, allowed)
+    return replace(server, has_cas="cas" in _read_client_names(table, server.client_path))
+
+
+def _read_client_names(table: TomlTable, path: Path) -> set[str]:
+    """The names that the client's file defines or imports. Raises UsageError if `put` or `get` is not among them."""
+    allowed = "a Python file with the functions put(address, key, value) and get(address, key)"
+    try:
+        module = ast.parse(path.read_bytes(), path.name)
+    except OSError as error:
+        raise table.make_error("client", f"{path}: {error.strerror}", allowed) from None
+    except (SyntaxError, ValueError) as error:
+        raise table.make_error("client", str(error), allowed) from None
+    names = set()
+    for statement in module.body:
+        if isinstance(statement, ast.FunctionDef):
+            names.add(statement.name)
+        elif isinstance(statement, ast.ImportFrom):
+            names |= {alias.asname or alias.name for alias in statement.names}
+        elif isinstance(statement, ast.Assign):
+            names |= {
+                node.id for target in statement.targets for node in ast.walk(target) if isinstance(node, ast.Name)
+            }
+    if missing := [name for name in ("put", "get") if name not in names]:
+        raise table.make_error("client", f"{path.name} has no function `{missing[0]}`", allowed)
+    return names

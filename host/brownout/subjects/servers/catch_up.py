@@ -1,0 +1,82 @@
+"""Measures a fault's catch-up for servers: the time from its end until each board serves the latest value.
+
+Beside the load, clients.py writes rising numbers to one key, the marker, and reads it from every board. A board has
+caught up once it answers with a number that is no lower than any that was acknowledged before the fault ended. It may
+have been able to a little earlier, between two reads, so the figure is an upper bound. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from itertools import accumulate, islice
+from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
+
+from ...history.examination import all_operations
+from ...history.types import Operation
+
+if TYPE_CHECKING:
+    from ...checkers.analysis.distribution import Duration
+    from ...checkers.analysis.run import Run
+
+MARKER_KEY = "brownout-marker"
+MARKER_INTERVAL_S = 0.2
+
+
+def _parse_number(text: str | None) -> int:
+    return int(text) if text and text.isdecimal() else 0
+
+
+class MarkerHistory:
+    """The acknowledged writes and the answered reads of the marker."""
+
+    def __init__(self, operations: Iterable[Operation]) -> None:
+        writes: list[tuple[int, int]] = []
+        self._reads: dict[str, list[tuple[int, int]]] = defaultdict(list)  # board -> (when it answered, the number)
+        requests = [operation for operation in operations if operation.key == MARKER_KEY]
+        self.last_request_ns = max((operation.finished_ns or operation.invoked_ns for operation in requests), default=0)
+        answered = (operation for operation in requests if operation.succeeded_ns)
+        for operation in sorted(answered, key=lambda operation: operation.succeeded_ns or 0):
+            if operation.operation == "put":
+                writes.append((operation.succeeded_ns or 0, _parse_number(operation.value)))
+            else:
+                self._reads[operation.board].append((operation.succeeded_ns or 0, _parse_number(operation.result)))
+        self._write_times_ns = [at_ns for at_ns, _number in writes]
+        self._highest_numbers = list(accumulate((number for _at_ns, number in writes), max))
+
+    def has_write_before(self, at_ns: int) -> bool:
+        return bisect_right(self._write_times_ns, at_ns) > 0
+
+    def find_caught_up_ns(self, boards: Collection[str], from_ns: int, until_ns: int) -> int | None:
+        """When the last of these boards first served what was the latest value at `from_ns`; None if one did not."""
+        latest_number = self._highest_numbers[bisect_right(self._write_times_ns, from_ns) - 1]
+        caught_up_ns = from_ns
+        for board in boards:
+            reads = islice(self._reads[board], bisect_left(self._reads[board], (from_ns,)), None)
+            at_ns = next((at_ns for at_ns, number in reads if number >= latest_number or at_ns > until_ns), None)
+            if at_ns is None or at_ns > until_ns:
+                return None
+            caught_up_ns = max(caught_up_ns, at_ns)
+        return caught_up_ns
+
+
+_markers_by_run: WeakKeyDictionary[Run, MarkerHistory] = WeakKeyDictionary()
+
+
+def measure_catch_up(run: Run, recovered_ns: int) -> Duration | None:
+    """If the next fault or the end of the load comes first, the figure is unfinished."""
+    from ...checkers.analysis.distribution import Duration
+
+    if run not in _markers_by_run:
+        _markers_by_run[run] = MarkerHistory(all_operations(run.history))
+    markers, boards = _markers_by_run[run], run.timeline.period_at(recovered_ns).running
+    if not boards or not markers.has_write_before(recovered_ns):
+        return None
+    until_ns = min((fault.from_ns for fault in run.outages if fault.from_ns > recovered_ns), default=run.ended_ns)
+    until_ns = max(recovered_ns, min(until_ns, markers.last_request_ns))
+    caught_up_ns = markers.find_caught_up_ns(boards, recovered_ns, until_ns)
+    if caught_up_ns is None:
+        return Duration((until_ns - recovered_ns) / 1e6, is_unfinished=True)
+    return Duration((caught_up_ns - recovered_ns) / 1e6, is_upper_bound=True)

@@ -1,0 +1,88 @@
+"""Checks that after the last fault every board answers each key, and that all answer the same.
+
+Under `consistency = "eventual"` this is all that is promised of a key, apart from this: no answer may be a value that
+no client has written, and a key must not end up empty once a write to it was acknowledged.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from ...checkers.analysis.run import Run
+from ...checkers.evidence import Findings
+from ...consistency.workloads.model import (
+    EVENTUAL,
+    WorkloadProblem,
+    end_time_ns,
+    find_divergence,
+    ok_operations,
+    possibly_applied_operations,
+)
+from ...history.types import Check, Operation
+
+NAME = "final_values"
+WRONG = (
+    "after the last fault, a server did not answer, or the servers did not agree on a key, within `converge_within_s`; "
+    "or one answered with a value that no client had written"
+)
+WRITES = ("put", "cas")
+
+
+def find_last_reads(operations: Sequence[Operation]) -> dict[str, dict[str, Operation]]:
+    """Key -> board -> its last read of those that began after all writes had ended. An answered one is preferred."""
+    last_write_ns = max((end_time_ns(write) for write in operations if write.operation in WRITES), default=0)
+    reads = [read for read in operations if read.operation == "get" and read.invoked_ns >= last_write_ns]
+    last_reads: dict[str, dict[str, Operation]] = defaultdict(dict)
+    for read in (*reads, *ok_operations(reads, "get")):
+        last_reads[read.key][read.answered or read.board] = read
+    return last_reads
+
+
+def find_disagreements(
+    operations: Sequence[Operation], boards: Collection[str], consistency: str | None
+) -> Iterator[WorkloadProblem]:
+    """Yields what more time might mend: a board that has not answered a key, or two that answer it differently."""
+    # Otherwise no time mends a lost write, and `durability` finds it.
+    acknowledged_writes = {write.key: write for write in ok_operations(operations, *WRITES) if consistency == EVENTUAL}
+    for key, reads_by_board in sorted(find_last_reads(operations).items()):
+        reads = {board: read for board, read in reads_by_board.items() if board in boards}
+        answers = {board: read for board, read in reads.items() if read.succeeded_ns}
+        for board in sorted(reads.keys() - answers.keys()):
+            yield WorkloadProblem(f"{board} does not answer a `get` of {key!r} at the end", (reads[board],), True)
+        for problem in find_divergence(answers, lambda read: read.result):
+            yield WorkloadProblem(f"key {key!r}: {problem.detail}", problem.evidence, True)
+        if key in acknowledged_writes and answers and all(read.result is None for read in answers.values()):
+            detail = f"an acknowledged write of {key!r} is gone: at the end, no board has that key"
+            yield WorkloadProblem(detail, (acknowledged_writes[key], *answers.values()), True)
+
+
+def find_invented_values(operations: Iterable[Operation]) -> Iterator[Operation]:
+    """Yields each read whose value nobody had begun to write to its key."""
+    operations = list(operations)
+    writes = reversed(possibly_applied_operations(operations, *WRITES))
+    first_written_ns = {(write.key, write.value): write.invoked_ns for write in writes}
+    for read in ok_operations(operations, "get"):
+        written_ns = first_written_ns.get((read.key, read.result))
+        if read.result is not None and (written_ns is None or written_ns > end_time_ns(read)):
+            yield read
+
+
+def check(run: Run) -> Check:
+    findings, operations = Findings(NAME, run.piece), run.history.operations
+    consistency = run.history.plan["workload"].get("consistency")
+    if consistency == EVENTUAL:  # otherwise `linearizability` finds these
+        for read in find_invented_values(operations):
+            findings.wrong(f"{read.answered} answered {read.result!r} for {read.key!r}, which no client wrote", read)
+    if not run.piece.is_last or not run.finished:
+        return findings.not_tested("the run did not reach its final reads")
+    if run.lacks_quorum:
+        return findings.not_tested("too many voters are gone for good")
+    boards = [board for board in run.live_boards() if board not in run.lost_boards]
+    quiet_ns = max([run.healed_ns, *(end_time_ns(write) for write in operations if write.operation in WRITES)])
+    for problem in find_disagreements(operations, boards, consistency):
+        findings.overdue(run, quiet_ns, run.converge_ns, problem.detail, *problem.evidence)
+    key_count = findings.metrics["keys"] = len(find_last_reads(operations))
+    if not key_count or not ok_operations(operations, *WRITES):
+        return findings.not_tested("no write was acknowledged")
+    return findings.check(f"in the end {len(boards)} boards gave the same value for each of {key_count} keys")

@@ -1,0 +1,182 @@
+"""Link faults between servers: nftables drops TCP and UDP packets where they arrive, and its counters prove that.
+
+Each rule is a table of its own on each of its targets, so that nobody else's rules are touched. It matches only the
+addresses of other boards, and never the port of SSH. Those addresses expire unless the host renews them, as on a bench.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import threading
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
+
+from ...contracts import Gateway, LinkCount
+from ...errors import LeaseExpiredError, RigError
+from ...hardware.gateway.renewals import LeaseRenewal, LeaseRenewer
+from ...labs.bench.links import NftTable, nft_add_command, nft_renew_command, parse_nft_elements
+from ...on_gateway.links.rule import LinkRule
+from ...on_gateway.links.rules import HOST, expand_to_pairs
+from .board import ServerBoard
+from .machines import Machine, run_for_each
+
+TABLE_PREFIX = "brownout_server_"
+SETS = DROPPED, PASSED = "dropped", "passed"  # both hold the rule's sources, each with a counter
+LOSS_STEPS = 100_000
+POWER_LOSS_TIMEOUT_S = 5.0  # a Pi that has just lost its power still counts as reachable for a moment
+
+
+def table_for(rule: LinkRule) -> NftTable:
+    name = TABLE_PREFIX + rule.id.replace(".", "_")
+    return NftTable(name, "ipv4_addr", "ip saddr", "ip daddr", ("input",), ipaddress.IPv4Address)
+
+
+def format_removal(table_name: str) -> str:
+    """Adding the table first lets this succeed even if it is not there."""
+    return f"add table inet {table_name}\ndelete table inet {table_name}\n"
+
+
+def format_ruleset(rule: LinkRule, source_addresses: Sequence[str], ssh_port: int | None, lease_s: float) -> str:
+    """The nft script that puts a rule into effect on one of its targets."""
+    table = table_for(rule)
+    lines = [f"add table inet {table.name}"]
+    for name in SETS:
+        lines.append(f"add set inet {table.name} {name} {{ type {table.element_type}; flags timeout; counter; }}")
+        lines.append(nft_add_command(name, source_addresses, lease_s, table)[1])
+    # It comes before the owner's firewall, which usually has priority 0, and so sees every packet.
+    lines.append(f"add chain inet {table.name} input {{ type filter hook input priority -10; }}")
+    statements = ["meta l4proto != { tcp, udp } return"]
+    statements += [f"tcp {end} {ssh_port} return" for end in ("dport", "sport") if ssh_port]
+    is_sometimes = rule.action == "loss" and (rule.amount or 0.0) < 100
+    chance = f"numgen random mod {LOSS_STEPS} < {round((rule.amount or 0) * LOSS_STEPS / 100)} " if is_sometimes else ""
+    statements += [f"{chance}{table.up_match} @{DROPPED} drop", f"{table.up_match} @{PASSED}"]
+    lines += [f"add rule inet {table.name} input {statement}" for statement in statements]
+    return format_removal(table.name) + "\n".join(lines) + "\n"
+
+
+def remove_all_rules(gateway: Gateway, prefix: Sequence[str]) -> bool:
+    """Removes the tables that any run has left on a machine. Returns whether there were any."""
+    words = gateway.run([*prefix, "nft", "list tables"]).stdout.split()
+    if names := [word for word in words if word.startswith(TABLE_PREFIX)]:
+        gateway.run([*prefix, "nft", "".join(map(format_removal, names))])
+    return bool(names)
+
+
+class ServerLinks:
+    """Implements contracts.Link. A board forgets its rules with its power; `restore` puts them back."""
+
+    def __init__(self, machines: Mapping[str, Machine], boards: Mapping[str, ServerBoard], lease_s: float) -> None:
+        self._machines, self._boards, self._lease_s = machines, boards, lease_s
+        self.has_dropped_any = False  # so the servers do talk to each other at these addresses
+        self._rules: dict[str, LinkRule] = {}
+        # The rest is by target, and guarded by that target's lock.
+        self._locks = {name: threading.Lock() for name in machines}
+        self._installed: dict[str, dict[str, LinkRule]] = {name: {} for name in machines}
+        # (rule, set, source's address) -> packets, in this boot of the target and in its earlier ones
+        self._packets: dict[str, dict[tuple[str, str, str], int]] = {name: {} for name in machines}
+        self._earlier_packets: dict[str, dict[tuple[str, str, str], int]] = {name: {} for name in machines}
+        renewals = [
+            LeaseRenewal(machine.gateway, partial(self._use_target, self._renew, name))
+            for name, machine in machines.items()
+        ]
+        self._renewer = LeaseRenewer(lease_s, renewals)
+
+    def _list_pairs(self, rule: LinkRule) -> list[tuple[str, str]]:
+        return [pair for pair in expand_to_pairs(rule, self._machines) if HOST not in pair]
+
+    def _list_source_addresses(self, rule: LinkRule, target: str) -> list[str]:
+        return [self._machines[source].address for source, other in self._list_pairs(rule) if other == target]
+
+    def _use_target(self, action: Callable[[str], None], target: str) -> None:
+        """Acts on a board's rules, unless it has no power: then it has no rules, and needs none."""
+        board = self._boards[target]
+        with self._locks[target]:
+            if not board.is_reachable:
+                return
+            try:
+                action(target)
+            except RigError:
+                if not board.wait_until_gone(POWER_LOSS_TIMEOUT_S):
+                    raise
+
+    def _run_nft(self, target: str, *arguments: str) -> str:
+        machine = self._machines[target]
+        return machine.gateway.run([*machine.nft_prefix, "nft", *arguments]).stdout
+
+    # Rules.
+
+    def apply(self, rules: Sequence[LinkRule]) -> None:
+        self._renewer.start()
+        self._rules |= {rule.id: rule for rule in rules}
+        run_for_each(partial(self._use_target, self._update_rules), self._machines)
+
+    def clear(self, ids: Sequence[str] | None = None) -> None:
+        for rule_id in list(self._rules) if ids is None else ids:
+            self._rules.pop(rule_id, None)
+        run_for_each(partial(self._use_target, self._update_rules), self._machines)
+
+    def restore(self, target: str) -> None:
+        """After a board has booted, gives it the rules of the faults that still last."""
+        with self._locks[target]:
+            earlier = self._earlier_packets[target]
+            earlier |= {key: earlier.get(key, 0) + count for key, count in self._packets[target].items()}
+            self._packets[target] = {}
+            self._update_rules(target, has_booted=True)
+
+    def _update_rules(self, target: str, *, has_booted: bool = False) -> None:
+        """Makes the target's tables those of the rules in effect, in one transaction."""
+        installed, ssh_port = self._installed[target], self._machines[target].ssh_port
+        wanted = {rule.id: rule for rule in self._rules.copy().values() if self._list_source_addresses(rule, target)}
+        script = "".join(format_removal(table_for(rule).name) for rule in installed.values() if rule.id not in wanted)
+        for rule in wanted.values():
+            if has_booted or rule.id not in installed:
+                script += format_ruleset(rule, self._list_source_addresses(rule, target), ssh_port, self._lease_s)
+        if script:
+            self._run_nft(target, script)
+        self._installed[target] = wanted
+
+    def silences(self, rules: Sequence[LinkRule]) -> bool:
+        return False
+
+    # Counters and leases.
+
+    def _read_sets(self, target: str, rule: LinkRule) -> dict[str, dict[str, int]]:
+        """Set -> source's address -> packets. Raises LeaseExpiredError if an address has expired."""
+        command = f"list set inet {table_for(rule).name}"
+        sets = {name: parse_nft_elements(self._run_nft(target, "-j", f"{command} {name}")) for name in SETS}
+        if set(self._list_source_addresses(rule, target)) - set(sets[DROPPED]):
+            reason = self._renewer.failure_reason or "it was not renewed in time"
+            raise LeaseExpiredError(f"board {target}: the link fault has ended early: {reason}")
+        for name, packets in sets.items():
+            self._packets[target] |= {(rule.id, name, address): count for address, count in packets.items()}
+        self.has_dropped_any |= any(sets[DROPPED].values())
+        return sets
+
+    def _renew(self, target: str) -> None:
+        for rule in self._rules.copy().values():
+            if rule.id in self._installed[target]:
+                sets = self._read_sets(target, rule)
+                commands = (nft_renew_command(name, sets[name], self._lease_s, table_for(rule))[1] for name in SETS)
+                self._run_nft(target, "; ".join(commands))
+
+    def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
+        rules = [rule for rule in self._rules.copy().values() if ids is None or rule.id in ids]
+
+        def read_counters(target: str) -> None:
+            for rule in rules:
+                if rule.id in self._installed[target]:
+                    self._read_sets(target, rule)
+
+        def count_packets(rule: LinkRule, name: str, source: str, target: str) -> int:
+            key = rule.id, name, self._machines[source].address
+            return self._earlier_packets[target].get(key, 0) + self._packets[target].get(key, 0)
+
+        run_for_each(partial(self._use_target, read_counters), self._machines)
+        return [
+            LinkCount(rule.id, *pair, count_packets(rule, DROPPED, *pair), count_packets(rule, PASSED, *pair))
+            for rule in rules
+            for pair in self._list_pairs(rule)
+        ]
+
+    def close(self) -> None:
+        self._renewer.close()

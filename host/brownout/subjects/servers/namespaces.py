@@ -1,0 +1,220 @@
+"""Virtual boards for servers: each has a network namespace, an address, a folder, and a namespace for its processes.
+
+A further network namespace, the hub, holds the bridge between them and the clients. None has a way out, or a name:
+each lasts as long as a process that ends with its pipe from the host. So nothing is left, however the host ends. Unless
+the host is root, all of them lie in a user namespace. A power cut removes the board's cable, then kills its processes.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+from ...contracts import PowerState
+from ...errors import RigError
+from ...hardware.gateway.connection import LocalGateway
+from ...labs.lab import wait_until
+from .board import AGENT_FILE, ServerBoard
+from .campaign import ServerTable
+from .machines import run_for_each
+
+NETWORK = "10.99.0"
+HUB_ADDRESS = f"{NETWORK}.254"
+PACKAGE_BY_TOOL = {"unshare": "util-linux", "nsenter": "util-linux", "ip": "iproute2", "nft": "nftables"}
+PROCESS_TIMEOUT_S = 20.0
+POLL_INTERVAL_S = 0.005
+USER_NAMESPACE_ADVICE = (
+    "servers on virtual boards need root, or user namespaces. Debian allows those with `sudo sysctl"
+    " kernel.unprivileged_userns_clone=1 user.max_user_namespaces=10000`, Ubuntu with `sudo sysctl"
+    " kernel.apparmor_restrict_unprivileged_userns=0`, and a container if it is started with --privileged"
+)
+
+
+def require_tools() -> None:
+    path = f"{os.environ.get('PATH', '')}:/usr/local/sbin:/usr/sbin:/sbin"
+    if missing := [tool for tool in PACKAGE_BY_TOOL if shutil.which(tool, path=path) is None]:
+        packages = " ".join(dict.fromkeys(PACKAGE_BY_TOOL[tool] for tool in missing))
+        raise RigError(f"servers on virtual boards need {', '.join(missing)}; try: sudo apt install {packages}")
+
+
+def enter_network_of(pid: int) -> list[str]:
+    """The words before a command that run it in the network of this process."""
+    user = ["--user", "--preserve-credentials"] if os.geteuid() else []
+    return ["nsenter", "--target", str(pid), *user, "--net"]
+
+
+class PipedProcess:
+    """A process that ends when its standard input does. Ctrl-C at the terminal does not reach it."""
+
+    def __init__(self, argv: Sequence[str]) -> None:
+        pipe = subprocess.PIPE
+        self.process = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0, start_new_session=True)
+
+    def receive(self) -> bytes:
+        assert self.process.stdout is not None
+        return self.process.stdout.read(1 << 16)
+
+    def send(self, data: bytes) -> None:
+        assert self.process.stdin is not None
+        self.process.stdin.write(data)
+
+    def read_errors(self) -> str:
+        """Waits for its end."""
+        assert self.process.stderr is not None
+        return " ".join(self.process.stderr.read().decode(errors="replace").split())[-300:]
+
+    def end(self) -> None:
+        assert self.process.stdin is not None
+        self.process.stdin.close()
+        try:
+            self.process.wait(PROCESS_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+
+    def close(self) -> None:
+        self.end()
+        self.process.__exit__(None, None, None)
+
+
+class VirtualMachine:
+    """Implements machines.Machine. number: counts from 1."""
+
+    ssh_port: int | None = None
+
+    def __init__(self, board: ServerBoard, number: int, folder: Path, hub: Sequence[str]) -> None:
+        self.address = f"{NETWORK}.{number}"
+        self.folder = str(folder)
+        self.gateway = LocalGateway(board.name)
+        self.error: RigError | None = None
+        self.is_on = False
+        self.power_on_count = 0
+        self._board, self._number, self._hub = board, number, hub
+        self._agent: PipedProcess
+        self._follower: threading.Thread
+
+    @property
+    def nft_prefix(self) -> Sequence[str]:
+        return enter_network_of(self._agent.process.pid)
+
+    def install(self, server: ServerTable) -> list[str]:
+        Path(self.folder).mkdir(parents=True)
+        # In the user namespace everybody is root, which some servers refuse. A second one makes them the user again.
+        as_user = ["unshare", f"--map-user={os.geteuid()}", f"--map-group={os.getegid()}"] if os.geteuid() else []
+        words = [str(Path(server.folder, word)) if word in server.files else word for word in server.words]
+        return [*as_user, "env", *words]
+
+    def power_on(self) -> None:
+        """Returns once the server has been started."""
+        if self.is_on:
+            return
+        own_namespaces = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        self._agent = PipedProcess([*self._hub, *own_namespaces, sys.executable, "-IS", str(AGENT_FILE), "pipe"])
+        self.is_on, self.power_on_count, start_count = True, self.power_on_count + 1, self._board.start_count
+        self._follower = threading.Thread(target=self._follow_agent, name=f"agent of {self._board.name}", daemon=True)
+        self._follower.start()
+        wait_until(
+            lambda: self._board.start_count > start_count or not self._follower.is_alive(),
+            PROCESS_TIMEOUT_S,
+            POLL_INTERVAL_S,
+        )
+        if self.error is not None:
+            raise self.error
+
+    def _follow_agent(self) -> None:
+        try:
+            self._board.follow(self._agent, self._plug_in_cable)
+            if self.is_on:
+                reason = self._agent.read_errors() or "it was killed"
+                advice = "" if self._board.start_count else f"; {USER_NAMESPACE_ADVICE}"
+                raise RigError(f"the virtual board {self._board.name} has ended: {reason}{advice}")
+        except RigError as error:
+            self.error = error
+
+    def _plug_in_cable(self) -> None:
+        # The hardware address is the same at each boot, since the other boards remember it for a while.
+        board_end = f"eth0 address 02:b0:00:00:00:{self._number:02x} netns {self._agent.process.pid}"
+        hub_script = f"ip link add port{self._number} master hub up type veth peer name {board_end}"
+        board_script = f"ip link set lo up && ip address add {self.address}/24 dev eth0 && ip link set eth0 up"
+        self.gateway.run([*self._hub, "sh", "-c", hub_script])
+        self.gateway.run([*self.nft_prefix, "sh", "-c", f"{board_script} && ip route add default via {HUB_ADDRESS}"])
+
+    def power_off(self) -> None:
+        """The cable goes first, so that no peer sees its connections being closed."""
+        if not self.is_on:
+            return
+        self.is_on = False
+        with suppress(RigError):  # the board did not get as far as a cable
+            self.gateway.run([*self._hub, "ip", "link", "delete", f"port{self._number}"])
+        self._agent.end()
+        self._follower.join(PROCESS_TIMEOUT_S)
+        self._agent.close()
+
+    @property
+    def power_state(self) -> PowerState:
+        return PowerState(self._board.name, self._agent.process.poll() is None, {"starts": self.power_on_count})
+
+
+class Namespaces:
+    """Implements machines.Machines, and is its own contracts.Power. directory: for the boards' folders."""
+
+    lease_s = 600.0  # the rules end with their namespaces anyway
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.machines: dict[str, VirtualMachine] = {}
+        self.client_prefix: Sequence[str] = ()
+        self.power = self
+
+    def open(self, stack: ExitStack, boards: Mapping[str, ServerBoard]) -> None:
+        user = ["--user", "--map-root-user"] if os.geteuid() else []
+        hub = PipedProcess(["unshare", *user, "--net", "sh", "-c", "echo ready && exec cat"])
+        stack.callback(hub.close)
+        if not hub.receive():
+            raise RigError(f"{hub.read_errors()}; {USER_NAMESPACE_ADVICE}")
+        self.client_prefix = enter_network_of(hub.process.pid)
+        script = (
+            "ip link set lo up && ip link add hub address 02:b0:00:00:00:fe up type bridge"
+            f" && ip address add {HUB_ADDRESS}/24 dev hub"
+        )
+        try:
+            LocalGateway().run([*self.client_prefix, "sh", "-c", script])
+        except RigError as error:
+            raise RigError(f"{error}; {USER_NAMESPACE_ADVICE}") from error
+        for number, (name, board) in enumerate(boards.items(), 1):
+            self.machines[name] = VirtualMachine(board, number, self._directory / name, self.client_prefix)
+            stack.callback(self.machines[name].power_off)
+
+    def start(self) -> None:
+        self.on(list(self.machines))
+
+    def heal(self, lost_boards: frozenset[str]) -> list[str]:
+        boards = [name for name, machine in self.machines.items() if not machine.is_on]
+        self.on(boards)
+        return [f"power switched on: {', '.join(boards)}"] if boards else []
+
+    def check(self) -> None:
+        for machine in self.machines.values():
+            if machine.error is not None:
+                raise machine.error
+
+    def find_switch_window_ns(self, board: str) -> tuple[int, int] | None:
+        return None
+
+    def facts(self, start_s: float) -> dict[str, Any]:
+        return {}
+
+    def off(self, boards: Sequence[str]) -> None:
+        run_for_each(lambda board: self.machines[board].power_off(), boards)
+
+    def on(self, boards: Sequence[str]) -> None:
+        run_for_each(lambda board: self.machines[board].power_on(), boards)
+
+    def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
+        return {board: self.machines[board].power_state for board in boards}

@@ -1,0 +1,242 @@
+"""Raspberry Pis of a bench as boards for servers. Their power is switched by the bench's outlets.
+
+    <tools>/server/agent.py, <tools>/server/files/ (the start script), <tools>/server/data/ (the server's folder)
+    ~/.config/systemd/user/brownout-server.service
+
+The service returns after a boot. The host follows it through an SSH session, whose silence is the second witness of a
+power cut. All of this is removed at the end of a run, before the next one, and by `heal`.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from typing import Any
+
+from ...config.rig.file import Rig
+from ...config.rig.ledger import read_set_aside_boards
+from ...contracts import Gateway, Progress
+from ...errors import RigError, UsageError
+from ...hardware.gateway.computers import RETRY_INTERVAL_S, require_lasting_files, wait_for_computer
+from ...hardware.gateway.connection import GatewayUnreachableError, SshGateway, open_gateway
+from ...hardware.gateway.service import START_TIMEOUT_S, SystemdService, find_python, find_unit_folder, start_service
+from ...hardware.gateway.setup import GatewayFile, install_files, sync_paths
+from ...labs.bench import BenchSpec
+from ...labs.bench.lab import BenchLab
+from ...labs.bench.power import BenchPower
+from ...labs.bench.qualify import saved_hardware_times
+from ...labs.healing import ensure_powered
+from ...labs.kinds import lab_kind_for
+from ...labs.lab import wait_until
+from .board import AGENT_FILE, ANSWER_TIMEOUT_S, ServerBoard, iter_messages
+from .campaign import ServerTable
+from .links import remove_all_rules
+from .machines import run_for_each
+
+SERVICE_NAME = "brownout-server"
+UNIT = f"{SERVICE_NAME}.service"
+
+
+def find_nft_prefix(gateway: Gateway) -> list[str] | None:
+    """The words before `nft` with which this user may change the rules; None if there are none."""
+    for prefix in ([], ["sudo", "-n"]):
+        if not gateway.run([*prefix, "nft", "list tables"], check=False).exit_code:
+            return prefix
+    return None
+
+
+class Pi:
+    """Implements machines.Machine. Creating it asks the Pi, and raises RigError if that does not answer."""
+
+    def __init__(self, rig: Rig, name: str, gateway: Gateway) -> None:
+        assert isinstance(gateway, SshGateway)
+        self.gateway = gateway
+        script = 'case $1 in /*) echo "$1";; *) echo "$PWD/$1";; esac; echo "$SSH_CONNECTION"'
+        tools, connection = gateway.run(["sh", "-c", script, "sh", rig.gateways[name].tools]).stdout.splitlines()[-2:]
+        _host_address, _host_port, own_address, ssh_port = connection.split()
+        self.address = rig.board(name).address or own_address
+        self.ssh_port: int | None = int(ssh_port)
+        self._root = f"{tools}/server"
+        self.folder = f"{self._root}/data"
+        self._agent_argv = [find_python(gateway), "-IS", f"{self._root}/{AGENT_FILE.name}"]
+        self._nft_prefix = find_nft_prefix(gateway)
+
+    @property
+    def nft_prefix(self) -> Sequence[str]:
+        if self._nft_prefix is None:
+            raise RigError(
+                f"board {self.gateway.name}: link faults need nftables, which its user may not run; there, try: sudo"
+                ' apt install nftables && echo "$USER ALL=(root) NOPASSWD: /usr/sbin/nft" | sudo tee'
+                " /etc/sudoers.d/brownout-server"
+            )
+        return self._nft_prefix
+
+    def install(self, server: ServerTable) -> list[str]:
+        require_lasting_files(self.gateway, self._root)
+        files = [GatewayFile(self._agent_argv[-1], AGENT_FILE.read_bytes())]
+        files += [
+            GatewayFile(f"{self._root}/files/{Path(word).name}", Path(server.folder, word).read_bytes())
+            for word in server.files
+        ]
+        install_files(self.gateway, files)
+        self.gateway.run(["mkdir", "-p", "--", self.folder])
+        sync_paths(self.gateway, [self.folder, self._root])
+        argv = [*self._agent_argv, "serve", self._root]
+        service = SystemdService(SERVICE_NAME, "Brownout: a server under test", argv, notifies=False)
+        start_service(self.gateway, service, changed=True)
+        return [f"{self._root}/files/{Path(word).name}" if word in server.files else word for word in server.words]
+
+    def follow_agent(self, board: ServerBoard) -> None:
+        """Returns when the session has ended."""
+        with closing(self.gateway.open_stream([*self._agent_argv, "attach", self._root])) as stream:
+            board.follow(stream)
+
+    def restart_agent(self) -> bool:
+        """Returns False if the Pi does not answer."""
+        try:
+            self.gateway.run(["systemctl", "--user", "start", UNIT], timeout_s=START_TIMEOUT_S)
+        except GatewayUnreachableError:
+            return False
+        return True
+
+    def remove_server(self) -> list[str]:
+        """Removes the server, its service, its files and its link faults. Returns a sentence for what there was."""
+        gateway, removed = self.gateway, []
+        if self._nft_prefix is not None and remove_all_rules(gateway, self._nft_prefix):
+            removed.append(f"{gateway.name}: the rules of link faults removed")
+        unit_path = f"{find_unit_folder(gateway)}/{UNIT}"
+        if not gateway.run(["test", "-e", self._root, "-o", "-e", unit_path], check=False).exit_code:
+            self._kill_server()
+            for verb in ("stop", "disable"):
+                gateway.run(["systemctl", "--user", verb, UNIT], timeout_s=START_TIMEOUT_S, check=False)
+            gateway.run(["rm", "-rf", "--", self._root, unit_path], timeout_s=START_TIMEOUT_S)
+            gateway.run(["systemctl", "--user", "daemon-reload"], timeout_s=START_TIMEOUT_S, check=False)
+            removed.append(f"{gateway.name}: the server stopped, and its service and folder removed")
+        return removed
+
+    def _kill_server(self) -> None:
+        """Its data is not needed any more, and an orderly end may wait long for peers that have gone."""
+        with suppress(OSError), closing(self.gateway.open_stream([*self._agent_argv, "attach", self._root])) as stream:
+            stream.set_timeout(ANSWER_TIMEOUT_S)
+            stream.send(b'{"do": "kill", "number": 0}\n')
+            any(message.get("answers") == 0 for message in iter_messages(stream))
+
+
+class Pis:
+    """Implements machines.Machines. holder: shown to others who want the bench meanwhile."""
+
+    client_prefix: Sequence[str] = ()
+    power: BenchPower
+
+    def __init__(self, rig: Rig, holder: str, progress: Progress, has_link_faults: bool) -> None:
+        assert isinstance(rig.place, BenchSpec)
+        self.lease_s = rig.place.links.lease_s
+        self.machines: dict[str, Pi] = {}
+        self._rig, self._holder, self._progress, self._has_link_faults = rig, holder, progress, has_link_faults
+        self._boards: Mapping[str, ServerBoard] = {}
+        self._errors: dict[str, RigError] = {}  # board -> why it could not be followed, the last time
+        self._has_ended = threading.Event()
+
+    def open(self, stack: ExitStack, boards: Mapping[str, ServerBoard]) -> None:
+        self._boards = boards
+        guard = stack.enter_context(lab_kind_for(self._rig).lock_boards(self._holder))
+        lab = stack.enter_context(closing(BenchLab(self._rig, guard, carried_boards=())))
+        lab.undo_faults_if_host_dies(list(boards))
+        power = lab.open_switches().power
+        assert isinstance(power, BenchPower)
+        power.is_enumerated = lambda board: boards[board].is_reachable
+        power.revive = lambda board: self.machines[board].restart_agent()
+        self.power = power
+        power.switch_on(list(boards))  # a killed run may have left one off
+
+        def reach(name: str) -> None:
+            if error := wait_for_computer(lab.gateways[name], self._rig.boots_within_s(name)):
+                raise error
+            self.machines[name] = Pi(self._rig, name, lab.gateways[name])
+            self.machines[name].remove_server()
+
+        run_for_each(reach, boards)
+        self._require_network()
+        stack.callback(self._remove_servers)
+
+    def _require_network(self) -> None:
+        for name, pi in self.machines.items():
+            address = ipaddress.ip_address(pi.address)
+            if address.version != 4 or address.is_loopback:
+                raise UsageError(
+                    f"{self._rig.source}: board {name} is reached at {address}; give its [[board]] the IPv4 `address`"
+                    " under which the other Pis and this computer reach it"
+                )
+            if self._has_link_faults:
+                _ = pi.nft_prefix
+
+    def start(self) -> None:
+        for name in self._boards:
+            threading.Thread(target=self._keep_following, args=(name,), name=f"agent of {name}", daemon=True).start()
+        self._wait_for_agents(list(self._boards))
+        if missing := [name for name, board in self._boards.items() if not board.is_reachable]:
+            advice = f"run `journalctl --user-unit {SERVICE_NAME}` there"
+            raise self._errors.get(missing[0]) or RigError(f"board {missing[0]}: {UNIT} does not answer; {advice}")
+
+    def _keep_following(self, name: str) -> None:
+        while not self._has_ended.is_set():
+            try:
+                self.machines[name].follow_agent(self._boards[name])
+            except RigError as error:  # it is off, or still booting
+                self._errors[name] = error
+            self._has_ended.wait(RETRY_INTERVAL_S)
+
+    def _wait_for_agents(self, names: Sequence[str]) -> None:
+        timeout_s = max(map(self._rig.boots_within_s, names), default=0.0)
+        wait_until(lambda: all(self._boards[name].is_reachable for name in names), timeout_s, RETRY_INTERVAL_S / 4)
+
+    def heal(self, lost_boards: frozenset[str]) -> list[str]:
+        names = [name for name in self._boards if name not in lost_boards]
+        # A Pi whose switch is on may be booting, and must not lose its power for that.
+        states = self.power.state(names)
+        self._wait_for_agents([name for name in names if states[name].evidence["switch"] == "on"])
+        switched_on = ensure_powered(self.power, names, self._wait_for_agents)
+        return [f"power switched on: {', '.join(switched_on)}"] if switched_on else []
+
+    def check(self) -> None:
+        """A Pi that has gone is a mishap, which the run notices by itself."""
+
+    def find_switch_window_ns(self, board: str) -> tuple[int, int] | None:
+        window = self.power.switch_windows.get(board)
+        return None if window is None else (window.started_ns, window.ended_ns)
+
+    def facts(self, start_s: float) -> dict[str, Any]:
+        """The session makes room in the plan for the switches and boots that `rig qualify` has timed, and for that."""
+        boot_s, switch_times = saved_hardware_times(self._rig, list(self._boards))
+        return {"boot_s": round(boot_s + start_s, 1), "switch_times": switch_times}
+
+    def _remove_servers(self) -> None:
+        self._has_ended.set()
+
+        def remove(name: str) -> None:
+            if not self._boards[name].is_reachable:  # a fault may have taken it for good
+                self.power.switch_on([name])
+                wait_for_computer(self.machines[name].gateway, self._rig.boots_within_s(name))
+            self.machines[name].remove_server()
+
+        try:
+            run_for_each(remove, self.machines)
+        except RigError as error:
+            self._progress(f"warning: a server may be left, until the next run or `brownout heal`: {error}", 1, 1)
+
+
+def remove_servers(rig: Rig) -> list[str]:
+    """Removes what runs with servers have left on the rig's Pis. Returns what it did."""
+    removed: list[str] = []
+
+    def remove(name: str) -> None:
+        with closing(open_gateway(rig.gateways[name])) as gateway:
+            if not gateway.run(["test", "-e", f"{rig.gateways[name].tools}/server"], check=False).exit_code:
+                removed.extend(Pi(rig, name, gateway).remove_server())
+
+    set_aside = read_set_aside_boards(rig.source)
+    run_for_each(remove, [name for name in rig.computers if name not in set_aside])
+    return sorted(removed)

@@ -1,0 +1,291 @@
+"""The boards of a run with servers, for the session and for the faults. It runs in real time, and has no broker.
+
+A server reports nothing about itself. Each start of its command counts as a boot, for which the host writes the events.
+Must not judge.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import asdict, replace
+from typing import Any, Self
+
+from brownout_node.core import codec, schema
+
+from ...config.rig.file import Rig
+from ...contracts import PowerState, Support
+from ...errors import CannotStartError
+from ...execution.cluster_state import ClusterState
+from ...execution.faults.holds import POWER
+from ...hardware.transport.host_lag import HostLagMonitor
+from ...hardware.transport.mqtt import Connector
+from ...hardware.transport.telemetry import Telemetry
+from ...history.events import SERIAL
+from ...history.types import Crash, InfrastructureFailure, ObservedChange
+from ...labs.kinds import RunSetup
+from ...labs.lab import wait_until
+from ...labs.processor_time import POLL_INTERVAL_S, StarvationMonitor, starvation_and_failure_manifest_entries
+from ...util.clock import Clock, WallClock
+from .agent import DOWN, PAUSED, RUNNING
+from .board import ServerBoard, ServerCommand
+from .campaign import ServerTable
+from .clients import ClientProcess
+from .links import ServerLinks
+from .machines import Machines, run_for_each
+from .readiness import wait_until_serving
+
+MAX_RECORDED_EXITS = 300
+STATE_POLL_INTERVAL_S = 0.02
+
+
+class ServerStates(ClusterState):
+    """Also counts the answers of a board's agent as signs of life, since a server sends no events."""
+
+    def __init__(self, clock: Clock, boards: Mapping[str, ServerBoard]) -> None:
+        super().__init__(clock)
+        self._boards = boards
+
+    def last_heard_ns(self, board: str) -> int:
+        return self._boards[board].heard_ns
+
+
+class ServerSwitches:
+    """Implements as much of contracts.Power and contracts.Conditions as the faults of servers use."""
+
+    def __init__(self, machines: Machines, boards: Mapping[str, ServerBoard]) -> None:
+        self._machines, self._boards = machines, boards
+        self._paused_starts: dict[str, int] = {}  # board -> which start of its server is paused
+
+    def off(self, boards: Sequence[str]) -> None:
+        self._machines.power.off(boards)
+
+    def on(self, boards: Sequence[str]) -> None:
+        self._machines.power.on(boards)
+
+    def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
+        return self._machines.power.state(boards)
+
+    def reset(self, boards: Sequence[str]) -> None:
+        """Kills the servers and starts them again. Their machines stay on."""
+        run_for_each(lambda name: self._boards[name].restart(), boards)
+
+    def pause(self, boards: Sequence[str], *, paused: bool) -> None:
+        for name in boards:
+            self._paused_starts.pop(name, None)
+        self._paused_starts |= {name: self._boards[name].start_count for name in boards if paused}
+        run_for_each(lambda name: self._boards[name].ask("pause" if paused else "resume"), boards)
+
+    def paused(self, boards: Sequence[str]) -> dict[str, bool | None]:
+        states = {name: self._boards[name].ask("look") for name in boards}
+        return {
+            name: None if state == DOWN or not self.is_meant_to_pause(name) else state == PAUSED
+            for name, state in states.items()
+        }
+
+    def is_meant_to_pause(self, board: str) -> bool:
+        return self._paused_starts.get(board) == self._boards[board].start_count
+
+
+class ServerTestbed:
+    """Implements as much of execution.session.SessionTestbed as the faults of servers use."""
+
+    poll_interval_s = POLL_INTERVAL_S
+    may_store_nothing = True
+    sites = None
+    lost_boards = frozenset[str]()
+    link: ServerLinks
+    _client: ClientProcess
+
+    def __init__(
+        self, server: ServerTable, machines: Machines, rig: Rig, setup: RunSetup, support: Mapping[str, Support]
+    ) -> None:
+        self.rig = rig
+        self.names = tuple(board.name for board in setup.plan.boards)
+        self.clock: Clock = WallClock()
+        self.crashes: list[Crash] = []
+        self.described: dict[str, dict[str, str]] = {name: {} for name in self.names}
+        self._server, self._machines, self._setup, self._support = server, machines, setup, support
+        self._started_ns = self.clock.now_ns()
+        self._boards: dict[str, ServerBoard] = {}
+        self._exit_description = ""  # of the first server that ended before the campaign
+        self._has_served = False
+        self._stack = ExitStack()
+        self._has_ended = threading.Event()
+        self._host_monitor = HostLagMonitor(None, self.now_ns)
+        self._starvation_monitor = StarvationMonitor()
+        self.power = self.conditions = ServerSwitches(machines, self._boards)
+        self.cluster_state = ServerStates(self.clock, self._boards)
+        self.telemetry = Telemetry(rig.bed, self.now_ns, boards=self.names)
+        self.telemetry.subscribe(self.cluster_state.on_events)
+
+    def now_ns(self) -> int:
+        return self.clock.now_ns() - self._started_ns
+
+    def drive(self, function: Callable[[], None]) -> None:
+        function()
+
+    def support(self, kind: str) -> Support:
+        return self._support[kind]
+
+    # Starting and ending.
+
+    def __enter__(self) -> Self:
+        try:
+            self._start()
+        except BaseException:
+            self._stack.close()
+            raise
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self._stack.close()
+
+    def _start(self) -> None:
+        setup, stack, machines = self._setup, self._stack, self._machines
+        setup.progress("starting the servers", 0, 1)
+        for name in self.names:
+            self._boards[name] = ServerBoard(name, setup.directory / "serial" / f"{name}.log", self, self.now_ns)
+            stack.callback(self._boards[name].log.close)
+        machines.open(stack, self._boards)
+        self.link = stack.enter_context(closing(ServerLinks(machines.machines, self._boards, machines.lease_s)))
+        run_for_each(self._install_server, self.names)
+        timeout_s = setup.plan.workload["operation_timeout_s"]
+        client = ClientProcess(
+            machines.client_prefix, self._server.client_path, timeout_s, self.addresses, setup.directory
+        )
+        self._client = stack.enter_context(closing(client))
+        machines.start()
+        self._host_monitor.start()
+        stack.callback(self._host_monitor.close)
+        threading.Thread(target=self._keep_watching, name="watches the servers", daemon=True).start()
+        stack.callback(self._has_ended.set)
+        wait_until_serving(self._server, setup.plan, client, self._boards, self._require_running_servers)
+        self._has_served = True
+        setup.progress("starting the servers", 1, 1)
+
+    @property
+    def addresses(self) -> dict[str, str]:
+        return {name: self._machines.machines[name].address for name in self.names}
+
+    def _install_server(self, name: str) -> None:
+        machine = self._machines.machines[name]
+        environment = {
+            "BROWNOUT_NAME": name,
+            "BROWNOUT_ADDRESS": machine.address,
+            "BROWNOUT_FOLDER": machine.folder,
+            "BROWNOUT_PEERS": " ".join(f"{peer}={address}" for peer, address in self.addresses.items()),
+        }
+        self._boards[name].command = ServerCommand(machine.install(self._server), machine.folder, environment)
+
+    def _require_running_servers(self) -> None:
+        self._machines.check()
+        if self._exit_description:
+            raise CannotStartError(self._exit_description)
+
+    def _keep_watching(self) -> None:
+        """Keeps the agents awake, and notes when servers wait for a processor, or something else has stopped one."""
+        suspects: set[str] = set()
+        while not self._has_ended.wait(POLL_INTERVAL_S):
+            boards = self._boards.values()
+            stopped = {board.name for board in boards if board.state == PAUSED}
+            # A state is up to one interval old, so the first after a pause does not count.
+            unexplained = {name for name in stopped if not self.conditions.is_meant_to_pause(name)}
+            waits_ns: dict[int | str, int] = {
+                f"{board.name} {board.start_count} {thread}": wait_ns
+                for board in boards
+                if self.rig.place.creates_boards  # a Pi has its processors to itself
+                for thread, wait_ns in board.waits_ns.items()
+            }
+            self._starvation_monitor.record_waits(self.now_ns(), waits_ns, unexplained & suspects)
+            suspects = unexplained
+            for board in boards:
+                board.keep_alive()
+
+    # What the boards say.
+
+    def on_power(self, board: ServerBoard) -> None:
+        self.link.restore(board.name)
+
+    def on_start(self, board: ServerBoard, cause: str) -> None:
+        no_votes = (False, 0, 0, -1, None, -1, None, -1, None, 0, 0)
+        events = (
+            (schema.BOOT, ("server", "", None, cause, schema.JOURNAL_VALID, *no_votes)),
+            (schema.CONNECTED, ("network",)),
+        )
+        for sequence, (kind, fields) in enumerate(events, 1):
+            event = codec.encode_event(board.start_count, sequence, 0, 0, kind, fields)
+            self.telemetry.ingest(board.name, event, SERIAL, previous=sequence - 1)
+
+    def on_exit(self, board: ServerBoard, description: str) -> None:
+        if not self._has_served:
+            lines = f"; its last lines:\n{board.last_lines}" if board.last_lines else ", and printed nothing"
+            self._exit_description = self._exit_description or f"the server of {board.name} {description}{lines}"
+        elif len(self.crashes) < MAX_RECORDED_EXITS:
+            last_line = board.log.last_error_line
+            message = f"the server {description}" + (f"; its last output: {last_line}" if last_line else "")
+            self.crashes.append(Crash(board.name, self.now_ns(), message, board.last_lines))
+
+    # For the faults.
+
+    @property
+    def may_send_nothing(self) -> bool:
+        """Some pairs of servers never talk. But until a counter has moved, they may all be using another way."""
+        return self.link.has_dropped_any
+
+    def wait_for_silence(self, board: str, for_s: float, timeout_s: float) -> bool:
+        return wait_until(lambda: self._boards[board].state != RUNNING, timeout_s, STATE_POLL_INTERVAL_S)
+
+    def narrow_change(self, change: ObservedChange) -> ObservedChange | None:
+        """Narrows a change of power to its switch's own command. A server that has started has had power before."""
+        if change.resource != POWER.name:
+            return change
+        earliest_ns, latest_ns = change.earliest_ns, change.latest_ns
+        if (window_ns := self._machines.find_switch_window_ns(change.board)) is not None:
+            started_ns, ended_ns = (at_ns - self._started_ns for at_ns in window_ns)
+            if earliest_ns <= started_ns <= latest_ns:  # otherwise that was another change
+                earliest_ns, latest_ns = started_ns, min(latest_ns, ended_ns)
+        boot = self.cluster_state.last_boot_event(change.board)
+        if not change.is_taken and boot is not None and boot.received_ns >= earliest_ns:
+            latest_ns = min(latest_ns, boot.received_ns)
+        return replace(change, earliest_ns=earliest_ns, latest_ns=latest_ns)
+
+    # For the session.
+
+    @property
+    def connect(self) -> Connector:
+        return self._client.connect
+
+    def has_port(self, board: str) -> bool:
+        return self._boards[board].is_reachable
+
+    def unreachable_gateways(self) -> dict[str, int]:
+        return {}
+
+    def host_failures(self) -> list[InfrastructureFailure]:
+        return self._host_monitor.infrastructure_failures()
+
+    def describe_surroundings(self) -> dict[str, Any]:
+        return starvation_and_failure_manifest_entries(self._starvation_monitor.to_json(), self.host_failures())
+
+    def custom_protocol_digests(self) -> dict[str, dict[str, str]]:
+        return {}
+
+    def check_standing(self) -> None:
+        self._machines.check()
+        self._client.check()
+
+    def heal(self) -> list[str]:
+        self.link.clear()
+        self.conditions.pause([name for name in self.names if self._boards[name].state == PAUSED], paused=False)
+        return self._machines.heal(self.lost_boards)
+
+    def facts(self) -> dict[str, Any]:
+        first_start_ns = min(event.received_ns for event in self.telemetry.events())
+        start_s = round((self.now_ns() - first_start_ns) / 1e9, 1)
+        server = {**asdict(self._server), "addresses": self.addresses, "start_s": start_s}
+        return {"server": server, **self._machines.facts(start_s)}
+
+    def last_facts(self) -> dict[str, Any]:
+        return self.describe_surroundings()

@@ -1,0 +1,195 @@
+"""Real servers on virtual boards and on mock Raspberry Pis."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from brownout.labs.lab import wait_until
+from brownout.subjects.servers.scaffold import create_starter_server
+from campaign_process import CampaignProcess
+from cli_runner import BROWNOUT_ARGV, run_brownout
+from namespace_bench import bench_fixture
+
+pytestmark = [pytest.mark.system, pytest.mark.rest, pytest.mark.needs("etcd", "nft", "ip", "unshare", "nsenter")]
+bench = bench_fixture({"east": ["b1", "b2", "b3"]}, computers=("b1", "b2", "b3"))
+
+REDIS_CAMPAIGN = Path(__file__).parents[1] / "support" / "redis_sentinel" / "redis.toml"
+TIMEOUT_S = 180.0
+# In a user namespace of its own, root becomes a user without privileges who can still read this checkout.
+WITHOUT_ROOT = ("unshare", "--map-user=1000", "--map-group=1000")
+SPLIT = '{ kind = "split", groups = [["b1", "b2"], ["b3"]], at_s = 0.5, for_s = 3 }'
+CUT = '{ kind = "cut", select = ["b1"], at_s = 4.5, for_s = 1 }'
+PAUSE = '{ kind = "pause", select = ["b2"], at_s = 8, for_s = 1 }'
+LASTING_FAULTS = (
+    '{ kind = "split", groups = [["b1"], ["b2", "b3"]], at_s = 0, for_s = 500 }',
+    '{ kind = "pause", select = ["b2"], at_s = 0, for_s = 500 }',
+)
+
+
+def format_campaign(duration_s, *faults, start="./start-etcd.sh", more=""):
+    """The limits are so generous that a busy machine breaks none."""
+    return (
+        f'fault = [{", ".join(faults)}]\n[campaign]\nname = "etcd"\nduration_s = {duration_s}\n'
+        f'[server]\nstart = "{start}"\nclient = "etcd_client.py"\n{more}\n'
+        "[checks]\nprogress_within_s = 60\nconverge_within_s = 60\n"
+    )
+
+
+@pytest.fixture
+def home(tmp_path):
+    create_starter_server(tmp_path / "etcd")
+    return tmp_path / "etcd"
+
+
+def allow_stale_reads(home):
+    client = home / "etcd_client.py"
+    client.write_text(client.read_text().replace("SERIALIZABLE = False", "SERIALIZABLE = True"))
+
+
+def run_campaign(home, text, *options, prefix=()):
+    (home / "campaign.toml").write_text(text)
+    argv = [*prefix, *BROWNOUT_ARGV, "run", "campaign.toml", "--seed", "1", *(options or ("--rig", "virtual"))]
+    result = subprocess.run(argv, cwd=home, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert "Traceback" not in result.stderr, result.stderr
+    return result
+
+
+def read_verdict(home):
+    (path,) = home.glob("runs/*/verdict.json")
+    document = json.loads(path.read_text())
+    return path.parent, document, {check["name"]: check for check in document["checks"]}
+
+
+def list_processes_in(folder):
+    """Servers, agents and the client's process all have their working directory there."""
+    pids = []
+    for link in Path("/proc").glob("[0-9]*/cwd"):
+        with suppress(OSError):
+            pids += [int(link.parent.name)] if os.readlink(link).startswith(str(folder)) else []  # noqa: PTH115
+    return pids
+
+
+def run_nft(bench, board, script):
+    argv = ["ip", "netns", "exec", bench.namespace(board), "nft", script]
+    return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
+
+
+def test_etcd_is_valid_on_virtual_boards_without_root(home):
+    result = run_campaign(home, format_campaign(10, SPLIT, CUT, PAUSE), prefix=WITHOUT_ROOT)
+    assert result.returncode == 0, result.stdout + result.stderr
+    folder, document, checks = read_verdict(home)
+    assert checks["faults"]["detail"].startswith("3 faults applied, proven and healed")
+    assert all(checks[name]["tested"] for name in ("linearizability", "durability", "final_values"))
+    assert all(row["catch_up"]["store"] and row["unavailable_ms"] for row in document["metrics"]["faults"])
+    assert "page cache" in result.stdout and "page cache" in (folder / "report.html").read_text()
+    assert all("etcdserver" in (folder / "serial" / f"{board}.log").read_text() for board in ("b1", "b2", "b3"))
+    assert not list_processes_in(home)
+    assert "no two runs of those are the same" in run_brownout("replay", str(folder), code=2).stderr
+
+
+def test_stale_reads_are_invalid(home):
+    allow_stale_reads(home)
+    assert run_campaign(home, format_campaign(7, SPLIT.replace("for_s = 3", "for_s = 6"))).returncode == 1
+    assert read_verdict(home)[2]["linearizability"]["verdict"] == "invalid"
+
+
+def test_stale_reads_agree_eventually_under_other_faults(home):
+    """The board that restarts during the isolation gets its rules again, or the counters would show a leak."""
+    allow_stale_reads(home)
+    faults = (
+        '{ kind = "isolate", select = ["b1"], at_s = 0.5, for_s = 4 }',
+        '{ kind = "cut", select = ["b1"], at_s = 1.5, for_s = 0.5 }',
+        '{ kind = "one_way", from = ["b2"], to = ["b3"], at_s = 5, for_s = 2 }',
+        '{ kind = "loss", select = "all", percent = 30, at_s = 7.5, for_s = 2 }',
+        '{ kind = "reset", select = ["b3"], at_s = 10 }',
+    )
+    result = run_campaign(home, format_campaign(11, *faults, more='[workload]\nconsistency = "eventual"'))
+    assert result.returncode == 0, result.stdout + result.stderr
+    _folder, _document, checks = read_verdict(home)
+    assert "linearizability" not in checks and checks["final_values"]["tested"]
+    assert checks["faults"]["detail"].startswith("5 faults applied, proven and healed")
+
+
+@pytest.mark.parametrize(
+    ("start", "words"),
+    [
+        ("sh -c 'echo no such option; exit 3'", "exited with code 3; its last lines:\nno such option"),
+        ("no-such-server", "exited with code 127"),
+        ("sh -c 'echo waiting; exec sleep 500'", "has not answered a `get` within 1 s"),
+    ],
+)
+def test_server_that_does_not_start_is_quoted(home, start, words):
+    result = run_campaign(home, format_campaign(5, start=start, more="starts_within_s = 1" * ("sleep" in start)))
+    assert (result.returncode, words in result.stderr) == (4, True), result.stderr
+    assert not list_processes_in(home)
+
+
+def test_server_that_exits_fails_crashes(home):
+    """b2's server ends when the client has made a file, which it does at the first write of the load."""
+    script = (
+        '[ "$BROWNOUT_NAME" = b2 ] && [ ! -e ended ] || exec "$1"\n"$1" >/dev/null 2>&1 &\n'
+        f"until [ -e {home}/loaded ]; do sleep 0.1; done\ntouch ended; echo out of inodes; exit 7\n"
+    )
+    (home / "ends.sh").write_text(script)
+    client = home / "etcd_client.py"
+    signature = "def put(address, key, value):\n"
+    client.write_text(client.read_text().replace(signature, f"{signature}    key[0] == 'k' and open('loaded', 'w')\n"))
+    assert run_campaign(home, format_campaign(3, start="sh ends.sh start-etcd.sh")).returncode == 1
+    detail = read_verdict(home)[2]["crashes"]["detail"]
+    assert "b2: the server exited with code 7; its last output: out of inodes" in detail
+
+
+def test_killed_host_leaves_nothing_on_virtual_boards(home):
+    with CampaignProcess(home, format_campaign(600, *LASTING_FAULTS), "--rig", "virtual") as run:
+        assert wait_until(lambda: run.count_faults_at_stage("applied") == 2, TIMEOUT_S, 0.1)
+        assert len(list_processes_in(home)) > 6
+        run.process.kill()
+        # A namespace, and the rules in it, end with its last process.
+        assert wait_until(lambda: not list_processes_in(home), TIMEOUT_S, 0.1)
+    run_brownout("heal", str(run.run_folder), code=0)
+    assert not (run.run_folder / "lab").exists()
+
+
+@pytest.mark.needs("sshd", "mosquitto")
+@pytest.mark.xdist_group("server_pis")
+@pytest.mark.parametrize("is_stale", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_etcd_gets_the_same_verdicts_on_pis(home, bench, is_stale):
+    if is_stale:
+        allow_stale_reads(home)
+    run_nft(bench, "b3", "add table inet owners")
+    options = "--rig", str(bench.folder / "rig.toml"), "--trust-switches"
+    result = run_campaign(home, format_campaign(10, SPLIT, CUT, PAUSE), *options)
+    assert result.returncode == is_stale, result.stdout + result.stderr
+    assert read_verdict(home)[2]["faults"]["detail"].startswith("3 faults applied, proven and healed")
+    assert "page cache" not in result.stdout
+    assert run_nft(bench, "b3", "list tables") == "table inet owners\n"
+    assert not list(bench.folder.glob("gateways/*/bin/server"))
+
+
+@pytest.mark.needs("sshd", "mosquitto")
+@pytest.mark.xdist_group("server_pis")
+def test_killed_host_leaves_nothing_on_pis_after_heal(home, bench):
+    rig_file = bench.write_modified_rig("brief", "lease_s = 10.0", "lease_s = 5.0")
+    folders = [bench.folder / "gateways" / board / "bin" / "server" for board in ("b1", "b2", "b3")]
+    with CampaignProcess(home, format_campaign(600, *LASTING_FAULTS), "--rig", str(rig_file)) as run:
+        assert wait_until(lambda: run.count_faults_at_stage("applied") == 2, TIMEOUT_S, 0.1)
+        assert "expires" in run_nft(bench, "b1", "list ruleset") and all(map(list_processes_in, folders))
+        run.process.kill()
+    assert wait_until(lambda: "expires" not in run_nft(bench, "b1", "list ruleset"), TIMEOUT_S, 0.5)
+    assert "b2: the server stopped" in run_brownout("heal", str(run.run_folder), code=0).stdout
+    assert not any("brownout" in run_nft(bench, board, "list tables") for board in ("b1", "b2", "b3"))
+    assert not any(map(list_processes_in, folders)) and not any(folder.exists() for folder in folders)
+
+
+@pytest.mark.long
+@pytest.mark.needs("redis-server")
+def test_redis_with_sentinel_loses_acknowledged_writes(tmp_path):
+    run_brownout("run", str(REDIS_CAMPAIGN), "--rig", "virtual", "--seed", "1", folder=tmp_path)
+    folder, _document, checks = read_verdict(tmp_path)
+    assert checks["durability"]["verdict"] == "invalid"
+    assert "an acknowledged put of" in (folder / "report.html").read_text()

@@ -1,0 +1,74 @@
+"""The catch-up of servers, and the rules of the check `final_values`, on histories whose truth is known."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+from brownout.history.types import Operation, Outcome
+from brownout.subjects.servers.catch_up import MARKER_KEY, MarkerHistory
+from brownout.subjects.servers.check_final_values import find_disagreements, find_invented_values
+
+BOARDS = ("b1", "b2", "b3")
+INTERVAL, LATENCY = 200, 5
+
+
+def call(name, key, value, board, at_ns, outcome=Outcome.OK):
+    is_ok = outcome is Outcome.OK
+    operation = Operation(0, 0, 0, name, key, value if name == "put" else None, None, board, at_ns, outcome=outcome)
+    operation.finished_ns, operation.answered = (at_ns + LATENCY, board) if is_ok else (None, None)
+    operation.result = value if name == "get" and is_ok else None
+    return operation
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_catch_up_is_at_most_one_interval_above_the_truth(seed):
+    """b3 is cut off, and until it has caught up it either serves what it had, or nothing."""
+    random = Random(seed)
+    cut_ns, healed_ns = random.randrange(500, 1500), random.randrange(3000, 4000)
+    caught_up_ns, is_stale = healed_ns + random.randrange(3000), random.random() < 0.5
+    operations = []
+    for number, at_ns in enumerate(range(0, 8000, INTERVAL), 1):
+        is_behind, writer = cut_ns <= at_ns + LATENCY < caught_up_ns, BOARDS[number % 3]
+        outcome = Outcome.INFO if is_behind and writer == "b3" else Outcome.OK
+        operations.append(call("put", MARKER_KEY, str(number), writer, at_ns, outcome))
+        operations += [call("get", MARKER_KEY, str(number), board, at_ns) for board in BOARDS[: 3 - is_behind]]
+        if is_behind:
+            operations.append(call("get", MARKER_KEY, "1", "b3", at_ns, Outcome.OK if is_stale else Outcome.INFO))
+    markers = MarkerHistory(operations)
+    assert caught_up_ns <= markers.find_caught_up_ns(BOARDS, healed_ns, 8000) <= caught_up_ns + INTERVAL
+    assert markers.find_caught_up_ns(BOARDS, healed_ns, caught_up_ns - 1) is None
+    assert markers.find_caught_up_ns(BOARDS[:2], healed_ns, 8000) <= healed_ns + INTERVAL
+
+
+def problems_after(*answers, consistency="eventual", boards=BOARDS):
+    operations = [call("put", "k0", "x", "b1", 0), call("get", "k0", "old", "b2", 1)]
+    for at_ns, (board, value) in enumerate(answers, 100):
+        operations.append(call("get", "k0", value, board, at_ns, Outcome.INFO if value == "silent" else Outcome.OK))
+    return [problem.detail for problem in find_disagreements(operations, boards, consistency)]
+
+
+def test_only_the_last_answers_have_to_agree():
+    assert problems_after(("b1", "x"), ("b2", None), ("b3", "x"), ("b2", "x")) == []
+    assert problems_after(("b1", "x"), ("b2", "x"), ("b3", "x"), ("b2", None)) == [
+        "key 'k0': b1 and b2 still answer differently at the end"
+    ]
+
+
+def test_silent_board_is_named_unless_it_is_lost():
+    answers = ("b1", "x"), ("b2", "x"), ("b3", "silent")
+    assert problems_after(*answers) == ["b3 does not answer a `get` of 'k0' at the end"]
+    assert problems_after(*answers, boards=BOARDS[:2]) == []
+
+
+def test_agreeing_on_nothing_is_a_lost_write():
+    answers = [(board, None) for board in BOARDS]
+    assert problems_after(*answers) == ["an acknowledged write of 'k0' is gone: at the end, no board has that key"]
+    assert problems_after(*answers, consistency=None) == []  # `durability` reports it, and waiting would not help
+
+
+def test_value_must_have_been_written_to_its_key_before():
+    writes = [call("put", "k0", "maybe", "b1", 10, Outcome.INFO), call("put", "k0", "late", "b1", 90)]
+    sound = [call("get", "k0", "maybe", "b2", 20), call("get", "k0", None, "b2", 30)]
+    invented = [call("get", "k1", "maybe", "b2", 40), call("get", "k0", "late", "b2", 50)]
+    assert list(find_invented_values([*writes, *sound, *invented])) == invented
