@@ -256,7 +256,8 @@ def check_meanings_table() -> str:
     from brownout.subjects.protocols.votes import parse_literal_assignments
 
     rows = []
-    for path in sorted(Path(checkers.__file__).parent.glob("*.py")):
+    folder = Path(checkers.__file__).parent
+    for path in (*sorted(folder.glob("*.py")), *sorted(folder.parent.glob("subjects/*/check_*.py"))):
         text = path.read_text(encoding="utf-8")
         for _, meaning in parse_literal_assignments(path.name, text, "WRONG").values():
             rows += [(inline_code(name), meaning) for name in re.findall(r'Findings\("(\w+)"', text)]

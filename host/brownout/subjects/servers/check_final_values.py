@@ -21,7 +21,6 @@ from ...consistency.workloads.model import (
 )
 from ...history.types import Check, Operation
 
-NAME = "final_values"
 WRONG = (
     "after the last fault, a server did not answer, or the servers did not agree on a key, within `converge_within_s`; "
     "or one answered with a value that no client had written"
@@ -69,7 +68,7 @@ def find_invented_values(operations: Iterable[Operation]) -> Iterator[Operation]
 
 
 def check(run: Run) -> Check:
-    findings, operations = Findings(NAME, run.piece), run.history.operations
+    findings, operations = Findings("final_values", run.piece), run.history.operations
     consistency = run.history.plan["workload"].get("consistency")
     if consistency == EVENTUAL:  # otherwise `linearizability` finds these
         for read in find_invented_values(operations):

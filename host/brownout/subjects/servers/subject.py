@@ -41,6 +41,7 @@ PAGE_CACHE_NOTE = (
 class Servers(Subject):
     keys = SERVER_KEYS
     has_examination = True
+    firmware_name = "server"
     stores_by_itself = True
     why_not_simulated = "its boards ran servers, which run only in real time"
     why_not_replayed = "its boards ran servers, and no two runs of those are the same"
@@ -61,6 +62,9 @@ class Servers(Subject):
 
         values = SERVER_KEYS.values_of(self.server)
         return format_replica_tables(campaign, format_table("[server]", values))
+
+    def describe_boards(self, campaign: Campaign) -> str:
+        return f"{super().describe_boards(campaign)}; server {self.server.start}, client {self.server.client}"
 
     def list_own_files(self) -> list[Path]:
         return [self.server.client_path, *(Path(self.server.folder, word) for word in self.server.files)]

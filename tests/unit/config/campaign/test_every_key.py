@@ -46,6 +46,8 @@ CONTEXTS = {
     "program": PROGRAM,
     "program.latency_ms": PROGRAM + 'speaks = "maelstrom"',
     "program.topology": PROGRAM + 'speaks = "maelstrom"',
+    "server": '[server]\nstart = "sh"\nclient = "client.py"',
+    "server.folder": '[server]\nstart = "sh"\nclient = "client.py"\nfolder = "a"',
     "network": 'protocols = ["gossip"]\n[network]',
     "churn": "[churn]\nup_s = 9\ndown_s = 1",
     "outages": '[outages]\nfile = "a.csv"',
@@ -58,7 +60,8 @@ FILES = {
     "a.csv": "board,start,end\nb1,1,2\n",
     "b.csv": "board,start,end\nx,3,4\n",
     "dates.csv": "board,start,end\nb1,01/02/2026 10:00,01/03/2026 10:00\n",
-    "mine.py": "def check(run):\n    return None\n",
+    "mine.py": "def check(run):\n    return None\nput = get = None\n",
+    **dict.fromkeys(("client.py", "a/client.py", "b/client.py"), "put = get = None\n"),
 }
 # Tried in turn for a key whose declaration has no range or choices.
 VALUES = (
@@ -75,6 +78,7 @@ VALUES = (
 def source(tmp_path_factory):
     folder = tmp_path_factory.mktemp("keys")
     for name, text in FILES.items():
+        (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
     return str(folder / "c.toml")
 
