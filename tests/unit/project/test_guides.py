@@ -94,11 +94,14 @@ def test_parts_of_campaigns_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert parts
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "mine.py").touch()
-    for name in ("leases", "socat"):  # a campaign loads only if its program exists
+    for name in ("leases", "socat", "start-etcd.sh"):  # a campaign loads only if its program exists
         (tmp_path / name).touch(mode=0o755)
+    (tmp_path / "etcd_client.py").write_text("put = get = None\n")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     path = tmp_path / "part.toml"
     for text in parts:
         program = '[program]\nrun = ["true"]\n' if "body =" in text else ""  # only its messages have bodies
+        if 'consistency = "eventual"' in text and "model" not in text:  # only a server's needs no model
+            program = '[server]\nstart = "true"\nclient = "etcd_client.py"\n'
         path.write_text(f'[campaign]\nname = "part"\nduration_s = 10\n{program}{text}', encoding="utf-8")
         assert read_campaign(path).name == "part"
