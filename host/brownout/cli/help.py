@@ -85,6 +85,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "new protocol": ("tally", "tally --language rust"),
     "new example": ("raft", "raft --bug votes-twice --out broken"),
     "new power-cuts": ("", "--out harness"),
+    "new server": ("", "--out cluster"),
     "new outage": ("--rig rig.toml", '--rig rig.toml --works "^sent "'),
     "benchmark": ("", "journal sim"),
     "completion": ("", "zsh"),
