@@ -88,7 +88,7 @@ def main(
     names = list(dict.fromkeys(name if name in benchmarks else LEGACY_NAMES.get(name, name) for name in names))
     unknown_names = [name for name in names if name not in benchmarks]
     if unknown_names:
-        raise UsageError(f"bench: unknown measurement {unknown_names[0]!r}; allowed: {', '.join(benchmarks)}")
+        raise UsageError(f"benchmark: unknown measurement {unknown_names[0]!r}; allowed: {', '.join(benchmarks)}")
     console, status_console = console or Console(), status_console or Console(stderr=True)
     if not console.is_terminal:
         console.width = FILE_OUTPUT_WIDTH  # do not wrap a table that goes to a file

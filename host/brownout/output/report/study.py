@@ -17,7 +17,7 @@ from ...checkers.analysis.run_summary import metric_label
 from ...history.folder import REPORT
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...util.atomic_write import write_text
-from ...util.renamed_metrics import former_metric_name
+from ...util.renamed_metrics import current_metric_name, former_metric_name
 from ...util.toml_reader import time_unit_of_key
 from . import templates
 from .convergence import MARKS_NOTE, NO_VALUE, Table, format_number, mark_figure
@@ -277,6 +277,7 @@ def write_study_report(summary: Summary, folder: Path) -> Path:
             "models": sorted({cell["theory"][name]["model"] for cell in summary["cells"] if name in cell["theory"]}),
         }
         for name in dict.fromkeys([*summary["main_metrics"], *summary["metrics"]])
+        if name == current_metric_name(name, summary.get("own_metrics", ()))  # study.json repeats the renamed ones
     ]
     (folder / CHARTS_FOLDER).mkdir(exist_ok=True)
     for path in (folder / CHARTS_FOLDER).glob("*.svg"):
