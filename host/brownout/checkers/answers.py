@@ -22,9 +22,9 @@ from .gossip_reads import compare_reads_with_events
 from .service import report_silent_boards
 
 WRONG = (
-    "a client got an answer that the rules of the protocol do not explain: a wrong value, an `ok` without its effect, "
-    "or a refusal for which neither the other requests nor a fault give a reason. Or a board that no fault kept "
-    "from it left most requests of some kind unanswered for `progress_within_s`"
+    "a client got a wrong answer: a wrong value, an `ok` for a request that had no effect, or a refusal that neither "
+    "other requests nor a fault explain. It also fails if a board leaves most requests of some kind unanswered for "
+    "`progress_within_s`, although no fault affects that board"
 )
 
 

@@ -9,7 +9,7 @@ from ..history.types import Check, Operation, Outcome
 from .analysis.run import Run
 from .evidence import Findings
 
-WRONG = "the share of operations that succeeded at the first board asked is below the campaign's `availability`"
+WRONG = "the share of operations that succeeded without a retry at another board is below the campaign's `availability`"
 
 
 def check(run: Run) -> Check:

@@ -20,10 +20,10 @@ from .evidence import Findings
 from .outage.logged_tracebacks import describe_caveats, find_logged_tracebacks
 
 WRONG = (
-    "a board's firmware crashed, even before the campaign began, or it reported a flash failure or a lack of memory "
-    "that no fault explains. "
-    "Running out of memory under the fault `pressure` is excused, and too little memory for Wi-Fi is `unknown`, as is "
-    "the use of hardware that an emulated chip lacks, other than PIO"
+    "a board's firmware crashed, even before the campaign began, or reported a flash failure or a lack of memory that "
+    "no fault explains. For example, it may run out of memory during the fault `pressure`, which takes memory away. "
+    "The check is only `unknown` if a board has too little memory for Wi-Fi, or if firmware on an emulated Pico uses "
+    "[hardware that is not emulated](../guides/chips.md#what-is-emulated)"
 )
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted
 LASTING_DAMAGE_KINDS = kinds_where(lambda kind: kind.damages_flash)

@@ -15,9 +15,9 @@ from .analysis.run import Run, implied_next_height
 from .evidence import Findings, step
 
 WRONG = (
-    "after the last fault had ended, no client operation succeeded within `progress_within_s` of the first attempt, "
-    "or a voter did not fetch the log entries that it had missed. Gossip writes and local reads count only if the "
-    "campaign sets a data `model`"
+    "after the last fault had ended, no client operation succeeded within `progress_within_s` of the first attempt, or "
+    "a voter did not fetch the log entries that it had missed. A board can serve gossip writes and local reads without "
+    "the others, so these count as a success only if the campaign sets a data `model`"
 )
 # a board answers these by itself, whatever happens to the others
 SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)

@@ -27,8 +27,9 @@ from .analysis.views import RESEND_NS
 from .evidence import Findings
 
 WRONG = (
-    "a board stayed considered dead, or was suspected again and again, by one with which it had a link; a board failed "
-    "to notice another's long absence; or a board was declared dead without a suspicion, or before its time was over"
+    "a board kept suspecting another, or kept considering it dead, although the two had a working link; a board did "
+    "not notice that another was gone for long; or a board declared another dead without first suspecting it for "
+    "`suspicion_ms`"
 )
 PROBE_SLACK_NS = 500_000_000  # allows for late ticks and a slow switch
 INTERMITTENT_KINDS = kinds_where(lambda kind: kind.is_intermittent)  # a board may run during part of these
