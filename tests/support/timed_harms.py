@@ -139,10 +139,11 @@ def write_campaign(case: TimedCase) -> str:
         text += "rumours_per_s = 6\ndeletes = 0.4\n"
     elif names := _own_operations(case.protocol):
         weights = dict.fromkeys(names, 1) | {case.operation or names[0]: 3}
+        weights |= {"add": 3} if case.operation == "remove" else {}  # or most removes would find nothing
         text += f"mix = {{ {', '.join(f'{name} = {weight}' for name, weight in weights.items())} }}\n"
         text += f"operations_per_s = {1 if case.protocol == 'work' else 5}\n"
         text += "keys = 40\n" * (case.protocol == "commit")  # with few accounts, locks explain most refusals
-        text += "ebb = 0.5\n" * (case.harm == LOST_DELETION)
+        text += "ebb = 0.5\n" * (case.harm == LOST_DELETION and case.operation == "put")
     if case.protocol == "lifeguard":  # by default its limits are as long as the harm
         text += "[protocol.lifeguard]\nhealth_most = 2\nsuspicion_most = 3\n"
     for kind, board, at_s, for_s in faults:

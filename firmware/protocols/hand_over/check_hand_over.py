@@ -11,7 +11,7 @@ from brownout.checkers.analysis.boots import Boot
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings
 from brownout.config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where
-from brownout.history.types import BoardEvent, Check, FaultStage, Operation
+from brownout.history.types import BOOT_TIMES_KEY, BoardEvent, Check, FaultStage, Operation
 
 PLACE = 160
 MAX_REPORT_DELAY_NS = 2_000_000_000  # a board reports each action within this time
@@ -104,15 +104,14 @@ def _collect_and_check_hand_overs(
 def _check_resumes_in_time(run: Run, boot: Boot, findings: Findings) -> None:
     """Checks that a board resumes proposing if its hand-over fails or its power is never cut.
 
-    This uses the board's own clock, so it is skipped if clocks are unreliable.
+    This uses the board's own clock, so a hand-over is not judged if clocks were unreliable during it.
     """
-    if run.is_time_unsure:
-        return
     timeout_ms, hold_ms = (run.option("hand_over", name) for name in ("patience_ms", "hold_ms"))
     last_step: BoardEvent | None = None
     deadline_ms = 0
     for event in (event for event in boot.events if event.sequence <= boot.whole_until):
-        if last_step is not None and event.now_ms > deadline_ms + MAX_RESUME_DELAY_MS:
+        is_overdue = last_step is not None and event.now_ms > deadline_ms + MAX_RESUME_DELAY_MS
+        if last_step and is_overdue and not run.is_time_unsure_between(last_step.received_ns, event.received_ns):
             expectation = f"should have taken its turns back after {deadline_ms - last_step.now_ms}"
             detail = f"{boot.board} stopped proposing for {event.now_ms - last_step.now_ms} ms, but {expectation}"
             findings.wrong(detail, last_step, event)
@@ -189,7 +188,7 @@ def _may_have_lost_promises(run: Run, from_ns: int, until_ns: int) -> bool:
     """Whether times are unreliable or, in a run of an earlier release, a voter may have forgotten its promises."""
     voters = [] if run.has_examination else run.voters
     boot_times = (boot_ns for board in voters for boot_ns in run.begun(board, from_ns))
-    return run.is_time_unsure or any(boot_ns <= until_ns for boot_ns in boot_times)
+    return run.is_time_unsure_between(from_ns, until_ns) or any(boot_ns <= until_ns for boot_ns in boot_times)
 
 
 def _check_promises_and_successor(
@@ -216,9 +215,19 @@ def _check_promises_and_successor(
         for board in run.voters
         if not any(_is_boot_recorded_between(run, boot, passing, event) for boot in run.boots.get(board, ()))
     }
-    supporters = {event.board, *promises} | unrecorded
+    promises = {board: promise for board, promise in promises.items() if not _is_surely_later(run, promise, event)}
+    supporters = {*promises, *unrecorded}
+    # The board's own weight does not count, since it is about to leave. The first release counted it.
+    supporters = supporters - {event.board} if run.has_examination else supporters | {event.board}
     if 2 * sum(weights.get(board, 0) for board in supporters) <= sum(weights.values()):
         findings.wrong(f"{event.board} handed over though no quorum had promised", event, *promises.values())
+
+
+def _is_surely_later(run: Run, event: BoardEvent, other: BoardEvent) -> bool:
+    """Whether an event happened after one of another board. Only the simulator knows the boards' clocks exactly."""
+    uncertainty_ns = 0 if run.history.manifest.get(BOOT_TIMES_KEY) else TIME_UNCERTAINTY_NS
+    is_later = run.times.happened_ns(event) - uncertainty_ns > other.received_ns
+    return is_later and run.has_examination and not run.is_time_unsure_between(other.received_ns, event.received_ns)
 
 
 def _is_boot_recorded_between(run: Run, boot: Boot, first: BoardEvent, last: BoardEvent) -> bool:

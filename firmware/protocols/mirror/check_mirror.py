@@ -19,6 +19,8 @@ from brownout.checkers.gossip_reads import CLOCK_ERROR_NS
 from brownout.history.types import BoardEvent, Check, Operation, Outcome
 from brownout_node.core import codec
 
+from .check_mirror_answers import check_answers
+
 PLACE = 110
 COUNTER, ELEMENT, REGISTER = range(3)  # the field `type` of the event `mirrored`
 MIN_PROPAGATION_NS = 2_000_000_000  # a read this soon after an update may miss it
@@ -44,6 +46,7 @@ def check(run: Run) -> Check:
     updates = _collect_updates(run, findings)
     _check_applied_once(run.whole, findings)
     _check_acknowledged_writes_happened(run, updates, findings)
+    check_answers(run, findings)
     if overfull := _overfull_boards(run):
         description = (
             f"{2 * run.option('mirror', 'rows')} rows, and accept no more from others until something is removed"

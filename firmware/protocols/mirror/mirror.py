@@ -361,11 +361,11 @@ class Mirror:
                     self._until_line = lines[-1][0]
                     break
                 lines.append(entry)
-        digest = (
-            self._store_and_vector_digest()
-            if self._cursor == (0, 0) and not self._reread_count and not self._is_reverse_pull
-            else None
-        )
+        # A pull in return has no digest, lest it cause another. Its repetitions have one: a peer that has lost its
+        # journal ignores all requests until one with a digest shows that the exchange is new.
+        is_first_page = self._cursor == (0, 0) and not self._reread_count
+        has_digest = is_first_page and (not self._is_reverse_pull or self._attempts > 1)
+        digest = self._store_and_vector_digest() if has_digest else None
         fields = (self._exchange, self._cursor[0], self._cursor[1], self._until_line, lines, digest)
         self.node.send(self._peer, SYNC, fields)
 

@@ -75,3 +75,19 @@ def test_member_readded_between_pages_stays_visible() -> None:
     for _ in range(100):
         cluster.run(50)
         assert cluster.execute_operation(2, MEMBERS, "team") == (schema.OK, "ada"), f"after {len(pages)} pages"
+
+
+def test_wiped_board_answers_a_pull_in_return() -> None:
+    """Board 2 begins no pull by itself in this time, so it can get the update only in return for one of board 1."""
+    cluster = GossipCluster(3, protocols=["mirror"], sync_period_ms=60000)
+    cluster.run(100)
+    cluster.split([[1, 3], [2]])
+    assert cluster.execute_operation(3, ADD, "team", "ada")[0] == schema.OK
+    cluster.power_off(1)
+    cluster.wipe(1)
+    cluster.power_on(1)
+    assert cluster.run_until(lambda: cluster.execute_operation(1, MEMBERS, "team") == (schema.OK, "ada"), 10000)
+    cluster.split([[1, 2], [3]])
+    cluster.node(1).protocol("mirror")._start_pull(2, False)
+    cluster.run(2000)
+    assert cluster.execute_operation(2, MEMBERS, "team") == (schema.OK, "ada")

@@ -41,7 +41,7 @@ OPERATIONS = (
 OPTIONS = "k:5:1:20 alpha:4:1:20 beta:8:1:200 query_ms:600:10:60000 keys:16:1:64"  # name:default:minimum:maximum
 # For the host only: which events the report shows as votes, and which one means that the shared state changed.
 VOTES = (("preferred", "preferred", "key", "", "value"), ("accepted", "decision", "key", "", "value"))
-ABOUT = {"changes": "accepted"}
+ABOUT = {"changes": "accepted", "small": {"keys": 4}}
 
 _JOURNAL_KEY = 0x23000  # first journal key. Each slot holds (key, preferred value, whether it is accepted)
 _RECORD_SPEC = "kto"

@@ -261,14 +261,13 @@ def _check_post_in_final_block(
 
 def _check_posts_were_confirmed(run: Run, required_depth: int, findings: Findings) -> None:
     """Checks that a board answers a post only once it is `required_depth` blocks deep in that board's chain."""
-    if run.is_time_unsure:
-        return
     for operation in run.history.operations:
         if (
             operation.operation != "post"
             or operation.outcome is not Outcome.OK
             or not operation.answered
             or not operation.height
+            or run.is_time_unsure_between(operation.invoked_ns, (operation.finished_ns or 0) + TIME_UNCERTAINTY_NS)
         ):
             continue
         height_and_change = _tip_height_and_next_change(

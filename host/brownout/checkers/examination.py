@@ -6,14 +6,17 @@ examination, and have no such check.
 
 from __future__ import annotations
 
-from ..history.types import CLOSING, EXAMINATION_KEY, Check, Operation
+from ..config.faults.kinds import kinds_where
+from ..history.types import CLOSING, EXAMINATION_KEY, FORGOTTEN_KEY, Check, Operation
 from .analysis.run import Run
 from .evidence import Findings
 
 WRONG = (
     "after the last fault, a board did not serve some kind of operation, did not return what the others return, or did "
-    "not regain its right to vote, within `progress_within_s` or `converge_within_s`"
+    "not regain its right to vote, within `progress_within_s` or `converge_within_s`. Or a simulated board would have"
+    " lost part of its state in a restart"
 )
+FLASH_DAMAGING_KINDS = kinds_where(lambda kind: kind.damages_flash)
 
 
 def check(run: Run) -> Check:
@@ -23,6 +26,7 @@ def check(run: Run) -> Check:
     if "failures" not in record:
         return findings.not_tested("the run ended before its closing examination was over")
     whole = run.whole
+    _report_forgotten_state(whole, findings)
     operations = {(one.client, one.request): one for one in whole.history.operations if one.purpose == CLOSING}
     for failure in (failure for failure in record["failures"] if failure["board"] not in run.lost_boards):
         evidence = [operations[client, request] for client, request in failure["requests"]]
@@ -44,6 +48,17 @@ def check(run: Run) -> Check:
     if record["leader_only"]:
         summary += f"; only one board at a time served {', '.join(record['leader_only'])}, as a leader would"
     return findings.check(summary)
+
+
+def _report_forgotten_state(run: Run, findings: Findings) -> None:
+    """Reports what the simulator's trial boots have missed, unless a fault has harmed that board's flash."""
+    for board, rows in run.history.manifest.get(FORGOTTEN_KEY, {}).items():
+        if any(outage.kind in FLASH_DAMAGING_KINDS and board in outage.boards for outage in run.outages):
+            continue
+        for row in rows:
+            note = f"{row['protocol']}, {row['part']}: now {row['now']}, after a boot from its journal {row['then']}"
+            trial = {"board": board, "at_s": row["at_ns"] / 1e9, "note": note}
+            findings.wrong(f"{board} would not keep its state through a restart; {note}", trial)
 
 
 def _describe_last_answer(operation: Operation) -> str:

@@ -20,6 +20,7 @@ from ..config.faults.kinds import BYZANTINE_KINDS, kinds_where
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent, Operation, Outcome
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
+from .analysis.board_lives import NEVER_NS
 from .analysis.run import Run
 from .evidence import Findings, step
 from .gossip_store import GossipItem, iter_board_updates
@@ -50,11 +51,13 @@ def check_reads_against_ledger(run: Run, findings: Findings) -> int:
         if read.operation == "read" and read.outcome is Outcome.OK and run.piece.has(read.finished_ns):
             reads_by_board[read.answered or read.board].append(read)
     # A board that has lost its journal can bring back a key whose deletion all others have forgotten.
-    has_wipes = bool(run.past.wiped_boards) or any(boot.lost_journal for boots in run.boots.values() for boot in boots)
+    wipes_ns = [boot.began_ns for boots in run.boots.values() for boot in boots if boot.lost_journal]
+    first_wipe_ns = 0 if run.past.wiped_boards else min(wipes_ns, default=NEVER_NS)
     judged_count = 0
     for board, reads in reads_by_board.items():
         for read, (stamp, writer, event) in _iter_stored_updates(run, board, reads):
-            if not (has_wipes and event.fields["value"] is None):
+            may_be_revived = event.fields["value"] is None and first_wipe_ns <= (read.finished_ns or 0) + LOSS_REPORT_NS
+            if not may_be_revived:
                 judged_count += 1
                 if _is_older(ledger[read.key], read.result, (stamp, writer)):
                     _report_lost_update(run, read, event, findings)

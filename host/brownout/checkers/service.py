@@ -4,6 +4,8 @@ This is part of the check `answers`. One request may be lost on any real network
 silence that goes on: for `progress_within_s`, at least half of the requests that were owed an answer got none. Requests
 are counted for each board, for each kind of operation, and for each kind at each board, so that reads cannot hide lost
 writes, nor sound boards a silent one. The reasons for refusals are for the protocols' models to judge.
+
+The simulator loses nothing without a fault, so there a board must not drop requests even now and then.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from ..history.types import CLOSING, Operation
 from ..subjects.protocols.registry import MAJORITY
 from .analysis.link_faults import HOST
 from .analysis.run import Run
+from .analysis.stretches import overlaps_of
 from .evidence import Findings, deadline
 from .quorums import QuorumTimeline
 
@@ -29,6 +32,8 @@ MIN_UNANSWERED = 3
 MAX_EVIDENCE_OPERATIONS = 6
 MIN_WAIT_NS = 1_000_000_000  # a client that gives up sooner has not shown that there was no answer
 ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
+PROMPT_ANSWER_NS = 300_000_000  # a board that answers a second try so soon had dropped the first, and was not slow
+DROPS_WINDOW_NS = 60_000_000_000
 MAX_REQUESTS_PER_S = 50  # of all clients; a chip may drop some of a higher load
 Group = tuple[str, str, str]  # model, board, kind of operation; the last two are empty for "any"
 
@@ -48,17 +53,22 @@ class ServiceState(NamedTuple):
     silences: dict[Group, Silence]
     slow_answers_ns: dict[tuple[str, int], int]  # (model, a wait) -> its latest answer that took half as long
     served_ns: dict[str, int]  # model -> when any board last served one of its requests
+    drops: dict[str, tuple[Operation, ...]]  # model -> the latest requests that simulated boards dropped
 
 
 def report_silent_boards(run: Run, models: Mapping[str, ProtocolModel], findings: Findings) -> None:
     """models: kind of operation -> the model of its protocol."""
-    state = ServiceState(*map(dict, run.piece.earlier_totals.get(STATE_KEY, ({}, {}, {}))))
+    state = ServiceState(*map(dict, run.piece.earlier_totals.get(STATE_KEY, ({}, {}, {}, {}))))
     watch = _SilenceWatch(run, findings, state)
     ended = ((operation.finished_ns or operation.gave_up_ns, operation) for operation in run.history.operations)
     for ended_ns, operation in sorted((row for row in ended if row[0]), key=lambda row: row[0] or 0):
         model = models.get(operation.operation)
-        if model is not None and ended_ns and run.piece.has(ended_ns) and operation.purpose != CLOSING:
+        if model is None or not ended_ns or not run.piece.has(ended_ns):
+            continue
+        watch.look_for_drop(model, operation, ended_ns)
+        if operation.purpose != CLOSING:
             watch.follow(model, operation, ended_ns)
+            watch.follow_probes(model, operation, ended_ns)
     if not run.piece.is_last:
         run.piece.totals.setdefault(STATE_KEY, state)
 
@@ -66,9 +76,10 @@ def report_silent_boards(run: Run, models: Mapping[str, ProtocolModel], findings
 class _SilenceWatch:
     def __init__(self, run: Run, findings: Findings, state: ServiceState) -> None:
         self._run, self._findings = run, findings
-        self._silences, self._slow_answers_ns, self._served_ns = state
+        self._silences, self._slow_answers_ns, self._served_ns, self._drops = state
         self._timeout_ns = round(run.history.plan["workload"]["operation_timeout_s"] * 1e9)
         self._has_reported = False
+        self._is_lossless = run.history.manifest.get("rung") == "sim" and not run.history.plan.get("sim")
 
     def follow(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
         board = operation.tried[0] if operation.tried else operation.board
@@ -92,6 +103,44 @@ class _SilenceWatch:
             for group in groups:
                 self._note_silence(group, operation, ended_ns)
 
+    def follow_probes(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
+        """Clients avoid a board that was silent, and send it a copy of a request now and then, until it serves one.
+
+        So each such copy shows that the board has not served the one before.
+        """
+        if model.cluster.has_repeats or model.is_slow:  # then a copy can have other reasons
+            return
+        for _at_ns, board in operation.repeated:
+            is_owed = self._was_owed(model, operation, board, ended_ns, ATTEMPT_NS)
+            if is_owed and not self._was_slow_lately(model, operation, self._timeout_ns):
+                self._note_silence((model.name, board, ""), operation, ended_ns)
+
+    def look_for_drop(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
+        """In the closing examination, where all is calm, one dropped request is too many. Under load, a few are."""
+        is_second_try_served = len(operation.tried) == 2 and model.is_served(operation)
+        is_prompt = ATTEMPT_NS <= ended_ns - operation.invoked_ns < ATTEMPT_NS + PROMPT_ANSWER_NS
+        if not (self._is_lossless and is_second_try_served and is_prompt) or model.is_slow or self._has_reported:
+            return
+        is_closing, board = operation.purpose == CLOSING, operation.tried[0]
+        # While others work on the same thing, a board may leave a request to them, or to its client's next try.
+        if not is_closing and (model.passes_requests_on or model.cluster.has_repeats):
+            return
+        calm_from_ns = max(self._run.zero_ns, operation.invoked_ns - (0 if is_closing else self._run.progress_ns // 2))
+        if not overlaps_of(self._run.stretches.of_cluster, calm_from_ns, ended_ns, ended_ns - calm_from_ns):
+            return
+        if model.find_needs(operation) is None or self._was_slow_lately(model, operation, ATTEMPT_NS):
+            return
+        recent = [drop for drop in self._drops.get(model.name, ()) if ended_ns - drop.invoked_ns < DROPS_WINDOW_NS]
+        drops = self._drops[model.name] = (*recent[1 - MIN_UNANSWERED :], operation)
+        if is_closing or (len(drops) >= MIN_UNANSWERED and not self._is_load_high(calm_from_ns, ended_ns)):
+            self._has_reported = True
+            others = f", and {len(drops) - 1} earlier requests fared the same" * (len(drops) > 1)
+            self._findings.wrong(
+                f"{board} left {operation.operation} of {operation.key!r} unanswered while no fault touched any board"
+                f" or link; a second try was answered at once{others}",
+                *drops,
+            )
+
     def _note_answer(self, model: ProtocolModel, groups: list[Group], invoked_ns: int, ended_ns: int) -> None:
         for wait_ns in (ATTEMPT_NS, self._timeout_ns):
             if 2 * (ended_ns - invoked_ns) > wait_ns:
@@ -107,10 +156,13 @@ class _SilenceWatch:
         was_overtaken = operation.answered is not None and not model.is_slow
         if waited_ns < MIN_WAIT_NS or not (was_overtaken or operation.status == "timeout"):
             return False
-        # If an answer has lately taken half as long as this board was given, the boards may be overloaded.
         has_timed_out = not was_overtaken and waited_ns > ATTEMPT_NS + MIN_WAIT_NS
-        slow_ns = self._slow_answers_ns.get((model.name, self._timeout_ns if has_timed_out else ATTEMPT_NS))
-        return slow_ns is None or operation.invoked_ns - slow_ns > self._run.progress_ns
+        return not self._was_slow_lately(model, operation, self._timeout_ns if has_timed_out else ATTEMPT_NS)
+
+    def _was_slow_lately(self, model: ProtocolModel, operation: Operation, wait_ns: int) -> bool:
+        """If an answer has lately taken half as long as a board was given, the boards may be overloaded."""
+        slow_ns = self._slow_answers_ns.get((model.name, wait_ns))
+        return slow_ns is not None and operation.invoked_ns - slow_ns <= self._run.progress_ns
 
     def _note_silence(self, group: Group, operation: Operation, ended_ns: int) -> None:
         before, limit_ns = self._silences.get(group, Silence(())), self._run.progress_ns
@@ -142,12 +194,14 @@ class _SilenceWatch:
 
     # What is owed.
 
-    def _was_owed(self, model: ProtocolModel, operation: Operation, board: str, ended_ns: int) -> bool:
+    def _was_owed(self, model: ProtocolModel, operation: Operation, board: str, ended_ns: int, age_ns: int = 0) -> bool:
+        """age_ns: how long before the operation the request was made that got no answer."""
         run, needs = self._run, model.find_needs(operation)
         if needs is None or board not in run.timeline.uptimes:
             return False
         # Boards that depend on each other get some time to recover from what came before the request.
-        from_ns = max(run.zero_ns, operation.invoked_ns - (run.progress_ns // 2 if needs.share else MIN_WAIT_NS))
+        recovery_ns = run.progress_ns // 2 if needs.share else MIN_WAIT_NS
+        from_ns = max(run.zero_ns, operation.invoked_ns - age_ns - recovery_ns)
         if not run.stretches.were_untouched([board], [(HOST, board), (board, HOST)], from_ns, ended_ns):
             return False
         voters = self._find_voters(needs.share, from_ns, ended_ns) if needs.share else frozenset[str]()

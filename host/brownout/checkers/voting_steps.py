@@ -3,7 +3,7 @@
 The specification is Tendermint (arXiv 1807.04938, algorithm 1; docstrings cite its lines), adapted to boards that crash
 but do not lie: a quorum is more than half of the weight, and one vote from a later round is enough to move there. Some
 rules depend on what the same board did before, in any boot; the others on what all boards can have sent by then
-(vote_index.py). A prevote for nothing is always allowed, since a timeout can cause it. voting.py checks who may vote.
+(vote_index.py). A prevote for nothing is allowed once the round's timeout is over. voting.py checks who may vote.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from .vote_index import ANY_VALUE, VoteIndex, VoteSlot
 LOCAL_STEP_KINDS = frozenset(("boot", "proposed", *VOTE_KINDS, "round"))
 STEP_KINDS = frozenset(("proposed", *VOTE_KINDS, "round", "decided"))
 REQUEST_KINDS = frozenset(("submitted", "applied"))
+MAX_TIMEOUT_STEPS = 10  # timeouts grow with each round, up to this one
 CAUGHT_UP = "caught up"  # a decision that was learned from other boards
 # Kind of vote -> the fields of the boot event that hold the round and the value of the board's last such vote.
 PERSISTED_VOTE_FIELDS = {"prevoted": ("prevote_round", "prevoted"), "precommitted": ("precommit_round", "precommitted")}
@@ -70,6 +71,8 @@ def _check_board_steps(run: Run, board: str, boots: list[Boot], findings: Findin
                 _report_second_vote(first_vote, first_value_id, event, findings)
             if kind == "prevoted":
                 _check_lock_respected(event, locks.get(height), findings)
+                if value_id is None and is_complete and height not in locks:
+                    _check_timeout_awaited(run, boot, latest_step, event, findings)
             elif is_complete and ("prevoted", height, round) not in votes:
                 findings.wrong(
                     f"{board} precommitted at {_format_height_and_round(event)}, and had not prevoted there", event
@@ -101,6 +104,24 @@ def _check_lock_respected(event: BoardEvent, lock: BoardEvent | None, findings: 
         detail += " without a later majority for it"
         cited = "no majority" if fields["valid_round"] < 0 else f"the majority of round {fields['valid_round']}"
         findings.wrong(detail, step(lock, "this locked it"), step(event, f"the proposal cited {cited}"))
+
+
+def _check_timeout_awaited(run: Run, boot: Boot, entry: BoardEvent, prevote: BoardEvent, findings: Findings) -> None:
+    """Lines 21 and 57: without a lock, a board prevotes nothing only after a timeout, which grows with each round.
+
+    Otherwise links that are slower than the first timeout would stop the log for good. In the first rounds of a height
+    a board need not wait for a proposer that it considers dead, so those are not judged.
+    """
+    height, round = prevote.fields["height"], prevote.fields["round"]
+    is_same_round = entry.kind == "round" and entry.fields["round"] == round
+    at_boot = boot.start.fields if boot.start else {}
+    was_locked_at_boot = at_boot.get("next_height") == height and at_boot["locked_round"] >= 0
+    if not is_same_round or was_locked_at_boot or round < len(run.voters):
+        return
+    timeout_ms = run.setting("propose_timeout_ms") + min(round, MAX_TIMEOUT_STEPS) * run.setting("timeout_step_ms")
+    if (waited_ms := prevote.now_ms - entry.now_ms) < timeout_ms:
+        detail = f"{prevote.board} prevoted nothing at {_format_height_and_round(prevote)} after {waited_ms} ms"
+        findings.wrong(f"{detail}; in that round it must wait {timeout_ms} ms for the proposal", entry, prevote)
 
 
 # Rules that depend on the votes of other boards.

@@ -7,7 +7,6 @@ wrong again and again, breaks a rule.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import permutations
 from typing import NamedTuple
 
 from brownout_node.core import schema
@@ -16,6 +15,7 @@ from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent
 from .analysis.board_lives import DEGRADED_KINDS, NEVER_NS, Uptime
 from .analysis.interval_index import Span
+from .analysis.link_faults import Link
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
 from .evidence import Findings, deadline
@@ -24,6 +24,7 @@ ViewChanges = Mapping[tuple[str, str], Sequence[BoardEvent]]  # (observer, subje
 SUSPICIONS_KEY = f"{STATE_PREFIX}membership.false_suspicions"
 MAX_FALSE_SUSPICIONS = 2  # of one board by another, within SUSPICION_WINDOW_NS
 SUSPICION_WINDOW_NS = 60_000_000_000
+HELPER_COUNT = 3  # a board whose ping gets no answer asks so many others to ping for it
 MIN_PROBE_TIMEOUT_MS = 50  # with less, a campaign asks for false suspicions
 METRICS_REACH_NS = 10_000_000_000  # a board reports a late tick within this time
 # On these rigs Brownout carries the messages. A real Wi-Fi loses some without leaving a trace.
@@ -99,24 +100,39 @@ def report_repeated_suspicions(run: Run, views: ViewChanges, settle_ns: int, fin
             if len(recent) > MAX_FALSE_SUSPICIONS and not findings.invalid:
                 duration_s = (event.received_ns - recent[0].received_ns) / 1e9
                 detail = f"{observer} suspected {subject} {len(recent)} times in {duration_s:.1f} s"
-                findings.wrong(f"{detail}, although it ran, and no fault touched any link", *recent)
+                findings.wrong(f"{detail}, although it ran, and every board could reach it", *recent)
     if not run.piece.is_last:
         run.piece.totals.setdefault(SUSPICIONS_KEY, recent_by_pair)
 
 
 def _is_groundless(run: Run, suspicion: BoardEvent, subject: str, settle_ns: int) -> bool:
-    """Whether all boards that could have raised this suspicion had a link to its subject, and kept their time."""
+    """Whether all boards that could have raised this suspicion could reach its subject, and kept their time."""
     until_ns = suspicion.received_ns
     from_ns = max(run.zero_ns, run.times.happened_ns(suspicion) - settle_ns)
-    boards = run.timeline.period_at(until_ns).running | {subject}
-    links = set(permutations(run.boards, 2))  # a board that has stopped since may have begun a rumour too
-    if from_ns >= until_ns or not run.stretches.were_untouched(boards, links, from_ns, until_ns):
+    running = run.timeline.period_at(until_ns).running | {subject}
+    if from_ns >= until_ns or not run.stretches.were_untouched(running, (), from_ns, until_ns):
+        return False
+    periods = run.timeline.periods_between(from_ns, until_ns)
+    touched_links = {link for period in periods for fault in period.link_faults for link in fault.links}
+    # A board that has stopped since may have begun a rumour too.
+    if not all(_can_probe(run, prober, subject, running, touched_links) for prober in run.boards if prober != subject):
         return False
     return not any(
         2 * event.fields["late_worst_ms"] >= run.setting("probe_timeout_ms")
         for event in run.of("metrics")
         if from_ns <= event.received_ns <= until_ns + METRICS_REACH_NS
     )
+
+
+def _can_probe(run: Run, prober: str, subject: str, running: frozenset[str], touched_links: set[Link]) -> bool:
+    """Whether the prober has a link to the subject, or is sure to ask a helper that has one to both."""
+
+    def has_link(one: str, other: str) -> bool:
+        return touched_links.isdisjoint(((one, other), (other, one)))
+
+    others = [board for board in run.boards if board not in (prober, subject)]
+    helpers = [board for board in others if board in running and has_link(prober, board) and has_link(board, subject)]
+    return has_link(prober, subject) or (bool(helpers) and len(others) - len(helpers) < HELPER_COUNT)
 
 
 def report_absent_boards_kept_alive(run: Run, views: ViewChanges, detection_ns: int, findings: Findings) -> None:

@@ -287,6 +287,11 @@ class Workload:
             value, expected = (None if make is None else make(context, key) for make in (spec.value, spec.expected))
         if step.is_generated or not self._can_retry(spec):
             timeout_s = min(timeout_s, max(self.plan.operation_timeout_s, self._attempt_timeout_s))
+        if step.is_from_new_client:
+            self._assign_new_client_id(slot)
+        if (old := step.follows_copy_of) is not None and self._connection is not None:
+            copy = self._encode_request(old.client, old.request, old.operation, old.key, old.value, old.expected)
+            self._connection.publish(f"{self.topic_prefix}/cmd/{step.board}", copy, qos=0)
         pending = self._start_operation(slot, (spec.name, key, value, expected), [step.board], timeout_s)
         pending.on_done = lambda: on_done(pending.operation)
 
@@ -441,6 +446,8 @@ class Workload:
             value = edge_cases.choose_edge_value(spec, context, key)
         elif not (spec.edges or spec.takes or spec.form) and load_pattern.should_write_null(slot.random, elapsed_s):
             value = None
+        elif value and not (spec.edges or spec.form) and self.plan.long_values:
+            value = edge_cases.pad_value(value)
         expected = None if spec.expected is None else spec.expected(context, key)
         boards = slot.random.sample(self._boards, len(self._boards))
         if spec.stays:
@@ -553,7 +560,7 @@ class Workload:
             slot = self._create_slot(f"rumours {self._gossip_slot_count}", is_gossip=True)
         value = f"r{slot.client}-{slot.request_count + 1}" if name == "write" else None
         if value is not None and self.plan.odd and self._rumour_random.random() < self.plan.odd:
-            value = value.ljust(edge_cases.MAX_VALUE_BYTES, ".")
+            value = edge_cases.pad_value(value)
         self._start_operation(slot, (name, key, value, None), [board], self.plan.operation_timeout_s, planned_s=due_s)
         has_witnesses = not self.plan.is_brief and self._operation_spec("read").key is random_gossip_key
         if has_witnesses and self._witness_random.random() < WITNESS_PROBABILITY:

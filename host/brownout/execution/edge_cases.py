@@ -30,7 +30,11 @@ def choose_edge_value(spec: ClientOperation, context: OperationContext, key: str
     if spec.edges:
         last_value = context.last_seen.get(key) if spec.amounts else None
         return context.random.choice((*spec.edges, last_value) if last_value else spec.edges)
-    return context.random.choice((None, None, "", str(spec.value(context, key)).ljust(MAX_VALUE_BYTES, ".")))
+    return context.random.choice((None, None, "", pad_value(str(spec.value(context, key)))))
+
+
+def pad_value(value: str) -> str:
+    return value.ljust(MAX_VALUE_BYTES, ".")
 
 
 def build_oversized_request(cluster: int, client: int, sequence: int, operation: int, key: str) -> bytes:

@@ -145,12 +145,12 @@ class StateClient:
         reply = self._send_and_await_reply(board, schema.FETCH, (1,), schema.ENTRIES, deadline_ns)
         return None if reply is None else int(reply[1])
 
-    def send_state(self, board: str, state: SavedState, timeout_s: float) -> RestoreResult:
+    def send_state(self, board: str, state: SavedState, timeout_s: float, checksum: bytes = b"") -> RestoreResult:
         """Sends a state to a non-voting board. The result is complete once the board reaches that height in any way."""
         deadline_ns = self._clock.now_ns() + int(timeout_s * 1e9)
         page, next_height = 0, 0
         while True:
-            fields = (state.height, page, len(state.pages), state.checksum, state.pages[page])
+            fields = (state.height, page, len(state.pages), checksum or state.checksum, state.pages[page])
             reply = self._send_and_await_reply(board, recovery.RESTORE, fields, recovery.RESTORE_ANSWER, deadline_ns)
             if reply is None:
                 return RestoreResult(False, next_height, f"no answer within {timeout_s:.0f} s")
@@ -160,6 +160,12 @@ class StateClient:
             if is_refused:
                 return RestoreResult(False, next_height, reason)
             page = min(page, len(state.pages) - 1)
+
+    def offer_damaged_copy(self, board: str, state: SavedState, timeout_s: float) -> None:
+        """Sends the state with one number changed, but with its true checksum. A board has to refuse that."""
+        floor, registers, sessions = codec.unpack(PAGE, state.pages[-1])
+        pages = (*state.pages[:-1], codec.pack(PAGE, (floor + 1, registers, sessions)))
+        self.send_state(board, SavedState(state.height, pages), timeout_s, state.checksum)
 
     def probe_quorum(self, board: str, timeout_s: float) -> int | None:
         """Reads through the log, which needs a majority. Returns the read's height, or None on a timeout."""

@@ -17,6 +17,7 @@ ABSENCE_RANGE_S = (0.3, 0.8)
 SHORT_ABSENCE_RANGE_S = (0.2, 0.3)  # short, so that there are many, each ending with a state copy
 BOOT_DURATION_S = 0.45  # the boot time of a simulated board
 CUT_DURATION_S = 0.05  # the length of a power cut
+RESTART_S = 0.7  # from a power cut until the board surely takes messages again
 MAX_CUT_OPERATION = 8  # for `cut_mid_write`: the highest `operation` and, below, the highest `byte`
 MAX_CUT_BYTE = 160
 MAX_TRAP_EFFECTS = 30  # for `trap`: how many stores or sends may precede the power cut
@@ -148,6 +149,16 @@ def torn_step_faults(board_names: Sequence[str], faulty_s: float, random: Random
         faults.append(_make_fault("cut", at_s, CUT_DURATION_S, board))
         at_s += CUT_DURATION_S + BOOT_DURATION_S + random.uniform(0.05, 0.2)
     return _clip_faults(faulty_s, faults)
+
+
+def held_until_restart(board: str, at_s: float, until_s: float, message_filter: MessageFilter) -> list[FaultSpec]:
+    """Holds back all messages of one sort to a board. They are the first that it gets after a restart."""
+    cut_at_s = max(at_s, until_s - RESTART_S)
+    return [
+        _make_fault("hold", at_s, until_s - at_s, **message_filter, to=(board,)),
+        _make_fault("cut", cut_at_s, CUT_DURATION_S, board),
+        _make_fault("hold", cut_at_s, until_s - cut_at_s, to=(board,)),
+    ]
 
 
 def late_message_faults(

@@ -13,7 +13,7 @@ from random import Random
 
 from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.workload import WorkloadPlan
-from ..config.faults.kinds import BYZANTINE_KINDS, KINDS, POWER_FAULTS
+from ..config.faults.kinds import BYZANTINE_KINDS, KINDS, LINK_KINDS, POWER_FAULTS
 from ..execution.clients import GOSSIP_KEY_COUNT
 from ..labs.simulated.flash import BLOCK_BYTES, DEFAULT_BLOCK_COUNT
 from ..subjects.protocols.operations import random_voter
@@ -41,13 +41,24 @@ SPLIT_SIDES_THEME = "clients on both sides of short splits, of a protocol of one
 LATE_MESSAGES_THEME = "messages that come after a restart"
 TORN_STEPS_THEME = "power that fails in the middle of a step"
 MERGES_THEME = "stores that fill up on both sides of a split"
+ONE_LINK_THEME = "one link that is cut, so that probes need helpers"
+LATE_RUMOURS_THEME = "rumours that come after their keys were deleted, and after a restart"
 MIXED_THEME = "a little of everything"
 LONG_RUN_THEMES = frozenset(
-    (SESSIONS_THEME, STATE_COPIES_THEME, JOURNAL_THEME, OPERATORS_THEME, SPLIT_SIDES_THEME, TORN_STEPS_THEME)
+    (
+        SESSIONS_THEME,
+        STATE_COPIES_THEME,
+        JOURNAL_THEME,
+        OPERATORS_THEME,
+        SPLIT_SIDES_THEME,
+        TORN_STEPS_THEME,
+        LATE_RUMOURS_THEME,
+    )
 )  # themes that need longer runs
 # themes whose load suits other themes' faults
 LOAD_THEMES = frozenset((SESSIONS_THEME, RUMOURS_THEME, OPERATORS_THEME, DRAIN_THEME, MIXED_THEME))
 
+ABSENCE_PROBABILITIES = {MIXED_THEME: 0.3, OPERATORS_THEME: 0.5}  # that a board is away again and again
 EDGE_CASE_FRACTIONS = (0.0, 0.2, 0.5)
 # a returning board catches up and reports its state at once
 FAST_CATCH_UP_TIMING = {"digest_period_ms": 100, "fetch_period_ms": 50}
@@ -70,11 +81,16 @@ RESEND_MS = 50  # for boards that resend everything each time
 SLOW_TICK_MS = 100  # so that a decision has many commands
 EQUIVOCATE_FAULT = "equivocate"
 HAND_OVER_OPERATION = "hand_over"
+QUICK_RETURN_FACTOR = 5
 MIN_JOURNAL_BLOCKS = 6
 MIN_SESSIONS = 9  # one more than a decision has commands
 OPERATIONS_PER_S = 50.0  # 50 % more would find little more, and take 50 % longer
 BURST_RUMOURS_PER_S = 1000.0  # so that some writes fall into the same millisecond
 BURST_PERIOD = 3  # in rotations: how often a burst takes the place of RUMOURS_THEME
+ONE_LINK_PERIOD, LATE_RUMOURS_PERIOD = 23, 19  # in seeds: how often these themes take the place of another
+FAST_PROBE_TIMING = {"tick_ms": 10, "probe_period_ms": 150, "probe_timeout_ms": 60}
+LIGHT_LOAD_PER_S, LATE_RUMOURS_PER_S = 2.0, 40.0
+FORGETTING_S = 0.8  # with FAST_GOSSIP_TIMING, a few boards forget their deleted keys within this time
 MIN_WRAP_S = 2.6  # a shorter run does not write its way round the smallest journal, whatever the load
 VALUE_BYTES, ROW_BYTES = 150, 45  # typical sizes of a decided value, and of a register, session or item
 
@@ -109,6 +125,8 @@ def choose_theme(campaign: Campaign, seed: int, random: Random) -> SeedTheme:
 
     Some themes share one slot in the rotation: few bugs need them, and the other themes find most bugs sooner.
     """
+    if (occasional := _find_occasional_theme(campaign, seed)) is not None:
+        return SeedTheme(occasional, uses_few_boards=True, runs_alone=True)
     themes, shared_themes = _applicable_themes(campaign), _slot_sharing_themes(campaign)
     rotation, slot = divmod(seed, len(themes) + bool(shared_themes))
     name = themes[slot] if slot < len(themes) else shared_themes[rotation % len(shared_themes)]
@@ -122,10 +140,36 @@ def choose_theme(campaign: Campaign, seed: int, random: Random) -> SeedTheme:
     )
 
 
+def _find_occasional_theme(campaign: Campaign, seed: int) -> str | None:
+    """Each of these themes tests one mechanism of a default protocol, and seldom needs a second seed for that."""
+    acting = {PROTOCOLS[name].acts_as for name in campaign.protocols}
+    if campaign.workload.operations or campaign.network or campaign.churn or campaign.voters < 3:
+        return None
+    if seed % ONE_LINK_PERIOD == 0 and "membership" in acting and not set(LINK_KINDS).isdisjoint(campaign.kinds):
+        return ONE_LINK_THEME
+    return LATE_RUMOURS_THEME if seed % LATE_RUMOURS_PERIOD == 0 and "gossip" in acting else None
+
+
+def _draw_occasional_conditions(drawn: Campaign, faulty_s: float, theme: str, random: Random) -> RareConditions:
+    one, other = (f"b{number}" for number in random.sample(range(1, drawn.boards + 1), 2))
+    workload = replace(drawn.workload, operations_per_s=min(LIGHT_LOAD_PER_S, drawn.workload.operations_per_s))
+    if theme == ONE_LINK_THEME:
+        fault = fault_patterns.make_one_way((one, other), 0.1, faulty_s - 0.1, [one], is_deaf=True)
+        return RareConditions(workload, FAST_PROBE_TIMING, faults=(fault,))
+    # The load ends so early that the boards forget the deleted keys before the restart.
+    faults = fault_patterns.held_until_restart(one, 0.1, faulty_s, {"kinds": ("rumour",)})
+    quiet_s = fault_patterns.RESTART_S + FORGETTING_S
+    full_s = round(max(0.3, faulty_s - quiet_s), 3)
+    workload = replace(workload, rumours_per_s=LATE_RUMOURS_PER_S, deletes=0.5, full_s=full_s, quiet_s=quiet_s)
+    return RareConditions(workload, FAST_GOSSIP_TIMING, faults=tuple(faults))
+
+
 def draw_rare_conditions(
     campaign: Campaign, run_campaign: Campaign, faulty_s: float, theme: str, random: Random
 ) -> RareConditions:
     """Draws the theme's conditions. campaign: the original. run_campaign: what the seed has drawn so far."""
+    if theme in (ONE_LINK_THEME, LATE_RUMOURS_THEME):
+        return _draw_occasional_conditions(run_campaign, faulty_s, theme, random)
     target_protocol = random.choice([name for name in campaign.protocols if PROTOCOLS[name].handled_messages])
     load_theme = theme
     if theme == LATE_MESSAGES_THEME:
@@ -157,6 +201,8 @@ def draw_rare_conditions(
     if faults:
         timing |= FAST_CATCH_UP_TIMING | (_aggressive_timing(campaign, 2) if theme == STATE_COPIES_THEME else {})
         timing |= FAST_GOSSIP_TIMING if load_theme == RUMOURS_THEME else {}
+    if theme == SESSIONS_THEME and random.random() < 0.5:  # its large batches then have the greatest size
+        workload = replace(workload, long_values=bool(workload.mix))
     # With slow ticks and short timeouts, boards would declare each other dead.
     if theme == SESSIONS_THEME and run_campaign.timing.get("probe_timeout_ms", 2 * SLOW_TICK_MS) >= 2 * SLOW_TICK_MS:
         timing["tick_ms"] = SLOW_TICK_MS
@@ -167,9 +213,11 @@ def draw_rare_conditions(
     if theme == DISPUTES_THEME:
         return _add_voting_disputes(conditions, campaign, random)
     if load_theme == OPERATORS_THEME:
-        return replace(
-            conditions, options=options | _aggressive_options(filter_protocols(_supports_hand_over, campaign.protocols))
-        )
+        hasty = _aggressive_options(filter_protocols(_supports_hand_over, campaign.protocols))
+        if theme == OPERATORS_THEME and faults and hasty.keys().isdisjoint(campaign.options):
+            # Each board then hands over several times, now with and now without the board that is away.
+            hasty = {name: {key: ms // QUICK_RETURN_FACTOR for key, ms in hasty[name].items()} for name in hasty}
+        return replace(conditions, options=options | hasty)
     if theme in (MIXED_THEME, RUMOURS_THEME) and random.random() < 0.3:
         burst_loss = {kind: random.choice(LOSS_PERCENTS) for kind in peer_message_kinds(campaign.protocols)}
         burst_loss = {kind: percent for kind, percent in burst_loss.items() if percent}
@@ -197,7 +245,7 @@ def _theme_faults(
         return fault_patterns.late_message_faults(board_names, faulty_s, random, filters)
     if theme in FAULT_PATTERNS:
         return FAULT_PATTERNS[theme](board_names, faulty_s, random)
-    if theme == RUMOURS_THEME or (theme == MIXED_THEME and random.random() < 0.3):
+    if theme == RUMOURS_THEME or (theme in ABSENCE_PROBABILITIES and random.random() < ABSENCE_PROBABILITIES[theme]):
         return fault_patterns.absence_faults(board_names, faulty_s, random, rotate_boards=theme == RUMOURS_THEME)
     return []
 

@@ -119,6 +119,8 @@ def _with_rare_conditions(
     options = {
         name: {**run_campaign.options.get(name, {}), **theme_options.get(name, {})} for name in campaign.protocols
     }
+    if theme == rare_conditions.ONE_LINK_THEME:
+        noise = NetworkNoise()  # late messages would excuse every suspicion
     if conditions.burst_loss or conditions.lost_round_percent:
         noise = replace(
             noise,

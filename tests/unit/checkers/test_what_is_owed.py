@@ -27,16 +27,8 @@ INDISTINGUISHABLE = {
     "work-post-silence-.*": "a post takes seconds, in which its client asks the other boards too",
     "work-post-refusal-(rebooted|long-run)": "enough posts were waiting to fill half a queue",
     "work-deafness-(rebooted|long-run)": "blocks are found by luck, and a client waits longer than the harm lasts",
+    "sampling-deafness-long-run": "all keys were decided before the harm began, so the board has nothing left to hear",
 }
-# The same for cases that a client could tell, but that no rule catches with this seed.
-NOT_CAUGHT = {
-    "byzantine-bget-silence-.*|byzantine-bget-refusal-rebooted|byzantine-deafness-(rebooted|long-run)": (
-        "clients avoid a board that was silent, and send it only copies, whose answers are not recorded"
-    ),
-    "mirror-(remove-lost-deletion|count-stale-answer)-long-run": "no read at that board shows it before a later write",
-    "sampling-deafness-long-run": "all keys were decided before the harm began",
-}
-VALID_PATTERNS = [*INDISTINGUISHABLE, *NOT_CAUGHT]
 CASES = {str(case): case for case in all_timed_cases()}
 QUICK_CASES = (
     "membership-keeps-dead-other-down",
@@ -45,6 +37,9 @@ QUICK_CASES = (
     "gossip-deafness-other-down",
     "gossip-write-silence-other-down",
     "mirror-deafness-rebooted",
+    "mirror-remove-lost-deletion-rebooted",
+    "mirror-count-stale-answer-long-run",
+    "byzantine-bget-silence-rebooted",
     "mirror-assign-lost-write-between",
     "vote-put-refusal-other-down",
     "commit-balance-refusal-other-down",
@@ -63,12 +58,12 @@ def find_violations(document):
 
 def test_grid_has_the_cases_that_are_named_here():
     assert {*QUICK_CASES, *QUICK_CUT_CASES} <= CASES.keys()
-    assert all(any(re.fullmatch(pattern, name) for name in CASES) for pattern in VALID_PATTERNS)
+    assert all(any(re.fullmatch(pattern, name) for name in CASES) for pattern in INDISTINGUISHABLE)
 
 
 @pytest.mark.parametrize("name", mark_long(CASES, QUICK_CASES))
 def test_harm_is_invalid_whenever_it_is_done(name):
-    is_excused = any(re.fullmatch(pattern, name) for pattern in VALID_PATTERNS)
+    is_excused = any(re.fullmatch(pattern, name) for pattern in INDISTINGUISHABLE)
     assert run_timed_case(CASES[name]).verdict == ("valid" if is_excused else "invalid")
 
 

@@ -110,6 +110,9 @@ class WorkloadPlan:
     odd: float = declare(SHARE,
         "the share of operations that test an edge case, such as an empty or maximum-length value, a new client, or a"
         " repeat of an old request. Operations do so only during the full load", 0.0)
+    long_values: bool = declare(BOOLEAN,
+        "whether clients pad the texts that they write to the greatest length, 64 bytes, so that batches and messages"
+        " reach their limits. It does not apply to gossip updates", False, needs=REQUESTS)
     full_s: float = declare(seconds_in(0, MAX_DURATION_S),
         "how long the full load lasts; 0 means the whole run. Afterwards, operations and gossip updates each drop to"
         " an average of at most 3 a second, so that overloaded boards can recover. A client that the boards have"

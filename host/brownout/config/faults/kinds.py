@@ -21,6 +21,7 @@ SELECTOR_WORDS = (
 )
 SELECTOR_SYNONYMS = {"leader": "proposer"}
 SITE_SELECTOR_PREFIX = "site:"  # prefix of the selector `site:NAME`, which selects that site's boards
+DAMAGED_FIRST = "damaged first"  # for the parameter `backup` of a restore
 FOR_GOOD = "for_good"  # among a fault's parameters: it is never healed
 LASTING_KINDS = ("cut", "isolate", "split", "loss", "delay")  # the kinds that may have it
 LASTING_SHAPES = ("halves", "majority-minority")  # a graph that lasts is a topology
@@ -398,6 +399,8 @@ _ALL_KINDS = (
               RESTORE, "one", 0.5, power_effect=POWERS_OFF, journal_effect=JOURNAL_LOST, needs_chip=True, parameters=(
                   FaultParameter("age_s", "number", 0, 3600, default=1.0, unit="seconds",
                                  meaning="how long before the power cut the backup is taken"),
+                  FaultParameter("backup", "choice", choices=(DAMAGED_FIRST,),
+                                 meaning="the board first gets a damaged copy of the backup, which it must refuse"),
               )),
     FaultKind("bitrot", "storage", "bits flip in the journal's older blocks, and the board restarts",
               CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST,

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
+from collections.abc import Iterator
 from hashlib import sha256
-from itertools import count
+from itertools import count, islice
 
 from ...history.types import Operation, Outcome
 from .model import NEVER_NS, Circumstances, Cluster, Needs, ProtocolModel, Report, went_to_one_board
@@ -18,6 +19,7 @@ from .steps import (
     has_status,
     is_answered,
     own_key,
+    pick_filling_board,
     pick_limit_board,
     sample,
     send_malformed,
@@ -159,6 +161,21 @@ class CommitModel(ProtocolModel):
         send_malformed(examiner, boards[0], "transfer", "account:1x")
         if len(self._accounts) + 3 * len(self.cluster.boards) + 2 <= MAX_ACCOUNTS and not examiner.wiped_boards:
             examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
+        if not examiner.wiped_boards:
+            examiner.run(map(self._fill_shard, pick_filling_board(examiner, self.cluster.boards)))
+
+    def _fill_shard(self, board: str) -> Script:
+        """Opens more accounts than a board keeps, and for more clients. The first transfer must not count again."""
+        source, accepts = own_key(board), has_status("ok", "mismatch", "full")
+        accounts = list(islice(self._iter_accounts_beside(source), MAX_ACCOUNTS + 1))
+        # Only a transfer that is carried out takes a session, so one between the first two accounts comes last.
+        pairs = [*zip(accounts[1::2], accounts[2::2], strict=True), *[(accounts[1], accounts[2])] * (MAX_SESSIONS // 2)]
+        transfers = []
+        for key, target in pairs:
+            step = Step(board, "transfer", key, f"{target}:1", accepts=accepts, spreads=True, is_from_new_client=True)
+            transfers.append((yield step))
+        first = transfers[0] if transfers[0].outcome is Outcome.OK else None
+        yield Step(board, "balance", accounts[1], spreads=True, follows_copy_of=first)
 
     def _reach_limits(self, board: str) -> Script:
         """Asks for the largest amount, and moves all that one account with the longest name has to another."""
@@ -177,13 +194,12 @@ class CommitModel(ProtocolModel):
             yield Step(board, "balance", key, accepts=accepts, spreads=True)
         for amount in (min(EXAMINED_AMOUNT, max(1, initial)), min(initial + 1, 10**9 - 1)):
             yield Step(board, "transfer", source, f"{target}:{amount}", accepts=accepts, spreads=True)
-        neighbour = self._find_account_beside(source)
+        neighbour = next(self._iter_accounts_beside(source))
         yield Step(board, "transfer", source, f"{neighbour}:1", accepts=accepts, spreads=True)
         for key in (source, target, neighbour):
             yield Step(board, "balance", key, accepts=accepts)
 
-    def _find_account_beside(self, key: str) -> str:
-        """Another account on the same board, which makes a transfer between the two alone."""
-        return next(
-            other for number in count() if self._shard_of(other := f"{key[:26]}+{number}") == self._shard_of(key)
-        )
+    def _iter_accounts_beside(self, key: str) -> Iterator[str]:
+        """Other accounts on the same board, which makes a transfer between two of them alone."""
+        shard = self._shard_of(key)
+        return (other for number in count() if self._shard_of(other := f"{key[:24]}+{number}") == shard)

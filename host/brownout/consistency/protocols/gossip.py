@@ -13,9 +13,11 @@ from .steps import (
     has_status,
     next_board,
     own_key,
+    pick_filling_board,
     pick_limit_board,
     sample,
     send_malformed,
+    write_over_late_copy,
 )
 from .values import EventualRegister
 
@@ -136,6 +138,31 @@ class GossipModel(ProtocolModel):
         is_small = self.cluster.settings["store_keys"] <= MAX_FILLED_KEYS
         if is_small and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
             examiner.run([self._reuse_room(boards[examiner.seed % len(boards)], examiner.sync_lap_s)])
+        for board in pick_filling_board(examiner, self.cluster.boards):
+            self._overfill_store(examiner, board, len(keys) + len(boards) + len(LONGEST_KEYS))
+
+    def _overfill_store(self, examiner: Examiner, board: str, used_key_count: int) -> None:
+        """Two boards fill the store at the same time, so that together they exceed it. All must keep each key."""
+        writers = dict.fromkeys((board, next_board(self.cluster.boards, board)))
+        spare_count = 3 * self.cluster.settings["store_keys"] // 2 - used_key_count
+        written_keys: list[str] = []
+
+        def write_until_full(writer: str) -> Script:
+            for number in range(spare_count // len(writers)):
+                key = f"{own_key(writer)}-{number}"
+                write = yield Step(writer, "write", key, "written", accepts=has_status("ok", "full"), spreads=True)
+                if write.status == "full":
+                    return
+                written_keys.append(key)
+
+        def read_all(reader: str) -> Script:
+            for key in written_keys:
+                must = "take the keys that two boards accepted while their stores filled up"
+                yield Step(reader, "read", key, accepts=lambda read: bool(read.result), must=must, spreads=True)
+
+        if not self.cluster.has_own_protocols:
+            examiner.run(map(write_until_full, writers))
+            examiner.run([read_all(board)])
 
     def _reach_limits(self, board: str) -> Script:
         """The longest keys and values must stay apart, and must fit into the messages between boards."""
@@ -147,6 +174,7 @@ class GossipModel(ProtocolModel):
             yield Step(neighbour, "read", key, accepts=lambda read: bool(read.result), must=must, spreads=True)
         yield Step(board, "write", LONGEST_KEYS[0], "")  # the empty text is a value too, and no deletion
         yield Step(board, "read", LONGEST_KEYS[0])
+        yield from write_over_late_copy(board, "write", "read", LONGEST_KEYS[0], ("earlier", "later"))
         for key in LONGEST_KEYS:
             yield Step(board, "delete", key)
 

@@ -20,6 +20,7 @@ from .steps import (
     pick_limit_board,
     sample,
     send_malformed,
+    write_over_late_copy,
 )
 from .values import EventualRegister, Sums, Tally, describe_range, parse_amount, parse_integer
 
@@ -245,6 +246,7 @@ class MirrorModel(ProtocolModel):
         yield Step(
             neighbour, "count", LONGEST_KEYS[0], accepts=lambda read: read.result == total, must=must, spreads=True
         )
+        yield from write_over_late_copy(board, "increment", "count", LONGEST_KEYS[1], ("1", "2"))
 
     def _keys(self) -> list[str]:
         return sorted({key for _name, key in self._reads})

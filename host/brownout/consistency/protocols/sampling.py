@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass, field
+from functools import partial
 
 from ...history.types import Operation, Outcome
 from .model import Circumstances, Cluster, Needs, ProtocolModel, Report, answerer
@@ -119,13 +120,13 @@ class SamplingModel(ProtocolModel):
         examiner.run(self._choose_twice(board, key) for board in sample(examiner, boards) if key)
         send_malformed(examiner, boards[0], "choose", None)
         if len(keys) + 1 + len(LONGEST_KEYS) <= self._max_keys:
-            examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
+            for board in pick_limit_board(examiner, boards):
+                examiner.run(map(partial(self._choose_longest, board), LONGEST_KEYS, LONGEST_VALUES))
 
     @staticmethod
-    def _reach_limits(board: str) -> Script:
-        for key, value in zip(LONGEST_KEYS, LONGEST_VALUES, strict=True):
-            yield Step(board, "choose", key, value, accepts=has_status("ok", "mismatch"), spreads=True)
-        yield Step(board, "chosen", LONGEST_KEYS[0])
+    def _choose_longest(board: str, key: str, value: str) -> Script:
+        yield Step(board, "choose", key, value, accepts=has_status("ok", "mismatch"), spreads=True)
+        yield Step(board, "chosen", key)
 
     def _can_win_polls(self) -> bool:
         """Whether a poll that asks all the lost boards can still get enough answers."""

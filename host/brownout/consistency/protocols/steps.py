@@ -13,6 +13,8 @@ Acceptance = Callable[[Operation], bool]
 MAX_KEY_BYTES, MAX_VALUE_BYTES = 32, 64
 MAX_AMOUNT = 999_999_999
 LIMIT_TURNS = 3  # one in so many brief examinations goes to the limits
+FILLING_TURNS = 7  # the same for filling a table, which costs more
+MAX_COPY_AGE_NS = 300_000_000
 
 
 def is_ok(operation: Operation) -> bool:
@@ -37,6 +39,8 @@ class Step:
     is_generated: the arguments that it leaves empty are made as for the load, and the request is not kept up for long.
     is_doubled: the board gets the request twice, and has to apply it once. Scripts that begin at the same time send
     their first requests between the two.
+    is_from_new_client: the script goes on as a client that no board has heard of.
+    follows_copy_of: the board first gets a late copy of that earlier request, which must change nothing.
     """
 
     board: str
@@ -50,6 +54,8 @@ class Step:
     extra_s: float = 0.0
     is_generated: bool = False
     is_doubled: bool = False
+    is_from_new_client: bool = False
+    follows_copy_of: Operation | None = None
 
 
 Script = Generator[Step, Operation, None]  # one client's steps; it is sent each accepted answer
@@ -84,6 +90,21 @@ def pick_limit_board(examiner: Examiner, boards: Sequence[str]) -> list[str]:
     """The one board that gets the longest keys and values, and the largest amounts. A search picks one now and then."""
     turn, is_skipped = divmod(examiner.seed, LIMIT_TURNS) if examiner.is_brief else (examiner.seed, 0)
     return [] if is_skipped else [boards[turn % len(boards)]]
+
+
+def pick_filling_board(examiner: Examiner, boards: Sequence[str]) -> list[str]:
+    """The one board whose tables are filled to their limits. Only a search does so: an ESP32 lacks the memory."""
+    turn, is_skipped = divmod(examiner.seed + 1, FILLING_TURNS)
+    return [boards[turn % len(boards)]] if examiner.is_brief and not is_skipped else []
+
+
+def write_over_late_copy(board: str, write: str, read: str, key: str, values: tuple[str, str]) -> Script:
+    """Two clients write, and then a copy of the first request arrives. The read must not show it a second time."""
+    first = yield Step(board, write, key, values[0], spreads=True)
+    second = yield Step(board, write, key, values[1], is_from_new_client=True)
+    # A board may forget its clients' requests when it restarts, and no restart fits into so short a time.
+    if (second.finished_ns or 0) - first.invoked_ns < MAX_COPY_AGE_NS:
+        yield Step(board, read, key, follows_copy_of=first)
 
 
 def longest_texts(size: int) -> tuple[str, str]:

@@ -231,6 +231,8 @@ def run_restore_fault(active: ActiveFault) -> None:
         evidence: dict[str, Any] = {}
         for board, state in saved_states.items():
             active.wait_for_release(board, POWER, PROCESSOR, CABLE)
+            if active.fault.parameters.get("backup") == kinds.DAMAGED_FIRST:
+                state_client.offer_damaged_copy(board, state, RESTORE_TIMEOUT_S)
             result = state_client.send_state(board, state, RESTORE_TIMEOUT_S)
             evidence[board] = {
                 "saved_below_height": state.height,

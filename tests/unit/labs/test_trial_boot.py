@@ -1,0 +1,50 @@
+"""The simulator's trial boots name what a restart would lose, and leave the run as it is."""
+
+from brownout.labs.simulated import trial_boot
+from brownout.labs.simulated.transcript import BoardFactories
+from brownout.subjects.protocols.registry import PROTOCOLS
+from brownout_node.core import schema
+from brownout_node.core.node import Node
+from sim_runner import find_check, parse_campaign_text, run_on_sim
+
+CAMPAIGN = '[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\nprotocols = {}\n'
+
+
+def test_state_that_is_not_stored_is_invalid_without_a_restart():
+    class BrokenNode(Node):
+        def persist(self, key, value):
+            if self.board != 2 or not schema.JOURNAL_SESSION <= key < schema.JOURNAL_SESSION + schema.MAX_SESSIONS:
+                super().persist(key, value)
+
+    campaign = parse_campaign_text(CAMPAIGN.format(["vote"]))
+    assert run_on_sim(campaign).verdict == "valid"
+    run = run_on_sim(campaign, parts=lambda _config: BoardFactories(node=BrokenNode))
+    detail = find_check(run, "examination")["detail"]
+    assert detail.startswith("b2 would not keep its state through a restart; vote, sessions, at 1")
+    assert detail.endswith("after a boot from its journal nothing")
+
+
+def test_every_kept_part_can_be_read():
+    """A trial passes over a part that it cannot read, so a renamed attribute would go unnoticed."""
+    nodes = []
+
+    class NotedNode(Node):
+        def __init__(self, *arguments):
+            super().__init__(*arguments)
+            nodes.append(self)
+
+    for name, parts in trial_boot.KEPT_STATE.items():
+        protocols = {"breaker": ["vote"], "byzantine": ["adversary"]}.get(name, []) + [name]
+        campaign = parse_campaign_text(CAMPAIGN.format(protocols))
+        run_on_sim(campaign, parts=lambda _config: BoardFactories(node=NotedNode), traced=False, examined=False)
+        protocol = nodes[-1].protocol(PROTOCOLS[name].acts_as)
+        assert len([read(protocol) for read in parts.values()]) > 0
+
+
+def test_trials_do_not_change_the_run(monkeypatch):
+    text = CAMPAIGN.format(["vote"]).replace("duration_s = 1", "duration_s = 3")
+    campaign = parse_campaign_text(text + '[bounds]\nlog_entries = 2\n[[fault]]\nkind = "cut"\nat_s = 0.2\nfor_s = 1\n')
+    tried = run_on_sim(campaign)
+    assert any(event.kind == "caught_up" for event in tried.history.events)
+    monkeypatch.setattr(trial_boot, "MAX_TRIED_BOARDS", 0)
+    assert run_on_sim(campaign).trace_hash == tried.trace_hash
