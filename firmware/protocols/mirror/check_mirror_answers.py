@@ -12,6 +12,7 @@ from brownout.checkers.analysis.boots import Boot
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings, step
 from brownout.checkers.gossip_reads import CLOCK_ERROR_NS
+from brownout.consistency.protocols.values import parse_integer
 from brownout.history.types import BoardEvent, Operation, Outcome
 
 COUNTER = 0  # the field `type` of the event `mirrored`
@@ -55,7 +56,7 @@ def _check_counts(run: Run, boot: Boot, reads: list[Operation], findings: Findin
         while last < len(changes) and run.times.happened_ns(changes[last]) <= answered_ns:
             last += 1
         totals = totals_by_key[read.key][first : last + 1]
-        if None in totals or read.result in map(str, totals) or run.is_time_unsure_between(from_ns, answered_ns):
+        if None in totals or parse_integer(read.result) in totals or run.is_time_unsure_between(from_ns, answered_ns):
             continue
         detail = f"{boot.board} answered count of {read.key!r} with {read.result}, but its events say {totals[0]}"
         findings.wrong(detail, step(changes[first - 1], "its last change") if first else None, read)
@@ -75,7 +76,7 @@ def _check_removals(run: Run, findings: Findings) -> None:
         if any(write.repeated or write.finished_ns is None for write in element_writes):
             continue  # such a request may take effect at any time
         for index, (add, remove) in enumerate(pairwise(element_writes)):
-            arrival = arrivals.get((remove.answered, adds.get((add.client, add.request))))
+            arrival = arrivals.get((remove.answered or "", adds.get((add.client, add.request), (0, 0))))
             if arrival is None or remove.operation != "remove" or (remove.client, remove.request) in removers:
                 continue
             is_first_after_add = all((other.finished_ns or 0) < add.invoked_ns for other in element_writes[:index])
