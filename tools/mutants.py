@@ -134,6 +134,19 @@ def copy_firmware_with_mutant(mutant: Mutant | None, folder: Path) -> Path:
     return folder
 
 
+def find_campaign(mutant: Mutant) -> str:
+    """The name or path by which its campaign is loaded."""
+    custom_campaign = CAMPAIGNS_FOLDER / f"{mutant.campaign}.toml"
+    return str(custom_campaign) if custom_campaign.is_file() else mutant.campaign
+
+
+def with_weights(plan: Plan, weights: Sequence[int]) -> Plan:
+    """Gives the first voters these weights."""
+    voters = [board for board in plan.boards if board.weight]
+    weighted = [replace(board, weight=weight) for board, weight in zip(voters, weights, strict=False)]
+    return replace(plan, boards=(*weighted, *plan.boards[len(weighted) :]))
+
+
 # The hunt, in a process of its own.
 
 
@@ -166,8 +179,7 @@ def hunt_mutant(
 
     if Path(brownout_node.__file__).resolve().parent.parent != firmware.resolve():
         raise SystemExit(f"{brownout_node.__file__} is not the firmware in {firmware}")
-    custom_campaign = CAMPAIGNS_FOLDER / f"{mutant.campaign}.toml"
-    campaign = load_campaign(str(custom_campaign) if custom_campaign.is_file() else mutant.campaign)
+    campaign = load_campaign(find_campaign(mutant))
     rig = load_rig("sim")
     started_s = time.process_time()
     result = HuntResult(mutant.name, mutant.campaign)
@@ -175,10 +187,7 @@ def hunt_mutant(
         if time.process_time() - started_s > time_limit_s:
             break
         plan, noise = plan_seed(campaign, rig, seed)
-        if mutant.weights:
-            voters = [board for board in plan.boards if board.weight]
-            weighted = [replace(board, weight=weight) for board, weight in zip(voters, mutant.weights, strict=False)]
-            plan = replace(plan, boards=(*weighted, *plan.boards[len(weighted) :]))
+        plan = with_weights(plan, mutant.weights)
         result.seeds += 1
         try:
             simulated = simulate(plan, rig, weather=noise, traced=False)

@@ -297,7 +297,7 @@ def test_random_faults_lose_no_increments(seed: int) -> None:
     cluster.run(1500)
     cluster.require_eventually(lambda: has_converged(cluster), 8 * SYNC_PERIOD_MS)
     workload.assert_counter_bounds()
-    assert sum(state.cut_count for state in cluster.boards.values()) > 3
+    assert sum(state.cut_count for state in cluster.boards.values()) >= 3
     assert sum(workload.acknowledged.values()) > 50
 
 

@@ -79,7 +79,8 @@ class _SilenceWatch:
         self._silences, self._slow_answers_ns, self._served_ns, self._drops = state
         self._timeout_ns = round(run.history.plan["workload"]["operation_timeout_s"] * 1e9)
         self._has_reported = False
-        self._is_lossless = run.history.manifest.get("rung") == "sim" and not run.history.plan.get("sim")
+        has_own_links = run.history.plan.get("sim") or run.history.plan.get("network")
+        self._is_lossless = run.history.manifest.get("rung") == "sim" and not has_own_links
 
     def follow(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
         board = operation.tried[0] if operation.tried else operation.board

@@ -5,14 +5,16 @@ The models in consistency/workloads/ find the problems. This module decides whet
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
 from ..consistency.workloads import MODELS
-from ..consistency.workloads.model import WorkloadModel, end_time_ns, ok_operations, reads_after_last_write
+from ..consistency.workloads.model import STRONG, WorkloadModel, end_time_ns, ok_operations, reads_after_last_write
 from ..execution.survivors import doubt_lost_answers
-from ..history.types import Check, History
+from ..history.types import Check, History, Operation
 from .analysis.run import Run
+from .analysis.stretches import overlaps_of
 from .evidence import Findings
 
 
@@ -42,6 +44,8 @@ def check(run: Run) -> Check:
             findings.overdue(run, quiet_since_ns, run.converge_ns, problem.detail, *problem.evidence, until_ns=until_ns)
         else:
             findings.wrong(problem.detail, *problem.evidence)
+    if model.converges and STRONG in model.levels and run.has_examination and not findings.invalid:
+        _check_every_stretch(run, model, operations, findings)
     answers = ok_operations(operations, write_name, *read_names)
     if model.converges and answers:
         final_reads = reads_after_last_write(operations, write_name, read_names[0])
@@ -51,3 +55,28 @@ def check(run: Run) -> Check:
     if not answers:
         return findings.not_tested("no operation was answered")
     return findings.check(f"{len(answers)} answers are consistent with the model {model.name}")
+
+
+def _check_every_stretch(run: Run, model: WorkloadModel, operations: Sequence[Operation], findings: Findings) -> None:
+    """Once no fault has touched any board for the time to converge, a read must include all that is that old.
+
+    So each such read is judged as a strongly consistent one that began that much earlier. The others are left out.
+    """
+    assert model.check is not None
+    limit_ns, read_name = run.converge_ns, model.operations[1].name
+    stretches = overlaps_of(run.stretches.of_cluster, run.zero_ns, run.healed_ns, limit_ns)
+    earlier_reads = [
+        (replace(read, invoked_ns=read.invoked_ns - limit_ns), read)
+        for read in ok_operations(operations, read_name)
+        if any(from_ns + limit_ns <= read.invoked_ns < until_ns for from_ns, until_ns in stretches)
+    ]
+    if not earlier_reads:
+        return
+    true_reads = {id(earlier): read for earlier, read in earlier_reads}
+    writes = [operation for operation in operations if operation.operation != read_name]
+    for problem in model.check([*writes, *(earlier for earlier, _ in earlier_reads)], level=STRONG):
+        if not problem.may_resolve:
+            evidence = [true_reads.get(id(operation), operation) for operation in problem.evidence]
+            reason = f"no fault had touched any board for {limit_ns / 1e9:g} s, so it owed all that was that old"
+            findings.wrong(f"{problem.detail}; {reason}", *evidence)
+            return

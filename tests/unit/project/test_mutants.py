@@ -44,8 +44,7 @@ def ast_dump(source: str) -> str:
 
 
 def load_mutant_campaign(mutant) -> Campaign:
-    custom_path = mutants.CAMPAIGNS_FOLDER / f"{mutant.campaign}.toml"
-    return load_campaign(str(custom_path) if custom_path.is_file() else mutant.campaign)
+    return load_campaign(mutants.find_campaign(mutant))
 
 
 @functools.cache

@@ -92,3 +92,20 @@ def test_diverged_final_states_are_detected(tmp_path: Path, about_source: str, v
         verdict,
         "b2 holds a different state of tally from b1",
     )
+
+
+@pytest.mark.parametrize(("deaf_until_ms", "verdict"), [(3000, "valid"), (9000, "invalid")])
+def test_board_that_is_deaf_for_longer_than_the_limit_is_invalid(tmp_path, deaf_until_ms, verdict):
+    """It has caught up by the end, and the protocol declares nothing but its model."""
+    is_deaf = f"self.node.board == 2 and 2000 < self.node.now_ms < {deaf_until_ms}"
+    path = write_tally_campaign(
+        tmp_path, old="        if newer_rows:", new=f"        if newer_rows and not ({is_deaf}):"
+    )
+    path.write_text(
+        '[campaign]\nname = "deaf"\nduration_s = 12\nvoters = 3\nprotocols = ["tally.py"]\n'
+        '[workload]\nmodel = "counter"\n[checks]\nconverge_within_s = 3\n'
+    )
+    run = simulate(plan(read_campaign(path), RIG, 1), RIG)
+    (check,) = (check for check in run.checks if check["name"] == "counter")
+    assert check["verdict"] == verdict
+    assert ("no fault had touched any board for 3 s" in check["detail"]) == (verdict == "invalid")
