@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterable
-from itertools import accumulate, islice
+from collections.abc import Iterable
+from itertools import accumulate
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from ...history.examination import all_operations
+from ...history.piece import FOREVER_NS
 from ...history.types import Operation
 
 if TYPE_CHECKING:
@@ -49,24 +50,19 @@ class MarkerHistory:
     def has_write_before(self, at_ns: int) -> bool:
         return bisect_right(self._write_times_ns, at_ns) > 0
 
-    def find_caught_up_ns(self, boards: Collection[str], from_ns: int, until_ns: int) -> int | None:
-        """When the last of these boards first served what was the latest value at `from_ns`; None if one did not."""
+    def find_caught_up_ns(self, board: str, from_ns: int) -> int:
+        """When the board first served what was the latest value at `from_ns`; FOREVER_NS if it never did."""
         latest_number = self._highest_numbers[bisect_right(self._write_times_ns, from_ns) - 1]
-        caught_up_ns = from_ns
-        for board in boards:
-            reads = islice(self._reads[board], bisect_left(self._reads[board], (from_ns,)), None)
-            at_ns = next((at_ns for at_ns, number in reads if number >= latest_number or at_ns > until_ns), None)
-            if at_ns is None or at_ns > until_ns:
-                return None
-            caught_up_ns = max(caught_up_ns, at_ns)
-        return caught_up_ns
+        reads = self._reads[board]
+        later_reads = (reads[index] for index in range(bisect_left(reads, (from_ns,)), len(reads)))
+        return next((at_ns for at_ns, number in later_reads if number >= latest_number), FOREVER_NS)
 
 
 _markers_by_run: WeakKeyDictionary[Run, MarkerHistory] = WeakKeyDictionary()
 
 
 def measure_catch_up(run: Run, recovered_ns: int) -> Duration | None:
-    """If the next fault or the end of the load comes first, the figure is unfinished."""
+    """As for any other subject, a board counts only for as long as it runs."""
     from ...checkers.analysis.distribution import Duration
 
     if run not in _markers_by_run:
@@ -74,9 +70,13 @@ def measure_catch_up(run: Run, recovered_ns: int) -> Duration | None:
     markers, boards = _markers_by_run[run], run.timeline.period_at(recovered_ns).running
     if not boards or not markers.has_write_before(recovered_ns):
         return None
-    until_ns = min((fault.from_ns for fault in run.outages if fault.from_ns > recovered_ns), default=run.ended_ns)
-    until_ns = max(recovered_ns, min(until_ns, markers.last_request_ns))
-    caught_up_ns = markers.find_caught_up_ns(boards, recovered_ns, until_ns)
-    if caught_up_ns is None:
-        return Duration((until_ns - recovered_ns) / 1e6, is_unfinished=True)
-    return Duration((caught_up_ns - recovered_ns) / 1e6, is_upper_bound=True)
+    running_sets = run.timeline.running_sets
+    later_sets = running_sets[bisect_right(running_sets, recovered_ns, key=lambda entry: entry[0]) :]
+
+    def find_end_ns(board: str) -> int:
+        stopped_ns = next((at_ns for at_ns, running in later_sets if board not in running), FOREVER_NS)
+        return min(stopped_ns, markers.find_caught_up_ns(board, recovered_ns))
+
+    if (end_ns := max(map(find_end_ns, boards))) == FOREVER_NS:
+        return Duration(max(0, markers.last_request_ns - recovered_ns) / 1e6, is_unfinished=True)
+    return Duration((end_ns - recovered_ns) / 1e6, is_upper_bound=True)

@@ -284,8 +284,7 @@ class ServerTestbed:
     def facts(self) -> dict[str, Any]:
         first_start_ns = min(event.received_ns for event in self.telemetry.events())
         start_s = round((self.now_ns() - first_start_ns) / 1e9, 1)
-        server = {**asdict(self._server), "addresses": self.addresses, "start_s": start_s}
-        return {"server": server, **self._machines.facts(start_s)}
+        return {"server": asdict(self._server), "addresses": self.addresses, **self._machines.facts(start_s)}
 
     def last_facts(self) -> dict[str, Any]:
         return self.describe_surroundings()

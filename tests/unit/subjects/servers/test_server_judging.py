@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from brownout.history.piece import FOREVER_NS
 from brownout.history.types import Operation, Outcome
 from brownout.subjects.servers.catch_up import MARKER_KEY, MarkerHistory
 from brownout.subjects.servers.check_final_values import find_disagreements, find_invented_values
@@ -36,9 +37,10 @@ def test_catch_up_is_at_most_one_interval_above_the_truth(seed):
         if is_behind:
             operations.append(call("get", MARKER_KEY, "1", "b3", at_ns, Outcome.OK if is_stale else Outcome.INFO))
     markers = MarkerHistory(operations)
-    assert caught_up_ns <= markers.find_caught_up_ns(BOARDS, healed_ns, 8000) <= caught_up_ns + INTERVAL
-    assert markers.find_caught_up_ns(BOARDS, healed_ns, caught_up_ns - 1) is None
-    assert markers.find_caught_up_ns(BOARDS[:2], healed_ns, 8000) <= healed_ns + INTERVAL
+    assert caught_up_ns <= markers.find_caught_up_ns("b3", healed_ns) <= caught_up_ns + INTERVAL
+    assert healed_ns <= markers.find_caught_up_ns("b1", healed_ns) <= healed_ns + INTERVAL
+    too_short = MarkerHistory(operation for operation in operations if operation.invoked_ns + LATENCY < caught_up_ns)
+    assert too_short.find_caught_up_ns("b3", healed_ns) == FOREVER_NS
 
 
 def problems_after(*answers, consistency="eventual", boards=BOARDS):
