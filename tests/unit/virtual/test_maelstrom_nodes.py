@@ -105,9 +105,8 @@ class ShortTimeoutTestbed(MaelstromTestbed):
 
 
 def test_silent_node_times_out_on_init(tmp_path: Path) -> None:
-    testbed = ShortTimeoutTestbed(
-        plan(read_campaign(write_campaign(tmp_path, "echo", "", "waits")), VIRTUAL_RIG, 1), VIRTUAL_RIG, tmp_path
-    )
+    run_plan = plan(read_campaign(write_campaign(tmp_path, "echo", "", "waits")), VIRTUAL_RIG, 1)
+    testbed = ShortTimeoutTestbed(run_plan.program, run_plan, VIRTUAL_RIG, tmp_path)
     with pytest.raises((UsageError, RigError), match="the program.* has not answered `init` within 1 s"):
         testbed.drive(lambda: None if testbed.__enter__() else None)
 

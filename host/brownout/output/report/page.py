@@ -78,7 +78,7 @@ def render_run_page(
         manifest=run.history.manifest,
         verdict=verdict,
         checks=checks,
-        summary=describe_verdict(verdict, run.history.manifest.get("expects", ())),
+        summary=describe_verdict(verdict, run.manifest.expects),
         story=describe_run(run, faults, decided_height_count, verdict.get("coverage", {})),
         consoles=console_excerpts(run, failed_check_evidence(checks), folder),
         judged_text=describe_judged_share(verdict),
@@ -195,15 +195,15 @@ def check_table_rows(verdict: Mapping[str, Any], history: History | None = None)
 
 def run_metadata(run: Run) -> list[tuple[str, str]]:
     """The metadata that identifies the run."""
-    manifest = run.history.manifest
-    broker = manifest.get("broker") or {}
-    gateway_metadata = manifest.get("gateway") or {}
+    manifest = run.manifest
+    broker = manifest.broker
+    gateway_metadata = manifest.gateway
     rows = [
-        ("Campaign", manifest.get("campaign")),
-        ("Seed", manifest.get("seed")),
-        ("Kind of rig", manifest.get("rung")),
-        ("Rig", manifest.get("rig")),
-        ("Started", manifest.get("started_utc")),
+        ("Campaign", manifest.campaign),
+        ("Seed", manifest.seed),
+        ("Kind of rig", manifest.rung),
+        ("Rig", manifest.rig),
+        ("Started", manifest.started_utc),
         (
             "Duration",
             run.moment(run.ended_ns) + f", last fault healed at {run.moment(run.last_heal_ns)}" * bool(run.outages),
@@ -212,7 +212,7 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
         ("Boards", f"{len(run.voters)} voters, {len(run.boards) - len(run.voters)} learners"),
         ("Broker", " ".join(str(part) for part in (broker.get("kind"), broker.get("version")) if part)),
         ("Gateway", _describe_gateway_transport(gateway_metadata.get("transport"))),
-        ("Brownout", manifest.get("brownout_version")),
+        ("Brownout", manifest.brownout_version),
     ]
     return [(name, str(value)) for name, value in rows if value not in (None, "")]
 
@@ -238,8 +238,8 @@ def board_rows(database: RunDatabase) -> list[dict[str, Any]]:
     run = database.run
     next_heights = {(board, boot): height for board, boot, height in database.fetch_rows(NEXT_HEIGHTS_QUERY)}
     vote_counts = {board: counts for board, *counts in database.fetch_rows(VOTE_COUNTS_QUERY)}
-    manifest_entries = {entry["name"]: entry for entry in run.history.manifest.get("boards", ()) if "name" in entry}
-    flashed_hashes = (run.history.manifest.get("firmware_flashed") or {}).get("files") or {}
+    manifest_entries = {entry["name"]: entry for entry in run.manifest.boards if "name" in entry}
+    flashed_hashes = run.manifest.firmware_flashed.get("files") or {}
     rows = []
     for name in run.boards:
         boots = run.boots.get(name, [])
@@ -289,7 +289,7 @@ def _describe_file_match(reported: Mapping[str, Any], flashed: Mapping[str, Any]
 
 def gateway_command_summary(run: Run) -> dict[str, Any]:
     """What ran on the gateway: counts by command, and the commands themselves."""
-    gateway_metadata = run.history.manifest.get("gateway") or {}
+    gateway_metadata = run.manifest.gateway
     rows = []
     counts: Counter[str] = Counter()
     for command in gateway_metadata.get("commands", ()):
