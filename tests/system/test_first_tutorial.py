@@ -18,8 +18,9 @@ def test_commands_lead_from_a_fresh_copy_to_a_faithful_replay(tmp_path):
     clone = tmp_path / "clone"
     shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(".*", "runs", "build", "__pycache__", "node_modules"))
     page = (ROOT / "docs/tutorials/start.md").read_text(encoding="utf-8")
-    script = "".join(re.findall(r"^```sh[^\n]*\n(.*?)^```$", page, re.MULTILINE | re.DOTALL))
+    *blocks, bug_block = re.findall(r"^```sh[^\n]*\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
+    script = "".join([*blocks, "set +e\n", bug_block])  # the commands that find the bug exit with 1
     result = subprocess.run(["bash", "-ec", script], cwd=clone, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
+    assert result.returncode == 1 and (clone / "minimal.toml").exists(), result.stdout + result.stderr
     assert len(list(clone.glob("runs/*-demo-1/report.html"))) == 2  # on virtual boards, and in the simulator
-    assert result.stdout.splitlines()[-1].startswith("faithful")
+    assert "\nfaithful" in result.stdout and "\nINVALID (campaign split-brain, seed 1)" in result.stdout
