@@ -118,7 +118,7 @@ def test_stale_reads_agree_eventually_under_other_faults(home):
 @pytest.mark.parametrize(
     ("start", "words"),
     [
-        ("sh -c 'echo no such option; exit 3'", "exited with code 3; its last lines:\nno such option"),
+        ("sh -c 'echo no such option; exit 3'", "exited with code 3. The server's last lines:\nno such option"),
         ("no-such-server", "exited with code 127"),
         ("sh -c 'echo waiting; exec sleep 500'", "has not answered a `get` within 1 s"),
     ],

@@ -81,7 +81,7 @@ class ServerBoard:
 
     def __init__(self, name: str, log_path: Path, listener: BoardListener, now_ns: Callable[[], int]) -> None:
         self.name = name
-        self.log = StderrLog(log_path)
+        self.log, self._log_path = StderrLog(log_path), log_path
         self.state = DOWN  # of the server, as the agent last reported it
         self.waits_ns: dict[str, int] = {}  # thread of the server -> how long it has waited for a processor
         self.start_count = 0
@@ -100,6 +100,12 @@ class ServerBoard:
     def last_lines(self) -> str:
         """The end of the server's output."""
         return "\n".join(self.log.error_excerpt.splitlines()[-MAX_SHOWN_LINES:])
+
+    def quote_output(self) -> str:
+        """The last sentences of an error about this server."""
+        if not self.last_lines:
+            return "The server printed nothing"
+        return f"The server's last lines:\n{self.last_lines}\nAll of its output is in {self._log_path}"
 
     def follow(self, stream: AgentStream, connect_network: Callable[[], None] = lambda: None) -> None:
         """Starts the server unless it runs, and takes the agent's messages until it has gone. Raises RigError."""

@@ -10,6 +10,7 @@ power cut. All of this is removed at the end of a run, before the next one, and 
 from __future__ import annotations
 
 import ipaddress
+import socket
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -46,6 +47,14 @@ def find_nft_prefix(gateway: Gateway) -> list[str] | None:
         if not gateway.run([*prefix, "nft", "list tables"], check=False).exit_code:
             return prefix
     return None
+
+
+def is_own_address(address: str) -> bool:
+    """Whether packets to this address stay on this computer. Connecting a UDP socket sends nothing."""
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        probe.connect((address, 1))
+        return bool(probe.getsockname()[0] == address)
+    return False
 
 
 class Pi:
@@ -170,6 +179,11 @@ class Pis:
                     f"{self._rig.source}: board {name} is reached at {address}; give its [[board]] the IPv4 `address`"
                     " under which the other Pis and this computer reach it"
                 )
+            if self._has_link_faults and is_own_address(pi.address):
+                raise UsageError(
+                    f"{self._rig.source}: board {name} is this computer, so link faults would cut the clients too; run"
+                    " Brownout on another one"
+                )
             if self._has_link_faults:
                 _ = pi.nft_prefix
 
@@ -233,7 +247,8 @@ def remove_servers(rig: Rig) -> list[str]:
     removed: list[str] = []
 
     def remove(name: str) -> None:
-        with closing(open_gateway(rig.gateways[name])) as gateway:
+        # Healing has already named a Pi that is out of reach, or the run has given it up.
+        with suppress(GatewayUnreachableError), closing(open_gateway(rig.gateways[name])) as gateway:
             if not gateway.run(["test", "-e", f"{rig.gateways[name].tools}/server"], check=False).exit_code:
                 removed.extend(Pi(rig, name, gateway).remove_server())
 

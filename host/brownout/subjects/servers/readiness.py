@@ -38,11 +38,9 @@ def wait_until_serving(
             if reply.status in ("ok", "mismatch"):
                 break
             if time.monotonic() > deadline_s:
-                lines = boards[name].last_lines
                 raise CannotStartError(
                     f"the server of {name} has not answered a `{request_fields[0]}` within {server.starts_within_s:g} s"
-                    f" (`starts_within_s`). The client said: {reply.value}. The server"
-                    + (f"'s last lines:\n{lines}" if lines else " printed nothing")
+                    f" (`starts_within_s`). The client said: {reply.value}. {boards[name].quote_output()}"
                 )
             time.sleep(RETRY_INTERVAL_S)
         return reply

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from ...execution.clients import Workload
 from ...execution.session import FINAL_READ_INTERVAL_S, RunSession
 from ...execution.survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
@@ -9,6 +11,9 @@ from .check_final_values import find_disagreements
 
 
 class ServerSession(RunSession):
+    def initial_manifest(self) -> dict[str, Any]:
+        return {**super().initial_manifest(), **self.plan.subject_tables}
+
     def raise_background_error(self) -> None:
         super().raise_background_error()
         self.testbed.check_standing()

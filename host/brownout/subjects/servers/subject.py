@@ -44,7 +44,7 @@ class Servers(Subject):
     firmware_name = "server"
     stores_by_itself = True
     why_not_simulated = "its boards ran servers, which run only in real time"
-    why_not_replayed = "its boards ran servers, and no two runs of those are the same"
+    why_not_replayed = "it cannot be replayed: its boards ran servers, and no two runs of those are the same"
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         super().__init__(settings)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Any, Self
 
 from brownout_node.core import codec, schema
@@ -220,8 +220,8 @@ class ServerTestbed:
 
     def on_exit(self, board: ServerBoard, description: str) -> None:
         if not self._has_served:
-            lines = f"; its last lines:\n{board.last_lines}" if board.last_lines else ", and printed nothing"
-            self._exit_description = self._exit_description or f"the server of {board.name} {description}{lines}"
+            sentence = f"the server of {board.name} {description}. {board.quote_output()}"
+            self._exit_description = self._exit_description or sentence
         elif len(self.crashes) < MAX_RECORDED_EXITS:
             last_line = board.log.last_error_line
             message = f"the server {description}" + (f"; its last output: {last_line}" if last_line else "")
@@ -284,7 +284,7 @@ class ServerTestbed:
     def facts(self) -> dict[str, Any]:
         first_start_ns = min(event.received_ns for event in self.telemetry.events())
         start_s = round((self.now_ns() - first_start_ns) / 1e9, 1)
-        return {"server": asdict(self._server), "addresses": self.addresses, **self._machines.facts(start_s)}
+        return {"addresses": self.addresses, **self._machines.facts(start_s)}
 
     def last_facts(self) -> dict[str, Any]:
         return self.describe_surroundings()
