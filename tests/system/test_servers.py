@@ -175,6 +175,7 @@ def test_etcd_gets_the_same_verdicts_on_pis(home, bench, is_stale):
 @pytest.mark.xdist_group("server_pis")
 def test_killed_host_leaves_nothing_on_pis_after_heal(home, bench):
     rig_file = bench.write_modified_rig("brief", "lease_s = 10.0", "lease_s = 5.0")
+    rig_file.write_text(rig_file.read_text().replace("\noutlet =", "\n# outlet ="))  # these faults need none
     folders = [bench.folder / "gateways" / board / "bin" / "server" for board in ("b1", "b2", "b3")]
     with CampaignProcess(home, format_campaign(600, *LASTING_FAULTS), "--rig", str(rig_file)) as run:
         assert wait_until(lambda: run.count_faults_at_stage("applied") == 2, TIMEOUT_S, 0.1)

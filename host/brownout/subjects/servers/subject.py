@@ -103,7 +103,8 @@ class Servers(Subject):
         from .namespaces import require_tools
 
         if rig.computers:
-            lab_kind_for(rig).validate_plan(plan, trust_switches=trust_switches)
+            cuts = tuple(fault for fault in plan.faults if fault.kind in CUT_KINDS)  # no other fault needs an outlet
+            lab_kind_for(rig).validate_plan(replace(plan, faults=cuts), trust_switches=trust_switches)
         else:
             require_tools()
 

@@ -7,6 +7,7 @@ Must not judge.
 from __future__ import annotations
 
 import threading
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -38,6 +39,7 @@ from .readiness import wait_until_serving
 
 MAX_RECORDED_EXITS = 300
 STATE_POLL_INTERVAL_S = 0.02
+AVERAGED_POLLS = 4
 
 
 class ServerStates(ClusterState):
@@ -115,6 +117,7 @@ class ServerTestbed:
         self._has_ended = threading.Event()
         self._host_monitor = HostLagMonitor(None, self.now_ns)
         self._starvation_monitor = StarvationMonitor()
+        self._recent_waits_ns: deque[dict[str, int]] = deque(maxlen=AVERAGED_POLLS)
         self.power = self.conditions = ServerSwitches(machines, self._boards)
         self.cluster_state = ServerStates(self.clock, self._boards)
         self.telemetry = Telemetry(rig.bed, self.now_ns, boards=self.names)
@@ -192,16 +195,27 @@ class ServerTestbed:
             stopped = {board.name for board in boards if board.state == PAUSED}
             # A state is up to one interval old, so the first after a pause does not count.
             unexplained = {name for name in stopped if not self.conditions.is_meant_to_pause(name)}
-            waits_ns: dict[int | str, int] = {
-                f"{board.name} {board.start_count} {thread}": wait_ns
-                for board in boards
-                if self.rig.place.creates_boards  # a Pi has its processors to itself
-                for thread, wait_ns in board.waits_ns.items()
-            }
-            self._starvation_monitor.record_waits(self.now_ns(), waits_ns, unexplained & suspects)
+            self._starvation_monitor.record_waits(self.now_ns(), self._average_waits_ns(), unexplained & suspects)
             suspects = unexplained
             for board in boards:
                 board.keep_alive()
+
+    def _average_waits_ns(self) -> dict[int | str, int]:
+        """Thread -> its total wait for a processor, averaged over the last polls.
+
+        On a busy machine, one of a server's many threads often waits for a quarter of a second. That explains no
+        stall of a server whose timeouts are seconds, so only starvation that lasts should excuse one.
+        """
+        waits_ns = {
+            f"{board.name} {board.start_count} {thread}": wait_ns
+            for board in self._boards.values()
+            if self.rig.place.creates_boards  # a Pi has its processors to itself
+            for thread, wait_ns in board.waits_ns.items()
+        }
+        self._recent_waits_ns.append(waits_ns)
+        return {
+            thread: sum(poll.get(thread, 0) for poll in self._recent_waits_ns) // AVERAGED_POLLS for thread in waits_ns
+        }
 
     # What the boards say.
 
