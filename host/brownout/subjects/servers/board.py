@@ -50,7 +50,10 @@ class BoardListener(Protocol):
     def on_exit(self, board: ServerBoard, description: str) -> None: ...
 
     def on_power(self, board: ServerBoard) -> None:
-        """Called when the board has booted, before its server starts."""
+        """Called when the board has booted, before it counts as reachable."""
+
+    def on_reachable(self, board: ServerBoard) -> None:
+        """Called after each greeting of its agent, before a server starts."""
 
 
 def iter_messages(stream: AgentStream) -> Iterator[dict[str, Any]]:
@@ -114,16 +117,22 @@ class ServerBoard:
                 self.heard_ns = self._now_ns()
                 if "is_running" in message:
                     connect_network()
-                    self._stream, self.is_reachable = stream, True
-                    if not message["is_running"]:
-                        self._listener.on_power(self)
-                        self.start("power")
+                    self._take_greeting(stream, message["is_running"])
                 else:
                     self._take_message(message)
         finally:
             with self._changed:
                 self._stream, self.is_reachable, self.state, self._restart_s = None, False, DOWN, None
                 self._changed.notify_all()
+
+    def _take_greeting(self, stream: AgentStream, is_running: bool) -> None:
+        """A server that runs has only been out of reach. Otherwise the board has booted."""
+        if not is_running:
+            self._listener.on_power(self)
+        self._stream, self.is_reachable = stream, True
+        self._listener.on_reachable(self)
+        if not is_running:
+            self.start("power")
 
     def _take_message(self, message: Mapping[str, Any]) -> None:
         if "output" in message:

@@ -108,12 +108,16 @@ class ServerLinks:
     def apply(self, rules: Sequence[LinkRule]) -> None:
         self._renewer.start()
         self._rules |= {rule.id: rule for rule in rules}
-        run_for_each(partial(self._use_target, self._update_rules), self._machines)
+        run_for_each(self.update, self._machines)
 
     def clear(self, ids: Sequence[str] | None = None) -> None:
         for rule_id in list(self._rules) if ids is None else ids:
             self._rules.pop(rule_id, None)
-        run_for_each(partial(self._use_target, self._update_rules), self._machines)
+        run_for_each(self.update, self._machines)
+
+    def update(self, target: str) -> None:
+        """Also for a board that was out of reach while faults began or ended."""
+        self._use_target(self._update_rules, target)
 
     def restore(self, target: str) -> None:
         """After a board has booted, gives it the rules of the faults that still last."""

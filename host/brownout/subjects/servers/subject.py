@@ -100,12 +100,14 @@ class Servers(Subject):
 
     def validate_plan(self, plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
         from ...labs.kinds import lab_kind_for
-        from .namespaces import require_tools
 
+        lab_kind = lab_kind_for(rig)  # which refuses other systems than Linux
         if rig.computers:
             cuts = tuple(fault for fault in plan.faults if fault.kind in CUT_KINDS)  # no other fault needs an outlet
-            lab_kind_for(rig).validate_plan(replace(plan, faults=cuts), trust_switches=trust_switches)
+            lab_kind.validate_plan(replace(plan, faults=cuts), trust_switches=trust_switches)
         else:
+            from .namespaces import require_tools
+
             require_tools()
 
     def choose_session(self, campaign: Campaign, run_campaign: Callable[..., object]) -> Callable[..., BaseSession]:

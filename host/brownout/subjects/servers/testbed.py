@@ -222,6 +222,9 @@ class ServerTestbed:
     def on_power(self, board: ServerBoard) -> None:
         self.link.restore(board.name)
 
+    def on_reachable(self, board: ServerBoard) -> None:
+        self.link.update(board.name)
+
     def on_start(self, board: ServerBoard, cause: str) -> None:
         no_votes = (False, 0, 0, -1, None, -1, None, -1, None, 0, 0)
         events = (
