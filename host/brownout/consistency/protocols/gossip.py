@@ -138,7 +138,7 @@ class GossipModel(ProtocolModel):
         is_small = self.cluster.settings["store_keys"] <= MAX_FILLED_KEYS
         if is_small and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
             examiner.run([self._reuse_room(boards[examiner.seed % len(boards)], examiner.sync_lap_s)])
-        for board in pick_filling_board(examiner, self.cluster.boards):
+        for board in pick_filling_board(examiner, self.cluster.boards, is_costly=not is_small):
             self._overfill_store(examiner, board, len(keys) + len(boards) + len(LONGEST_KEYS))
 
     def _overfill_store(self, examiner: Examiner, board: str, used_key_count: int) -> None:

@@ -14,6 +14,7 @@ MAX_KEY_BYTES, MAX_VALUE_BYTES = 32, 64
 MAX_AMOUNT = 999_999_999
 LIMIT_TURNS = 3  # one in so many brief examinations goes to the limits
 FILLING_TURNS = 7  # the same for filling a table, which costs more
+COSTLY_FILLING_TURNS = 4  # a large table is filled in only one of so many of those
 MAX_COPY_AGE_NS = 300_000_000
 
 
@@ -92,10 +93,11 @@ def pick_limit_board(examiner: Examiner, boards: Sequence[str]) -> list[str]:
     return [] if is_skipped else [boards[turn % len(boards)]]
 
 
-def pick_filling_board(examiner: Examiner, boards: Sequence[str]) -> list[str]:
+def pick_filling_board(examiner: Examiner, boards: Sequence[str], is_costly: bool = False) -> list[str]:
     """The one board whose tables are filled to their limits. Only a search does so: an ESP32 lacks the memory."""
     turn, is_skipped = divmod(examiner.seed + 1, FILLING_TURNS)
-    return [boards[turn % len(boards)]] if examiner.is_brief and not is_skipped else []
+    is_due = examiner.is_brief and not is_skipped and (not is_costly or turn % COSTLY_FILLING_TURNS == 1)
+    return [boards[turn % len(boards)]] if is_due else []
 
 
 def write_over_late_copy(board: str, write: str, read: str, key: str, values: tuple[str, str]) -> Script:
