@@ -21,7 +21,7 @@ from .outage.logged_tracebacks import describe_caveats, find_logged_tracebacks
 
 WRONG = (
     "a board's firmware crashed, even before the campaign began, or reported a flash failure or a lack of memory that "
-    "no fault explains. For example, it may run out of memory during the fault `pressure`, which takes memory away. "
+    "no fault explains. (The fault `pressure` takes memory away, so running out of it then is excused.) "
     "The check is only `unknown` if a board has too little memory for Wi-Fi, or if firmware on an emulated Pico uses "
     "[hardware that is not emulated](../guides/chips.md#what-is-emulated)"
 )

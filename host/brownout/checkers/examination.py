@@ -12,9 +12,10 @@ from .analysis.run import Run
 from .evidence import Findings
 
 WRONG = (
-    "after the last fault, a board did not serve some kind of operation, did not return what the others return, or did "
-    "not regain its right to vote, within `progress_within_s` or `converge_within_s`. Or a restart would have changed a"
-    " simulated board's state, because part of it is not in its journal, or is not read back at a boot"
+    "after the last fault, a board did not serve some kind of operation within `progress_within_s`, did not return "
+    "what the others return within `converge_within_s`, or did not regain its right to vote within the longer of the "
+    "two. Or a restart would have changed a simulated board's state, because part of it is not in its journal, or is "
+    "not read back at a boot"
 )
 FLASH_DAMAGING_KINDS = kinds_where(lambda kind: kind.damages_flash)
 

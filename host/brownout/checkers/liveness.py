@@ -16,8 +16,8 @@ from .evidence import Findings, step
 
 WRONG = (
     "after the last fault had ended, no client operation succeeded within `progress_within_s` of the first attempt, or "
-    "a voter did not fetch the log entries that it had missed. A board can serve gossip writes and local reads without "
-    "the others, so these count as a success only if the campaign sets a data `model`"
+    "a voter did not fetch the log entries that it had missed. A board serves the built-in gossip store's writes and "
+    "reads without the others, so they do not count here, and a run that has no other operations is `not tested`"
 )
 # a board answers these by itself, whatever happens to the others
 SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)

@@ -16,8 +16,9 @@ from .evidence import Findings, operation
 from .voting import may_have_lost_admission_event
 
 WRONG = (
-    "a board that was restored from a backup has a wrong state, or voted before the others readmitted it; or so many "
-    "voters lost their journals that no majority is left (the check lists lost writes)"
+    "the host gave a wiped board a backup of its state (the fault `restore`), and the board then had another state "
+    "than the others at that log position, or voted before they readmitted it; or so many voters lost their journals "
+    "that no majority is left (the check lists lost writes)"
 )
 MAX_LISTED_OPERATIONS = 30  # lost operations in the evidence; the metrics count them all
 
