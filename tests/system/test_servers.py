@@ -86,7 +86,8 @@ def test_etcd_is_valid_on_virtual_boards_without_root(home):
     assert checks["faults"]["detail"].startswith("3 faults applied, proven and healed")
     assert all(checks[name]["tested"] for name in ("linearizability", "durability", "final_values"))
     assert all(row["catch_up"]["store"] and row["unavailable_ms"] for row in document["metrics"]["faults"])
-    assert "page cache" in result.stdout and "page cache" in (folder / "report.html").read_text()
+    report = (folder / "report.html").read_text()
+    assert "page cache" in result.stdout and "page cache" in report and 'href="serial/b1.log"' in report
     assert all("etcdserver" in (folder / "serial" / f"{board}.log").read_text() for board in ("b1", "b2", "b3"))
     assert not list_processes_in(home)
     assert "no two runs of those are the same" in run_brownout("replay", str(folder), code=2).stderr
@@ -113,6 +114,14 @@ def test_stale_reads_agree_eventually_under_other_faults(home):
     _folder, _document, checks = read_verdict(home)
     assert "linearizability" not in checks and checks["final_values"]["tested"]
     assert checks["faults"]["detail"].startswith("5 faults applied, proven and healed")
+
+
+def test_split_is_unproven_if_servers_share_state_another_way(home):
+    (home / "etcd_client.py").write_text(
+        "values = {}\ndef put(_, key, value): values[key] = value\ndef get(_, key): return values.get(key)\n"
+    )
+    result = run_campaign(home, format_campaign(2, SPLIT.replace("for_s = 3", "for_s = 1"), start="sleep 500"))
+    assert (result.returncode, read_verdict(home)[2]["faults"]["verdict"]) == (3, "unknown")
 
 
 @pytest.mark.parametrize(

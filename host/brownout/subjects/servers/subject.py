@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -33,8 +34,8 @@ PROCESS_KINDS = ("reset", "pause")
 LINK_KINDS = ("isolate", "split", "one_way", "loss")
 CHECKS_OF_ONE_COPY = ("durability", "linearizability")  # an eventually consistent store promises neither
 PAGE_CACHE_NOTE = (
-    "a cut on a virtual board is a SIGKILL, which spares the page cache, so a missing fsync goes unnoticed; to test"
-    " that, use `brownout power-cuts`, or Raspberry Pis"
+    "A cut on a virtual board is a SIGKILL, which spares the page cache, so a missing fsync goes unnoticed. To test"
+    " that, use brownout power-cuts, or Raspberry Pis."
 )
 
 
@@ -160,6 +161,20 @@ class Servers(Subject):
         has_cut = any(kind in CUT_KINDS for kind in document["coverage"]["faults"])
         if has_cut and document["rung"] == "virtual":
             document["notes"] = [PAGE_CACHE_NOTE]
+
+    def list_report_sections(self, run: Run, verdict: Mapping[str, Any]) -> list[tuple[str, str]]:
+        if "addresses" not in run.history.manifest:  # the servers did not start
+            return []
+        logs = ", ".join(
+            f'<a href="serial/{escape(board)}.log">{escape(board)}</a> ({escape(address)})'
+            for board, address in run.history.manifest["addresses"].items()
+        )
+        html = (
+            f"<p>Each board ran <code>{escape(self.server.start)}</code>. Their output: {logs}.</p>"
+            f'<p>The client was <code>{escape(self.server.client)}</code>. <a href="clients.log">Its exceptions</a>'
+            " count as requests without an answer.</p>"
+        )
+        return [("Servers", html)]
 
 
 SUBJECT = Servers
