@@ -7,17 +7,17 @@ from __future__ import annotations
 
 from itertools import pairwise, product
 
-from ..history.types import Check
+from ..history.types import BoardEvent, Check
 from .analysis.gossip_spread import SpreadMeter
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
 from .convergence import check_convergence, check_every_stretch, check_spread_deadline, pair_bound_ns, recorded_until_ns
 from .evidence import Findings, deadline, step
-from .gossip_store import GossipItem, gossip_digests, iter_board_updates, reconstruct_store
+from .gossip_store import UPDATE_KINDS, GossipItem, gossip_digests, iter_board_updates, reconstruct_store
 
 WRONG = (
-    "in the gossip store, a deleted key came back, a key reverted to an older value, or the boards did not converge "
-    "within `converge_within_s`"
+    "in the gossip store, a deleted key came back, a key reverted to an older value, a board took more keys than "
+    "`store_keys` allows, or the boards did not converge within `converge_within_s`"
 )
 MERGE_KINDS = frozenset(("merged",))
 MIN_MISSED_UPDATES = 8  # fewer may all have been replaced on their way
@@ -39,6 +39,8 @@ def check(run: Run) -> Check:
     if not findings.invalid and run.has_examination and run.store is not None and _fits_in_store(run):
         check_every_stretch(run, findings, run.store)
         _check_boards_listen(run, findings, run.store)
+    if run.has_examination and run.piece.is_whole:
+        _check_store_limit(run.whole, findings)
     converged_after_s = findings.metrics.get("converged_after_s")
     if converged_after_s is None or not changes:
         return findings.not_tested("nothing was gossiped")
@@ -80,10 +82,33 @@ def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> No
                     return
 
 
+def _check_store_limit(run: Run, findings: Findings) -> None:
+    """Checks that no board takes a client's new key beyond `store_keys`. Deleted keys count until it forgets them."""
+    store_keys = _find_store_keys(run)
+    first_writes: dict[str, BoardEvent] = {}
+    for event in sorted(run.of(*UPDATE_KINDS), key=run.times.happened_ns):
+        first_writes.setdefault(event.fields["key"], event)
+    if len(first_writes) <= store_keys or run.gapped:
+        return
+    for boot in (boot for boots in run.boots.values() for boot in boots if boot.is_whole and not boot.left_out):
+        held_keys: set[str] = set()
+        for event in boot.of(UPDATE_KINDS):
+            key = event.fields["key"]
+            if event.kind == "written" and event is first_writes[key] and len(held_keys) >= store_keys:
+                detail = f"{boot.board} took the new key {key!r} although it held {len(held_keys)}"
+                findings.wrong(f"{detail}, deleted ones included; `store_keys` is {store_keys}", event)
+                return
+            (held_keys.discard if event.kind == "forgotten" else held_keys.add)(key)
+
+
+def _find_store_keys(run: Run) -> int:
+    store_keys: int = run.manifest.examination["cluster"]["settings"]["store_keys"]
+    return store_keys
+
+
 def _fits_in_store(run: Run) -> bool:
     """Whether the boards have room for all keys that were written. A full store takes no new key from its peers."""
-    store_keys: int = run.manifest.examination["cluster"]["settings"]["store_keys"]
-    return 2 * len({event.fields["key"] for event in run.of("written")}) <= 3 * store_keys
+    return 2 * len({event.fields["key"] for event in run.of("written")}) <= 3 * _find_store_keys(run)
 
 
 def _check_updates_never_regress(run: Run, board: str, findings: Findings) -> int:

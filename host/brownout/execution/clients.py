@@ -107,6 +107,7 @@ class PendingOperation:
     fanout: int = 1  # how many boards each try asks
     sent_s: float = 0.0
     retry_number: int = 0  # of the one retry that is to come
+    ignores_next_reply: bool = False
     was_stuck: bool = False  # a spare client stepped in while it was pending
 
 
@@ -294,6 +295,7 @@ class Workload:
             self._connection.publish(f"{self.topic_prefix}/cmd/{step.board}", copy, qos=0)
         pending = self._start_operation(slot, (spec.name, key, value, expected), [step.board], timeout_s)
         pending.on_done = lambda: on_done(pending.operation)
+        pending.ignores_next_reply = step.loses_first_answer
 
         def send_again() -> None:
             if self._is_pending(pending) and pending.send_count and self._connection is not None:
@@ -707,7 +709,10 @@ class Workload:
         # A board that is cut off from the others still accepts gossip writes, and still says that it is busy.
         if reply.board is not None and reply.status not in ("busy", "refused", "stale"):
             self._silent_boards.record_reply(reply.board, reply[:2], pending is not None and not pending.slot.is_gossip)
-        if pending is not None:
+        if pending is not None and pending.ignores_next_reply and self._connection is not None:
+            pending.ignores_next_reply = False
+            self._connection.publish(f"{self.topic_prefix}/cmd/{pending.operation.board}", pending.message, qos=0)
+        elif pending is not None:
             self._handle_reply(pending, reply)
 
     # The wire format.

@@ -112,5 +112,8 @@ def _with_quiet_time(drawn: Campaign, faulty_s: float, board: str) -> Campaign:
     drawn = replace(drawn, duration_s=round(faulty_s + quiet_s, 3), timing=timing, workload=workload)
     at_s, for_s = round(max(0.0, faulty_s - ABSENCE_BEFORE_QUIET_S), 3), ABSENCE_BEFORE_QUIET_S + ABSENCE_INTO_QUIET_S
     if has_log:  # keep its clients away too: a command that waits in its pool would make it ask the others
+        source, *others = (name for name in _board_names(drawn) if name != board)
+        faults = fault_patterns.outlive_source(board, source, others, at_s + for_s, drawn.duration_s)
+        drawn = replace(drawn, faults=(*drawn.faults, *faults))
         return _with_fault(drawn, FaultSpec("ending", "isolate", at_s, for_s, select=(board,)))
     return _with_fault(drawn, fault_patterns.make_split(_board_names(drawn), at_s, for_s, [board]))

@@ -11,6 +11,7 @@ from random import Random
 
 from ..config.campaign.file import Campaign
 from ..config.faults.kinds import LINK_KINDS
+from ..subjects.protocols.registry import PROTOCOLS, filter_protocols
 from . import fault_patterns
 from .rare_conditions import smallest_board_limits
 
@@ -40,6 +41,11 @@ def with_extremes(
         workload = replace(workload, clients=MAX_CLIENTS) if MOST_CLIENTS in extremes else workload
     if SMALLEST_BOUNDS in extremes:
         drawn = replace(drawn, timing={**drawn.timing, **smallest_board_limits(campaign, drawn.voters)})
+        small_options = {
+            name: {**drawn.options.get(name, {}), **PROTOCOLS[name].small, **campaign.options.get(name, {})}
+            for name in filter_protocols(lambda protocol: protocol.small, campaign.protocols)
+        }
+        drawn = replace(drawn, options={**drawn.options, **small_options})
     if ONE_SIDED_FAULT in extremes and drawn.boards > 1 and set(LINK_KINDS) & set(campaign.kinds):
         names = [f"b{number}" for number in range(1, drawn.boards + 1)]
         at_s = random.uniform(0.0, 0.5) * faulty_s

@@ -17,6 +17,8 @@ ABSENCE_RANGE_S = (0.3, 0.8)
 SHORT_ABSENCE_RANGE_S = (0.2, 0.3)  # short, so that there are many, each ending with a state copy
 BOOT_DURATION_S = 0.45  # the boot time of a simulated board
 CUT_DURATION_S = 0.05  # the length of a power cut
+UNHEARD_S = 0.6
+FIRST_CONTACT_S = 0.5  # enough for one poll of an idle voter, with the timing of a quiet ending
 RESTART_S = 0.7  # from a power cut until the board surely takes messages again
 MAX_CUT_OPERATION = 8  # for `cut_mid_write`: the highest `operation` and, below, the highest `byte`
 MAX_CUT_BYTE = 160
@@ -158,6 +160,28 @@ def held_until_restart(board: str, at_s: float, until_s: float, message_filter: 
         _make_fault("hold", at_s, until_s - at_s, **message_filter, to=(board,)),
         _make_fault("cut", cut_at_s, CUT_DURATION_S, board),
         _make_fault("hold", cut_at_s, until_s - cut_at_s, to=(board,)),
+    ]
+
+
+def lose_last_writes(writer: str, receiver: str, board_names: Sequence[str]) -> list[FaultSpec]:
+    """Lets a board's gossip writes reach nobody, except as rumours to `receiver`, and then wipes its journal."""
+    others, sender = tuple(name for name in board_names if name not in (writer, receiver)), {"from": (writer,)}
+    return [
+        _make_fault("drop", 0.1, UNHEARD_S, to=others, **sender),
+        _make_fault("drop", 0.1, UNHEARD_S, kinds=("repair",), to=(receiver,), **sender),
+        _make_fault("wipe", UNHEARD_S, CUT_DURATION_S, writer),
+    ]
+
+
+def outlive_source(laggard: str, source: str, others: Sequence[str], at_s: float, until_s: float) -> list[FaultSpec]:
+    """A returning board first hears only `source`, which goes out of its reach before it has sent a page of state."""
+    to_laggard = {"to": (laggard,)}
+    return [
+        _make_fault("drop", at_s, FIRST_CONTACT_S, **{"from": tuple(others)}, **to_laggard),
+        _make_fault("drop", at_s, FIRST_CONTACT_S, kinds=("state_page",), **{"from": (source,)}, **to_laggard),
+        make_one_way(
+            (laggard, source), at_s + FIRST_CONTACT_S - 0.02, until_s - at_s - FIRST_CONTACT_S, [laggard], True
+        ),
     ]
 
 

@@ -45,15 +45,7 @@ ONE_LINK_THEME = "one link that is cut, so that probes need helpers"
 LATE_RUMOURS_THEME = "rumours that come after their keys were deleted, and after a restart"
 MIXED_THEME = "a little of everything"
 LONG_RUN_THEMES = frozenset(
-    (
-        SESSIONS_THEME,
-        STATE_COPIES_THEME,
-        JOURNAL_THEME,
-        OPERATORS_THEME,
-        SPLIT_SIDES_THEME,
-        TORN_STEPS_THEME,
-        LATE_RUMOURS_THEME,
-    )
+    (SESSIONS_THEME, STATE_COPIES_THEME, JOURNAL_THEME, OPERATORS_THEME, SPLIT_SIDES_THEME, TORN_STEPS_THEME)
 )  # themes that need longer runs
 # themes whose load suits other themes' faults
 LOAD_THEMES = frozenset((SESSIONS_THEME, RUMOURS_THEME, OPERATORS_THEME, DRAIN_THEME, MIXED_THEME))
@@ -89,6 +81,9 @@ BURST_RUMOURS_PER_S = 1000.0  # so that some writes fall into the same milliseco
 BURST_PERIOD = 3  # in rotations: how often a burst takes the place of RUMOURS_THEME
 ONE_LINK_PERIOD, LATE_RUMOURS_PERIOD = 23, 19  # in seeds: how often these themes take the place of another
 FAST_PROBE_TIMING = {"tick_ms": 10, "probe_period_ms": 150, "probe_timeout_ms": 60}
+BRIDGE_BOARDS = 5
+OCCASIONAL_THEMES = (ONE_LINK_THEME, LATE_RUMOURS_THEME)
+OCCASIONAL_FAULTY_S = 3.2  # how long the faults of those themes go on
 LIGHT_LOAD_PER_S, LATE_RUMOURS_PER_S = 2.0, 40.0
 FORGETTING_S = 0.8  # with FAST_GOSSIP_TIMING, a few boards forget their deleted keys within this time
 MIN_WRAP_S = 2.6  # a shorter run does not write its way round the smallest journal, whatever the load
@@ -150,14 +145,22 @@ def _find_occasional_theme(campaign: Campaign, seed: int) -> str | None:
     return LATE_RUMOURS_THEME if seed % LATE_RUMOURS_PERIOD == 0 and "gossip" in acting else None
 
 
-def _draw_occasional_conditions(drawn: Campaign, faulty_s: float, theme: str, random: Random) -> RareConditions:
+def _draw_occasional_conditions(
+    drawn: Campaign, faulty_s: float, theme: str, has_wipes: bool, random: Random
+) -> RareConditions:
     one, other = (f"b{number}" for number in random.sample(range(1, drawn.boards + 1), 2))
     workload = replace(drawn.workload, operations_per_s=min(LIGHT_LOAD_PER_S, drawn.workload.operations_per_s))
     if theme == ONE_LINK_THEME:
-        fault = fault_patterns.make_one_way((one, other), 0.1, faulty_s - 0.1, [one], is_deaf=True)
-        return RareConditions(workload, FAST_PROBE_TIMING, faults=(fault,))
+        # In a bridge, just one of the three boards that a prober asks can reach its target.
+        bridge = FaultSpec("victim", "split", 0.1, round(faulty_s - 0.1, 3), shape="bridge")
+        one_way = fault_patterns.make_one_way((one, other), 0.1, faulty_s - 0.1, [one], is_deaf=True)
+        return RareConditions(
+            workload, FAST_PROBE_TIMING, faults=(bridge if drawn.boards == BRIDGE_BOARDS else one_way,)
+        )
     # The load ends so early that the boards forget the deleted keys before the restart.
     faults = fault_patterns.held_until_restart(one, 0.1, faulty_s, {"kinds": ("rumour",)})
+    if has_wipes:
+        faults += fault_patterns.lose_last_writes(other, one, [f"b{n}" for n in range(1, drawn.boards + 1)])
     quiet_s = fault_patterns.RESTART_S + FORGETTING_S
     full_s = round(max(0.3, faulty_s - quiet_s), 3)
     workload = replace(workload, rumours_per_s=LATE_RUMOURS_PER_S, deletes=0.5, full_s=full_s, quiet_s=quiet_s)
@@ -168,8 +171,8 @@ def draw_rare_conditions(
     campaign: Campaign, run_campaign: Campaign, faulty_s: float, theme: str, random: Random
 ) -> RareConditions:
     """Draws the theme's conditions. campaign: the original. run_campaign: what the seed has drawn so far."""
-    if theme in (ONE_LINK_THEME, LATE_RUMOURS_THEME):
-        return _draw_occasional_conditions(run_campaign, faulty_s, theme, random)
+    if theme in OCCASIONAL_THEMES:
+        return _draw_occasional_conditions(run_campaign, faulty_s, theme, "wipe" in campaign.kinds, random)
     target_protocol = random.choice([name for name in campaign.protocols if PROTOCOLS[name].handled_messages])
     load_theme = theme
     if theme == LATE_MESSAGES_THEME:

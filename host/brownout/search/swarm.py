@@ -75,6 +75,8 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     extremes_random = Random(f"extremes {campaign.name}:{seed}")
     chosen_extremes = extremes.choose_extremes(extremes_random)
     min_boards = campaign.boards if extremes.MOST_BOARDS in chosen_extremes else endings.min_voter_count(original, seed)
+    if theme.name == rare_conditions.ONE_LINK_THEME:
+        min_boards = min(rare_conditions.BRIDGE_BOARDS, campaign.voters)
     run = _RunGenerator(campaign, Random(f"swarm {campaign.name}:{seed}"), theme, slowdown, min_boards).draw_run()
     if theme.name == rare_conditions.BURST_THEME:
         run = _shorten_to_burst(run)
@@ -181,6 +183,8 @@ class _RunGenerator:
         bounds_s = (MIN_FAULTY_S, MAX_FAULTY_S) if needs_long_run else (MIN_SHORT_FAULTY_S, MAX_SHORT_FAULTY_S)
         min_s, max_s = (min(slowdown * bound_s, campaign.duration_s) for bound_s in bounds_s)
         self.faulty_s = round(random.uniform(min_s, max_s), 3)
+        if theme.name in rare_conditions.OCCASIONAL_THEMES:
+            self.faulty_s = min(rare_conditions.OCCASIONAL_FAULTY_S, campaign.duration_s)
         if campaign.sites is not None:  # boards need this time to switch routes
             self.faulty_s = min(campaign.duration_s, round(self.faulty_s + REROUTE_TIMEOUT_S, 3))
 

@@ -30,6 +30,7 @@ MAX_ACCOUNTS = 64  # per board
 MAX_PREPARED = 16
 MAX_SESSIONS = 32
 MAX_RECENT_TRANSFERS = 64
+CONCURRENT_PAYERS = 5
 EXAMINED_AMOUNT = 17
 START_UP_RESENDS = 16  # in non-blocking mode a board first prepares the log, which may take this many times `resend_ms`
 
@@ -161,8 +162,20 @@ class CommitModel(ProtocolModel):
         send_malformed(examiner, boards[0], "transfer", "account:1x")
         if len(self._accounts) + 3 * len(self.cluster.boards) + 2 <= MAX_ACCOUNTS and not examiner.wiped_boards:
             examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
-        if not examiner.wiped_boards:
-            examiner.run(map(self._fill_shard, pick_filling_board(examiner, self.cluster.boards)))
+        for board in [] if examiner.wiped_boards else pick_filling_board(examiner, self.cluster.boards):
+            if examiner.seed % 2:
+                accounts = list(islice(self._iter_accounts_beside(own_key(board)), MAX_ACCOUNTS + CONCURRENT_PAYERS))
+                payers = range(CONCURRENT_PAYERS)
+                examiner.run(self._pay_into(payer, accounts[payer::CONCURRENT_PAYERS]) for payer in payers)
+            else:
+                examiner.run([self._fill_shard(board)])
+
+    def _pay_into(self, payer: int, accounts: list[str]) -> Script:
+        """Several of these open more accounts than a board keeps. Some are then prepared while the last room goes."""
+        board, source = self.cluster.boards[payer % len(self.cluster.boards)], own_key(f"payer-{payer}")
+        for target in accounts:
+            accepts = has_status("ok", "mismatch", "full")
+            yield Step(board, "transfer", source, f"{target}:1", accepts=accepts, spreads=True)
 
     def _fill_shard(self, board: str) -> Script:
         """Opens more accounts than a board keeps, and for more clients. The first transfer must not count again."""

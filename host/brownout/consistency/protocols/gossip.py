@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from ...history.types import Operation, Outcome
 from .model import Circumstances, Cluster, ProtocolModel, Report, answerer
 from .steps import (
     LONGEST_KEYS,
     LONGEST_VALUES,
+    MAX_CHEAP_KEYS,
     Examiner,
     Script,
     Step,
@@ -21,7 +24,6 @@ from .steps import (
 )
 from .values import EventualRegister
 
-MAX_FILLED_KEYS = 32  # a larger store takes too long to fill in an examination
 TOMBSTONE_LAPS = 6  # one to spread it, one to hear that all have it, and lost messages; each lap has another order
 
 
@@ -135,7 +137,7 @@ class GossipModel(ProtocolModel):
         send_malformed(examiner, boards[0], "write", None)
         if not self._may_be_full(len(keys) + len(self.cluster.boards) + len(LONGEST_KEYS)):
             examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
-        is_small = self.cluster.settings["store_keys"] <= MAX_FILLED_KEYS
+        is_small = self.cluster.settings["store_keys"] <= MAX_CHEAP_KEYS
         if is_small and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
             examiner.run([self._reuse_room(boards[examiner.seed % len(boards)], examiner.sync_lap_s)])
         for board in pick_filling_board(examiner, self.cluster.boards, is_costly=not is_small):
@@ -150,7 +152,10 @@ class GossipModel(ProtocolModel):
         def write_until_full(writer: str) -> Script:
             for number in range(spare_count // len(writers)):
                 key = f"{own_key(writer)}-{number}"
-                write = yield Step(writer, "write", key, "written", accepts=has_status("ok", "full"), spreads=True)
+                step = Step(writer, "write", key, "written", accepts=has_status("ok", "full"), spreads=True)
+                write = yield step
+                if write.status == "full":  # the board must not take the repetition of a refused write for done
+                    write = yield replace(step, loses_first_answer=True)
                 if write.status == "full":
                     return
                 written_keys.append(key)

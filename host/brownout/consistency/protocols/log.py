@@ -16,11 +16,14 @@ from .stakes import STAKE_PREFIX, Stakes
 from .steps import (
     LONGEST_KEYS,
     LONGEST_VALUES,
+    MAX_CHEAP_KEYS,
     MAX_VALUE_BYTES,
     Examiner,
     Script,
     Step,
+    has_status,
     own_key,
+    pick_filling_board,
     pick_limit_board,
     sample,
     send_malformed,
@@ -68,6 +71,22 @@ class StoreModel(ProtocolModel):
         key_count = sum(key != operation.key and one.can_be_set(since_ns) for key, one in self.registers.items())
         is_shared = self.cluster.has_own_protocols
         return key_count + self.reserved_key_count >= self.cluster.settings["store_keys"] or is_shared
+
+    def fill_store(self, examiner: Examiner) -> None:
+        """Writes new keys until the store is full. It has to be, at the latest with as many keys as it may hold."""
+        max_keys, name = self.cluster.settings["store_keys"], self.writes[0]
+
+        def write_until_full(board: str) -> Script:
+            for number in range(max_keys):
+                write = yield Step(board, name, f"{own_key('all')}-{number}", "written", accepts=is_decided)
+                if write.status == "full":
+                    return
+            must = f"refuse a key beyond the {max_keys} of `store_keys`"
+            yield Step(board, name, own_key("more"), "written", accepts=has_status("full"), must=must)
+
+        if not self.cluster.has_own_protocols:
+            boards = pick_filling_board(examiner, self.cluster.boards, is_costly=max_keys > MAX_CHEAP_KEYS)
+            examiner.run(map(write_until_full, boards))
 
 
 class LogModel(StoreModel):
@@ -139,10 +158,13 @@ class LogModel(StoreModel):
             examiner.run([self._stakes.move_stake(sample(examiner, boards))])
             send_malformed(examiner, boards[0], "bond", "1x", "1")
             send_malformed(examiner, boards[0], "put", "0 0", self._stakes.keys[-1])
+            examiner.run(map(self._stakes.try_to_fill_purse, pick_limit_board(examiner, boards)))
         if breakers is not None:
             examiner.run(breakers.trip_and_reset(board, self._values[0]) for board in sample(examiner, boards))
         if hand_overs is not None:
             hand_overs.examine(examiner, self._values[0])
+        elif breakers is None:  # a breaker would take the refusals for failures
+            self.fill_store(examiner)
 
     @property
     def _has_range(self) -> bool:
@@ -221,6 +243,8 @@ class ByzantineModel(StoreModel):
         if not examiner.is_brief:
             examiner.run(self._write_longest(boards[0], number) for number in range(BYZANTINE_POOL // 2))
         examiner.run(map(self._reach_limits, pick_limit_board(examiner, self.cluster.boards)))
+        if self.cluster.settings["store_keys"] <= MAX_CHEAP_KEYS:  # its decisions are too costly for more
+            self.fill_store(examiner)
 
     @staticmethod
     def _write_longest(board: str, number: int) -> Script:

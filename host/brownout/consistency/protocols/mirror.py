@@ -27,7 +27,8 @@ from .values import EventualRegister, Sums, Tally, describe_range, parse_amount,
 READ_BY_WRITE = {"increment": "count", "add": "members", "remove": "members", "assign": "recall"}
 MAX_ELEMENTS = 256  # per set; beyond that, its reads go unjudged
 MAX_ANSWER_BYTES = 64
-LIMIT_ROWS = 6  # what going to the limits adds
+WIDE_ELEMENTS = ("µ" * 20, "ñ" * 20)
+LIMIT_ROWS = 8  # what going to the limits adds
 LARGE_INCREMENTS = 5
 EXAMINED_ROWS = 3  # what the examination of one board adds
 
@@ -230,6 +231,18 @@ class MirrorModel(ProtocolModel):
         send_malformed(examiner, boards[0], "increment", "1x")
         if not self._may_have_rows(self._max_rows - EXAMINED_ROWS * len(self.cluster.boards) - LIMIT_ROWS):
             examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
+        if has_room and pick_limit_board(examiner, boards):
+            self._assign_everywhere_at_once(examiner)
+
+    def _assign_everywhere_at_once(self, examiner: Examiner) -> None:
+        """Some of these assignments get equal timestamps. One of them must still win on all boards."""
+        key = own_key(self.cluster.boards[0])
+
+        def assign(board: str) -> Script:
+            yield Step(board, "assign", key, board, accepts=has_status("ok", "full"), spreads=True)
+
+        examiner.run(map(assign, self.cluster.boards))
+        examiner.read_everywhere([("recall", key)], must_agree=True)
 
     def _reach_limits(self, board: str) -> Script:
         """The longest keys and values must stay apart, and a counter must count beyond 32 bits, in both directions."""
@@ -242,6 +255,9 @@ class MirrorModel(ProtocolModel):
         for key in LONGEST_KEYS:
             for name in ("count", "recall", "members"):
                 yield Step(board, name, key)
+        for element in WIDE_ELEMENTS:  # together they fit into an answer by their letters, but not by their bytes
+            yield Step(board, "add", own_key("wide"), element)
+        yield Step(board, "members", own_key("wide"))
         total = str(LARGE_INCREMENTS * MAX_AMOUNT)
         yield Step(
             neighbour, "count", LONGEST_KEYS[0], accepts=lambda read: read.result == total, must=must, spreads=True

@@ -132,3 +132,10 @@ class Stakes:
             for name in self.operations:
                 yield Step(board, name, str(voter), "1", accepts=accepts)
             yield Step(board, "get", f"{STAKE_PREFIX}{voter}")
+
+    @staticmethod
+    def try_to_fill_purse(board: str) -> Script:
+        """No write of a client may change the registers of the stakes, not even one that expects the right value."""
+        purse = yield Step(board, "get", PURSE_KEY)
+        must = "refuse a `cas` of the purse"
+        yield Step(board, "cas", PURSE_KEY, "900 0", purse.result, has_status("refused", "mismatch"), must)

@@ -13,6 +13,7 @@ Acceptance = Callable[[Operation], bool]
 MAX_KEY_BYTES, MAX_VALUE_BYTES = 32, 64
 MAX_AMOUNT = 999_999_999
 LIMIT_TURNS = 3  # one in so many brief examinations goes to the limits
+MAX_CHEAP_KEYS = 32  # a larger store is costly to fill
 FILLING_TURNS = 7  # the same for filling a table, which costs more
 COSTLY_FILLING_TURNS = 4  # a large table is filled in only one of so many of those
 MAX_COPY_AGE_NS = 300_000_000
@@ -42,6 +43,7 @@ class Step:
     their first requests between the two.
     is_from_new_client: the script goes on as a client that no board has heard of.
     follows_copy_of: the board first gets a late copy of that earlier request, which must change nothing.
+    loses_first_answer: the client ignores the first answer and asks again, so the repetition's answer counts.
     """
 
     board: str
@@ -57,6 +59,7 @@ class Step:
     is_doubled: bool = False
     is_from_new_client: bool = False
     follows_copy_of: Operation | None = None
+    loses_first_answer: bool = False
 
 
 Script = Generator[Step, Operation, None]  # one client's steps; it is sent each accepted answer
@@ -110,8 +113,8 @@ def write_over_late_copy(board: str, write: str, read: str, key: str, values: tu
 
 
 def longest_texts(size: int) -> tuple[str, str]:
-    """Two texts of that many bytes, which differ only in the last. One of their characters takes two bytes."""
-    stem = "exam-µ".ljust(size - 2, ".")
+    """Two texts of that many bytes, which differ only in the last. They hold a separator, and a two-byte letter."""
+    stem = "exam-µ:".ljust(size - 2, ".")
     return f"{stem}1", f"{stem}2"
 
 
