@@ -150,7 +150,7 @@ def check_link_proxy(rig: Rig) -> str:
     if result.exit_code:
         raise RigError(f"{result.stderr.strip()[-200:]}; brownout rig setup --install installs and starts it")
     connected = [board for board, is_connected in json.loads(result.stdout)["connected"].items() if is_connected]
-    return f"logged in: {', '.join(connected) or 'no board'}"
+    return f"logged in: {', '.join(connected)}" if connected else "running; no board is connected to it just now"
 
 
 def check_nftables(rig: Rig) -> str:
