@@ -8,6 +8,7 @@ acknowledged operations above it.
 
 from __future__ import annotations
 
+from ..config.faults.kinds import DAMAGED_FIRST
 from ..history.types import BoardEvent, Check, Operation
 from ..subjects.protocols.operations import LOG_OPERATIONS
 from .analysis.boots import Boot
@@ -20,6 +21,7 @@ WRONG = (
     "than the others at that log position, or voted before they readmitted it; or so many voters lost their journals "
     "that no majority is left (the check lists lost writes)"
 )
+MAX_RESTORE_NS = 30_000_000_000  # how late a refusal may arrive after the end of its fault
 MAX_LISTED_OPERATIONS = 30  # lost operations in the evidence; the metrics count them all
 
 
@@ -30,7 +32,7 @@ def check(run: Run) -> Check:
     for event in restored_events:
         _check_no_vote_before_admission(run, event, findings.in_piece)
     for event in run.of("restore_refused"):
-        if event.fields["reason"].startswith("damaged"):  # the host computes the checksum from what it sends
+        if event.fields["reason"].startswith("damaged") and not _was_offered_damage(run, event):
             findings.in_piece.wrong(f"{event.board} refused a sound backup as {event.fields['reason']}", event)
     if run.piece.is_last:
         _report_lost_majority(run, findings)
@@ -41,6 +43,16 @@ def check(run: Run) -> Check:
     return findings.check(
         f"{lost_journal_count} journals were lost and {restored_count} backups restored; no acknowledged write was lost"
     )
+
+
+def _was_offered_damage(run: Run, refusal: BoardEvent) -> bool:
+    """Whether a fault sent that board a damaged backup on purpose, and the board did not refuse the sound one too."""
+    for outage in run.outages_in(refusal.received_ns - MAX_RESTORE_NS, refusal.received_ns):
+        parameters = run.planned_faults.get(outage.fault, {}).get("parameters", {})
+        if refusal.board in outage.boards and parameters.get("backup") == DAMAGED_FIRST:
+            results = (record.evidence.get(refusal.board) for record in run.fault_records[outage.fault])
+            return not any(isinstance(result, dict) and "damaged" in str(result.get("reason")) for result in results)
+    return False
 
 
 def _check_restored_digests(run: Run, restored_events: list[BoardEvent], findings: Findings) -> None:
