@@ -155,13 +155,15 @@ def test_server_that_exits_fails_crashes(home):
 
 def test_killed_host_leaves_nothing_on_virtual_boards(home):
     with CampaignProcess(home, format_campaign(600, *LASTING_FAULTS), "--rig", "virtual") as run:
-        assert wait_until(lambda: run.count_faults_at_stage("applied") == 2, TIMEOUT_S, 0.1)
+        assert wait_until(lambda: run.count_faults_at_stage("proven") == 2, TIMEOUT_S, 0.1)
         assert len(list_processes_in(home)) > 6
         run.process.kill()
         # A namespace, and the rules in it, end with its last process.
         assert wait_until(lambda: not list_processes_in(home), TIMEOUT_S, 0.1)
-    run_brownout("heal", str(run.run_folder), code=0)
+    assert "data in lab/ removed" in run_brownout("heal", str(run.run_folder), code=0).stdout
     assert not (run.run_folder / "lab").exists()
+    output = run_brownout("check", str(run.run_folder), code=3).stdout
+    assert "not healed during the run" in output and "the run ended before its faults were healed" in output
 
 
 @pytest.mark.needs("sshd", "mosquitto")

@@ -27,6 +27,9 @@ def check(run: Run) -> Check:
     findings = Findings("liveness", run.piece)
     if run.lacks_quorum:
         return findings.not_tested("faults have taken so many voters for good that no progress is due")
+    has_active_fault = any(outage.until_ns is None and not run.is_lasting(outage.fault) for outage in run.outages)
+    if has_active_fault and run.piece.is_last and not run.finished:
+        return findings.not_tested("the run ended before its faults were healed")
     is_healed_early = bool(run.outages) and run.last_heal_ns < run.healed_ns
     if is_healed_early and not run.piece.has_faults_to_come:
         _check_progress(run, findings, run.last_heal_ns)

@@ -64,6 +64,7 @@ class Subject:
     # What its record holds, and how it is judged.
     reports_state = False  # its boards report their boots and what they hold, in the events of Brownout's schema
     why_judged_at_end = ""  # if set, no violation is found during a run, and --stop-at-violation says so
+    may_serve_reads_alone = False  # a `get` may succeed while no write can, so downtime is that of the writes
     lists_every_finding = False  # each finding is an incident of its own, and does not follow from the first
     crashes_show_on_console = False  # a crash is known only by what the board prints
     has_transcript = False  # the lines that each board read and wrote are recorded, for `replay --lines`

@@ -30,6 +30,7 @@ class Request(NamedTuple):
     is_served: bool
     is_refused: bool
     name: str
+    shows_service: bool = True  # false for a read that a board may answer alone: it neither begins nor ends an outage
 
     @property
     def latency(self) -> Duration:
@@ -44,6 +45,8 @@ def find_requests(run: RunIndex, timeline: Timeline) -> dict[str, list[Request]]
     requests: dict[str, list[Request]] = {LOG: [], GOSSIP: []}
     for operation in run.history.operations:
         request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), timeline)
+        if run.subject.may_serve_reads_alone and operation.operation == "get":
+            request = request._replace(shows_service=False)
         requests[GOSSIP if operation.operation in gossip_names else LOG].append(request)
     return {name: sorted(class_requests) for name, class_requests in requests.items()}
 
@@ -70,7 +73,8 @@ class Waits:
     def __init__(self, requests: list[Request]) -> None:
         self.requests = requests
         self._planned_ns = [request.planned_ns for request in requests]
-        self.served_ns = sorted(request.until_ns for request in requests if request.is_served)
+        self._telling_requests = [request for request in requests if request.shows_service]
+        self.served_ns = sorted(request.until_ns for request in self._telling_requests if request.is_served)
         self.outages_ns = list(self._split_at_answers(self._merge_waits()))
         self._outages = IntervalIndex(self.outages_ns, lambda outage: outage)
 
@@ -96,7 +100,7 @@ class Waits:
         every pause in the load into an outage, for as long as its client waits.
         """
         periods_ns: list[list[int]] = []
-        for planned_ns, until_ns, is_served, *_ in self.requests:
+        for planned_ns, until_ns, is_served, *_ in self._telling_requests:
             if not is_served and (index := bisect_right(self.served_ns, planned_ns)) < len(self.served_ns):
                 until_ns = min(until_ns, self.served_ns[index])
             if periods_ns and planned_ns <= periods_ns[-1][1]:

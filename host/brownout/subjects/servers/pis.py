@@ -123,7 +123,7 @@ class Pi:
                 gateway.run(["systemctl", "--user", verb, UNIT], timeout_s=START_TIMEOUT_S, check=False)
             gateway.run(["rm", "-rf", "--", self._root, unit_path], timeout_s=START_TIMEOUT_S)
             gateway.run(["systemctl", "--user", "daemon-reload"], timeout_s=START_TIMEOUT_S, check=False)
-            removed.append(f"{gateway.name}: the server stopped, and its service and folder removed")
+            removed.append(f"{gateway.name}: the server stopped, and its service and data removed")
         return removed
 
     def _kill_server(self) -> None:

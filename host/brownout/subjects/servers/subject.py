@@ -42,6 +42,7 @@ PAGE_CACHE_NOTE = (
 class Servers(Subject):
     keys = SERVER_KEYS
     has_examination = True
+    may_serve_reads_alone = True
     firmware_name = "server"
     stores_by_itself = True
     why_not_simulated = "its boards ran servers, which run only in real time"
@@ -134,6 +135,10 @@ class Servers(Subject):
         from .clients import ServerWorkload
 
         return ServerWorkload
+
+    def heal_run(self, rig: Rig, folder: Path) -> list[str]:
+        """The runner removes that folder next."""
+        return ["the servers' data in lab/ removed; their logs stay"] if (folder / "lab").exists() else []
 
     @classmethod
     def heal_rig(cls, rig: Rig) -> list[str]:

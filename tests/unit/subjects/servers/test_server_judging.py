@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from brownout.checkers.analysis.waiting import Request, Waits
 from brownout.history.piece import FOREVER_NS
 from brownout.history.types import Operation, Outcome
 from brownout.subjects.servers.catch_up import MARKER_KEY, MarkerHistory
@@ -41,6 +42,18 @@ def test_catch_up_is_at_most_one_interval_above_the_truth(seed):
     assert healed_ns <= markers.find_caught_up_ns("b1", healed_ns) <= healed_ns + INTERVAL
     too_short = MarkerHistory(operation for operation in operations if operation.invoked_ns + LATENCY < caught_up_ns)
     assert too_short.find_caught_up_ns("b3", healed_ns) == FOREVER_NS
+
+
+@pytest.mark.parametrize(("do_reads_count", "downtime_ms"), [(False, 6005), (True, 100)])
+def test_reads_do_not_hide_a_downtime_of_writes(do_reads_count, downtime_ms):
+    """No write is served from 2 s to 8 s. A read is answered every 100 ms."""
+    requests = []
+    for at_ms in range(0, 10_000, 100):
+        is_served = not 2000 <= at_ms < 8000
+        until_ms = at_ms + (5 if is_served else 5000)
+        requests.append(Request(at_ms * 10**6, until_ms * 10**6, is_served, False, "put"))
+        requests.append(Request(at_ms * 10**6, at_ms * 10**6, True, False, "get", do_reads_count))
+    assert Waits(sorted(requests)).longest_outage(0, 10**10).ms == downtime_ms
 
 
 def problems_after(*answers, consistency="eventual", boards=BOARDS):
