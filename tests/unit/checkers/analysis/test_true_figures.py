@@ -29,6 +29,7 @@ from brownout.checkers.analysis.run_metrics import analyse_figures
 from brownout.checkers.analysis.run_summary import summarise_run
 from brownout.output.report.formats import render_report
 from brownout.subjects.protocols.skeleton import create_starter_protocol
+from brownout.util.renamed_metrics import FORMER_METRIC_NAMES
 from generated_networks import draw_network_campaign
 from observed_runs import draw_kinds, generate_campaign, observe_run
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
@@ -314,6 +315,8 @@ def test_every_figure_of_a_report_has_a_test(run_folder, tmp_path):
     report = json.loads(render_report(run_folder("demo", tmp_path), "json"))
     true_names = set(iter_number_names(Truth(observe_run(load_campaign("demo"), 1)).figures(2)))
     names = set(iter_number_names({part: report[part] for part in ("metrics", "analysis")}))
+    # A figure also stands under its former name.
+    names = {name for name in names if not any(f".{former}." in name for former in FORMER_METRIC_NAMES.values())}
     untested = {name for name in names - true_names if not re.match("|".join(TESTED_ELSEWHERE), name)}
     assert {name for name in untested if not name.endswith(".uncertain")} == set()
     tests_folder = Path(__file__).parents[2]
