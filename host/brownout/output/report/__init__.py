@@ -101,6 +101,7 @@ def _render_run_report(database: RunDatabase, verdict: dict[str, Any], folder: P
         suspicions=page.sample_rows(figures, ["first_suspicion_ms"]),
         vote_delays=page.sample_rows(figures, VOTE_DELAY_NAMES),
         recovery=metrics.get("recovery", []),
+        has_log=run.has_log,
         spreads=page.gossip_spread_rows(verdict),
         latencies=page.latency_rows(verdict),
         anomalies=metrics.get("anomalies", {}),
