@@ -12,7 +12,7 @@ from nor_journal import NorJournal
 from thoroughness import quick_or_long
 
 # What the check says of each promise on the page, in their order, when it is broken.
-SAID = "the acknowledged increments; carried out request; hold something else; rows that result from all"
+SAID = "the acknowledged increments; carried out request; but kept it; hold something else; rows that result from all"
 
 SYNC_PERIOD_MS = 1000
 
