@@ -256,7 +256,8 @@ def test_unrecorded_append_is_reported(
     board_transcript: tuple[str, bytes, list[TranscriptItem]], replay: ReplayRunner
 ) -> None:
     name, data, items = board_transcript
-    appends = [item for item in items if item.tag == "A"]
+    # An append may also begin with an erase.
+    appends = [item for item, after in zip(items, items[1:], strict=False) if (item.tag, after.tag) == ("A", "P")]
     item = appends[len(appends) // 2]
     exit_code, lines = replay({name: data[: item.payload_offset - 5] + data[item.payload_offset :]})
     assert exit_code == 1
