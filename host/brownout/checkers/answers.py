@@ -12,7 +12,7 @@ from types import FunctionType
 from typing import Any
 
 from ..consistency.protocols import ProtocolModels
-from ..consistency.protocols.model import Circumstances, Cluster, Report
+from ..consistency.protocols.model import Circumstances, Cluster, Report, ignore_problem
 from ..history.piece import FOREVER_NS, STATE_PREFIX
 from ..history.types import Check, Operation
 from .analysis.circumstances import RunCircumstances
@@ -41,7 +41,9 @@ def _copy_models(models: ProtocolModels, circumstances: Circumstances, report: R
         def persistent_id(self, value: Any) -> int | None:
             if not isinstance(value, Operation | Circumstances | FunctionType):
                 return None
-            shared.append(value if isinstance(value, Operation) else report if callable(value) else circumstances)
+            # The paused models get this piece's report and circumstances. Their other functions stay as they are.
+            own = circumstances if isinstance(value, Circumstances) else value
+            shared.append(report if value is ignore_problem else own)
             return len(shared) - 1
 
     class Reader(pickle.Unpickler):

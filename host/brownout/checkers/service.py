@@ -109,7 +109,8 @@ class _SilenceWatch:
 
         So each such copy shows that the board has not served the one before.
         """
-        if model.cluster.has_repeats or model.is_slow:  # then a copy can have other reasons
+        # A copy can have other reasons, and another board's answer to one does not end the probing.
+        if model.cluster.has_repeats or model.is_slow or model.passes_requests_on:
             return
         for _at_ns, board in operation.repeated:
             is_owed = self._was_owed(model, operation, board, ended_ns, ATTEMPT_NS)

@@ -241,3 +241,11 @@ def test_own_check_runs_at_once_or_is_named_as_waiting(declaration, tmp_path, mo
     assert [entry["check"] for entry in news if entry["type"] == "violation"] == ["mine"] * bool(declaration)
     (waiting,) = (entry["waiting_checks"] for entry in news if entry["type"] == "fault")
     assert waiting == ["examination", "liveness", *["check_mine.py"] * (not declaration)]
+
+
+def test_probes_that_another_board_answers_are_no_silence():
+    text = '[campaign]\nname = "ordinary"\nduration_s = 45\nprotocols = ["commit"]\nvoters = 5\n'
+    text += (
+        '[workload]\noperations_per_s = 2.5\n[[fault]]\nkind = "link_flap"\nat_s = 23.61\nfor_s = 5\nselect = "one"\n'
+    )
+    assert run_on_sim(parse_campaign_text(text), 317, traced=False).verdict == "valid"

@@ -84,6 +84,10 @@ class Circumstances:
         return ()
 
 
+def ignore_problem(_problem: WorkloadProblem) -> None:
+    """Stands in for the report of a model that is paused."""
+
+
 def answerer(operation: Operation) -> str:
     return operation.answered or operation.board
 
@@ -148,7 +152,7 @@ class ProtocolModel:
 
     def pause_at(self, at_ns: int) -> None:
         self._advance_to(at_ns)
-        self.circumstances, self._report = Circumstances(), lambda _problem: None
+        self.circumstances, self._report = Circumstances(), ignore_problem
 
     def _advance_to(self, at_ns: int) -> None:
         self.now_ns = at_ns

@@ -16,7 +16,7 @@ from brownout.subjects.protocols.operations import LOG_OPERATIONS
 from long_campaigns import cut_at_random, look_out
 from patched_firmware import copy_firmware_with_bug
 
-QUICK_BUGS = ("cas-on-absent",)
+QUICK_BUGS = ("cas-on-absent", "commit-presumed", "mirror-one-row-a-counter")
 NOTICE_S = 20  # a violation that is this old when the campaign ends has been announced
 
 
