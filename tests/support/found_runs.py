@@ -1,4 +1,4 @@
-"""Records a run that shows a known bug. It is the first failing seed of the search, followed by a minute of light load.
+"""Records a run that shows a known bug. It is the first failing seed of the search, followed by a time of light load.
 
 Run it as a script, with the modified firmware on the path: found_runs.py NAME FOLDER.
 """
