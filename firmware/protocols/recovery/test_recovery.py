@@ -10,7 +10,7 @@ from sim_runner import parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 
 # What the check says of each promise on the page, in their order, when it is broken.
-SAID = "before the log has admitted it; a state that differs from; vanished; acknowledged operations are lost"
+SAID = "before the log has admitted it; a state that differs from; vanished; acknowledged operations are"
 
 PROTOCOLS = ["membership", "gossip", "vote", "recovery"]
 WRITER = 2000

@@ -13,6 +13,7 @@ from brownout.checkers.analysis.run import Run
 from brownout.checkers.convergence import last_boot_digests
 from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Check
+from brownout.util.plurals import format_count
 
 PLACE = 130
 REQUEST_OPERATIONS = ("choose",)
@@ -131,7 +132,7 @@ def _check_all_boards_accepted(run: Run, accepted: dict[str, list[BoardEvent]], 
             if not any(event.board == board and event.boot in boot_numbers for event in accepted[key])
         )
         if missing and not _digest_counts_all_keys(run, board, accepted):
-            description = f"{len(missing)} keys, {missing[0]!r} first"
+            description = f"{format_count(len(missing), 'key')}, {missing[0]!r} first"
             detail = f"{board} has not accepted {description}, {waited_ns / 1e9:.1f} s after"
             findings.overdue(run, cutoff_ns, run.converge_ns, detail, accepted[missing[0]][0])
 

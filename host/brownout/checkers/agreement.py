@@ -17,6 +17,7 @@ from typing import Any
 
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent, Check
+from ..util.plurals import format_count
 from .analysis.boots import Boot
 from .analysis.run import Run
 from .analysis.totals import MAX_RECENT_HEIGHTS, count_heights
@@ -47,7 +48,10 @@ def check(run: Run) -> Check:
     findings.metrics |= {"heights_decided": height_count, "boards_deciding": len(deciding_boards)}
     if not height_count:
         return findings.not_tested("nothing was decided")
-    return findings.check(f"{height_count} log positions (heights), and all boards agree on each")
+    return findings.check(
+        f"{format_count(height_count, 'log position (height)', 'log positions (heights)')},"
+        " and all boards agree on each"
+    )
 
 
 def _with_earlier(run: Run, name: str, events: list[BoardEvent]) -> list[BoardEvent]:

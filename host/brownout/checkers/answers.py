@@ -15,6 +15,7 @@ from ..consistency.protocols import ProtocolModels
 from ..consistency.protocols.model import Circumstances, Cluster, Report, ignore_problem
 from ..history.piece import FOREVER_NS, STATE_PREFIX
 from ..history.types import Check, Operation
+from ..util.plurals import format_count, inflect
 from .analysis.circumstances import RunCircumstances
 from .analysis.run import Run
 from .evidence import Findings
@@ -77,8 +78,11 @@ def check(run: Run) -> Check:
     findings.metrics |= {"answers": counts.total(), "refusals": refusal_count}
     if not counts:
         return findings.not_tested("no client was answered")
-    summary = f"{counts.total()} answers, {refusal_count} of them refusals, all have an explanation"
+    summary = (
+        f"{format_count(counts.total(), 'answer')}, {refusal_count} of them"
+        f" {inflect(refusal_count, 'a refusal', 'refusals')}, all have an explanation"
+    )
     if "gossip" in cluster.models:
         read_count = findings.count("reads_compared", compare_reads_with_events(run.whole, operations, findings))
-        summary += f"; {read_count} gossip reads match the boards' events"
+        summary += f"; {format_count(read_count, 'gossip read matches', 'gossip reads match')} the boards' events"
     return findings.check(summary)

@@ -6,6 +6,7 @@ An operation succeeds only if the first board that was asked answered it.
 from __future__ import annotations
 
 from ..history.types import Check, Operation, Outcome
+from ..util.plurals import format_count
 from .analysis.run import Run
 from .evidence import Findings
 
@@ -29,7 +30,10 @@ def check(run: Run) -> Check:
     unexcused = [operation for operation in failed if not is_excused(operation)]
     success_count = len(operations) - len(failed)
     findings.metrics["share"] = round(success_count / len(operations), 4) if operations else None
-    detail = f"{success_count} of {len(operations)} operations succeeded; {required_fraction * 100:g}% have to"
+    detail = (
+        f"{success_count} of {format_count(len(operations), 'operation')} succeeded;"
+        f" {required_fraction * 100:g}% have to"
+    )
     if len(operations) - len(unexcused) < required_fraction * len(operations):
         findings.wrong(detail, *unexcused)
     elif success_count < required_fraction * len(operations):

@@ -12,6 +12,7 @@ from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads.model import end_time_ns
 from ..history.types import Check
 from ..subjects.programs.protocol import PROGRAM
+from ..util.plurals import format_count, inflect
 from .analysis.divergence import Divergence
 from .analysis.interval_index import subtract_spans
 from .analysis.reported_holdings import HELD_KIND
@@ -40,12 +41,14 @@ def check(run: Run) -> Check:
         reference_board, *matching_boards = (board for board in sorted(digests) if digests[board] == common_digest)
         divergent_boards = [board for board in sorted(digests) if digests[board] != common_digest]
         if not divergent_boards:
-            summaries.append(f"{1 + len(matching_boards)} boards hold the same {state_label}")
+            summaries.append(
+                f"{format_count(1 + len(matching_boards), 'board holds', 'boards hold')} the same {state_label}"
+            )
             if final_state["same"]:
                 _check_deadline(run, findings, protocol, state_label)
             continue
         detail = (
-            f"{abbreviate_boards(divergent_boards)} hold{'s' * (len(divergent_boards) == 1)}"
+            f"{abbreviate_boards(divergent_boards)} {inflect(len(divergent_boards), 'holds', 'hold')}"
             f" a different {state_label} from {reference_board}"
         )
         if final_state["same"]:

@@ -14,6 +14,7 @@ from typing import Any
 
 from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS
+from ..util.plurals import format_count
 from .analysis.run import STATUS_NAMES, Run, implied_next_height
 from .evidence import Findings, operation
 from .gossip_store import (
@@ -50,8 +51,9 @@ def check(run: Run) -> Check:
     gossip_count = findings.count("acknowledged_by_gossip", len(gossip_writes))
     if not (log_count or gossip_count):
         return findings.not_tested("no write was acknowledged")
-    summaries = [f"{log_count} acknowledged {'log ' if run.has_log else ''}writes"] if log_count or run.has_log else []
-    summaries += [f"{gossip_count} gossip writes"] if gossip_count or run.has_log else []
+    write_name = "acknowledged log write" if run.has_log else "acknowledged write"
+    summaries = [format_count(log_count, write_name)] if log_count or run.has_log else []
+    summaries += [format_count(gossip_count, "gossip write")] if gossip_count or run.has_log else []
     if lost_count:
         findings.metrics["lost_with_journals"] = lost_count
         loss_text = f"{lost_count} were lost with every journal that had them, which the fault excuses"
@@ -275,19 +277,25 @@ def _report_unmatched_writes(
     highest_number = max([old_number, *update_numbers, *numbers_at_boot])
     last_boot = run.last_boot(board)
     if last_boot is None or (run.piece.is_last and run.is_dark_at_end(board)):
-        findings.open(f"{board} is not running, so it cannot account for {len(unmatched)} acknowledged gossip writes")
+        findings.open(
+            f"{board} is not running, so it cannot account for"
+            f" {format_count(len(unmatched), 'acknowledged gossip write')}"
+        )
         return
     unreported_count = highest_number - old_number - len(update_numbers)
     missing_event_count = last_boot.events[-1].sequence - last_boot.trimmed.last_sequence - len(last_boot.recent_events)
     if unreported_count < len(unmatched) <= unreported_count + missing_event_count:
         findings.open(
-            f"{missing_event_count} events of the last boot of {board} are missing:"
-            f" {len(unmatched)} writes may be in them"
+            f"the last boot of {board} lacks {format_count(missing_event_count, 'event')}:"
+            f" {format_count(len(unmatched), 'write')} may be in them"
         )
     elif len(unmatched) > unreported_count:
         write = unmatched[-1]
         detail = f"{board} acknowledged a {write.operation} of {write.key!r}, and no board ever had it:"
-        detail += f" {len(unmatched)} writes are missing, and lost events can explain only {unreported_count}"
+        detail += (
+            f" {format_count(len(unmatched), 'write is', 'writes are')} missing,"
+            f" and lost events can explain only {unreported_count}"
+        )
         end = {"board": board, "at_s": run.ended_ns / 1e9, "note": "until the end, no board reported that write"}
         findings.wrong(detail, write, last_boot.start, context=[end])
 

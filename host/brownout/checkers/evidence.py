@@ -15,6 +15,7 @@ from typing import Any
 
 from ..history.piece import Piece
 from ..history.types import BoardEvent, Check, FaultRecord, Operation, Verdict
+from ..util.plurals import format_count
 from .analysis.own_metrics import Measure, make_measure, make_series
 from .analysis.run import Run
 
@@ -205,7 +206,7 @@ class Findings:
         """
         times = self.count("unseen", times)
         if times and not judged and self._piece.is_last:
-            count_text = f"{times} time{'' if times == 1 else 's'}"
+            count_text = format_count(times, "time")
             self.open(
                 f"{what} {count_text}, but no case can be judged:"
                 " the host was too slow, or boards lost power unexpectedly"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from ..config.faults.kinds import kinds_where
 from ..history.types import CLOSING, EXAMINATION_KEY, FORGOTTEN_KEY, Check, Operation
+from ..util.plurals import format_count
 from .analysis.run import Run
 from .evidence import Findings
 
@@ -45,7 +46,10 @@ def check(run: Run) -> Check:
     findings.metrics |= {"requests": len(operations), "boards": board_count, "kinds": kind_count}
     if not operations:
         return findings.not_tested("the boards have no operations that it knows")
-    summary = f"in the end {board_count} of {len(run.boards)} boards served {kind_count} kinds of operation"
+    summary = (
+        f"in the end {board_count} of {format_count(len(run.boards), 'board')} served"
+        f" {format_count(kind_count, 'kind')} of operation"
+    )
     if record["leader_only"]:
         summary += f"; only one board at a time served {', '.join(record['leader_only'])}, as a leader would"
     return findings.check(summary)

@@ -14,6 +14,7 @@ from typing import Any
 from ..history.absences import ABSENCES_KEY
 from ..history.piece import STATE_PREFIX
 from ..history.types import Check
+from ..util.plurals import format_count, inflect
 from .analysis.board_lives import NEVER_NS
 from .analysis.interval_index import duration_excluding_ns
 from .analysis.mishaps import STALL_KINDS, Mishap, MishapKind
@@ -122,7 +123,11 @@ def _find_shortfalls(run: Run, unjudged: Sequence[UnjudgedFault]) -> list[Findin
     if len(unjudged) > allowed_count:
         if unjudged_percent(run):
             shortfalls.append(
-                (f"the campaign allows {allowed_count} unjudged faults, and there are {len(unjudged)}", ())
+                (
+                    f"the campaign allows {format_count(allowed_count, 'unjudged fault')},"
+                    f" and there {inflect(len(unjudged), 'is', 'are')} {len(unjudged)}",
+                    (),
+                )
             )
         shortfalls += (reason for fault in unjudged for reason in fault.reasons)
     lost_boards = find_lost_boards(run)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from ..history.types import BoardEvent, Check
+from ..util.plurals import format_count
 from . import durability, register
 from .analysis.run import Run
 from .evidence import Findings
@@ -48,7 +49,7 @@ def agree(run: Run, event: str, *, by: str, on: str = "") -> Check:
                 break
     if not first_by_key:
         findings.open(f"no board reported {event}")
-    return findings.check(f"{len(first_by_key)} reports of {event}, and all boards agree")
+    return findings.check(f"{format_count(len(first_by_key), 'report')} of {event}, and all boards agree")
 
 
 def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:

@@ -11,6 +11,7 @@ from functools import cache
 from ..consistency.workloads import operation_definition
 from ..history.types import Check, Operation, Outcome
 from ..subjects.protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
+from ..util.plurals import format_count
 from .analysis.run import Run, implied_next_height
 from .evidence import Findings, step
 
@@ -88,7 +89,10 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
     first_tried_ns = min(operation.invoked_ns for operation in operations_after_heal)
     waited_ns = run.ended_ns - first_tried_ns
     if not decided_operations:
-        detail = f"none of {tried_count} operations after the last heal succeeded, in {waited_ns / 1e9:.1f} s"
+        detail = (
+            f"none of {format_count(tried_count, 'operation')} after the last heal succeeded,"
+            f" in {waited_ns / 1e9:.1f} s"
+        )
         findings.overdue(run, first_tried_ns, run.progress_ns, detail, *operations_after_heal[:8])
         return
     first_decided = min(decided_operations, key=lambda operation: operation.finished_ns or 0)

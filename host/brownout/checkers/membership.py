@@ -16,6 +16,7 @@ from brownout_node.core import schema
 from ..config.faults.kinds import kinds_where
 from ..execution.cluster_state import probe_periods
 from ..history.types import BoardEvent, Check, FaultStage
+from ..util.plurals import format_count, inflect
 from . import wrong_views
 from .analysis.boots import Outage
 from .analysis.distribution import Duration
@@ -58,7 +59,8 @@ def check(run: Run) -> Check:
     checked_count = findings.metrics["outages_checked"]
     detection_summary = "no outage was long enough to require detection"
     if checked_count:
-        detection_summary = f"{checked_count} outages (counted once per observer) were detected before they ended"
+        detection = inflect(checked_count, "was detected before it ended", "were detected before they ended")
+        detection_summary = f"{format_count(checked_count, 'outage')} (counted once per observer) {detection}"
     elif findings.metrics["outages_unseen"]:
         detection_summary = "the host was too slow to tell whether outages were detected"
     return findings.check(f"{accuracy_summary}; {detection_summary}")

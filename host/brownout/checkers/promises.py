@@ -17,6 +17,7 @@ from brownout_node.core import schema
 from ..config.faults.kinds import JOURNAL_LOST, OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where
 from ..history.types import BoardEvent, Check, FaultRecord, FaultStage, Operation
 from ..subjects.protocols.operations import LOG_OPERATIONS
+from ..util.plurals import format_count
 from .analysis.boots import Boot
 from .analysis.interval_index import RunningMaximum
 from .analysis.run import HEIGHT_KINDS, JOURNAL_FAULT_KINDS, VOTE_KINDS, Run, implied_next_height
@@ -98,9 +99,7 @@ def check(run: Run) -> Check:
     findings.count("answers_held", _check_answers_survive_reboot(run, findings) if run.has_log else 0)
     if not reboot_count:
         return findings.not_tested("no board restarted with its journal")
-    return findings.check(
-        f"{reboot_count} reboot{'' if reboot_count == 1 else 's'}, no board forgot a promise that it had made"
-    )
+    return findings.check(f"{format_count(reboot_count, 'reboot')}, no board forgot a promise that it had made")
 
 
 def _check_journal_loss_explained(run: Run, boot: Boot, findings: Findings) -> None:

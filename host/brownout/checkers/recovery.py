@@ -11,6 +11,7 @@ from __future__ import annotations
 from ..config.faults.kinds import DAMAGED_FIRST
 from ..history.types import BoardEvent, Check, Operation
 from ..subjects.protocols.operations import LOG_OPERATIONS
+from ..util.plurals import format_count
 from .analysis.boots import Boot
 from .analysis.run import VOTE_KINDS, Run
 from .evidence import Findings, operation
@@ -41,7 +42,8 @@ def check(run: Run) -> Check:
     if not lost_journal_count and not restored_count:
         return findings.not_tested("no journal was lost")
     return findings.check(
-        f"{lost_journal_count} journals were lost and {restored_count} backups restored; no acknowledged write was lost"
+        f"{format_count(lost_journal_count, 'journal was', 'journals were')} lost and"
+        f" {format_count(restored_count, 'backup')} restored; no acknowledged write was lost"
     )
 
 
@@ -137,7 +139,10 @@ def _report_lost_majority(run: Run, findings: Findings) -> None:
             f"{lost_writes[0].operation} {lost_writes[0].key} = {lost_writes[0].value!r}"
             f" at height {lost_writes[0].height}"
         )
-        summary += f"; {len(lost_writes)} acknowledged operations are lost, {first_lost_text} first"
+        summary += (
+            f"; {format_count(len(lost_writes), 'acknowledged operation is', 'acknowledged operations are')} lost,"
+            f" {first_lost_text} first"
+        )
     elif height < run.past.next_height:
         del findings.metrics["operations_lost"]  # those of earlier pieces are not known any more
         summary += f"; what was acknowledged from there to height {run.past.next_height - 1} is lost"

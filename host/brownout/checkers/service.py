@@ -21,6 +21,7 @@ from ..consistency.protocols.model import ProtocolModel, answerer
 from ..history.piece import STATE_PREFIX
 from ..history.types import CLOSING, Operation
 from ..subjects.protocols.registry import MAJORITY
+from ..util.plurals import format_count
 from .analysis.link_faults import HOST
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
@@ -136,7 +137,7 @@ class _SilenceWatch:
         drops = self._drops[model.name] = (*recent[1 - MIN_UNANSWERED :], operation)
         if is_closing or (len(drops) >= MIN_UNANSWERED and not self._is_load_high(calm_from_ns, ended_ns)):
             self._has_reported = True
-            others = f", and {len(drops) - 1} earlier requests fared the same" * (len(drops) > 1)
+            others = f", and {format_count(len(drops) - 1, 'earlier request')} fared the same" * (len(drops) > 1)
             self._findings.wrong(
                 f"{board} left {operation.operation} of {operation.key!r} unanswered while no fault touched any board"
                 f" or link; a second try was answered at once{others}",

@@ -10,6 +10,7 @@ from __future__ import annotations
 from ..config.faults.kinds import kind_named, kinds_where
 from ..config.rig.sites import CABLE, Sites
 from ..history.types import Check
+from ..util.plurals import format_times
 from .analysis.boots import Boot, Outage
 from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS
@@ -56,12 +57,12 @@ def check(run: Run) -> Check:
     findings.unseen(
         unobserved_count if run.timeline.has_doubts else 0, checked_count, "a board's route to its broker failed"
     )
-    skipped_text = f"; {skipped_count} times another fault also affected the board" if skipped_count else ""
+    skipped_text = f"; {format_times(skipped_count)} another fault also affected the board" if skipped_count else ""
     if not checked_count:
         return findings.not_tested(f"no board with a second route lost its first{skipped_text}")
     recovery_text = f"it was back within {timeout_ns / 1e9:g} s"
     return findings.check(
-        f"{checked_count} times a board lost its route to the broker, and {recovery_text}{skipped_text}"
+        f"{format_times(checked_count)} a board lost its route to the broker, and {recovery_text}{skipped_text}"
     )
 
 

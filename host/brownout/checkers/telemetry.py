@@ -18,6 +18,7 @@ from ..history.consoles.notices import UNPLUGGED
 from ..history.events import decode_omitted_events
 from ..history.types import BOOT_SERIES_GAP, BoardEvent, Check, Gap, Outcome
 from ..subjects.protocols.registry import PROTOCOLS
+from ..util.plurals import format_count, inflect
 from .analysis.boots import Boot
 from .analysis.run import Run
 from .analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
@@ -50,7 +51,11 @@ def check(run: Run) -> Check:
         findings.open(f"the run's folder is damaged: {line}")
     _measure_host_load(run, findings)
     lost_count = _report_event_gaps(run, findings)
-    gap_note = f"; {lost_count} events were lost in mishaps, whose time is not judged" if lost_count else ""
+    gap_note = (
+        f"; {format_count(lost_count, 'event was', 'events were')} lost in mishaps, whose time is not judged"
+        if lost_count
+        else ""
+    )
     gap_note += _report_console_gaps(run, findings)
     _report_incomplete_boots(run, findings)
     _check_operation_count(run, findings)
@@ -58,7 +63,8 @@ def check(run: Run) -> Check:
     boot_count = findings.count("boots", len(run.boots_in_piece))
     operations_text = f"; {findings.metrics['operations_done']} operations done" if run.subject.has_clients else ""
     result = findings.check(
-        f"{event_count} events from {boot_count} boots{'' if gap_note else ', with no gaps'}{operations_text}"
+        f"{format_count(event_count, 'event')} from"
+        f" {format_count(boot_count, 'boot')}{'' if gap_note else ', with no gaps'}{operations_text}"
     )
     return replace(
         result,
@@ -86,7 +92,10 @@ def _report_console_gaps(run: Run, findings: Findings) -> str:
         else ""
     )
     if log_only_count := sum(event.fields["lines"] for event in run.of("unkept")):
-        log_only_text = f"{log_only_count} console lines came too fast to be kept as events, and are only in serial/"
+        log_only_text = (
+            f"{format_count(log_only_count, 'console line')} came too fast to be kept as events,"
+            f" and {inflect(log_only_count, 'is', 'are')} only in serial/"
+        )
         if run.history.plan.get("checker"):
             findings.open(f"{log_only_text}, where the campaign's own checker does not see them")
         else:
@@ -117,7 +126,10 @@ def _describe_malformed_events(run: Run, findings: Findings) -> str:
     if not malformed:
         return ""
     findings.metrics["malformed"] = malformed["count"]
-    return f"; {malformed['count']} malformed events were refused, first {malformed['first'][0]}"
+    return (
+        f"; {format_count(malformed['count'], 'malformed event was', 'malformed events were')} refused,"
+        f" first {malformed['first'][0]}"
+    )
 
 
 def _describe_lost_frames(run: Run, findings: Findings) -> str:
@@ -303,4 +315,7 @@ def _check_operation_count(run: Run, findings: Findings) -> None:
     min_count = int(run.limits.operations_at_least)
     has_no_operations = all(name in PROTOCOLS and not PROTOCOLS[name].operations for name in run.protocols)
     if done_count < min_count and not has_no_operations and run.piece.is_last:
-        findings.open(f"only {done_count} operations were done, fewer than {min_count}: the run is too short to judge")
+        findings.open(
+            f"only {format_count(done_count, 'operation was', 'operations were')} done, fewer than {min_count}:"
+            " the run is too short to judge"
+        )

@@ -11,6 +11,7 @@ from brownout_node.core import schema
 from ..config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where
 from ..history.types import BoardEvent, Check, FaultStage
 from ..subjects.protocols.registry import filter_protocols
+from ..util.plurals import format_count
 from . import voting_steps
 from .analysis.boots import Boot
 from .analysis.run import VOTE_KINDS, Run, implied_next_height
@@ -35,7 +36,10 @@ def check(run: Run) -> Check:
     recounted_count = findings.count("decisions_recounted", recounted_count)
     if not vote_count:
         return findings.not_tested("no board voted")
-    return findings.check(f"{vote_count} votes followed the rules, {recounted_count} majorities verified")
+    return findings.check(
+        f"{format_count(vote_count, 'vote')} followed the rules,"
+        f" {format_count(recounted_count, 'majority', 'majorities')} verified"
+    )
 
 
 # The right to vote.

@@ -13,6 +13,7 @@ from ..consistency.workloads import MODELS
 from ..consistency.workloads.model import STRONG, WorkloadModel, end_time_ns, ok_operations, reads_after_last_write
 from ..execution.survivors import doubt_lost_answers
 from ..history.types import Check, History, Operation
+from ..util.plurals import format_count
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
 from .evidence import Findings
@@ -54,7 +55,9 @@ def check(run: Run) -> Check:
     findings.metrics["answers"] = len(answers)
     if not answers:
         return findings.not_tested("no operation was answered")
-    return findings.check(f"{len(answers)} answers are consistent with the model {model.name}")
+    return findings.check(
+        f"{format_count(len(answers), 'answer is', 'answers are')} consistent with the model {model.name}"
+    )
 
 
 def _check_every_stretch(run: Run, model: WorkloadModel, operations: Sequence[Operation], findings: Findings) -> None:

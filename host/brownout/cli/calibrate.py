@@ -10,6 +10,7 @@ import click
 
 from ..errors import require_writable_file
 from ..util.earlier_files import write_and_keep_earlier
+from ..util.plurals import format_count
 from .common import PATH, json_option, plain_option, rig_option, run_argument
 from .firmware import firmware_option, import_firmware
 from .printing import format_shell_command, print_result, rich_console
@@ -72,7 +73,7 @@ def _print_calibration(calibration: CalibrationResult, file: Path, campaign: str
         console.print(line + ("" if comparison.fitted_to else "  too few samples to fit"))
     console.print(f"before    {_format_sim_timing(calibration.before)}")
     console.print(f"after     {_format_sim_timing(calibration.after)}")
-    console.print(f"written   {file}, after {calibration.tries} simulations")
+    console.print(f"written   {file}, after {format_count(calibration.tries, 'simulation')}")
     console.print(f"use it    {format_shell_command('run', campaign, '--rig', file)}")
 
 

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ..util.plurals import inflect
 from .common import complete_campaigns, json_option, rig_option, warn_of_ineffective_settings
 from .printing import print_json, print_result, rich_console
 
@@ -39,7 +40,8 @@ def list_campaigns(as_json: bool, rig_name: str = "") -> None:
     summaries = [_campaign_summary(entry) for entry in campaigns]
     if not rig_name:
         rows = [
-            f"{entry.name:{name_width}} {entry.boards:3} boards {entry.duration_s:5g} s  {entry.description}"
+            f"{entry.name:{name_width}} {entry.boards:3} {inflect(entry.boards, 'board'):6} {entry.duration_s:5g} s "
+            f" {entry.description}"
             for entry in campaigns
         ]
         print_result(as_json, summaries, rows)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ..util.plurals import format_count
 from ..util.terminal_escape import escape_for_terminal
 from .common import ALL_CHECKS_META_KEY, PLAIN_META_KEY
 from .printing import align_columns, rich_console, styled_text
@@ -124,7 +125,7 @@ def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
     for count in range(min(len(story.steps), max_lines), 0, -1):
         lines = [*headline, *_list_steps(story, select_steps(story.steps, count), layout)]
         if count < len(story.steps):
-            lines.append((f"  and {len(story.steps) - count} more steps, in the report", "dim"))
+            lines.append((f"  and {format_count(len(story.steps) - count, 'more step')}, in the report", "dim"))
         if len(lines) <= max_lines or count <= 2:
             return lines
     return headline
@@ -179,13 +180,13 @@ def _fold_checks(document: Document, story: Story | None, layout: Layout) -> lis
     if names["unknown"] and (story or len(names["unknown"]) > MAX_UNKNOWNS_SHOWN):
         parts.append(f"{_join_names(names['unknown'])} could not tell")
     count, other = len(names["valid"]), "" if document["verdict"] == "valid" else "other "
-    parts.append(f"{count} {other}check holds" if count == 1 else f"{count} {other}checks hold")
+    parts.append(format_count(count, f"{other}check holds", f"{other}checks hold"))
     if names[NOT_TESTED]:
         parts.append(f"{len(names[NOT_TESTED]) if story else _join_names(names[NOT_TESTED])} had nothing to test")
     if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
-        parts.append(f"{count} anomal{'y' if count == 1 else 'ies'}")
+        parts.append(format_count(count, "anomaly", "anomalies"))
     if count := sum(check.get("metrics", {}).get("lost_frames", 0) for check in document["checks"]):
-        parts.append(f"serial cables lost {count} frame{'s' * (count > 1)}")
+        parts.append(f"serial cables lost {format_count(count, 'frame')}")
     return layout.wrap("", f"{'; '.join(parts)} (--all-checks lists them)")
 
 
@@ -249,7 +250,9 @@ def _describe_figures(document: Document, layout: Layout, max_faults: int) -> li
         lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
     if (omitted_count := len(faults.rows) - max_faults) > 0:
         lines += layout.wrap(
-            "", f"these are the worst faults; {omitted_count} more are in faults.csv, beside the report"
+            "",
+            f"these are the worst faults; {format_count(omitted_count, 'more is', 'more are')} in faults.csv,"
+            " beside the report",
         )
     if note := convergence.explain_marks(text for text, _style in lines):
         lines += layout.wrap("", note, "dim")
@@ -319,4 +322,4 @@ def _print_each_check(document: Document) -> None:
     for anomaly in anomalies.get("found", ())[:MAX_ANOMALIES_SHOWN]:
         print_row("anomaly", "yellow", anomaly["board"], f"{anomaly['kind']}: {anomaly['detail']}")
     if (omitted_count := anomalies.get("count", 0) - MAX_ANOMALIES_SHOWN) > 0:
-        console.print(f"           and {omitted_count} more anomalies; see the report")
+        console.print(f"           and {format_count(omitted_count, 'more anomaly', 'more anomalies')}; see the report")

@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from ..util.earlier_files import keep_foreign_text
+from ..util.plurals import format_count
 from ..util.renamed_metrics import former_metric_name
 from .common import PATH, json_option
 from .printing import align_columns, echo_line, print_result
@@ -175,7 +176,9 @@ def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lin
         lines += ["", *align_columns([table.header, *table.rows])]
     if hidden_count := len(document["metrics"]) - len(rows):
         moved_count = sum(row["moved"] for row in document["metrics"]) - sum(row["moved"] for row in rows)
-        lines.append(f"{hidden_count} more rows, {moved_count or 'none'} of them significant; --all prints them")
+        lines.append(
+            f"{format_count(hidden_count, 'more row')}, {moved_count or 'none'} of them significant; --all prints them"
+        )
     lines += [MARKS_NOTE] if any(map(_is_marked, rows)) else []
     for line in (*lines, *last_lines):
         echo_line(line)

@@ -12,6 +12,7 @@ import click
 from click.core import ParameterSource
 
 from ..errors import UsageError
+from ..util.plurals import format_count
 from .common import (
     NEW_FILE,
     all_checks_option,
@@ -208,8 +209,8 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
         console.print(f"seeds in which each kind of fault did something: {effective_faults}")
     seeds_per_s = result.tried / result.seconds if result.seconds else 0.0
     console.print(
-        f"{result.tried} seed{'s' * (result.tried != 1)} of {result.campaign}:"
-        f" {len(result.violations)} violation{'s' * (len(result.violations) != 1)},"
+        f"{format_count(result.tried, 'seed')} of {result.campaign}:"
+        f" {format_count(len(result.violations), 'violation')},"
         f" {len(result.unknown)} unknown, "
         f"in {result.seconds:.1f} s ({seeds_per_s:.1f} a second); ended by: {result.ended}"
     )

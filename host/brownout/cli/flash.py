@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ..util.plurals import format_count
 from .common import (
     force_option,
     json_option,
@@ -86,7 +87,7 @@ def flash(
 def _format_flash_result(result: FlashResult, is_uninstall: bool) -> str:
     if is_uninstall:
         return f"{', '.join(result.given_back) or 'no file'} restored, {len(result.removed)} of brownout's removed"
-    written_text = f"{len(result.written)} files written" if result.written else "nothing to write"
+    written_text = f"{format_count(len(result.written), 'file')} written" if result.written else "nothing to write"
     extra_text = f", {len(result.removed)} removed" if result.removed else ""
     extra_text += ", new journal" if result.genesis else ""
     return f"{written_text}, {result.unchanged} unchanged{extra_text}, {result.duration_s:.2f} s; {result.version}"

@@ -16,6 +16,7 @@ from ..power_cuts.result import (
     format_stack,
 )
 from ..power_cuts.target import ENDING_KINDS, ERASE, FLASH, FORGOTTEN, WRITE
+from ..util.plurals import inflect
 from .printing import rich_console, styled_text
 
 LABEL_WIDTH = 9
@@ -91,10 +92,11 @@ def _quote_lines(lines: tuple[str, ...]) -> str:
 def _describe_coverage(result: PowerCutResult) -> str:
     counts = Counter({WRITE: 0, ERASE: 0} if result.storage == FLASH else {WRITE: 0})
     counts.update(operation.kind for operation in result.timeline)
-    parts = [f"{count:,} {kind}{'' if count == 1 else 's'}" for kind, count in counts.items()]
+    parts = [f"{count:,} {inflect(count, kind)}" for kind, count in counts.items()]
     operations_text = f"{', '.join(parts[:-1])} and {parts[-1]}" if len(parts) > 1 else parts[0]
     seconds_text = f"{result.seconds:.{1 if result.seconds < 10 else 0}f} s"
     sampling_text = f" ({describe_sampling(result)})" if result.states else ""
     return (
-        f"{result.states_tried:,} of {result.states:,} states, from {operations_text}{sampling_text}, in {seconds_text}"
+        f"{result.states_tried:,} of {result.states:,} {inflect(result.states, 'state')},"
+        f" from {operations_text}{sampling_text}, in {seconds_text}"
     )

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import RigError, UsageError, require_writable_file
+from ..util.plurals import format_count
 from .common import NEW_FILE, PATH, split_names
 from .printing import echo_line, format_shell_command
 
@@ -184,7 +185,7 @@ def new(
     parse_rig(TomlTable(parse_toml(text.encode(), str(path)), str(path)))  # refuses a name that is too long
     write_bytes(path, text.encode(), private=True)
     board_count = len(boards) + len(pis)
-    echo_line(f"written   {path}: {board_count} board{'s' if board_count > 1 else ''}")
+    echo_line(f"written   {path}: {format_count(board_count, 'board')}")
     if bench:
         echo_line(f"next      {format_shell_command('rig', 'setup', '--install', '--rig', path)}")
         return

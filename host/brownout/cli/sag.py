@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ..util.plurals import format_count, format_times, inflect
 from .common import NEW_FILE, complete_campaigns, fixed_rig_option, json_option, parse_positive_duration, plain_option
 from .printing import format_shell_command, print_json, rich_console, styled_text
 from .progress import LiveProgress
@@ -108,13 +109,15 @@ def print_voltage_band(band: VoltageBandSearch, model: str) -> None:
     for row in band.voltage_ranges():
         voltage_range = f"{row.from_v:.2f} to {row.to_v:.2f} V"
         rich_console().print(
-            f"{label:<12} {voltage_range:<16} {row.trials:>4} cycles   {_describe_range_outcome(row)}", highlight=False
+            f"{label:<12} {voltage_range:<16} {row.trials:>4} {inflect(row.trials, 'cycle'):6}  "
+            f" {_describe_range_outcome(row)}",
+            highlight=False,
         )
         label = ""
     reasons = [reason for outcome in band.outcomes for reason in outcome.reset_reasons]
     reset_summary = "no boot gave brown-out as its reason"
     if brownout_count := sum("brown" in reason.lower() for reason in reasons):
-        reset_summary = f"{brownout_count} of {len(reasons)} boots gave brown-out as their reason"
+        reset_summary = f"{brownout_count} of {format_count(len(reasons), 'boot')} gave brown-out as their reason"
     rich_console().print(f"{label:<12} {f'below {band.on_v:.2f} V':<16} {'':>13}off; {reset_summary}", highlight=False)
     if (uncut_trials := band.summarise_uncut_trials()).first_v is not None:
         finding = f"   {band.board} in sags without a power cut: {_describe_range_outcome(uncut_trials)}"
@@ -124,7 +127,7 @@ def print_voltage_band(band: VoltageBandSearch, model: str) -> None:
 def _describe_range_outcome(voltage_range: VoltageRange) -> str:
     if not voltage_range.trials:
         return "not tested"
-    parts: Sequence[str] = [f"forgot `{key}` {count} times" for key, count in voltage_range.forgot.items()]
+    parts: Sequence[str] = [f"forgot `{key}` {format_times(count)}" for key, count in voltage_range.forgot.items()]
     if voltage_range.dead:
-        parts = [*parts, f"did not work again {voltage_range.dead} times"]
+        parts = [*parts, f"did not work again {format_times(voltage_range.dead)}"]
     return f"{', '.join(parts)}, first at {voltage_range.first_v:.2f} V" if parts else "recovers, and loses no data"

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..errors import RigError, UsageError
+from ..util.plurals import format_count, inflect
 from .printing import echo_line, print_json, rich_console
 from .runs import print_run_rows
 
@@ -47,9 +48,10 @@ def run_series(
             print_run_rows(rows)
             not_valid_count = sum(row["verdict"] != "valid" for row in rows)
             summary = (
-                f"{not_valid_count} of {len(rows)} runs are not valid"
+                f"{not_valid_count} of {format_count(len(rows), 'run')} {inflect(not_valid_count, 'is', 'are')} not"
+                " valid"
                 if not_valid_count
-                else f"all {len(rows)} runs are valid"
+                else inflect(len(rows), "the run is valid", f"all {len(rows)} runs are valid")
             )
             rich_console().print(summary)
             rich_console().print(f"page      {write_series_page(rows, summary, folder)}")

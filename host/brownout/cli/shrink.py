@@ -11,6 +11,7 @@ import click
 from ..errors import UsageError, require_writable_file
 from ..util.atomic_write import write_text
 from ..util.earlier_files import write_and_keep_earlier
+from ..util.plurals import format_count
 from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import import_firmware, recorded_firmware_source
 from .printing import print_result, rich_console
@@ -123,7 +124,9 @@ def shrink(
                 check=check,
                 time_limit_s=time_limit_s,
                 progress=on_step,
-                on_simulation=lambda count: progress("shrink", count, 0, f"{current_step}, {count} tries{size_note}"),
+                on_simulation=lambda count: progress(
+                    "shrink", count, 0, f"{current_step}, {format_count(count, 'try', 'tries')}{size_note}"
+                ),
                 on_smallest=save_smallest,
             )
     except KeyboardInterrupt:
@@ -150,7 +153,7 @@ def _reject_source_conflicts(folder: Path, sources: dict[str, str]) -> None:
 
 
 def _format_campaign_size(size: dict[str, int]) -> str:
-    return ", ".join(f"{count} {dimension}" for dimension, count in size.items())
+    return ", ".join(format_count(count, plural.removesuffix("s")) for plural, count in size.items())
 
 
 def _verify_violation_on_rig(
@@ -188,7 +191,9 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     console.print(f"to        {_format_campaign_size(result.after)}, {result.campaign.duration_s:g} s ({result.ended})")
     console.print(f"violates  {result.check}, in {100 * result.rate:.0f}% of simulated runs")
     if violation_flags:
-        console.print(f"          and in {sum(violation_flags)} of {len(violation_flags)} runs on {rig}")
-    console.print(f"written   {file}, after {result.tries} simulations in {result.seconds:.1f} s")
+        console.print(
+            f"          and in {sum(violation_flags)} of {format_count(len(violation_flags), 'run')} on {rig}"
+        )
+    console.print(f"written   {file}, after {format_count(result.tries, 'simulation')} in {result.seconds:.1f} s")
     # Use the run's firmware, since the campaign may pass with the installed firmware.
     console.print(f"run it    {rerun_command.command_for_campaign(file, run)}")

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..errors import RigError, UsageError
+from ..util.plurals import format_count
 from .common import (
     NEW_FILE,
     PATH,
@@ -165,14 +166,15 @@ def _execute_with_progress(
 
     estimates_s = {cell.fingerprint: estimate_run_s(cell, jobs) for cell in study.cells}
     total_s, run_count = sum(estimates_s[run.cell.fingerprint] for run in runs), len(study.cells) * len(study.seeds)
-    plan_text = f"{run_count} run{'s' * (run_count > 1)}"
+    plan_text = format_count(run_count, "run")
     if len(study.cells) > 1 and len(study.seeds) > 1:
         plan_text += f" ({len(study.cells)} cells × {len(study.seeds)} seeds)"
     plan_text += f", {len(runs) or 'none'} of them left to do" if len(runs) < run_count else ""
     echo_line(plan_text + (f", roughly {_format_estimate(total_s)}" if runs else ""), err=True)
     if other_count := store.count_other_rows(set(estimates_s)):
         echo_line(
-            f"{other_count} earlier runs are left out: their campaign, firmware, rig or Brownout version differs",
+            f"{format_count(other_count, 'earlier run is', 'earlier runs are')} left out: their campaign, firmware,"
+            " rig or Brownout version differs",
             err=True,
         )
     for note in dict.fromkeys(f"{cell.rig_name}: {note}" for cell in study.cells for note in cell.notes):
@@ -187,12 +189,12 @@ def _execute_with_progress(
         closing(execute_runs(study, runs, store, jobs, dask, lambda line: echo_line(line, err=True))) as results,
         announce_interrupt(STOPPING_NOTICE),
     ):
-        progress("sweep", 0, len(runs), f"0 of {len(runs)} runs")
+        progress("sweep", 0, len(runs), f"0 of {format_count(len(runs), 'run')}")
         for done_count, (fingerprint, _) in enumerate(results, 1):
             done_s += estimates_s[fingerprint]
             pace = (time.monotonic() - started_s) / done_s if done_s > total_s / 20 else 1.0
             time_left = f", {_format_estimate((total_s - done_s) * pace)} left" if done_count < len(runs) else ""
-            progress("sweep", done_count, len(runs), f"{done_count} of {len(runs)} runs{time_left}")
+            progress("sweep", done_count, len(runs), f"{done_count} of {format_count(len(runs), 'run')}{time_left}")
 
 
 def _format_estimate(seconds: float) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..util.operating_system import require_linux
+from ..util.plurals import format_count
 from .common import (
     TimeParamType,
     json_option,
@@ -229,15 +230,11 @@ def test(
     if not result.violations:
         print_exploration_result(result, str(campaign_file), "sim")
         verdict = "unknown" if result.errors or result.ended == "interrupted" else result.verdict
-        rich_console().print(
-            f"{verdict.upper()} ({name}, {result.tried} seed{'s' * (result.tried != 1)} of {campaign_file})"
-        )
+        rich_console().print(f"{verdict.upper()} ({name}, {format_count(result.tried, 'seed')} of {campaign_file})")
         return choose_exit_code(result)
     warn_if_nondeterministic(result)
     seed = result.violations[0].seed
-    rich_console().print(
-        f"seed {seed} found a violation, after {result.tried} seed{'s' * (result.tried != 1)}; running it again"
-    )
+    rich_console().print(f"seed {seed} found a violation, after {format_count(result.tried, 'seed')}; running it again")
     return rerun_seed(campaign, rig, seed, folder, as_json)
 
 

@@ -10,6 +10,7 @@ from ..contracts import Support
 from ..errors import RigError, UsageError
 from ..hardware.flashing.board_heap import STOCK_ESP32_HEAP, require_enough_heap
 from ..hardware.flashing.heap_needs import required_heap_kib
+from ..util.plurals import inflect
 from .bench import BenchSpec
 
 STOCK_HEAP_MODELS = ("esp32", "esp32-c3")  # without PSRAM, they have about the same memory
@@ -27,7 +28,7 @@ def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[
     subject = fitted.subject
     support = subject.fault_support(rig)
     if kinds := [kind for kind in fitted.kinds if support[kind] is Support.ABSENT]:
-        lacks.append(f"the fault{'s' * (len(kinds) > 1)} {', '.join(kinds)}")
+        lacks.append(f"the {inflect(len(kinds), 'fault')} {', '.join(kinds)}")
     if fitted.sites is not None and not rig.place.creates_boards:
         lacks.append("a broker for each site")
     lacks += subject.list_missing_software(rig)

@@ -12,6 +12,7 @@ from copy import copy
 from dataclasses import dataclass, field, replace
 from enum import IntEnum
 
+from ..util.plurals import format_count
 from .expected_values import PROMISED, RESTART, SAVING, ExpectedValues
 from .judge import STEP_S, Recovery, RecoveryJudge, RecoveryRules
 from .linux.folder_tree import FolderTree
@@ -366,7 +367,7 @@ def _after_saves(count: int) -> str:
 
 
 def _count_saves(count: int) -> str:
-    return f"{count} more save{'s' * (count != 1)}"
+    return format_count(count, "more save")
 
 
 def expected_after_recovery(expected: ExpectedValues, recovery: Recovery) -> ExpectedValues:

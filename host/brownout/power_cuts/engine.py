@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..errors import UsageError
+from ..util.plurals import format_times
 from .cut_trial import CutTrial, CutTrialRunner, Effort, expected_after_recovery
 from .findings import Findings
 from .judge import RecoveryRules, are_values_accepted
@@ -404,7 +405,7 @@ class _CutSearch:
             result.unsure.append(f"{result.states_tried:,} of {total_text} states were tried, the riskiest first")
         elif options.only_path is not None:
             if result.cuts < len(options.only_path) and not any(cut.cut for cut in result.broken):
-                raise UsageError(f"there is no such cut: the program writes {len(result.timeline)} times")
+                raise UsageError(f"there is no such cut: the program writes {format_times(len(result.timeline))}")
         elif starts.required_keys and not self._has_cut_after_promise:
             result.unsure.append("no cut could have broken a promise: it wrote nothing after the first one")
         if not starts.has_promises and self._runner.needs_promises:

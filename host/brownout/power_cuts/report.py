@@ -14,6 +14,7 @@ from ..history.folder import MANIFEST, REPORT, read_json_object
 from ..output.report.formats import format_junit_suite, report_to_github
 from ..output.report.templates import create_environment
 from ..util.atomic_write import write_text
+from ..util.plurals import inflect
 from .chart import STYLE_LABELS, draw_operations, operation_style
 from .result import (
     DamagingCut,
@@ -105,7 +106,9 @@ def _describe_check(result: PowerCutResult, command: str) -> dict[str, Any]:
 
 def describe_result(result: PowerCutResult) -> str:
     """One sentence: the first finding, or else why the search is incomplete, and how much was tried."""
-    coverage = f"{result.states_tried:,} of {result.states:,} states were tried"
+    coverage = (
+        f"{result.states_tried:,} of {result.states:,} {inflect(result.states, 'state was', 'states were')} tried"
+    )
     if result.broken:
         return f"{result.broken[0].what}: {result.broken[0].detail}; {coverage}"
     return (

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from ..util.plurals import inflect
 from .target import BEGUN_ERASE, BETWEEN, ERASE, FLASH, INSIDE
 
 TYPICAL_ERASE_MS, TYPICAL_WRITE_MS = 45.0, 0.5  # of a sector and of a page of serial NOR flash
@@ -118,7 +119,7 @@ def describe_mildest_cut(cut: DamagingCut, result: PowerCutResult) -> str:
     if result.ended != "all" and cut.moment != BETWEEN:
         return f"so far, one {cut.moment}; the search ended early"
     counts = {"erase": cut.exposed_erases, "write": cut.exposed_writes}
-    if not (parts := [f"{count:,} {name}{'s' * (count > 1)}" for name, count in counts.items() if count]):
+    if not (parts := [f"{count:,} {inflect(count, name)}" for name, count in counts.items() if count]):
         return MOMENT_TEXTS[cut.moment]
     exposed_ms = cut.exposed_erases * TYPICAL_ERASE_MS + cut.exposed_writes * TYPICAL_WRITE_MS
     return (

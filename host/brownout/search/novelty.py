@@ -12,6 +12,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from ..util.plurals import format_count
+
 MAX_CURVE_POINTS = 64  # on the curve, besides the last; beyond that, every second point is dropped
 MIN_SEEDS = 20  # needed for an estimate
 MIN_EXPECTED_STATES = 1.0  # continuing is worthwhile if as many seeds again are expected to find this many new states
@@ -87,7 +89,7 @@ class CoverageGrowth:
             expected_gain = f"doubling the seeds would hardly add one new state to the {self.state_count} seen"
             return f"It is not worth continuing: {expected_gain}; try another campaign."
         count = round(self.expected_new_states())
-        expected_gain = f"{count} new state{'s' if count > 1 else ''} to the {self.state_count} seen"
+        expected_gain = f"{format_count(count, 'new state')} to the {self.state_count} seen"
         return f"It is worth continuing: doubling the seeds would add about {expected_gain}."
 
     def to_json(self) -> dict[str, Any]:

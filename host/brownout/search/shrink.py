@@ -22,6 +22,7 @@ from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
 from ..labs.simulated import require_sim_spec
 from ..labs.simulated.runs import Simulated, simulate
+from ..util.plurals import format_count
 from .ddmin import minimal_failing_subset
 from .explicit import FailedRun, make_explicit_campaign, noise_to_faults
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
@@ -209,7 +210,7 @@ def _not_reproduced_error(oracle: FailureOracle, run_plan: Plan) -> UsageError:
         reason = f"the failure does not show in the simulator, so it depends on the rig {run_plan.rig!r} or on chance"
     return UsageError(
         f"the run does not violate {oracle.check} again when its operations and faults are given one by one "
-        f"({oracle.simulation_count} tries): {reason}; look at its report instead"
+        f"({format_count(oracle.simulation_count, 'try', 'tries')}): {reason}; look at its report instead"
     )
 
 
@@ -218,7 +219,8 @@ def _time_limit_error(oracle: FailureOracle, run_plan: Plan, tried_s: float = 0.
     finding = f"; the failure does not show in the simulator within its last {tried_s:.0f} s" if tried_s else ""
     finding += f", and may depend on the rig {run_plan.rig!r}" if tried_s and run_plan.rung != "sim" else ""
     return UsageError(
-        f"time ran out before a simulation violated {oracle.check} again ({oracle.simulation_count} tries){finding};"
+        f"time ran out before a simulation violated {oracle.check} again"
+        f" ({format_count(oracle.simulation_count, 'try', 'tries')}){finding};"
         " try a longer --time-limit"
     )
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ..contracts import Support
+from ..util.plurals import format_count
 
 if TYPE_CHECKING:  # these layers are above this one, so only their types may be named
     from ..checkers.analysis.distribution import Duration
@@ -92,7 +93,7 @@ class Subject:
 
     def describe_boards(self, campaign: Campaign) -> str:
         """One line about the boards and the duration, for `brownout campaign show`."""
-        return f"{campaign.boards} boards; {campaign.duration_s:g} s"
+        return f"{format_count(campaign.boards, 'board')}; {campaign.duration_s:g} s"
 
     def with_other_duration(self, campaign: Campaign) -> Campaign:
         """Adapts a campaign whose duration `--for` changes."""

@@ -493,7 +493,7 @@ def test_durability_is_unknown_if_events_are_missing() -> None:
     builder.boards["b2"].sequence += 1  # its ring of events was full
     builder.emit_digests("b2")
     builder.advance_time(9.0)
-    assert_check_unknown(durability.check, builder, "1 events of the last boot of b2 are missing")
+    assert_check_unknown(durability.check, builder, "the last boot of b2 lacks 1 event:")
     builder.complete_operation(builder.invoke_operation("write", "lost", "x", board="b2"), "ok", None, None)
     builder.advance_time(9.0)
     assert_check_fails(durability.check, builder, "b2 acknowledged a write of 'lost'", "2 writes are missing")

@@ -493,7 +493,7 @@ def test_sampling_detects_answer_without_acceptance() -> None:
 
 
 def test_sampling_detects_board_that_never_accepts() -> None:
-    assert_check_fails(sampling.check, build_sampling_run({"b5": ""}), "b5 has not accepted 1 keys")
+    assert_check_fails(sampling.check, build_sampling_run({"b5": ""}), "b5 has not accepted 1 key,")
 
 
 def test_sampling_requires_wiped_board_to_accept_again() -> None:

@@ -118,7 +118,7 @@ def test_majority_loss_lists_lost_operations() -> None:
     assert check.verdict == Verdict.INVALID
     assert "b1, b2 lost their journals" in check.detail
     assert "b3 still know the log below height 3" in check.detail
-    assert "1 acknowledged operations are lost, put other = 'c' at height 3 first" in check.detail
+    assert "1 acknowledged operation is lost, put other = 'c' at height 3 first" in check.detail
     assert [(entry["key"], entry["value"], entry["note"]) for entry in check.evidence] == [("other", "c", "lost")]
     assert check.metrics["operations_lost"] == 1
     assert check.first["board"] == "b2", "dated by the loss, not by what was lost"

@@ -10,7 +10,7 @@ from cli_runner import run_in_process
 
 @pytest.mark.parametrize(
     ("harm", "finding"),
-    [({}, ""), ({"lost_keys": ("count",)}, "forgot `count` 1 times"), ({"is_dead": True}, "did not work again")],
+    [({}, ""), ({"lost_keys": ("count",)}, "forgot `count` once"), ({"is_dead": True}, "did not work again")],
 )
 def test_harm_by_a_sag_alone_is_invalid(tmp_path, monkeypatch, harm, finding):
     band = VoltageBandSearch("b2", max_cuts=10)

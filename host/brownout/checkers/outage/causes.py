@@ -10,6 +10,7 @@ from ...config.faults.planned import PlannedFault
 from ...history.consoles.tracebacks import LAB_FRAME, TRACEBACK_HEADER
 from ...history.types import MqttEventKind
 from ...on_gateway.devices.lwip import GIVES_UP_AFTER_S
+from ...util.plurals import format_times
 from ..analysis.run import Run
 from .uptime import event_time_ns, sorted_board_events
 from .work_timeline import WorkTimeline
@@ -109,7 +110,7 @@ def advise_on_futile_attempts(run: Run, board: str, from_ns: int, until_ns: int)
     kinds = [event.kind for event in events if from_ns <= event_time_ns(event) <= until_ns]
     if len(kinds) < MIN_FUTILE_ATTEMPTS or MqttEventKind.LOGIN in kinds:
         return ""
-    return f", although it tried {len(kinds)} times" + advise(
+    return f", although it tried {format_times(len(kinds))}" + advise(
         "it keeps trying, but its attempts end before they log in",
         f"make a new client and socket for each attempt, and give it time to log in, as in {GUIDE}",
     )

@@ -15,6 +15,7 @@ from itertools import pairwise
 from ...config.campaign.under_test import LINE
 from ...config.faults.kinds import FLICKER_KINDS, kind_named
 from ...history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
+from ...util.plurals import format_count
 from ..analysis.boots import Outage
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
@@ -101,7 +102,7 @@ def _report_limits(run: Run, timelines: dict[str, WorkTimeline], findings: Findi
     findings.metrics |= {"longest_outage_s": round(longest_ns / 1e9, 1), "most_reconnects": most_reconnects}
     limits = [f"{longest_ns / 1e9:.0f} s without a network"] if longest_ns else []
     if most_reconnects:
-        limits.append(f"{most_reconnects} reconnect{'' if most_reconnects == 1 else 's'} without a power cut")
+        limits.append(f"{format_count(most_reconnects, 'reconnect')} without a power cut")
     return f"; the run tested up to {' and '.join(limits)}" if limits else ""
 
 
@@ -157,7 +158,7 @@ def _report_recovery_coverage(run: Run, recoveries: Sequence[OutageRecovery], fi
             )
             findings.open(detail, {"board": recovery.board})
     board_count = len({recovery.board for recovery in conclusive})
-    boards_text = f"{board_count} board{'' if board_count == 1 else 's'}"
+    boards_text = format_count(board_count, "board")
     skipped_text = f"; not judged: {_format_outage_counts(inconclusive)}, since {reason}" if inconclusive else ""
     return f"{_format_outage_counts(conclusive)} on {boards_text}, recovered within {slowest_s:.1f} s{skipped_text}"
 
@@ -309,7 +310,7 @@ def _find_requested_boots(run: Run, board: str) -> set[tuple[str, int]]:
 
 def _format_outage_counts(recoveries: Sequence[OutageRecovery]) -> str:
     counts = Counter(CAUSE_LABELS[recovery.cause] for recovery in recoveries)
-    return ", ".join(f"{count} {name}{'' if count == 1 else 's'}" for name, count in counts.items())
+    return ", ".join(format_count(count, name) for name, count in counts.items())
 
 
 def _summarise_recoveries_by_fault(recoveries: Sequence[OutageRecovery]) -> dict[str, dict[str, float]]:

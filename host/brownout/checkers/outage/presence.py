@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 
 from ...history.types import Check
+from ...util.plurals import format_count, format_times
 from ..analysis.run import Run
 from ..evidence import Findings
 from .causes import advise
@@ -37,8 +38,8 @@ def check(run: Run) -> Check:
     findings.metrics["wills"] = met_count
     if not (met_count or republished_causes):
         return findings.not_tested("no last will replaced a status that a board had published")
-    wills_text = f"{met_count} last will{'' if met_count == 1 else 's'}, each replaced by the board's own status"
-    count_text = "once" if len(republished_causes) == 1 else f"{len(republished_causes)} times"
+    wills_text = f"{format_count(met_count, 'last will')}, each replaced by the board's own status"
+    count_text = format_times(len(republished_causes))
     configuration_text = f"retained configuration was lost {count_text}, and published again"
     return findings.check("; ".join([wills_text] * bool(met_count) + [configuration_text] * bool(republished_causes)))
 

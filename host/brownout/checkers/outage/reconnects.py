@@ -13,6 +13,7 @@ from ...config.campaign.under_test import TOPIC
 from ...config.faults.kinds import kind_named, kinds_where
 from ...history.types import Check, MqttEventKind
 from ...subjects.projects.imitated_links import IMITATED_LINK_NOTE, list_imitated_links
+from ...util.plurals import format_count
 from ..analysis.run import Run
 from ..evidence import Findings
 from . import lockstep
@@ -64,7 +65,10 @@ def check(run: Run) -> Check:
     all_times_ns = sorted(at_ns for times_ns in attempts_by_board.values() for at_ns in times_ns)
     peak_count, from_ns = busiest_second(all_times_ns)
     findings.metrics |= {"attempts": len(all_times_ns), "most_in_a_second": peak_count}
-    summary = f"{len(all_times_ns)} connection attempts, at most {peak_count} per second from all boards together"
+    summary = (
+        f"{format_count(len(all_times_ns), 'connection attempt')},"
+        f" at most {peak_count} per second from all boards together"
+    )
     notes = [
         _report_lockstep(run, attempts_by_board, findings),
         _report_uncounted_attempts(run, findings),

@@ -18,6 +18,7 @@ from ...config.campaign.under_test import (
 from ...config.faults.kinds import FLICKER_KINDS
 from ...config.faults.outage_kinds import FLICKER, OUTAGE_KINDS
 from ...history.types import BoardEvent, Check
+from ...util.plurals import format_count
 from ..analysis.interval_index import IntervalIndex
 from ..analysis.run import Run
 from ..evidence import Findings
@@ -88,14 +89,16 @@ def check(run: Run) -> Check:
         if not _has_storing_board_lost_power(run):
             return findings.not_tested("no board that stores values lost its power")
         if not findings.unknown:
-            findings.open(f"{promise_count} promises, but no board was seen to restart after one")
+            findings.open(f"{format_count(promise_count, 'promise')}, but no board was seen to restart after one")
     findings.metrics |= {
         "promises": promise_count,
         "looked_at": len(comparisons),
         "kept": sum(not (comparison.is_lost or comparison.undecided_reason) for comparison in comparisons),
         "by_moment": [asdict(bucket) for bucket in buckets if bucket.cuts],
     }
-    detail = f"{promise_count} promises; all {len(comparisons)} that were checked after a restart were kept"
+    detail = (
+        f"{format_count(promise_count, 'promise')}; all {len(comparisons)} that were checked after a restart were kept"
+    )
     if not promise_count:
         detail = f"nothing was promised; all {len(comparisons)} values loaded at startup were found again"
     return findings.check(detail + _describe_flash_cut_coverage(run, findings))
@@ -128,7 +131,9 @@ def _describe_flash_cut_coverage(run: Run, findings: Findings) -> str:
         sum(board_counts[name] for board_counts in counts_by_board.values()) for name in ("seen", "cut")
     )
     findings.metrics |= {"flash_changes_seen": seen_count, "flash_changes_cut": cut_count}
-    coverage_text = f"power was cut in {cut_count} of the {seen_count} flash changes made while a cut was waiting"
+    coverage_text = (
+        f"power was cut in {cut_count} of the {format_count(seen_count, 'flash change')} made while a cut was waiting"
+    )
     return f"; {coverage_text if seen_count else 'no flash change was seen, so none was cut'}; {SIGKILL_CAVEAT}"
 
 

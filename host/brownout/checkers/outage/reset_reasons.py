@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from ...history.consoles.parser import could_be_power_loss
 from ...history.types import BoardEvent, Check
+from ...util.plurals import format_count
 from ..analysis.interval_index import IntervalIndex
 from ..analysis.run import Run
 from ..evidence import Findings
@@ -41,6 +42,4 @@ def check(run: Run) -> Check:
                     findings.wrong(f"{description}, but its power had been cut", boot_event, event)
     if not compared_count:
         return findings.not_tested("no board gave a reset reason after a power cut")
-    return findings.check(
-        f"{compared_count} reset reason{'' if compared_count == 1 else 's'} after power cuts, none of them wrong"
-    )
+    return findings.check(f"{format_count(compared_count, 'reset reason')} after power cuts, none of them wrong")

@@ -7,6 +7,7 @@ from itertools import groupby
 
 from ...config.faults.kinds import kinds_where
 from ...history.types import BoardEvent, Check, MqttEventKind
+from ...util.plurals import format_times
 from ..analysis.run import Run
 from ..evidence import Findings
 from .causes import advise
@@ -40,7 +41,7 @@ def check(run: Run) -> Check:
     findings.metrics["deliveries"] = delivery_count
     if not delivery_count and not findings.unknown:
         return findings.not_tested("no board found a retained command when it subscribed")
-    count_text = "once" if delivery_count == 1 else f"{delivery_count} times"
+    count_text = format_times(delivery_count)
     return findings.check(f"a board found a retained command {count_text}, and none kept restarting")
 
 

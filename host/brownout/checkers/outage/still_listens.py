@@ -9,6 +9,7 @@ from functools import partial
 
 from ...config.faults.kinds import kinds_where
 from ...history.types import Check
+from ...util.plurals import format_count
 from ..analysis.run import Run
 from ..evidence import Findings
 from .answers import DELIVERY
@@ -30,9 +31,7 @@ def check(run: Run) -> Check:
     findings.metrics["outages"] = outage_count
     if not outage_count:
         return findings.not_tested("no board was seen to answer a request before an outage")
-    return findings.check(
-        f"{outage_count} outage{'' if outage_count == 1 else 's'}, and requests were answered again after each"
-    )
+    return findings.check(f"{format_count(outage_count, 'outage')}, and requests were answered again after each")
 
 
 def _check_answers(run: Run, board: str, findings: Findings) -> int:

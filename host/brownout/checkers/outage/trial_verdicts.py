@@ -10,6 +10,7 @@ from typing import Any
 from ...config.campaign.under_test import UnderTest
 from ...history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_history
 from ...history.types import NOT_TESTED, Check, History, Verdict, check_status
+from ...util.plurals import format_count
 from .kind_results import NOT_TRIED, KindResult, build_outage_rows
 
 STATUSES = (NOT_TESTED, "valid", "unknown", "invalid")  # the worst last
@@ -58,7 +59,7 @@ def _combine_checks(name: str, checks: Sequence[tuple[str, Document]]) -> Check:
     (kind, first), other_count = worst[0], len(dict(worst)) - 1
     detail = first["detail"]
     if status in ("invalid", "unknown") or (other_count and any(check["detail"] != detail for _, check in worst)):
-        others_text = f"; {status} in {other_count} more kind{'s' * (other_count > 1)} of outage" * bool(other_count)
+        others_text = f"; {status} in {format_count(other_count, 'more kind')} of outage" * bool(other_count)
         detail = detail if status == NOT_TESTED else f"{kind}: {detail}{others_text}"
     findings = [{**finding, "outage": kind} for kind, check in worst for finding in check.get("findings", ())]
     metrics = _combine_metrics([check["metrics"] for _kind, check in checks])

@@ -8,6 +8,7 @@ from itertools import pairwise
 
 from ...config.campaign.under_test import LINE
 from ...history.types import Check
+from ...util.plurals import format_times
 from ..analysis.interval_index import duration_excluding_ns
 from ..analysis.run import Run
 from ..evidence import EvidenceSource, Findings
@@ -43,7 +44,7 @@ def check(run: Run) -> Check:
     outage_count = sum(_check_local_work(run, board, findings) for board in health_checks)
     if not outage_count:
         return findings.not_tested("no board had power without a network for long enough")
-    count_text = "once" if outage_count == 1 else f"{outage_count} times"
+    count_text = format_times(outage_count)
     return findings.check(f"{count_text} without a network, and the boards kept doing their local work")
 
 

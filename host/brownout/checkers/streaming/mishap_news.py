@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ...history.types import Check, Verdict
+from ...util.plurals import format_count
 from ..analysis.board_lives import NEVER_NS
 from ..analysis.mishaps import ABSENCE_KINDS, STALL_KINDS, Mishap, MishapKind
 from ..analysis.run import Run
@@ -72,7 +73,7 @@ def _describe_mishap(run: Run, mishap: Mishap, stage: str, is_first: bool) -> di
     text, is_absent = mishap.text, mishap.kind in ABSENCE_KINDS and mishap.until_ns == NEVER_NS
     if is_absent:
         present_count = len(run.boards) - len(run.lost_boards)
-        text += f"; going on with {present_count} board{'s' * (present_count != 1)}"
+        text += f"; going on with {format_count(present_count, 'board')}"
     elif mishap.kind in STALL_KINDS and stage != "over":
         text = f"{text.replace(' was ', ' has been ', 1)}; faults wait until that is over"
     if fault_ids := row["unjudged_faults"]:

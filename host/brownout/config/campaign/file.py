@@ -22,6 +22,7 @@ from ...subjects.protocols import registry
 from ...subjects.protocols.declarations import check_declarations
 from ...subjects.protocols.imports import check_imports, check_schema_use
 from ...util import resources
+from ...util.plurals import format_count
 from ...util.text_decoding import decode_text
 from ...util.toml_keys import (
     CAMPAIGN_FILE,
@@ -323,7 +324,9 @@ def _add_surroundings(campaign: Campaign, document: TomlTable) -> Campaign:
         labels += [name for link in network.links for name in (link.first, link.second)]
     campaign_table = document.get_table("campaign")
     if len(names := campaign.names) > campaign.boards:
-        raise campaign_table.make_error("names", f"there are {len(names)}", f"one for each of {campaign.boards} boards")
+        raise campaign_table.make_error(
+            "names", f"there are {len(names)}", f"one for each of {format_count(campaign.boards, 'board')}"
+        )
     return replace(
         campaign,
         faults=(*campaign.faults, *outages),

@@ -27,6 +27,7 @@ from ...subjects.protocols.registry import (
     register_custom_protocol,
 )
 from ...util import resources
+from ...util.plurals import format_count
 from ...util.toml_reader import spelling_hint
 from ..faults import kinds, partitions
 from ..faults.planned import PlannedFault, _to_sorted_json
@@ -448,8 +449,9 @@ class FaultPlanner:
                 spec,
                 "select",
                 f"{select!r} selects no board",
-                f"a selector that fits {len(self.voters)} voters, {len(self.learners)} learners and "
-                f"{len(self.serial_boards)} boards on serial only",
+                f"a selector that fits {format_count(len(self.voters), 'voter')},"
+                f" {format_count(len(self.learners), 'learner')} and "
+                f"{format_count(len(self.serial_boards), 'board')} on serial only",
             )
         return tuple(chosen)
 

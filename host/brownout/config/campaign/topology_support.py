@@ -8,6 +8,7 @@ from dataclasses import replace
 from ...contracts import Support
 from ...errors import UsageError
 from ...subjects.protocols.registry import PROTOCOLS, filter_protocols
+from ...util.plurals import inflect
 from ..rig.boards import MAX_BOARDS
 from ..rig.file import Rig
 from .file import Campaign
@@ -27,7 +28,8 @@ def connect_boards(campaign: Campaign, rig: Rig, boards: Sequence[str], seed: in
     network = campaign.network.connect(boards, seed, campaign.source)
     if network.neighbours and (names := [name for name in campaign.protocols if PROTOCOLS[name].full_mesh]):
         raise UsageError(
-            f"{campaign.source}: network.topology: {' and '.join(names)} need{'s' * (len(names) == 1)} a link between"
+            f"{campaign.source}: network.topology: {' and '.join(names)} {inflect(len(names), 'needs', 'need')} a link"
+            " between"
             " every two boards; allowed: mesh, or only gossip and your own protocols in campaign.protocols"
         )
     for kind, is_needed in zip(

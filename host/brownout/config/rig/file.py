@@ -18,6 +18,7 @@ from typing import Any, ClassVar
 from ...contracts import Support
 from ...errors import UsageError
 from ...util import resources
+from ...util.plurals import format_count
 from ...util.toml_keys import BOOLEAN, IDENTIFIER, RIG_FILE, Key, TableKeys, one_of, text_up_to
 from ...util.toml_reader import TomlTable, spelling_hint
 from ..faults.kinds import KINDS
@@ -337,8 +338,9 @@ def choose_boards(
     board_count = voter_count + learner_count
     if board_count > rig.capacity:
         raise UsageError(
-            f"{rig.source}: campaign {campaign_name!r} needs {board_count} boards ({voter_count} voters,"
-            f" {learner_count} learners); "
+            f"{rig.source}: campaign {campaign_name!r} needs {format_count(board_count, 'board')}"
+            f" ({format_count(voter_count, 'voter')},"
+            f" {format_count(learner_count, 'learner')}); "
             f"rig {rig.name!r} has {rig.capacity}"
         )
     if rig.place.creates_boards:
@@ -366,12 +368,13 @@ def _choose_existing_boards(rig: Rig, campaign_name: str, board_count: int, seri
     if len(networked) < board_count - serial_only_count:
         raise UsageError(
             f"{rig.source}:"
-            f" campaign {campaign_name!r} needs {board_count - serial_only_count} boards with mesh = 'mqtt'; "
+            f" campaign {campaign_name!r} needs {format_count(board_count - serial_only_count, 'board')} with mesh ="
+            " 'mqtt'; "
             f"rig {rig.name!r} has {len(networked)}{exclusion_note}"
         )
     if len(usable) < board_count:
         raise UsageError(
-            f"{rig.source}: campaign {campaign_name!r} needs {board_count} boards;"
+            f"{rig.source}: campaign {campaign_name!r} needs {format_count(board_count, 'board')};"
             f" rig {rig.name!r} has {len(usable)}{exclusion_note}"
         )
     mqtt_boards = networked[: board_count - serial_only_count]

@@ -20,6 +20,7 @@ from typing import Any, Protocol, TypeVar
 from ...errors import UsageError
 from ...history.gc_tuning import disable_gc
 from ...util import text_decoding
+from ...util.plurals import format_count, inflect
 from . import edn
 from .edn import to_json_value
 from .formats import FORMAT_BY_EXTENSION, PARSERS_BY_FORMAT, HistoryFormatError, RecordedEvent, guess_format
@@ -150,7 +151,8 @@ def result_to_json(result: LinearizabilityResult) -> dict[str, Any]:
     undecided_keys = [key for key, _key_result in result.undecided_keys]
     if failed_keys:
         detail = (
-            f"{len(failed_keys)} of {len(result.key_results)} keys are not linearizable,"
+            f"{len(failed_keys)} of {format_count(len(result.key_results), 'key')}"
+            f" {inflect(len(failed_keys), 'is', 'are')} not linearizable,"
             f" {format_value(failed_keys[0])} first"
         )
     elif undecided_keys:
@@ -159,7 +161,9 @@ def result_to_json(result: LinearizabilityResult) -> dict[str, Any]:
         detail = "no operation took effect for certain, so there is nothing to check"
     else:
         detail = (
-            f"{result.operation_count} operations on {len(result.key_results)} keys have an order that explains them"
+            f"{format_count(result.operation_count, 'operation')} on {format_count(len(result.key_results), 'key')}"
+            f" {inflect(result.operation_count, 'has', 'have')} an order that explains"
+            f" {inflect(result.operation_count, 'it', 'them')}"
         )
     evidence = [
         _call_to_json(key, call, call is result.key_results[key].culprit)

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from ...history.gc_tuning import disable_gc
 from ...history.types import Operation, Outcome
+from ...util.plurals import inflect
 from ..linearizability.edn import KEYWORD, EdnAtom, format_edn, to_json_value
 from ..linearizability.formats import EVENT_TYPES, HistoryFormatError, RecordedEvent, quote_shortened
 from ..linearizability.histories import check_history_file, format_columns, single_check_verdict_json
@@ -326,7 +327,7 @@ def format_problem(result: WorkloadResult, key: Any, problem: WorkloadProblem) -
             value = f"{value[: MAX_VALUE_LENGTH // 2]} ... {value[-MAX_VALUE_LENGTH // 2 :]}"
         process = "" if event.process is UNSET else f"process {format_edn(event.process)}"
         description = f"{'' if event.action is UNSET else event.action} {value}".strip()
-        rows.append((f"line{'s' * (len(lines) > 1)} {'-'.join(map(str, lines))}", process, description))
+        rows.append((f"{inflect(len(lines), 'line')} {'-'.join(map(str, lines))}", process, description))
     yield from format_columns(rows)
 
 

@@ -17,6 +17,7 @@ from ...errors import RigError
 from ...history.types import ENDED_EARLY, NOTHING_TO_ACT_ON, FaultStage
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import MAX_HELD_BY_RULE
+from ...util.plurals import format_count
 from .holds import LINK_RULE
 from .lifecycle import ActiveFault
 
@@ -72,7 +73,9 @@ def count_network_effects(link: Link, rules: Sequence[LinkRule]) -> dict[str, An
         if actions[count.rule] == "loss":
             effects["spared"] += count.passed
         elif count.passed:
-            effects["error"] = f"{count.passed} messages from {count.source} to {count.target} escaped its rule"
+            effects["error"] = (
+                f"{format_count(count.passed, 'message')} from {count.source} to {count.target} escaped its rule"
+            )
     if actions.keys() - {count.rule for count in counts}:
         effects["error"] = "something else removed its rules"
     return effects

@@ -16,6 +16,7 @@ from ...errors import TerminationInterrupt
 from ...execution.base_session import BaseSession
 from ...execution.faults.injector import FaultInjector
 from ...util.clock import Signal
+from ...util.plurals import format_count
 from .health import require_capable_broker
 from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
 from .recovery_monitor import RecoveryMonitor
@@ -85,7 +86,9 @@ class OutageSession(BaseSession):
     def _report_progress_periodically(self, stop_signal: Signal) -> None:
         while not stop_signal.wait(PROGRESS_INTERVAL_S):
             cut_count, crash_count = self.testbed.observer.power_cut_count, len(self.testbed.crashes)
-            self.progress(f"{cut_count} power cuts, {crash_count} crashes", 1, 1)
+            self.progress(
+                f"{format_count(cut_count, 'power cut')}, {format_count(crash_count, 'crash', 'crashes')}", 1, 1
+            )
 
     def end_faults(self, injector: FaultInjector) -> None:
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""

@@ -13,6 +13,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from ...util.plurals import format_count
 from .follow import RunFollower
 from .state import LiveState
 
@@ -120,15 +121,16 @@ def _render_totals(live_state: LiveState) -> Text:
     points = [live_state.time_series.points[second] for second in sorted(live_state.time_series.points)][-6:-1]
     decisions_per_s = sum(point["decisions"] for point in points) / max(1, len(points))
     text = Text(
-        f"{up_count} of {len(live_state.boards)} boards up   {totals['decisions']} decisions,"
+        f"{up_count} of {format_count(len(live_state.boards), 'board')} up  "
+        f" {format_count(totals['decisions'], 'decision')},"
         f" {decisions_per_s:.1f} per second   "
     )
     text.append(
         f"{live_state.distinct_digest_count()} distinct digests   ",
         style="yellow" if live_state.distinct_digest_count() > 1 else "",
     )
-    text.append(f"{totals['received']} events, {totals['missing']} lost or late   ")
-    text.append(f"{totals['ok']} of {totals['operations']} operations done")
+    text.append(f"{format_count(totals['received'], 'event')}, {totals['missing']} lost or late   ")
+    text.append(f"{totals['ok']} of {format_count(totals['operations'], 'operation')} done")
     return text
 
 

@@ -16,6 +16,7 @@ from ...checkers.analysis.fault_summary import MAIN_FIGURES, rank_worst_first, s
 from ...checkers.analysis.figures import ALL_PHASES
 from ...checkers.analysis.holdings import Holdings
 from ...checkers.analysis.run import Run
+from ...util.plurals import format_count
 from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 from .timelines import draw_fault_shading, run_time_scale
@@ -199,7 +200,7 @@ def describe_convergence(overall: Figures) -> str:
         return ""
     count, unfinished_count = spread["count"], spread.get("unfinished", 0)
     is_inferred = (overall["staleness"] or {}).get("at_most")
-    reach = f"{count} update{'s' * (count != 1)} reached all boards"
+    reach = f"{format_count(count, 'update')} reached all boards"
     if unfinished_count:
         reach = f"{count - unfinished_count} of {reach}, and {unfinished_count} did not"
         reach += ", to go by the digests" if is_inferred else ""

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...util.durations import format_duration
+from ...util.plurals import inflect
 from .convergence import Table
 
 
@@ -16,11 +17,11 @@ def describe_judged_share(document: Mapping[str, Any]) -> str:
         return ""
     text = f"{format_duration(judged['seconds'])} of {format_duration(judged['of_seconds'])}"
     if judged["of_faults"]:
-        text += f", and {judged['faults']:,} of {judged['of_faults']:,} fault{'s' * (judged['of_faults'] > 1)}"
+        text += f", and {judged['faults']:,} of {judged['of_faults']:,} {inflect(judged['of_faults'], 'fault')}"
     losses = [row for row in mishaps if row["subject"] in judged["lost_boards"] and row["until_s"] is None]
     text += "".join(f"; {row['subject']} was lost at {_format_start(row)}" for row in losses)
     if other_count := len(mishaps) - len(losses):
-        text += f"; {other_count}{' other' * bool(losses)} mishap{'s' * (other_count > 1)}"
+        text += f"; {other_count}{' other' * bool(losses)} {inflect(other_count, 'mishap')}"
     return text
 
 

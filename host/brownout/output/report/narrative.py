@@ -8,6 +8,7 @@ from typing import Any
 
 from ...checkers.analysis.run import Run
 from ...history.types import Outcome
+from ...util.plurals import format_count
 from .time_format import format_duration
 
 MAX_NAMED_KINDS = 4
@@ -18,7 +19,7 @@ def describe_run(
 ) -> str:
     """faults: the result of `timelines.fault_rows`. coverage: that of the verdict."""
     applied_kinds = [fault["kind"].replace("_", " ") for fault in faults if fault["applied_ns"] is not None]
-    subject = f"{len(run.boards)} boards" if len(run.boards) != 1 else "One board"
+    subject = format_count(len(run.boards), "board") if len(run.boards) != 1 else "One board"
     opening = (
         f"{subject} went through {_describe_fault_kinds(applied_kinds)}"
         if applied_kinds
@@ -33,9 +34,11 @@ def describe_run(
         parts.append(dead_boards)
     results = []
     if outcomes:
-        results.append(f"clients got an answer to {answered_count} of {outcomes.total()} operations")
+        results.append(f"clients got an answer to {answered_count} of {format_count(outcomes.total(), 'operation')}")
     if decided_height_count:
-        results.append(f"{decided_height_count} log positions (heights) were decided")
+        results.append(
+            f"{format_count(decided_height_count, 'log position (height) was', 'log positions (heights) were')} decided"
+        )
     if results:
         parts.append(", and ".join(results))
     return "; ".join(parts) + "."

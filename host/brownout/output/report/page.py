@@ -18,6 +18,7 @@ from ...checkers.analysis.tables import BOARD_METRIC_NAMES, board_metrics, count
 from ...execution.recording import rerun_command
 from ...history.in_progress import is_run_in_progress
 from ...history.types import History, check_status
+from ...util.plurals import format_count
 from ..story import Story
 from ..story.clock import RunClock
 from ..story.commands import list_next_commands, suggest_remedy
@@ -95,7 +96,9 @@ def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | N
     if story is None:
         return None
     steps = select_steps(story.steps, picture.MAX_STEPS)
-    legend = [f"{len(story.steps) - len(steps)} more steps are in the evidence"] * (len(steps) < len(story.steps))
+    legend = [f"{format_count(len(story.steps) - len(steps), 'more step is', 'more steps are')} in the evidence"] * (
+        len(steps) < len(story.steps)
+    )
     legend += [", ".join(f"{name} is {value}" for value, name in story.names.hashes.items())] * bool(story.names.hashes)
     legend += ["T1, T2 and so on are logical stamps, the oldest first"] * bool(story.names.stamps)
     legend += [f"Times of day are {story.clock.zone}"] * (story.clock.zero_unix_s is not None)
@@ -209,7 +212,10 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
             run.moment(run.ended_ns) + f", last fault healed at {run.moment(run.last_heal_ns)}" * bool(run.outages),
         ),
         ("Time 0", _describe_time_zero(run)),
-        ("Boards", f"{len(run.voters)} voters, {len(run.boards) - len(run.voters)} learners"),
+        (
+            "Boards",
+            f"{format_count(len(run.voters), 'voter')}, {format_count(len(run.boards) - len(run.voters), 'learner')}",
+        ),
         ("Broker", " ".join(str(part) for part in (broker.get("kind"), broker.get("version")) if part)),
         ("Gateway", _describe_gateway_transport(gateway_metadata.get("transport"))),
         ("Brownout", manifest.brownout_version),
@@ -276,7 +282,7 @@ def _describe_file_match(reported: Mapping[str, Any], flashed: Mapping[str, Any]
     if not reported:
         return "not reported"
     if not flashed:
-        return f"{len(reported)} files"
+        return format_count(len(reported), "file")
     matching = [
         name
         for name, value in flashed.items()

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from ...history.types import CHANGES, NOTHING_TO_ACT_ON, UNDONE_NS
+from ...util.plurals import format_count
 from ..story.words import format_fields
 
 EvidenceFields = Mapping[str, Any]
@@ -40,10 +41,12 @@ PHRASE_BY_EVIDENCE_KEY: Mapping[str, Callable[[Any], str]] = {
     "sprung": lambda has_fired: "the trap fired" if has_fired else "the trap did not fire",
     "state": _describe_broker_state,
     "answers_a_connection": lambda accepts: "it accepts connections" if accepts else "it accepts no connections",
-    "matched": lambda count: f"{count} messages matched the rule",
+    "matched": lambda count: f"{format_count(count, 'message')} matched the rule",
     "booted": lambda booted: "" if booted else "did not boot again",
     "boot": lambda number: f"next boot {number}",
-    "refused": lambda count: f"{count} flash operations failed" if count else "no flash operation failed",
+    "refused": lambda count: (
+        f"{format_count(count, 'flash operation')} failed" if count else "no flash operation failed"
+    ),
     "pressed": lambda was_full: "the heap was full" if was_full else "the heap did not fill",
     "the_board_said": lambda output: f"the board said: {output}",
     "stopped": lambda is_stopped: "processor stopped" if is_stopped else "processor still running",
@@ -128,7 +131,10 @@ def _describe_shared_evidence(evidence: EvidenceFields) -> Iterable[str]:
         matched_count = sum(int(counters.get("matched", 0)) for counters in link_counters.values())
         passed_count = sum(int(counters.get("passed", 0)) for counters in link_counters.values())
         links_text = "one link" if len(link_counters) == 1 else f"{len(link_counters)} links"
-        yield f"{passed_count or 'none'} of {matched_count + passed_count} messages got through, over {links_text}"
+        yield (
+            f"{passed_count or 'none'} of {format_count(matched_count + passed_count, 'message')} got through,"
+            f" over {links_text}"
+        )
     description = ", ".join(
         _evidence_phrases({name: value for name, value in evidence.items() if name not in link_counters})
     )

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from brownout_chip.torn import has_rising_bits
 
+from ...util.plurals import format_count
 from ..flash_states import begun_erase_states, torn_states
 from ..target import ERASE, WRITE, CutState, Moment, Operation
 from .file_image import FileImage, split_range
@@ -114,7 +115,7 @@ class FlashRecording:
         image = self._images[-1].with_write(address, cells)
         if image.key != self._images[-1].key:
             self._images.append(image)
-            description = f"{kind} of {len(cells)} byte{'s' * (len(cells) != 1)} at {address:#x}"
+            description = f"{kind} of {format_count(len(cells), 'byte')} at {address:#x}"
             self.operations.append(moment.build_operation(kind, description, address, len(cells)))
 
     def cut_states(self, operation_index: int) -> list[CutState]:

@@ -10,6 +10,7 @@ import stat
 import threading
 from collections.abc import Callable, Mapping, Sequence
 
+from ...util.plurals import format_count
 from ..target import RENAME, SYNC, WRITE, CutState, Moment, Operation
 from .disk_cache import DiskCache
 from .disk_changes import Change, Disk, list_missing_sets
@@ -58,7 +59,7 @@ class FolderRecording:
     def add_write(self, file: int, path: str, offset: int, data: bytes, moment: Moment) -> None:
         if offset < self.node(file).image.size:
             self._causes.overwrites.add(len(self.operations))
-        description = f"write of {len(data)} byte{'s' * (len(data) != 1)} at {offset} of `{path}`"
+        description = f"write of {format_count(len(data), 'byte')} at {offset} of `{path}`"
         operation = moment.build_operation(WRITE, description, offset, len(data), path)
         self._add_operation(operation, lambda cache: cache.add_write(file, offset, data))
 
@@ -143,5 +144,5 @@ class FolderRecording:
         first_parts = {change for change in unsynced if change.operation_index == first}
         is_partial = bool(first_parts.difference(lost))
         text = f"{'a part of ' * is_partial}the {self.operations[first].description}"
-        text += f" and {len(others)} later change{'s' * (len(others) > 1)}" if others else ""
+        text += f" and {format_count(len(others), 'later change')}" if others else ""
         return f"when {text} had not reached the disk"

@@ -19,6 +19,7 @@ from ...checkers.outage.work_timeline import WorkTimeline
 from ...history.folder import TRIALS_KEY, load_history
 from ...output.report import incidents, page, svg, timelines
 from ...output.report.time_format import format_duration
+from ...util.plurals import format_count
 from .excerpts import BoardOutputExcerpter
 
 LANE_HEIGHT = 30.0
@@ -78,7 +79,7 @@ def _describe_early_stop(run: Run) -> str:
     """Says how far a stopped run got, in faults rather than seconds, since faults wait for boards to recover."""
     if (run.finished and not run.manifest.not_begun) or run.never_began:
         return page.describe_early_stop(run)
-    return f"It ended after {len(run.outages)} of {len(run.history.plan['faults'])} faults."
+    return f"It ended after {len(run.outages)} of {format_count(len(run.history.plan['faults']), 'fault')}."
 
 
 def _strip_crash_traces(verdict: Mapping[str, Any]) -> dict[str, Any]:

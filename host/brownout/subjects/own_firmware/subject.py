@@ -14,6 +14,7 @@ from ...config.rig.wired import PROMPT_KINDS
 from ...contracts import Support
 from ...errors import UsageError
 from ...history.folder import MANIFEST, TRIALS_KEY, RunFolder, read_json_object
+from ...util.plurals import format_count
 from ..interface import Subject
 from .campaign_file import format_under_test, parse_outage_campaign
 from .faults import WIRED_FAULTS
@@ -69,7 +70,8 @@ class OwnFirmware(Subject):
     def describe_boards(self, campaign: Campaign) -> str:
         kind, text = self.under_test.works
         return (
-            f"{campaign.boards} unmodified boards; this {kind} shows that they work: {text}; {campaign.duration_s:g} s"
+            f"{format_count(campaign.boards, 'unmodified board')}; this {kind} shows that they work: {text};"
+            f" {campaign.duration_s:g} s"
         )
 
     def with_other_duration(self, campaign: Campaign) -> Campaign:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from ...config.campaign.check_table import CheckRow, list_replica_rows
 from ...config.campaign.file import Campaign, parse_replica_campaign
+from ...util.plurals import format_count
 from ..interface import Subject
 from .registry import protocols_reporting_digests
 
@@ -38,7 +39,8 @@ class Replicas(Subject):
 
     def describe_boards(self, campaign: Campaign) -> str:
         return (
-            f"{campaign.voters} voters, {campaign.learners} learners, {campaign.serial_only} of them on serial only; "
+            f"{format_count(campaign.voters, 'voter')}, {format_count(campaign.learners, 'learner')},"
+            f" {campaign.serial_only} of them on serial only; "
             f"{campaign.duration_s:g} s; protocols {', '.join(campaign.protocols)}"
         )
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from ...config.campaign.file import Campaign, parse_replica_campaign
 from ...config.campaign.workload import WORKLOAD_KEYS
 from ...consistency.workloads.model import EVENTUAL, STRONG
+from ...util.plurals import format_count
 from ...util.toml_keys import CAMPAIGN_FILE, PATH, TEXT, TableKeys, declare, keys_of, seconds_in
 from ...util.toml_reader import TomlTable, short_repr
 from ..programs import protocol
@@ -94,7 +95,9 @@ def parse_server_campaign(document: TomlTable) -> Campaign:
         TomlTable({**document.values, **tables}, document.source), (protocol.PROGRAM,), MAX_BOARDS
     )
     if campaign.boards > MAX_BOARDS:
-        raise campaign_table.make_error("learners", f"that makes {campaign.boards} boards", f"up to {MAX_BOARDS}")
+        raise campaign_table.make_error(
+            "learners", f"that makes {format_count(campaign.boards, 'board')}", f"up to {MAX_BOARDS}"
+        )
 
     _require_callable_operations(document, campaign, server)
     mix = {name: weight for name, weight in campaign.workload.mix.items() if name != "cas" or server.has_cas}

@@ -20,6 +20,7 @@ from ...consistency.workloads.model import (
     possibly_applied_operations,
 )
 from ...history.types import Check, Operation
+from ...util.plurals import format_count
 
 WRONG = (
     "after the last fault, a server did not answer, or the servers did not agree on a key, within `converge_within_s`; "
@@ -84,4 +85,7 @@ def check(run: Run) -> Check:
     key_count = findings.metrics["keys"] = len(find_last_reads(operations))
     if not key_count or not ok_operations(operations, *WRITES):
         return findings.not_tested("no write was acknowledged")
-    return findings.check(f"in the end {len(boards)} boards gave the same value for each of {key_count} keys")
+    return findings.check(
+        f"in the end {format_count(len(boards), 'board')} gave the same value for each of"
+        f" {format_count(key_count, 'key')}"
+    )

@@ -130,7 +130,7 @@ def test_counter_example_names_input_lines(tmp_path: Path, capsys: pytest.Captur
         "lines 3-4 process 2 write 2",
         "lines 7-8 process 1 read 1 no order explains this one",
     ]
-    assert output_lines[-1].startswith("INVALID 4 operations on 1 keys")
+    assert output_lines[-1].startswith("INVALID 4 operations on 1 key,")
     assert run_check_command(tmp_path, "a.jsonl", stale, "--model", "cas-register", "--json") == 1
     result = json.loads(capsys.readouterr().out)
     (check,) = result["checks"]

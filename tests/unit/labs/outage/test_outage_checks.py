@@ -33,7 +33,7 @@ def test_healthy_board_is_valid() -> None:
     results = verdicts_by_check(script)
     assert {verdict for verdict, _ in results.values()} == {"valid"}
     assert results["comes back"][1] == "1 power cut on 1 board, recovered within 1.0 s"
-    assert "1 promises" in results["remembers"][1]
+    assert "1 promise;" in results["remembers"][1]
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,7 @@ from ....errors import RigError
 from ....execution.faults.injector import FaultInjector
 from ....history.types import BoardEvent, FaultRecord, FaultStage
 from ....labs.outage.session import OutageSession
+from ....util.plurals import format_times
 from .band import SagOutcome, SagTrial, VoltageBandSearch
 
 FALL_TIME_S, RISE_TIME_S = 0.05, 0.05
@@ -83,7 +84,7 @@ class SagSearchSession(OutageSession):
         parts = []
         for band in self._bands:
             bad_count = sum(outcome.is_bad for outcome in band.outcomes)
-            parts.append(f"{band.board} off at {band.off_v:.2f} V, failed {bad_count} times")
+            parts.append(f"{band.board} off at {band.off_v:.2f} V, failed {format_times(bad_count)}")
         cut_count, max_cuts = sum(band.cut_count for band in self._bands), sum(band.max_cuts for band in self._bands)
         self.progress("; ".join(parts), cut_count, max_cuts)
 
