@@ -104,10 +104,16 @@ class Agent:
                 session = self._listener.accept()[0].detach()
                 self._greet(session, session)
             self._collect_ended_processes()
-            if self._listener is not None and time.monotonic() - self._heard_s > HOST_GONE_AFTER_S:
-                self._kill_server()
+            self._give_up_silent_host()
 
     # The host.
+
+    def _give_up_silent_host(self) -> None:
+        """Also ends the session. A host that was only suspended then attaches again, and starts the server anew."""
+        is_silent = time.monotonic() - self._heard_s > HOST_GONE_AFTER_S
+        if self._listener is not None and self._server is not None and is_silent:
+            self._kill_server()
+            self._hang_up()
 
     def _greet(self, from_host: int, to_host: int) -> None:
         self._from_host, self._to_host, self._received = from_host, to_host, b""

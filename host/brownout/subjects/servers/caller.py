@@ -5,14 +5,16 @@
     writes   [client, request, status, value, null, board]    status: ok, mismatch, busy, or error (value: its text)
 
 A client that hangs or crashes thus cannot take the run with it, and on virtual boards the process can join their
-network. It ends with its standard input. Must not import Brownout.
+network. It ends with its standard input, and so do the commands that the client has started. Must not import Brownout.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import queue
 import runpy
+import signal
 import socket
 import sys
 import threading
@@ -43,8 +45,20 @@ def call_client(functions: dict[str, Any], address: str, operation: str, *argume
     return "ok", result.decode() if isinstance(result, bytes) else result
 
 
+def read_requests(descriptor: int, requests: queue.SimpleQueue[str]) -> None:
+    """Ends the process when the host has gone, also while the client hangs in its import."""
+    with os.fdopen(descriptor, encoding="utf-8") as lines:
+        for line in lines:
+            requests.put(line)
+    os.killpg(os.getpid(), signal.SIGKILL)  # the host has made this process the leader of a group
+
+
 class Caller:
     def __init__(self, client_file: str) -> None:
+        # A command that the client starts inherits the standard input, and must not read the requests from it.
+        self._requests: queue.SimpleQueue[str] = queue.SimpleQueue()
+        threading.Thread(target=read_requests, args=(os.dup(0), self._requests), daemon=True).start()
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         # What the client prints goes to the log, and not between the replies.
         self._replies = os.fdopen(os.dup(1), "w", encoding="utf-8")
         os.dup2(2, 1)
@@ -54,8 +68,8 @@ class Caller:
         self._error_count = 0
 
     def run(self) -> None:
-        for line in sys.stdin:
-            board, address, client, request, *call = json.loads(line)
+        while True:
+            board, address, client, request, *call = json.loads(self._requests.get())
             if threading.active_count() > MAX_CALLS:
                 self._reply(client, request, "busy", None, board)
             else:
@@ -80,4 +94,3 @@ class Caller:
 if __name__ == "__main__":
     socket.setdefaulttimeout(float(sys.argv[2]))  # for a client that sets none
     Caller(sys.argv[1]).run()
-    os._exit(0)  # without waiting for threads that the client may have started

@@ -6,13 +6,15 @@ import itertools
 import json
 import os
 import queue
+import select
+import signal
 import subprocess
 import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from ...errors import CannotStartError
 from ...execution.clients import FINAL_READ_RETRY_S, ClientReply, ClientSlot, PendingOperation, RequestFields
@@ -28,6 +30,12 @@ LOG_FILE = "clients.log"
 CLOSE_TIMEOUT_S = 5.0
 POLL_INTERVAL_S = 0.1
 TRIAL_CLIENT = 0  # makes the calls before the campaign, which are not recorded
+
+
+def _has_room(pipe: IO[bytes]) -> bool:
+    poll = select.poll()
+    poll.register(pipe, select.POLLOUT)
+    return bool(poll.poll(0))
 
 
 class ClientProcess:
@@ -73,6 +81,8 @@ class ClientProcess:
         board = topic.rpartition("/")[2]
         line = json.dumps([board, self._addresses[board], *json.loads(payload)]).encode() + b"\n"
         with self._lock, suppress(OSError, ValueError):  # it has ended, which `check` reports
+            if not _has_room(self._process.stdin):  # a client that never releases the interpreter has let it fill up
+                return False
             self._process.stdin.write(line)
             self._process.stdin.flush()
             return True
@@ -105,7 +115,7 @@ class ClientProcess:
         try:
             self._process.wait(CLOSE_TIMEOUT_S)
         except subprocess.TimeoutExpired:
-            self._process.kill()
+            os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()
         self._reader.join(CLOSE_TIMEOUT_S)
         if not self._reader.is_alive():

@@ -72,6 +72,7 @@ class ServerLinks:
         # The rest is by target, and guarded by that target's lock.
         self._locks = {name: threading.Lock() for name in machines}
         self._installed: dict[str, dict[str, LinkRule]] = {name: {} for name in machines}
+        self._possible_tables: dict[str, set[str]] = {name: set() for name in machines}  # also of failed commands
         # (rule, set, source's address) -> packets, in this boot of the target and in its earlier ones
         self._packets: dict[str, dict[tuple[str, str, str], int]] = {name: {} for name in machines}
         self._earlier_packets: dict[str, dict[tuple[str, str, str], int]] = {name: {} for name in machines}
@@ -131,13 +132,16 @@ class ServerLinks:
         """Makes the target's tables those of the rules in effect, in one transaction."""
         installed, ssh_port = self._installed[target], self._machines[target].ssh_port
         wanted = {rule.id: rule for rule in self._rules.copy().values() if self._list_source_addresses(rule, target)}
-        script = "".join(format_removal(table_for(rule).name) for rule in installed.values() if rule.id not in wanted)
+        wanted_tables = {table_for(rule).name for rule in wanted.values()}
+        script = "".join(map(format_removal, sorted(self._possible_tables[target] - wanted_tables)))
         for rule in wanted.values():
             if has_booted or rule.id not in installed:
                 script += format_ruleset(rule, self._list_source_addresses(rule, target), ssh_port, self._lease_s)
+        # A command whose answer is lost may have worked, so its tables have to be removed at the heal too.
+        self._possible_tables[target] |= wanted_tables
         if script:
             self._run_nft(target, script)
-        self._installed[target] = wanted
+        self._installed[target], self._possible_tables[target] = wanted, wanted_tables
 
     def silences(self, rules: Sequence[LinkRule]) -> bool:
         return False

@@ -116,16 +116,21 @@ class VirtualMachine:
             return
         own_namespaces = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
         self._agent = PipedProcess([*self._hub, *own_namespaces, sys.executable, "-IS", str(AGENT_FILE), "pipe"])
-        self.is_on, self.power_on_count, start_count = True, self.power_on_count + 1, self._board.start_count
+        self.is_on = True
+        self.power_on_count += 1
+        start_count = self._board.start_count
         self._follower = threading.Thread(target=self._follow_agent, name=f"agent of {self._board.name}", daemon=True)
         self._follower.start()
-        wait_until(
+        is_in_time = wait_until(
             lambda: self._board.start_count > start_count or not self._follower.is_alive(),
             PROCESS_TIMEOUT_S,
             POLL_INTERVAL_S,
         )
         if self.error is not None:
             raise self.error
+        if not is_in_time:
+            reason = f"the virtual board {self._board.name} has not started within {PROCESS_TIMEOUT_S:g} s"
+            raise RigError(reason, definite=False)
 
     def _follow_agent(self) -> None:
         try:

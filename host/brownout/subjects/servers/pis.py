@@ -75,6 +75,10 @@ class Pi:
 
     @property
     def nft_prefix(self) -> Sequence[str]:
+        return self.require_nftables()
+
+    def require_nftables(self) -> Sequence[str]:
+        """Returns the words before `nft`. Raises RigError if this Pi's user may not change the rules."""
         if self._nft_prefix is None:
             raise RigError(
                 f"board {self.gateway.name}: link faults need nftables, which its user may not run; there, try: sudo"
@@ -131,7 +135,9 @@ class Pi:
         with suppress(OSError), closing(self.gateway.open_stream([*self._agent_argv, "attach", self._root])) as stream:
             stream.set_timeout(ANSWER_TIMEOUT_S)
             stream.send(b'{"do": "kill", "number": 0}\n')
-            any(message.get("answers") == 0 for message in iter_messages(stream))
+            for message in iter_messages(stream):
+                if message.get("answers") == 0:
+                    return
 
 
 class Pis:
@@ -185,7 +191,7 @@ class Pis:
                     " Brownout on another one"
                 )
             if self._has_link_faults:
-                _ = pi.nft_prefix
+                pi.require_nftables()
 
     def start(self) -> None:
         for name in self._boards:
@@ -223,7 +229,7 @@ class Pis:
         return None if window is None else (window.started_ns, window.ended_ns)
 
     def facts(self, start_s: float) -> dict[str, Any]:
-        """The session makes room in the plan for the switches and boots that `rig qualify` has timed, and for that."""
+        """The session makes room in the plan for switches and boots. A boot here includes the server's start."""
         boot_s, switch_times = saved_hardware_times(self._rig, list(self._boards))
         return {"boot_s": round(boot_s + start_s, 1), "switch_times": switch_times}
 

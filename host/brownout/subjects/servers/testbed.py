@@ -135,18 +135,16 @@ class ServerTestbed:
     # Starting and ending.
 
     def __enter__(self) -> Self:
-        try:
-            self._start()
-        except BaseException:
-            self._stack.close()
-            raise
+        with ExitStack() as stack:  # undoes a start that fails halfway
+            self._start(stack)
+            self._stack = stack.pop_all()
         return self
 
     def __exit__(self, *_exception: object) -> None:
         self._stack.close()
 
-    def _start(self) -> None:
-        setup, stack, machines = self._setup, self._stack, self._machines
+    def _start(self, stack: ExitStack) -> None:
+        setup, machines = self._setup, self._machines
         setup.progress("starting the servers", 0, 1)
         for name in self.names:
             self._boards[name] = ServerBoard(name, setup.directory / "serial" / f"{name}.log", self, self.now_ns)
@@ -159,11 +157,12 @@ class ServerTestbed:
             machines.client_prefix, self._server.client_path, timeout_s, self.addresses, setup.directory
         )
         self._client = stack.enter_context(closing(client))
+        # This comes first, or the agent of a quick Pi would give its host up while that waits for a slow one.
+        threading.Thread(target=self._keep_watching, name="watches the servers", daemon=True).start()
+        stack.callback(self._has_ended.set)
         machines.start()
         self._host_monitor.start()
         stack.callback(self._host_monitor.close)
-        threading.Thread(target=self._keep_watching, name="watches the servers", daemon=True).start()
-        stack.callback(self._has_ended.set)
         wait_until_serving(self._server, setup.plan, client, self._boards, self._require_running_servers)
         self._has_served = True
         setup.progress("starting the servers", 1, 1)

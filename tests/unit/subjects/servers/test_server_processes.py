@@ -1,0 +1,105 @@
+"""What runs beside the servers: their agent, the client's process, and the commands for link faults."""
+
+import json
+import socket
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from brownout.errors import RigError
+from brownout.labs.lab import wait_until
+from brownout.on_gateway.links.rule import LinkRule
+from brownout.subjects.servers.agent import SOCKET_NAME
+from brownout.subjects.servers.clients import ClientProcess
+from brownout.subjects.servers.links import ServerLinks
+
+TIMEOUT_S = 60.0
+
+
+def has_ended(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    except OSError:
+        return True
+
+
+@contextmanager
+def open_client(folder, source):
+    (folder / "client.py").write_text(source)
+    with closing(ClientProcess((), folder / "client.py", TIMEOUT_S, {"b1": "unused"}, folder)) as client:
+        yield client
+
+
+def test_commands_of_a_client_cannot_read_its_requests(tmp_path):
+    source = "import subprocess\ndef get(address, key): return subprocess.check_output(['cat']) + b'done'\n"
+    with open_client(tmp_path, source) as client:
+        assert client.try_call("b1", ("get", "k", None, None), TIMEOUT_S).value == "done"
+
+
+def test_commands_of_a_client_end_with_it(tmp_path):
+    source = "import subprocess\ndef get(address, key): return str(subprocess.Popen(['sleep', '100']).pid)\n"
+    with open_client(tmp_path, source) as client:
+        pid = int(client.try_call("b1", ("get", "k", None, None), TIMEOUT_S).value)
+        assert not has_ended(pid)
+    assert wait_until(lambda: has_ended(pid), TIMEOUT_S, 0.01)
+
+
+def test_client_that_hangs_in_its_import_ends_with_its_host(tmp_path):
+    with open_client(tmp_path, "import time\ntime.sleep(100)\n") as client:
+        client._process.stdin.close()
+        client._process.wait(TIMEOUT_S)
+
+
+def test_client_that_takes_no_requests_does_not_block_the_load(tmp_path, monkeypatch):
+    monkeypatch.setattr("brownout.subjects.servers.clients.CLOSE_TIMEOUT_S", 0.1)
+    request = json.dumps([1, 1, "get", "k", None, None]).encode()
+    with open_client(tmp_path, "import os, signal\nos.kill(os.getpid(), signal.SIGSTOP)\n") as client:
+        assert wait_until(lambda: not client.publish("b1", request), TIMEOUT_S, 0.0)
+
+
+def test_agent_hangs_up_on_a_silent_host(tmp_path, monkeypatch):
+    """Otherwise a host that was suspended would never learn that it has to start the server again."""
+    monkeypatch.chdir(tmp_path)
+    program = "from brownout.subjects.servers import agent; agent.HOST_GONE_AFTER_S = 0.1; agent.main('serve')"
+
+    def attach():
+        session = socket.socket(socket.AF_UNIX)
+        session.settimeout(TIMEOUT_S)
+        assert wait_until(lambda: session.connect_ex(SOCKET_NAME) == 0, TIMEOUT_S, 0.02)
+        return session
+
+    start = {"do": "start", "number": 1, "cause": "power", "argv": ["sleep", "100"], "folder": ".", "environment": {}}
+    with subprocess.Popen([sys.executable, "-c", program]) as agent:
+        try:
+            with attach() as session, session.makefile() as lines:
+                session.sendall(json.dumps(start).encode() + b"\n")
+                lines.read()  # until the agent hangs up
+            with attach() as session, session.makefile() as lines:
+                assert json.loads(next(line for line in lines if line.strip())) == {"is_running": False}
+        finally:
+            agent.kill()
+
+
+def test_rule_whose_answer_was_lost_is_removed_at_the_heal():
+    scripts = []
+
+    def run(argv):
+        scripts.append(argv[-1])
+        if len(scripts) == 1:
+            raise RigError("no answer", definite=False)
+        return SimpleNamespace(stdout="")
+
+    gateway = SimpleNamespace(name="gateway", run=run)
+    machines = {
+        f"b{number}": SimpleNamespace(address=f"192.0.2.{number}", ssh_port=22, nft_prefix=(), gateway=gateway)
+        for number in (1, 2)
+    }
+    board = SimpleNamespace(is_reachable=True, wait_until_gone=lambda _timeout_s: False)
+    with closing(ServerLinks(machines, dict.fromkeys(machines, board), lease_s=600.0)) as links:
+        with pytest.raises(RigError, match="no answer"):
+            links.apply([LinkRule("f01", "drop", ("b1",), ("b2",))])
+        links.clear(["f01"])
+    assert len(scripts) == 2 and scripts[1].endswith("delete table inet brownout_server_f01\n")
