@@ -110,7 +110,6 @@ def new(
     off and on, on external hubs that can switch single ports. docs/tutorials/bench-tutorial.md has all steps, and
     docs/guides/raspberry-pis.md those for --pi.
     """
-    from ..config.campaign.fit import MIN_VOTERS
     from ..config.rig.file import parse_rig
     from ..hardware.flashing.install_advice import describe_drives_awaiting_image
     from ..labs.desk import ports
@@ -139,44 +138,14 @@ def new(
     else:
         identities = ports.identify_remote_ports(gateway, places, identify_port) if has_ports else []
     for identity in identities:
-        if identity.model:
-            echo_line(f"{identity.port}: {identity.model}, MicroPython {identity.version.split('MicroPython ')[-1]}")
-            if identity.has_radio and not identity.has_room_for_wifi:
-                echo_line(f"{identity.port}: too little memory for Wi-Fi, so it will use its USB cable", err=True)
-        elif identity.is_foreign:
-            echo_line(
-                f"{identity.port}: its own firmware,"
-                f" which prints {repr(identity.console_line) if identity.console_line else 'nothing'}"
-            )
-        else:
-            echo_line(identity.problem, err=True)
+        _print_port(identity)
     for message in describe_drives_awaiting_image() if gateway is None else ():
         echo_line(message, err=True)
-    supported_boards, foreign_boards = (
-        [identity for identity in identities if identity.model],
-        [identity for identity in identities if identity.is_foreign],
-    )
-    boards = supported_boards + foreign_boards
+    boards = [identity for identity in identities if identity.model]
+    boards += [identity for identity in identities if identity.is_foreign]
     if not boards and not pis:
-        raise RigError(
-            UNKNOWN_MODEL_MESSAGE
-            if any(identity.version for identity in identities)
-            else NO_BOARDS_MESSAGE
-            if identities
-            else NO_PORTS_MESSAGE
-        )
-    wifi = None
-    if bench and ssid is None and any(board.has_radio for board in boards):
-        prompt = "Wi-Fi network for the boards (2.4 GHz; none: press Enter)"
-        ssid = click.prompt(prompt, default="", show_default=False, err=True) or None
-    if ssid is not None and any(board.has_radio for board in boards):
-        password = os.environ.get(WIFI_PASSWORD_VARIABLE)
-        if password is None:
-            prompt = f"password of {ssid} (none: press Enter)"
-            password = click.prompt(prompt, default="", show_default=False, hide_input=True, err=True)
-        wifi = {"ssid": ssid, "password": password}
-    elif ssid is not None:
-        echo_line(f"no board here has Wi-Fi, so the file leaves out {ssid}", err=True)
+        raise RigError(_explain_missing_boards(identities))
+    wifi = _ask_for_wifi(ssid, boards, asks_for_network=bench)
     if bench:
         assert gateway is not None
         text = _interview_for_bench(gateway, gateway_facts, boards, wifi, assume_yes, pis)
@@ -184,28 +153,67 @@ def new(
         text = ports.format_rig_file(boards, wifi, gateway)
     parse_rig(TomlTable(parse_toml(text.encode(), str(path)), str(path)))  # refuses a name that is too long
     write_bytes(path, text.encode(), private=True)
-    board_count = len(boards) + len(pis)
-    echo_line(f"written   {path}: {format_count(board_count, 'board')}")
+    echo_line(f"written   {path}: {format_count(len(boards) + len(pis), 'board')}")
     if bench:
         echo_line(f"next      {format_shell_command('rig', 'setup', '--install', '--rig', path)}")
-        return
-    if len(supported_boards) >= MIN_VOTERS:
+    else:
+        _print_next_steps(identities, path, has_only_listened=identify_port is ports.identify_by_listening)
+
+
+def _print_port(identity: PortIdentity) -> None:
+    if identity.model:
+        echo_line(f"{identity.port}: {identity.model}, MicroPython {identity.version.split('MicroPython ')[-1]}")
+        if identity.has_radio and not identity.has_room_for_wifi:
+            echo_line(f"{identity.port}: too little memory for Wi-Fi, so it will use its USB cable", err=True)
+    elif identity.is_foreign:
+        output = repr(identity.console_line) if identity.console_line else "nothing"
+        echo_line(f"{identity.port}: its own firmware, which prints {output}")
+    else:
+        echo_line(identity.problem, err=True)
+
+
+def _explain_missing_boards(identities: Sequence[PortIdentity]) -> str:
+    if any(identity.version for identity in identities):
+        return UNKNOWN_MODEL_MESSAGE
+    return NO_BOARDS_MESSAGE if identities else NO_PORTS_MESSAGE
+
+
+def _ask_for_wifi(ssid: str | None, boards: Sequence[PortIdentity], *, asks_for_network: bool) -> dict[str, str] | None:
+    """The rig file's table for Wi-Fi; None if the boards will use none."""
+    if not any(board.has_radio for board in boards):
+        if ssid is not None:
+            echo_line(f"no board here has Wi-Fi, so the file leaves out {ssid}", err=True)
+        return None
+    if ssid is None and asks_for_network:
+        prompt = "Wi-Fi network for the boards (2.4 GHz; none: press Enter)"
+        ssid = click.prompt(prompt, default="", show_default=False, err=True) or None
+    if ssid is None:
+        return None
+    password = os.environ.get(WIFI_PASSWORD_VARIABLE)
+    if password is None:
+        prompt = f"password of {ssid} (none: press Enter)"
+        password = click.prompt(prompt, default="", show_default=False, hide_input=True, err=True)
+    return {"ssid": ssid, "password": password}
+
+
+def _print_next_steps(identities: Sequence[PortIdentity], path: Path, *, has_only_listened: bool) -> None:
+    """For boards on a desk: the first test that they can run, or what they lack for one."""
+    from ..config.campaign.fit import MIN_VOTERS
+
+    supported_count = sum(bool(identity.model) for identity in identities)
+    if supported_count >= MIN_VOTERS:
         echo_line(f"next      {format_shell_command('run', 'demo', '--rig', path)}")
-        return
-    if foreign_boards:
+    elif any(identity.is_foreign for identity in identities):
         echo_line(f"next      {format_shell_command('new', 'outage', '--rig', path)}")
-        if identify_port is ports.identify_by_listening:
-            echo_line(
-                "          if they have MicroPython:"
-                f" {format_shell_command('rig', 'new', '--ask', '--force', '--out', path)}"
-            )
-        return
-    silent_ports_hint = (
-        f", or fix the {len(identities) - len(boards)} that gave no answer" if len(identities) > len(boards) else ""
-    )
-    echo_line(f"next      the built-in replicas need {MIN_VOTERS} boards: connect more{silent_ports_hint}, then")
-    echo_line(f"          {format_shell_command('rig', 'new', '--force', '--out', path)}")
-    echo_line(f"          your own firmware needs only one: {format_shell_command('new', 'outage', '--rig', path)}")
+        if has_only_listened:
+            command = format_shell_command("rig", "new", "--ask", "--force", "--out", path)
+            echo_line(f"          if they have MicroPython: {command}")
+    else:
+        silent_count = len(identities) - supported_count
+        silent_ports_hint = f", or fix the {silent_count} that gave no answer" if silent_count else ""
+        echo_line(f"next      the built-in replicas need {MIN_VOTERS} boards: connect more{silent_ports_hint}, then")
+        echo_line(f"          {format_shell_command('rig', 'new', '--force', '--out', path)}")
+        echo_line(f"          your own firmware needs only one: {format_shell_command('new', 'outage', '--rig', path)}")
 
 
 def _prepare_bench_gateway(spec: GatewaySpec) -> tuple[GatewaySpec, GatewayFacts]:

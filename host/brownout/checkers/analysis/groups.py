@@ -91,32 +91,54 @@ def _group_studies(folders: Sequence[Path], key: str | None) -> Groups:
     key = key or (varied_keys[0] if len(varied_keys) == 1 else FIRMWARE)
     if key not in (FOLDER, *varied_keys):
         raise UsageError(f"--by {key}: {folders[0]} does not vary it; it varies {', '.join(varied_keys) or 'nothing'}")
-    cells_by_group: dict[str, dict[str, list[Any]]] = {}
-    for folder, rows in tables.items():
-        for row in rows:
-            cell = " ".join(
-                f"{name}={row.get(name, 'default')}".removesuffix(".0") for name in varied_keys if name != key
-            )
-            cells_by_group.setdefault(folder if key == FOLDER else str(row[key]), {}).setdefault(cell, []).append(row)
+    cells_by_group = _sort_rows_into_cells(tables, key, varied_keys)
     _require_group_count(key, [name for name, cells in cells_by_group.items() for rows in cells.values() for _ in rows])
-    all_cells = dict.fromkeys(cell for cells in cells_by_group.values() for cell in cells)
-    skipped = {
-        cell: f"not in {name}" for name, cells in cells_by_group.items() for cell in all_cells if cell not in cells
-    }
-    if len(skipped) == len(all_cells):
-        raise UsageError(f"these studies have no cell in common; they vary {', '.join(varied_keys)}")
-    summaries = [read_json_object(folder, SUMMARY) for folder in folders if (folder / SUMMARY).exists()]
-    own_metrics = {name: entry for summary in summaries for name, entry in summary.get("own_metrics", {}).items()}
+    skipped = _find_unmatched_cells(cells_by_group, varied_keys)
+    own_metrics, main_metrics = _read_study_metrics(folders)
     trials = {
         name: _join_by_seed(
             ((cell, row) for cell, rows in cells.items() if cell not in skipped for row in rows), own_metrics
         )
         for name, cells in cells_by_group.items()
     }
+    return Groups(key, trials, skipped, own_metrics, main_metrics)
+
+
+def _sort_rows_into_cells(
+    tables: Mapping[str, Sequence[Any]], key: str, varied_keys: Sequence[str]
+) -> dict[str, dict[str, list[Any]]]:
+    """Group -> cell -> rows. `key` chooses a row's group, and the other varied keys choose its cell."""
+    cell_keys = [name for name in varied_keys if name != key]
+    cells_by_group: dict[str, dict[str, list[Any]]] = {}
+    for folder, rows in tables.items():
+        for row in rows:
+            group = folder if key == FOLDER else str(row[key])
+            cell = " ".join(f"{name}={row.get(name, 'default')}".removesuffix(".0") for name in cell_keys)
+            cells_by_group.setdefault(group, {}).setdefault(cell, []).append(row)
+    return cells_by_group
+
+
+def _find_unmatched_cells(
+    cells_by_group: Mapping[str, Mapping[str, Any]], varied_keys: Sequence[str]
+) -> dict[str, str]:
+    """Cell -> why it is skipped. Raises UsageError if no cell is left."""
+    all_cells = dict.fromkeys(cell for cells in cells_by_group.values() for cell in cells)
+    skipped = {
+        cell: f"not in {name}" for name, cells in cells_by_group.items() for cell in all_cells if cell not in cells
+    }
+    if len(skipped) == len(all_cells):
+        raise UsageError(f"these studies have no cell in common; they vary {', '.join(varied_keys)}")
+    return skipped
+
+
+def _read_study_metrics(folders: Sequence[Path]) -> tuple[dict[str, Any], list[str]]:
+    """The metrics of the users' checks, and the names of the studies' main metrics."""
+    summaries = [read_json_object(folder, SUMMARY) for folder in folders if (folder / SUMMARY).exists()]
+    own_metrics = {name: entry for summary in summaries for name, entry in summary.get("own_metrics", {}).items()}
     main_metrics = dict.fromkeys(
         current_metric_name(name, own_metrics) for summary in summaries for name in summary.get("main_metrics", ())
     )
-    return Groups(key, trials, skipped, own_metrics, list(main_metrics))
+    return own_metrics, list(main_metrics)
 
 
 def _list_varied_keys(rows: Sequence[Mapping[str, Any]]) -> list[str]:

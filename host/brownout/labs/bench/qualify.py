@@ -22,7 +22,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 from ...config.campaign.planner import Plan
 from ...config.campaign.slow_boots import SwitchTime
@@ -133,48 +133,77 @@ class _BenchProbe:
         )
 
 
+class _PowerCycle(NamedTuple):
+    """What was seen while an outlet was switched off and on. has_rebooted: None if the console does not show it."""
+
+    has_rebooted: bool | None
+    also_lost_boards: list[str]
+    off_timeout_s: float
+    on_timeout_s: float
+
+
 def _test_outlet(
     probe: _BenchProbe, board: str, outlets: Mapping[str, str], reboot_detector: RebootDetector | None
 ) -> OutletFinding:
-    finding, is_enumerated = OutletFinding(board, outlets[board]), probe.is_enumerated
-    if not is_enumerated(board):
+    finding = OutletFinding(board, outlets[board])
+    if not probe.is_enumerated(board):
         finding.verdict, finding.detail = "dead", "its serial port is not there although its outlet is on"
         return finding
-    other_boards = [other for other in outlets if other != board and is_enumerated(other)]
+    other_boards = [other for other in outlets if other != board and probe.is_enumerated(other)]
     try:
-        if reboot_detector is not None:
-            reboot_detector.mark_boot(board)
-        off_timeout_s = COMPUTER_LOSS_TIMEOUT_S if board in probe.computer_boot_timeouts_s else SETTLE_TIMEOUT_S
-        finding.off_ms = probe.switch_and_measure_ms(board, False, lambda: not is_enumerated(board), off_timeout_s)
-        off_window = probe.power.switch_windows[board]
-        if finding.off_ms is not None and board not in probe.computer_boot_timeouts_s:
-            off_window = _extend_to_late_port_loss(off_window, probe.answered_ns[board])
-        if reboot_detector is not None and finding.off_ms is None:
-            reboot_detector.observe_while_off(board)
-        if probe.computer_boot_timeouts_s.keys() - {board}:
-            time.sleep(COMPUTER_LOSS_TIMEOUT_S)  # it takes this long to notice that a computer lost power too
-        also_lost_boards = sorted(other for other in other_boards if not is_enumerated(other))
-        on_timeout_s = probe.port_timeout_s([board, *also_lost_boards])
-        finding.on_ms = probe.switch_and_measure_ms(
-            board, True, lambda: probe.has_all_ports([board, *also_lost_boards]), on_timeout_s
-        )
-        has_rebooted = finding.on_ms is not None and _has_rebooted(
-            board, reboot_detector, port_disappeared=finding.off_ms is not None
-        )
-        on_window = probe.power.switch_windows[board]
-        finding.switch_ms = round(max(end - start for start, end, _ in (off_window, on_window)) / 1e6, 1)
-        late_ns = max(
-            window.late_ns if isinstance(window, LateSwitchWindow) else 0 for window in (off_window, on_window)
-        )
-        finding.late_ms = round(late_ns / 1e6, 1) if late_ns > MAX_PORT_DELAY_NS else None
-        finding.boot_ms = round((time.monotonic_ns() - on_window.ended_ns) / 1e6, 1) if has_rebooted else None
+        cycle = _cycle_outlet(probe, finding, other_boards, reboot_detector)
     except RigError as error:
         finding.verdict, finding.detail = "failed", str(error)
         try:
             probe.power.on([board])
         except RigError as restore_error:
             finding.detail = f"{join_with_cleanup_error(error, restore_error)} It may be without power now"
-        return finding
+    else:
+        _judge_outlet(finding, cycle, is_computer=board in probe.computer_boot_timeouts_s)
+    return finding
+
+
+def _cycle_outlet(
+    probe: _BenchProbe, finding: OutletFinding, other_boards: Sequence[str], reboot_detector: RebootDetector | None
+) -> _PowerCycle:
+    """Switches the board's outlet off and on, and enters the times in `finding`. Raises RigError."""
+    board = finding.board
+    is_computer = board in probe.computer_boot_timeouts_s
+    if reboot_detector is not None:
+        reboot_detector.mark_boot(board)
+
+    off_timeout_s = COMPUTER_LOSS_TIMEOUT_S if is_computer else SETTLE_TIMEOUT_S
+    finding.off_ms = probe.switch_and_measure_ms(board, False, lambda: not probe.is_enumerated(board), off_timeout_s)
+    off_window = probe.power.switch_windows[board]
+    if finding.off_ms is not None and not is_computer:
+        off_window = _extend_to_late_port_loss(off_window, probe.answered_ns[board])
+    if reboot_detector is not None and finding.off_ms is None:
+        reboot_detector.observe_while_off(board)
+    if probe.computer_boot_timeouts_s.keys() - {board}:
+        time.sleep(COMPUTER_LOSS_TIMEOUT_S)  # it takes this long to notice that a computer lost power too
+    also_lost_boards = sorted(other for other in other_boards if not probe.is_enumerated(other))
+
+    lost_boards = [board, *also_lost_boards]
+    on_timeout_s = probe.port_timeout_s(lost_boards)
+    finding.on_ms = probe.switch_and_measure_ms(board, True, lambda: probe.has_all_ports(lost_boards), on_timeout_s)
+    has_rebooted = finding.on_ms is not None and _has_rebooted(
+        board, reboot_detector, port_disappeared=finding.off_ms is not None
+    )
+    on_window = probe.power.switch_windows[board]
+    _enter_switch_times(finding, (off_window, on_window))
+    finding.boot_ms = round((time.monotonic_ns() - on_window.ended_ns) / 1e6, 1) if has_rebooted else None
+    return _PowerCycle(has_rebooted, also_lost_boards, off_timeout_s, on_timeout_s)
+
+
+def _enter_switch_times(finding: OutletFinding, windows: Sequence[SwitchWindow]) -> None:
+    finding.switch_ms = round(max(window.ended_ns - window.started_ns for window in windows) / 1e6, 1)
+    late_ns = max(window.late_ns if isinstance(window, LateSwitchWindow) else 0 for window in windows)
+    finding.late_ms = round(late_ns / 1e6, 1) if late_ns > MAX_PORT_DELAY_NS else None
+
+
+def _judge_outlet(finding: OutletFinding, cycle: _PowerCycle, *, is_computer: bool) -> None:
+    """Enters the verdict in `finding`, unless the outlet works as it should."""
+    has_rebooted, also_lost_boards, off_timeout_s, on_timeout_s = cycle
     if finding.off_ms is None and has_rebooted is False:
         finding.verdict = "lies"
         finding.detail = f"the switch says off, and the board is still there after {off_timeout_s:.0f} s"
@@ -184,7 +213,7 @@ def _test_outlet(
     elif finding.on_ms is None:
         finding.verdict = "dead"
         finding.detail = f"its port did not come back within {on_timeout_s:.0f} s of power"
-        if board in probe.computer_boot_timeouts_s:
+        if is_computer:
             finding.detail += (
                 f"; if it is just slow, set in its [[board]]: boots_within_s = {min(600, 2 * on_timeout_s):.0f}"
             )
@@ -199,7 +228,6 @@ def _test_outlet(
         finding.detail = (
             "its port vanished, but the board kept running: only its data lines are switched, or half of a USB 3 port"
         )
-    return finding
 
 
 def _extend_to_late_port_loss(window: SwitchWindow, answered_ns: int) -> SwitchWindow:
