@@ -73,3 +73,20 @@ def test_owner_script_grants_only_needed_permissions(root: Path, tmp_path: Path)
     assert results["failure"] == [1, True, []], "a failed setup is taken back"
     assert results["removal"] == [0, []]
     assert results["owners_events"] == ["Success"], "the client of the owner's broker was never disconnected"
+
+
+@pytest.mark.needs("udevadm", "mosquitto")
+def test_upgrade_at_port_1883_disables_the_earlier_broker(root: Path, tmp_path: Path) -> None:
+    (tmp_path / "rig.toml").write_text(TWO_GATEWAY_RIG.format(port=1883, plain=1884))
+    assert main(["rig", "setup", "--rig", str(tmp_path / "rig.toml")]) == 0
+    machine_dir = tmp_path / "machine"
+    machine_dir.mkdir()
+    (machine_dir / "owner.sh").write_bytes((tmp_path / "keys" / "owner-east.sh").read_bytes())
+    results = run_under_systemd(root, machine_dir, "upgrade_under_systemd.py", str(machine_dir / "owner.sh"))
+
+    def expect(exit_code: int, unit: str, earlier_files: int = 0) -> dict[str, Any]:
+        return {"exit_code": exit_code, "active": [unit], "enabled": [unit], "earlier_files": earlier_files}
+
+    assert results["failed"] == expect(1, "mosquitto", earlier_files=2)
+    assert results["upgraded"] == results["again"] == expect(0, "brownout-broker")
+    assert results["removed"] == expect(0, "mosquitto")
