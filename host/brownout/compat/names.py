@@ -189,6 +189,18 @@ REMOVED_CONSTANTS: dict[str, dict[str, object]] = {
     "bench.reporting": {"CAMPAIGNS": ("blackout", "fifty-boards")},
     "bench.simulator": {"INPUTS": (b"R", b"T"), "ONCE": 14, "SWARM_TURNS": 2, "TIMERS": 100, "UNTIL_NS": 60_000_000},
     "bench.workbench": {"COMMANDS": 1500},
+    "report.formats": {
+        "ANOMALY_KEYS": ("kind", "board", "at_s", "detail"),
+        "CHANGE_KEYS": ("board", "at_s", "from", "to", "gap_ms", "fault", "heard_ms"),
+        "CLOCK_KEYS": ("board", "boot", "began_ms", "bound_ms", "drift_ppm"),
+        "COST_KEYS": ("redundancy", "decisions", "bytes_per_decision", "all_bytes_per_decision"),
+        "FAULT_KEYS": ("fault", "kind", "lasted_ms", "unavailable_ms", "converged_ms"),
+        "KIND_KEYS": ("kind", "sent", "sent_bytes", "heard", "heard_bytes"),
+        "OUTAGE_KEYS": (
+            *("fault", "kind", "where", "lasted_ms"),
+            *("rerouted", "longest_gap_ms", "decision_gap_ms", "answer_gap_ms"),
+        ),
+    },
 }
 
 # Classes that have lost methods. left.py defines those methods.

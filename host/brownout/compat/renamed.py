@@ -845,8 +845,7 @@ RENAMED = {
     " ROUTINE=HIGH_VOLUME_GROUPS TEXT_CHARACTERS=MAX_TEXT_LENGTH"
     " build_diagram_data(most=max_events,record=database) document=build_diagram_data"
     " pack_for_embedding(document=diagram_data) packed=pack_for_embedding",
-    "output.report.formats": "CHANGE_KEYS=ROUTE_CHANGE_KEYS KIND_KEYS=MESSAGE_KIND_KEYS render=render_report"
-    " render_report(form=format_name,run=run_folder)",
+    "output.report.formats": "render=render_report render_report(form=format_name,run=run_folder)",
     "output.report.page": "EVIDENCE_ROWS=MAX_EVIDENCE_ROWS HASH_CHARACTERS=HASH_PREFIX_LENGTH"
     " HEIGHTS=NEXT_HEIGHTS_QUERY ORDER=VERDICT_ORDER"
     " VOTES=VOTE_COUNTS_QUERY WORDS=VERDICT_SENTENCES board_rows(record=database)"

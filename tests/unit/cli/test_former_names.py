@@ -58,7 +58,8 @@ def test_run_shows_new_names_and_keeps_former_keys(run_folder, tmp_path, capsys)
     for command in ("check", "report --format md", "report"):
         assert main([*command.split(), str(run)]) == 0
     shown = capsys.readouterr().out + visible_text(run / "report.html")
-    assert "log downtime" in shown and "spread_ms" in shown and not find_retired_names(shown)
+    assert "log downtime" in shown and "store catch-up" in shown and not find_retired_names(shown)
+    assert not re.findall(r"\b\w+_ms\b", shown), "these are the names for programs"
 
     assert main(["report", str(run), "--format", "json"]) == 0
     metrics = json.loads(capsys.readouterr().out)["analysis"]["metrics"]

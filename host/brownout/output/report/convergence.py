@@ -59,6 +59,14 @@ def format_number(value: float | None, digits: int = 4) -> str:
     return text.rstrip("0").rstrip(".") if "." in text else text
 
 
+def name_figure(metric: str) -> str:
+    """The name that people read for a metric of a run: `store_catch_up_ms` is `store catch-up`."""
+    words = metric.removesuffix("_ms")
+    if words.startswith("operation_"):
+        return f"client's {words.removeprefix('operation_')}"
+    return words.replace("_", " ").replace("catch up", "catch-up").replace("failover", "fail-over")
+
+
 def mark_figure(text: str, marks: Figures) -> str:
     """marks: any table of a report or a study that has the keys of `Figure.marks`."""
     bound = "> " if marks.get("more_than") else "≤ " if marks.get("at_most") else ""

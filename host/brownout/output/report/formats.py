@@ -26,22 +26,32 @@ from . import convergence, evidence
 from .mishaps import describe_judged_share, mishap_table
 from .page import MAX_EVIDENCE_ROWS
 
-# For runs with sites: the columns for each broker or bridge outage, and for each change of route.
-OUTAGE_KEYS: Sequence[str] = (
-    *("fault", "kind", "where", "lasted_ms"),
-    *("rerouted", "longest_gap_ms", "decision_gap_ms", "answer_gap_ms"),
-)
-ROUTE_CHANGE_KEYS: Sequence[str] = ("board", "at_s", "from", "to", "gap_ms", "fault", "heard_ms")
-FAULT_KEYS = ("fault", "kind", "lasted_ms", "unavailable_ms", "converged_ms")
-COST_KEYS = ("redundancy", "decisions", "bytes_per_decision", "all_bytes_per_decision")
-MESSAGE_KIND_KEYS = ("kind", "sent", "sent_bytes", "heard", "heard_bytes")
-CLOCK_KEYS = ("board", "boot", "began_ms", "bound_ms", "drift_ppm")
+# The columns of Markdown tables, as key -> header. The first two are for runs with sites.
+BROKER_FAULT_COLUMNS = {
+    "fault": "Fault",
+    "kind": "Kind",
+    "where": "Where",
+    "lasted_ms": "Lasted",
+    "rerouted": "Boards rerouted",
+    "longest_gap_ms": "Their longest gap",
+    "decision_gap_ms": "Longest without a decision",
+    "answer_gap_ms": "Longest without an answer",
+}
+ROUTE_CHANGE_COLUMNS = {
+    "board": "Board",
+    "at_s": "At",
+    "from": "From",
+    "to": "To",
+    "gap_ms": "Gap reported by the board",
+    "fault": "Fault",
+    "heard_ms": "From the fault",
+}
+ANOMALY_COLUMNS = {"kind": "Anomaly", "board": "Board", "at_s": "At", "detail": "What"}
 EVIDENCE_KEYS = ("who", "what", "at", "where", "rest")
 EVIDENCE_HEADER = ("Board", "Step", "At", "In the record", "Details")
 MAX_SUMMARY_LINES = 40  # in GitHub's job summary: one screen
 MAX_FINDING_LENGTH = 300  # in that summary
 ANNOTATION_LEVELS = {"invalid": "error", "unknown": "warning"}
-ANOMALY_KEYS = ("kind", "board", "at_s", "detail")
 # Markdown leaves an underscore within a word alone. The last alternatives would make a link of an address.
 MARKDOWN_SYNTAX_PATTERN = re.compile(r"[\\`*\[\]<|~$]|&(?=#?\w+;)|(?<![^\W_])_|_(?![^\W_])|:(?=//)|(?<=www)\.|@")
 TitledTable = tuple[str, Sequence[str], Sequence[Sequence[Any]]]  # title, header, rows
@@ -171,9 +181,13 @@ def _render_markdown(run_folder: Path, verdict: dict[str, Any], analysis: dict[s
             parts.append(f"And {len(entries) - MAX_EVIDENCE_ROWS} more in verdict.json.")
     if (command := rerun_command.command_for_run(run_folder)) is not None:
         parts.append(f"Repeat the same faults: {_markdown_code_span(command)}")
-    parts += _markdown_sections(_verdict_tables(verdict, analysis))
-    parts.append(f"In these tables, {convergence.MARKS_NOTE}")
-    parts += _markdown_sections(_analysis_tables(verdict, analysis))
+    parts += _markdown_sections(_verdict_tables(verdict))
+    figure_sections = _markdown_sections(_figure_tables(verdict, analysis))
+    parts += figure_sections
+    if any(re.search(r"[>≤?]", section) for section in figure_sections):
+        parts.append(f"In these tables, {convergence.MARKS_NOTE}")
+    parts += _markdown_sections(_incident_tables(verdict))
+    parts.append(f"The charts and the other figures are in {REPORT}, and in `brownout report --format json`.")
     return "\n\n".join(parts)
 
 
@@ -187,61 +201,57 @@ def _markdown_story(story: Story) -> list[str]:
     return [headline, "\n".join(lines)] if lines else [headline]
 
 
-def _verdict_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[TitledTable]:
-    """Returns the tables of checks and convergence figures, including empty ones."""
+def _verdict_tables(verdict: dict[str, Any]) -> list[TitledTable]:
+    """Like the two functions below, this also returns the tables that are empty."""
     checks = [(check["name"], check_status(check), check["detail"]) for check in verdict["checks"]]
-    metrics = [
-        (
-            name,
-            convergence.mark_figure(str(statistics["median"]), statistics),
-            statistics["count"],
-        )
-        for name, statistics in analysis["metrics"].items()
-        if statistics and name == current_metric_name(name)
-    ]
-    faults = analysis["faults"]
     outages = [
         (row["outage"], row["result"], format_back_after(row), row["detail"]) for row in verdict.get("outages", ())
     ]
     return [
         ("Kinds of outage", ("Outage", "Result", "Back after", "Detail"), outages),
         ("Mishaps", *mishap_table(verdict)),
-        ("Checks", ("Check", "Verdict", "Detail"), checks),
-        ("Metrics", ("Metric", "Median", "Count"), metrics),
-        ("Convergence after each kind of fault", *convergence.fault_kind_table(faults)),
-        ("Convergence after each fault", *convergence.fault_table(faults)),
-        ("Figures of each period", *convergence.period_table(verdict["metrics"]["overall"], faults)),
+        ("Checks", ("Check", "Verdict", "Detail"), sorted(checks, key=lambda check: check[1] == NOT_TESTED)),
     ]
 
 
-def _analysis_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[TitledTable]:
-    """Returns the other tables, including empty ones."""
-    traffic = analysis["traffic"] or {"kinds": ()}
-    costs = [(name, traffic[name]) for name in COST_KEYS if name in traffic]
-    scalar_rows: list[Sequence[Any]] = [
-        ("residue", analysis["rumours"]["residue"]),
-        *costs,
-        ("detection expected, ms", analysis["detection"]["expected_ms"]),
-        ("false suspicions", analysis["detection"]["false_suspicions"]),
+def _figure_tables(verdict: dict[str, Any], analysis: dict[str, Any]) -> list[TitledTable]:
+    faults = analysis["faults"]
+    names, rows = convergence.period_table(verdict["metrics"]["overall"], ())
+    whole_run = list(zip(names[1:], rows[0][1:], strict=True)) if rows else []
+    medians = [
+        (
+            convergence.name_figure(name),
+            convergence.mark_figure(convergence.format_ms(statistics["median"]), statistics),
+            statistics["count"],
+        )
+        for name, statistics in analysis["metrics"].items()
+        if statistics and name == current_metric_name(name) and name.endswith("_ms")
     ]
-    spread_rows = [tuple(row.values()) for row in analysis["rumours"]["curve"]]
-    reroutes = verdict["metrics"].get("reroutes", {})
-    anomalies = verdict["metrics"].get("anomalies", {}).get("found")
     return [
-        ("Cost of gossip and failure detection", ("Figure", "Value"), scalar_rows),
-        ("Recovery after each fault", FAULT_KEYS, _select_columns(analysis["faults"], FAULT_KEYS)),
-        ("Share of the boards that have an update, by gossip round", ("Round", "Share", "Expected"), spread_rows),
-        ("Distinct states among the boards over time", ("From s", "Distinct states"), analysis["divergence"]),
-        ("Messages", MESSAGE_KIND_KEYS, _select_columns(traffic["kinds"], MESSAGE_KIND_KEYS)),
-        ("The boards' clocks", CLOCK_KEYS, _select_columns(analysis["clocks"], CLOCK_KEYS)),
-        ("Outages of brokers and bridges", OUTAGE_KEYS, _select_columns(reroutes.get("outages"), OUTAGE_KEYS)),
-        ("Changes of route", ROUTE_CHANGE_KEYS, _select_columns(reroutes.get("changes"), ROUTE_CHANGE_KEYS)),
-        ("Anomalies", ("Anomaly", "Board", "At s", "What"), _select_columns(anomalies, ANOMALY_KEYS)),
+        ("Convergence after each kind of fault", *convergence.fault_kind_table(faults)),
+        ("Convergence after each fault", *convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)),
+        ("Figures of the whole run", ("Figure", "Value"), whole_run),
+        ("Median times", ("Figure", "Median", "Count"), medians),
     ]
 
 
-def _select_columns(rows: Iterable[dict[str, Any]] | None, keys: Sequence[str]) -> list[list[Any]]:
-    return [[row[key] for key in keys] for row in rows or ()]
+def _incident_tables(verdict: dict[str, Any]) -> list[TitledTable]:
+    reroutes = verdict["metrics"].get("reroutes", {})
+    return [
+        _select_columns("Faults of brokers and bridges", BROKER_FAULT_COLUMNS, reroutes.get("outages")),
+        _select_columns("Changes of route", ROUTE_CHANGE_COLUMNS, reroutes.get("changes")),
+        _select_columns("Anomalies", ANOMALY_COLUMNS, verdict["metrics"].get("anomalies", {}).get("found")),
+    ]
+
+
+def _select_columns(title: str, columns: Mapping[str, str], rows: Iterable[dict[str, Any]] | None) -> TitledTable:
+    return title, list(columns.values()), [[_add_unit(key, row[key]) for key in columns] for row in rows or ()]
+
+
+def _add_unit(key: str, value: Any) -> Any:
+    if value is None or not key.endswith(("_ms", "_s")):
+        return value
+    return convergence.format_ms(value) if key.endswith("_ms") else f"{value:.3f} s"
 
 
 def _markdown_sections(tables: Iterable[TitledTable]) -> list[str]:

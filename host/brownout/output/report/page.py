@@ -342,7 +342,7 @@ def gossip_spread_rows(verdict: Mapping[str, Any]) -> list[tuple[str, Mapping[st
 def sample_rows(figures: RunFigures, names: Sequence[str]) -> list[tuple[str, Mapping[str, Any]]]:
     """(readable name, distribution) for those of these metrics that have values."""
     return [
-        (name.removesuffix("_ms").replace("_", " "), summarise_durations(figures.samples[name]))
+        (convergence.name_figure(name), summarise_durations(figures.samples[name]))
         for name in names
         if figures.samples[name]
     ]

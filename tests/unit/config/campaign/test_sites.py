@@ -412,8 +412,8 @@ def test_reports_include_reroute_metrics(tmp_path: Path) -> None:
     assert "Sites and routes" in page and "402" in page
     markdown = render_report(run, "md")
     assert (
-        "| board | at_s | from | to | gap_ms | fault | heard_ms |" in markdown
-        and "| north | south | 400 | f01 |" in markdown
+        "| Board | At | From | To | Gap reported by the board | Fault | From the fault |" in markdown
+        and "| north | south | 400 ms | f01 |" in markdown
     )
     assert json.loads(render_report(run, "json"))["metrics"]["reroutes"]["gap_ms"]["count"] == 1
 

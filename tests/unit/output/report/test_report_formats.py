@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from brownout.checkers import check_run_folder
 from brownout.cli import main
+from brownout.output.report.convergence import format_ms
 from brownout.output.report.formats import report_to_github
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import event_matcher
@@ -36,17 +37,14 @@ def test_every_format_matches_verdict(tmp_path: Path, capsys: pytest.CaptureFixt
 
     assert texts["md"].startswith(f"# {run.name}: {verdict['verdict']}\n")
     assert ("**agreement: invalid.**" in texts["md"]) == is_broken
-    assert "| prevote_to_precommit_ms | " in texts["md"]
     sections = texts["md"].split("\n## ")[1:]
-    assert len(sections) >= 8 and all(section.count("\n| --- ") == 1 for section in sections), "a title for each table"
+    assert len(sections) >= 3 and all(section.count("\n| --- ") == 1 for section in sections), "a title for each table"
     analysis = report["analysis"]
-    assert f"| residue | {analysis['rumours']['residue']} |" in texts["md"]
+    delay = analysis["metrics"]["prevote_to_precommit_ms"]
+    assert f"| prevote to precommit | {format_ms(delay['median'])} | {delay['count']} |" in texts["md"]
     for row in analysis["faults"]:
-        assert f"| {row['fault']} | {row['kind']} | {row['lasted_ms']} | {row['unavailable_ms']} | " in texts["md"]
-    for at_s, distinct_count in analysis["divergence"]:
-        assert f"| {at_s} | {distinct_count} |" in texts["md"]
-    assert f"| 0 | {analysis['rumours']['curve'][0]['share']} | " in texts["md"]
-    assert f"| b1 | 1 | {analysis['clocks'][0]['began_ms']} | " in texts["md"]
+        assert f"| {row['fault']} {row['kind']} | {format_ms(row['unavailable_ms'])}" in texts["md"]
+    assert "_ms" not in texts["md"].partition("\n## ")[2]
 
     suite = ElementTree.fromstring(texts["junit"].encode())
     tags_by_case = {case.get("name"): [child.tag for child in case] for case in suite.iter("testcase")}
