@@ -9,14 +9,15 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..errors import UsageError
+from ..util.plurals import format_count
 from .common import FOLDER, json_option, plain_option, run_argument
 from .firmware import firmware_option, import_firmware, recorded_firmware_source
-from .printing import print_json, print_result, rich_console, styled_text
+from .printing import align_columns, print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
 from .replay_output import parse_campaign_time, position_to_json, print_board_state, print_difference, print_position
 
 if TYPE_CHECKING:
-    from ..output.replay.engine import BootReplayResult
+    from ..output.replay.engine import BootReplayResult, ReplayDifference
     from ..output.replay.stepper import ReplayStepper
 
 EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
@@ -27,6 +28,7 @@ EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
 @click.option("--board", help="Follow only this board, and show its state.")
 @click.option(
     "--until",
+    metavar="TIME",
     help="With --board or --lines: stop at this time since the start of the campaign, such as 12.4s. Together with "
     "--break, this is a deadline instead: the replay runs on to the breakpoint, and exits with 3 if that came "
     "after this time.",
@@ -149,13 +151,16 @@ def _replay_one_board(
         )
     else:
         print_position(stepper)
-        print_board_state(stepper.board_state())
+        print_board_state(stepper.board_state(), is_brief=True)
         if not has_reached_stop:
             rich_console().print(
                 "the recording ended before that" if is_past_end else "the breakpoint came after --until"
             )
         if difference is not None:
             print_difference(difference)
+            rich_console().print("the replayed board's state at that step:")
+            print_board_state(difference.state, is_brief=True)
+        rich_console().print("--json and --interactive also show the internal fields", style="dim")
     if difference is not None:
         return EXIT_DIFFERS
     return EXIT_FAITHFUL if has_reached_stop else EXIT_UNKNOWN
@@ -191,25 +196,40 @@ def _replay_all_boards(recorded_run: Any, as_json: bool) -> int:
     return {"faithful": EXIT_FAITHFUL, "differs": EXIT_DIFFERS, "unknown": EXIT_UNKNOWN}[document["replay"]]
 
 
-def _print_boot_result(result: BootReplayResult) -> None:
-    outcome = "differs" if result.difference else "same"
-    unrecorded_ms = result.last_ms - result.recorded_ms
-    unrecorded_text = f", the last {unrecorded_ms} ms were not recorded" if unrecorded_ms > 0 else ""
-    reason_text = f"; {result.why}" if result.why else ""
-    rich_console().print(
-        f"{result.board:6} boot {result.boot:<4} {result.replayed} of {result.steps} steps {outcome}, "
-        f"{result.inputs} inputs, up to {result.recorded_ms} ms{unrecorded_text}{reason_text}"
-    )
+def _tabulate_boards(results: Sequence[BootReplayResult]) -> list[str]:
+    """One row for each board, however often it has booted."""
+    rows = [("board", "boots", "steps replayed", "result")]
+    for board in dict.fromkeys(result.board for result in results):
+        boots = [result for result in results if result.board == board]
+        steps_text = f"{sum(boot.replayed for boot in boots)} of {sum(boot.steps for boot in boots)}"
+        outcome = "incomplete" if any(boot.why for boot in boots) else "same"
+        rows.append(
+            (board, str(len(boots)), steps_text, "differs" if any(boot.difference for boot in boots) else outcome)
+        )
+    return align_columns(rows)
 
 
 def _print_replay_results(results: Sequence[BootReplayResult], document: dict[str, Any]) -> None:
-    for result in results:
-        _print_boot_result(result)
-    for result in results:
-        if result.difference is not None:
-            print_difference(result.difference)
     console = rich_console()
-    steps_text = f"{document['replayed']} of {document['steps']} steps on {len(document['boards'])} boards"
+    for line in _tabulate_boards(results):
+        console.print(line)
+    for result in results:
+        if result.why:
+            console.print(f"{result.board}, boot {result.boot}: {result.why}")
+    if (unrecorded_ms := max((result.last_ms - result.recorded_ms for result in results), default=0)) > 0:
+        console.print(f"up to {unrecorded_ms} ms at the end of a boot were not recorded")
+    # A board that has differed once usually goes on differing, so its first difference is the one to look at.
+    first_differences: dict[str, ReplayDifference] = {}
+    for difference in filter(None, (result.difference for result in results)):
+        first_differences.setdefault(difference.board, difference)
+    for difference in first_differences.values():
+        print_difference(difference)
+    if first_differences:
+        console.print(f"--board {next(iter(first_differences))} also shows that board's state at the step that differs")
+    steps_text = (
+        f"{document['replayed']} of {format_count(document['steps'], 'step')}"
+        f" on {format_count(len(document['boards']), 'board')}"
+    )
     if document["replay"] == "faithful":
         console.print(styled_text("faithful:", "bold green"), f"{steps_text}, each boot to its last record")
     elif document["replay"] == "differs":
@@ -219,4 +239,4 @@ def _print_replay_results(results: Sequence[BootReplayResult], document: dict[st
     if document["torn"]:
         console.print(document["torn"])
     if document["violated"]:
-        console.print(f"violates again {', '.join(document['violated'])}")
+        console.print(f"violates again: {', '.join(document['violated'])}")

@@ -347,7 +347,7 @@ class BoardReplay:
                 subject,
                 recorded,
                 replayed,
-                _describe_entry(entry),
+                _describe_timed_entry(entry),
                 node_state(node),
             )
 
@@ -399,7 +399,7 @@ class BoardReplay:
                 f"event {sequence}",
                 f"{recorded.kind} {dict(recorded.fields)}",
                 f"{kind} {fields}",
-                _describe_entry(boot.steps[index][-1]),
+                _describe_timed_entry(boot.steps[index][-1]),
             )
             return
 
@@ -414,7 +414,7 @@ def _is_same_event(recorded: BoardEvent, array: list[Any]) -> bool:
     )
 
 
-def _describe_entry(entry: StreamEntry) -> str:
+def describe_entry(entry: StreamEntry) -> str:
     descriptions = {
         TICK: "a tick",
         RECEIVED: f"a message from {'the host' if entry.source == schema.HOST else f'board {entry.source}'}",
@@ -423,7 +423,11 @@ def _describe_entry(entry: StreamEntry) -> str:
         EMITTED: "an event from outside the protocols",
         STORED: "the boot",
     }
-    return f"{descriptions.get(entry.kind, 'a message that was refused')} at {entry.now_ms} ms"
+    return descriptions.get(entry.kind, "a message that was refused")
+
+
+def _describe_timed_entry(entry: StreamEntry) -> str:
+    return f"{describe_entry(entry)} at {entry.now_ms} ms"
 
 
 def state_target_name(target: Any) -> str:

@@ -142,6 +142,16 @@ def test_cli_text_and_json_report_faithful(recorded_run: Path, capsys: pytest.Ca
     report = json.loads(capsys.readouterr().out)
     assert report["steps"] == report["replayed"] > 2500
     assert f"faithful: {report['replayed']} of {report['steps']} steps" in output
+    for board, line in zip(report["boards"], output.splitlines()[1:], strict=False):
+        steps = [boot["steps"] for boot in report["boots"] if boot["board"] == board]
+        assert line.split() == [board, str(len(steps)), str(sum(steps)), "of", str(sum(steps)), "same"]
+
+
+def test_board_state_is_printed_without_internal_fields(recorded_run: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["replay", str(recorded_run), "--own-firmware", "--board", "b3", "--break", "'decided' in events"]) == 0
+    position, inputs, events, *fields = capsys.readouterr().out.splitlines()
+    assert position.startswith("b3 at ") and "a message from board" in inputs and "decided" in events
+    assert "  vote.round = 0" in fields and not any("._" in line for line in fields)
 
 
 def test_wifi_without_password_does_not_break_replay(recorded_run: Path, tmp_path: Path) -> None:
