@@ -58,7 +58,7 @@ def list_campaigns(as_json: bool, rig_name: str = "") -> None:
         own_notes = [note for note in notes if note not in common_notes]
         status = f"lacks  {'; '.join(lacks)}" if lacks else f"runs   {'; '.join(own_notes)}"
         rows.append(f"{entry.name:{name_width}} {status}".rstrip())
-    total = f"{rig.source} runs {sum(summary['runs'] for summary in summaries)} of {len(summaries)} campaigns"
+    total = f"rig {rig.name} runs {sum(summary['runs'] for summary in summaries)} of {len(summaries)} campaigns"
     print_result(as_json, summaries, [*rows, "; ".join([total, *common_notes])])
 
 

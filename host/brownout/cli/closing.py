@@ -90,7 +90,7 @@ def print_verdict(document: Document, folder: Path | None = None, notes: Sequenc
     is_folded = sys.stdout.isatty() and not (options.get(PLAIN_META_KEY) or options.get(ALL_CHECKS_META_KEY))
     story = read_story(document, folder)
     if not is_folded:
-        _print_each_check(document)
+        _print_each_check(document, story)
     if not is_folded or document["verdict"] == "valid":
         _print_lines(_describe_figures(document, layout, MAX_FOLDED_FAULTS_SHOWN if is_folded else MAX_FAULTS_SHOWN))
     _print_outage_results(document)
@@ -208,7 +208,7 @@ def _describe_verdict(document: Document, layout: Layout, is_folded: bool) -> li
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:
         time_text = "" if first["at_s"] is None else f" at {first['at_s']:.3f} s, {first['when']}"
-        lines += layout.label("first", f"{first['check']}{time_text}: {first['detail']}")
+        lines += layout.label("first", f"{first['check']}{time_text}")  # the story above says what happened
     if verdict == "unknown" and (unknown := _list_unknown_checks(document)):
         lines += layout.label("to do", suggest_remedy(unknown[0]))
     return lines
@@ -300,7 +300,14 @@ def _print_outage_results(document: Document) -> None:
         rich_console().print(f"EN 303 645  {'   '.join(texts)}        table in report.html")
 
 
-def _print_each_check(document: Document) -> None:
+def _describe_check(check: Document, document: Document, story: Story | None) -> str:
+    """The finding of an outage test is long, since it has a cause and a remedy. So only the story tells it."""
+    if story is None or "outages" not in document or check["name"] != story.check or not check.get("first"):
+        return str(check["detail"])
+    return str(check["detail"]).replace(check["first"]["detail"], "see below")
+
+
+def _print_each_check(document: Document, story: Story | None) -> None:
     """A line for each check and each anomaly. An unknown check has its evidence; a violation's is in the story."""
     from ..history.types import NOT_TESTED, check_status
     from ..output.report.evidence import format_evidence_line
@@ -312,7 +319,7 @@ def _print_each_check(document: Document) -> None:
 
     for check in sorted(document["checks"], key=lambda check: check_status(check) == NOT_TESTED):
         status = check_status(check)
-        print_row(status, VERDICT_COLOURS.get(status, "dim"), check["name"], check["detail"])
+        print_row(status, VERDICT_COLOURS.get(status, "dim"), check["name"], _describe_check(check, document, story))
         evidence = check["evidence"] if status == "unknown" else []
         for entry in evidence[:MAX_EVIDENCE_LINES]:
             console.print(f"           {console.wrap_with_hanging_indent(format_evidence_line(entry), 11, 13)}")

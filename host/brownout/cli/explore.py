@@ -51,6 +51,7 @@ PLOT_WIDTH, PLOT_HEIGHT = 60, 6  # size of the plotted curve, in characters
 )
 @click.option(
     "--time-limit",
+    metavar="TIME",
     help="Stop after this time, such as 90s, 20m or 8h. Unless you also give --seeds, the search is then not limited "
     "to the default range of seeds.",
 )

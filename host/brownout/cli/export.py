@@ -39,7 +39,11 @@ FORMATS = ("test", *EXPORTER_MODULES)
     "--check", help="With --format test: the name of the check that must fail; by default one that the run failed."
 )
 @click.option(
-    "--time-limit", default="2m", show_default=True, help="With --format test: stop shrinking after this time."
+    "--time-limit",
+    metavar="TIME",
+    default="2m",
+    show_default=True,
+    help="With --format test: stop shrinking after this time.",
 )
 @firmware_option("With --format test: shrink with this firmware instead of the run's")
 @plain_option

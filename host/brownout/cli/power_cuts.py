@@ -136,6 +136,7 @@ OPTIONS_BY_TARGET = {
 )
 @click.option(
     "--lasts",
+    metavar="TIME",
     help="The time limit for recording the writes of each start. On a Pico, this is emulated time, and it begins again "
     "after the last typed line or button press. The default is 5s. If "
     "--run uses {flash}, the default is 20s, and grows to at most 60s if the program has reported a stored value "
@@ -157,7 +158,7 @@ OPTIONS_BY_TARGET = {
     help="Repeat only one cut from an earlier result, and show the program's output after it. 14.5 means storage "
     "operation 14, and number 5 of the states that a cut there can leave.",
 )
-@click.option("--time-limit", help="Stop after this time: 90s, 20m.")
+@click.option("--time-limit", metavar="TIME", help="Stop after this time: 90s, 20m.")
 @click.option(
     "--jobs",
     type=click.IntRange(1, 1024),

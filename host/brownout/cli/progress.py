@@ -86,6 +86,7 @@ class LiveProgress:
         self._stopped = threading.Event()
         self._task_timer = TaskTimer(time.monotonic())
         self._last_notes: dict[str, str] = {}  # task -> the note that was printed last
+        self._held_back: tuple[str, str] | None = None  # the task and the line of a report that came too soon
         self._last_print_s = time.monotonic()
         self._heartbeat_thread: threading.Thread | None = None
 
@@ -118,14 +119,19 @@ class LiveProgress:
         is_first = what not in self._task_printed_at_s
         is_finished = bool(total) and done >= total
         self._task_timer.record_report(what, is_finished, now_s)
+        if not is_first and self._task_printed_at_s[what] == float("inf"):
+            return  # the end was reported already
+        percent = f" {100 * done // total}%" if total > 1 and not is_first else ""
+        has_news = is_first or percent or (note and not total and note != self._last_notes.get(what))
+        line = f"{what}{percent}{note and ': '}{note}"
         if is_first or is_finished or now_s - self._task_printed_at_s[what] >= self._print_interval_s:
-            if not is_first and self._task_printed_at_s[what] == float("inf"):
-                return  # the end was reported already
             self._task_printed_at_s[what] = float("inf") if is_finished else now_s
-            percent = f" {100 * done // total}%" if total > 1 and not is_first else ""
-            if is_first or percent or (note and not total and note != self._last_notes.get(what)):
+            self._held_back = None
+            if has_news:
                 self._last_notes[what] = note
-                self._print_line(f"{what}{percent}{note and ': '}{note}")
+                self._print_line(line)
+        elif has_news:
+            self._held_back = what, line
 
     def print_above(self, text: str) -> None:
         """Prints a line that stays. Without a terminal, progress lines then become rare, so as not to bury it."""
@@ -148,11 +154,20 @@ class LiveProgress:
         echo_line(fit_line(text, shutil.get_terminal_size().columns) if sys.stderr.isatty() else text, err=True)
 
     def _run_heartbeat(self) -> None:
-        """Prints the current tasks whenever nothing else has been printed for a while."""
         while not self._stopped.wait(0.5):
-            now_s = time.monotonic()
-            if now_s - self._last_print_s >= self._max_silence_s:
-                self._print_line(self._task_timer.describe_running_tasks(now_s))
+            self.break_silence(time.monotonic())
+
+    def break_silence(self, now_s: float) -> None:
+        """If nothing has been printed for a while, prints the latest report, or else the names of the current tasks."""
+        if now_s - self._last_print_s < self._max_silence_s:
+            return
+        held_back, self._held_back = self._held_back, None
+        if held_back is None:
+            self._print_line(self._task_timer.describe_running_tasks(now_s))
+        else:
+            task, line = held_back
+            self._task_printed_at_s[task] = max(now_s, self._task_printed_at_s[task])
+            self._print_line(line)
 
     def __exit__(self, *_exception: object) -> None:
         self._stopped.set()

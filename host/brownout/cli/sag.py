@@ -33,8 +33,10 @@ if TYPE_CHECKING:
     help="The number of trials with a power cut, per board. Before them, a few without one find the voltage at which "
     "the board turns off.",
 )
-@click.option("--lasts", default="2s", show_default=True, help="How long the voltage stays low in each trial.")
-@click.option("--time-limit", help="Start no more trials after this time, such as 90s, 20m or 8h.")
+@click.option(
+    "--lasts", metavar="TIME", default="2s", show_default=True, help="How long the voltage stays low in each trial."
+)
+@click.option("--time-limit", metavar="TIME", help="Start no more trials after this time, such as 90s, 20m or 8h.")
 @out_option
 @plain_option
 @json_option

@@ -37,6 +37,7 @@ DEFAULT_TIME_LIMIT = "5m"
 )
 @click.option(
     "--time-limit",
+    metavar="TIME",
     default=DEFAULT_TIME_LIMIT,
     show_default=True,
     help="Stop after this time with the smallest campaign so far.",

@@ -72,6 +72,7 @@ MAELSTROM_FAULTS = ("partition", "kill", "none")
 )
 @click.option(
     "--time-limit",
+    metavar="TIME",
     help="How long Maelstrom nodes run before the final checks begin, such as 90s; 30s by default.",
 )
 @click.option(

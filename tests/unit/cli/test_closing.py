@@ -7,7 +7,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from brownout.cli.closing import Layout
+from brownout.cli.closing import Layout, print_verdict
 from brownout.cli.progress import fit_line
 from brownout.output.report.convergence import explain_marks
 from brownout.output.story import read_story
@@ -146,3 +146,13 @@ def test_story_of_an_earlier_release_leaves_out_other_findings() -> None:
         (("b1",), 1, False),
         (("b2",), 2, True),
     ]
+
+
+def test_finding_of_an_outage_test_is_told_once(capsys) -> None:
+    sentence = "b1 did not notice a dead connection in 156 s"
+    finding = {"detail": sentence, "at_s": 133.0}
+    check = {"name": "comes back", "verdict": "invalid", "detail": f"silent drop: {sentence}", "evidence": []}
+    first = {"check": "comes back", "detail": f"silent drop: {sentence}", "at_s": 133.0, "when": "after a fault"}
+    print_verdict({"verdict": "invalid", "checks": [check | {"first": finding}], "first": first, "outages": []})
+    output = capsys.readouterr().out
+    assert output.count(sentence) == 1 and "silent drop: see below" in output and "comes back at 133.000 s" in output

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from brownout.cli.progress import TaskTimer
+from types import SimpleNamespace
+
+from brownout.cli.progress import LiveProgress, TaskTimer
 
 
 def test_boards_have_separate_clocks() -> None:
@@ -36,3 +38,17 @@ def test_many_tasks_are_summarised() -> None:
     for number in range(20):
         clocks.record_report(f"b{number}", False, 0.0)
     assert clocks.describe_running_tasks(1.0).endswith("b3 (1 s so far); 16 more")
+
+
+def test_silence_is_broken_by_the_latest_report_if_there_is_one(capsys, monkeypatch):
+    """Otherwise each report would be followed by a second line that only names the same task."""
+    clock = SimpleNamespace(now_s=0.0)
+    monkeypatch.setattr("brownout.cli.progress.time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    progress = LiveProgress(live=False)
+    for second in range(17):
+        clock.now_s = float(second)
+        if second < 10:
+            progress("shrink", second, 0, f"try {second}")
+        progress.break_silence(clock.now_s)
+    lines = capsys.readouterr().err.splitlines()
+    assert lines == ["shrink: try 0", "shrink: try 4", "shrink: try 8", "shrink: try 9", "shrink (16 s so far)"]
