@@ -14,6 +14,11 @@ from .printing import print_result
 from .progress import LiveProgress
 
 EXIT_RESTORED, EXIT_NOT_RESTORED = 0, 4
+VERIFICATION_TEXTS = {
+    True: "restored and verified",
+    False: "restored, but its state does not verify",
+    None: "restored, but not verified: the board did not send its state back",
+}
 lab_option = fixed_rig_option("lab", "The virtual lab: `lab`, or a rig file with a `[lab]` table.")
 boards_option = click.option("--boards", default="", help="Only these boards, separated by commas.")
 
@@ -129,7 +134,7 @@ def restore(
 def _format_restore_status(board_report: dict[str, Any]) -> str:
     if not board_report["restored"]:
         return f"not restored: {board_report['reason']}"
-    text = "restored and verified" if board_report.get("verified") else "restored, but its state does not verify"
+    text = VERIFICATION_TEXTS[board_report.get("verified")]
     if "votes_from_height" in board_report:
         height = board_report["votes_from_height"]
         text += f"; votes again from height {height}" if height else "; does not vote yet: it waits to be admitted"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import queue
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from hashlib import sha256
@@ -28,6 +28,7 @@ RESEND_INTERVAL_S = 0.25  # how long to wait for a page before requesting it aga
 MAX_PAGES = 1000
 SNAPSHOT_EXPIRY_S = 5.5  # a board keeps a snapshot for 5 s after serving its last page (core/catchup.py)
 HEIGHT_TIMEOUT_S = 2.0  # how long a board may take to report its height
+Reply = tuple[Any, ...]  # the fields of a board's message
 
 
 @dataclass(frozen=True)
@@ -113,14 +114,17 @@ class StateClient:
         deadline_ns = self._clock.now_ns() + int(within_s * 1e9)
         height = 0
         pages: list[bytes] = []
+
+        def is_wanted_page(reply: Reply) -> bool:
+            # A request that was sent twice gets two replies, and the second comes when the next page is wanted.
+            return bool(reply[1] == (len(pages) if reply[0] == height else 0))
+
         while reply := self._send_and_await_reply(
-            name, schema.STATE_FETCH, (height, len(pages)), schema.STATE_PAGE, deadline_ns
+            name, schema.STATE_FETCH, (height, len(pages)), schema.STATE_PAGE, deadline_ns, is_wanted_page
         ):
-            snapshot_height, page, page_count, data = reply
-            if snapshot_height != height or page != len(pages):
+            snapshot_height, _page, page_count, data = reply
+            if snapshot_height != height:
                 height, pages = snapshot_height, []  # the board's snapshot is gone: start again with its current one
-                if page:
-                    continue
             pages.append(bytes(data))
             if len(pages) >= min(page_count, MAX_PAGES):
                 return SavedState(height, tuple(pages))
@@ -172,15 +176,21 @@ class StateClient:
         deadline_ns = self._clock.now_ns() + int(timeout_s * 1e9)
         request = int(time.time() * 1000)  # must exceed earlier processes' requests, which the state remembers
         fields = (request, schema.GET, "recovery", None, None)
-        while reply := self._send_and_await_reply(board, schema.COMMAND, fields, schema.REPLY, deadline_ns):
-            if reply[1] == request and reply[2] == schema.OK:
-                return int(reply[4])
-        return None
+        reply = self._send_and_await_reply(
+            board, schema.COMMAND, fields, schema.REPLY, deadline_ns, lambda one: one[1:3] == (request, schema.OK)
+        )
+        return None if reply is None else int(reply[4])
 
     def _send_and_await_reply(
-        self, board: str, kind: int, fields: Sequence[Any], reply_kind: int, deadline_ns: int
-    ) -> tuple[Any, ...] | None:
-        """Resends a message until the board replies with `reply_kind`. Returns the reply, or None on a timeout."""
+        self,
+        board: str,
+        kind: int,
+        fields: Sequence[Any],
+        reply_kind: int,
+        deadline_ns: int,
+        is_wanted: Callable[[Reply], bool] = lambda _reply: True,
+    ) -> Reply | None:
+        """Resends a message until the board sends a wanted reply of `reply_kind`. Returns it, or None on a timeout."""
         while self._clock.now_ns() < deadline_ns:
             self._sequence += 1
             message = codec.encode_message(self._cluster, HOST_CLIENT_ID, 0, self._sequence, kind, fields)
@@ -193,6 +203,6 @@ class StateClient:
                     )
                 except (queue.Empty, MessageError):
                     continue
-                if source == self._board_numbers[board] and received_kind == reply_kind:
+                if source == self._board_numbers[board] and received_kind == reply_kind and is_wanted(tuple(reply)):
                     return tuple(reply)
         return None

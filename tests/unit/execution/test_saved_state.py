@@ -1,6 +1,8 @@
-"""The state that a host fetches is never older than its question: boards keep copies that they made for others."""
+"""The host fetches a state that is whole, and never older than its question: boards keep copies made for others."""
 
 from __future__ import annotations
+
+from random import Random
 
 import pytest
 from brownout.execution import saved_state
@@ -54,3 +56,32 @@ def test_stale_snapshot_is_not_returned_as_newest(monkeypatch, snapshot_heights,
     ) as client:
         state = client.fetch_latest("b1", 1.0)
     assert (None if state is None else state.height) == expected_height
+
+
+class RepeatingBoard(FakeStateBoard):
+    """Serves a state of several pages. It sends some replies again, as a slow board does when a request was resent."""
+
+    def __init__(self, seed):
+        self.random, self.height, self.sent, self.request_count = Random(seed), 7, [], 0
+
+    def pages(self):
+        return tuple(f"{self.height}:{page}".encode() for page in range(5))
+
+    def publish(self, _topic, payload, qos=0):
+        height, page = codec.decode_message(payload)[5]
+        self.request_count += 1
+        assert self.request_count < 100, "the transfer does not end"
+        if self.sent and self.random.random() < 0.4:
+            self.send_reply(schema.STATE_PAGE, self.sent[-1])
+        self.height += self.request_count == 3 and self.random.random() < 0.5  # its snapshot is replaced
+        page = page if height == self.height else 0
+        self.sent.append((self.height, page, len(self.pages()), self.pages()[page]))
+        self.send_reply(schema.STATE_PAGE, self.sent[-1])
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_repeated_replies_do_not_restart_a_fetch(seed):
+    board = RepeatingBoard(seed)
+    with StateClient(board.connect, "bed", CLUSTER_ID, WallClock(), {"b1": BOARD_ID}) as client:
+        state = client.fetch("b1", 60.0)
+    assert (state.height, state.pages) == (board.height, board.pages())
