@@ -167,5 +167,5 @@ def mishap_to_json(run: Run, mishap: Mishap) -> Mapping[str, Any]:
         "until_s": None if mishap.until_ns == NEVER_NS else round(run.since_s(mishap.until_ns), 3),
         "time_of_day": run.time_of_day(mishap.from_ns),
         "text": mishap.text,
-        "unjudged_faults": [fault for fault in run.fault_records if mishap in run.timeline.mishaps_touching(fault)],
+        "unjudged_faults": run.timeline.faults_touched_by(mishap),
     }

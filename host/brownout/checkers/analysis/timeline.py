@@ -230,7 +230,11 @@ class Timeline:
         return [mishap for mishap in self.mishaps if mishap.kind in INTERRUPTION_KINDS]
 
     def mishaps_between(self, from_ns: int, until_ns: int) -> list[Mishap]:
-        return [mishap for mishap in self.mishaps if mishap.overlaps(from_ns, until_ns)]
+        return list(self._mishap_index.iter_overlapping(from_ns, until_ns))[::-1]
+
+    @cached_property
+    def _mishap_index(self) -> IntervalIndex[Mishap]:
+        return IntervalIndex(self.mishaps, lambda mishap: (mishap.from_ns, mishap.until_ns))
 
     @property
     def starved_ns(self) -> list[Span]:
@@ -254,6 +258,18 @@ class Timeline:
             mishap for mishap in self.mishaps_between(records[0].at_ns, end_ns) if _touches(mishap, records, outage)
         ]
 
+    def faults_touched_by(self, mishap: Mishap) -> list[str]:
+        """The faults that are not judged because of a mishap."""
+        return self._faults_by_mishap.get((mishap.kind, mishap.subject, mishap.from_ns), [])
+
+    @cached_property
+    def _faults_by_mishap(self) -> dict[tuple[MishapKind, str, int], list[str]]:
+        faults_by_mishap: dict[tuple[MishapKind, str, int], list[str]] = {}
+        for fault_id in self._run.fault_records:
+            for key in {(mishap.kind, mishap.subject, mishap.from_ns) for mishap in self.mishaps_touching(fault_id)}:
+                faults_by_mishap.setdefault(key, []).append(fault_id)
+        return faults_by_mishap
+
     @cached_property
     def _outages_by_fault(self) -> dict[str, Outage]:
         return {outage.fault: outage for outage in self._run.outages}
@@ -275,13 +291,13 @@ class Timeline:
         return periods
 
     @cached_property
-    def _excused_periods_ns(self) -> list[Span]:
+    def _excused_periods(self) -> IntervalIndex[Span]:
         """The void periods, and those in which the boards may not be to blame, although that is not proven.
 
         A deadline that is missed in one of the latter leaves the verdict unknown.
         """
         doubts = [(mishap.from_ns, mishap.until_ns) for mishap in self.interruptions]
-        return [*self.void_periods_ns, *self.starved_ns, *doubts]
+        return IntervalIndex([*self.void_periods_ns, *self.starved_ns, *doubts], lambda span: span)
 
     @property
     def has_doubts(self) -> bool:
@@ -290,15 +306,15 @@ class Timeline:
 
     def was_hindered(self, from_ns: int, until_ns: int) -> bool:
         """Whether anything but a fault may have delayed the boards, or hidden them from Brownout, in that period."""
-        return _overlaps_any(self._excused_periods_ns, from_ns, until_ns)
+        return self._excused_periods.has_overlap(from_ns, until_ns)
 
     def unhindered_ns(self, from_ns: int, until_ns: int) -> int:
         """The length of that period without those hindrances."""
-        return duration_excluding_ns(from_ns, until_ns, self._excused_periods_ns)
+        return duration_excluding_ns(from_ns, until_ns, self._excused_periods.iter_overlapping(from_ns, until_ns))
 
     def clear_stretches(self, from_ns: int, until_ns: int) -> list[Span]:
         """The parts of that period between those hindrances, in order. A deadline begins again with each."""
-        return subtract_spans([(from_ns, until_ns)], self._excused_periods_ns)
+        return subtract_spans([(from_ns, until_ns)], self._excused_periods.iter_overlapping(from_ns, until_ns))
 
     def is_deadline_void(self, from_ns: int, until_ns: int, limit_ns: int) -> bool:
         """Whether mishaps left the boards no stretch as long as the limit in that period."""
