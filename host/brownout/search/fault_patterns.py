@@ -1,4 +1,4 @@
-"""Fault patterns for the themes of rare_conditions.py: which boards are cut off, restarted or delayed, and when.
+"""Fault patterns for the themes of the search: which boards are cut off, restarted or delayed, and when.
 
 Times are seconds into the run, and a pattern lasts until `faulty_s`. Pure; uses the caller's random generator.
 """
@@ -171,6 +171,19 @@ def lose_last_writes(writer: str, receiver: str, board_names: Sequence[str]) -> 
         _make_fault("drop", 0.1, UNHEARD_S, kinds=("repair",), to=(receiver,), **sender),
         _make_fault("wipe", UNHEARD_S, CUT_DURATION_S, writer),
     ]
+
+
+def return_unheard(board: str, observer: str, until_s: float) -> list[FaultSpec]:
+    """A board restarts, and soon goes off again until the end. The observer hears nothing of its return.
+
+    So the observer still suspects the board's first boot when it learns that the others suspect the second.
+    """
+    faults = [
+        _make_fault("cut", 0.1, CUT_DURATION_S, board),
+        _make_fault("drop", 0.1 + BOOT_DURATION_S, UNHEARD_S + 0.2, to=(observer,)),
+        _make_fault("cut", 0.2 + RESTART_S, until_s, board),
+    ]
+    return _clip_faults(until_s, faults)
 
 
 def outlive_source(laggard: str, source: str, others: Sequence[str], at_s: float, until_s: float) -> list[FaultSpec]:

@@ -1,7 +1,7 @@
 """Draws rare conditions that short runs would never reach, such as a full journal.
 
-Each seed has a theme, which stresses one part of the boards and sets up what that takes: low limits, a suitable load,
-and absent boards. Pure, with its own random generator, so that it does not affect a seed's other draws.
+Each seed has a theme (themes.py). This module sets up what the theme takes: low limits, a suitable load, and absent
+boards. Pure, with its own random generator, so that it does not affect a seed's other draws.
 """
 
 from __future__ import annotations
@@ -13,13 +13,12 @@ from random import Random
 
 from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.workload import WorkloadPlan
-from ..config.faults.kinds import BYZANTINE_KINDS, KINDS, LINK_KINDS, POWER_FAULTS
+from ..config.faults.kinds import BYZANTINE_KINDS, POWER_FAULTS
 from ..execution.clients import GOSSIP_KEY_COUNT
 from ..labs.simulated.flash import BLOCK_BYTES, DEFAULT_BLOCK_COUNT
 from ..subjects.protocols.operations import random_voter
 from ..subjects.protocols.registry import (
     PROTOCOLS,
-    ProtocolInfo,
     filter_protocols,
     operation_definition,
     peer_message_kinds,
@@ -27,28 +26,28 @@ from ..subjects.protocols.registry import (
     single_board_config,
 )
 from . import fault_patterns
-from .custom_protocols import custom_protocol_names
-
-SESSIONS_THEME = "more clients than a store keeps sessions for"
-STATE_COPIES_THEME = "a board that is away again and again, and copies states"
-RUMOURS_THEME = "writes and deletes of few items"
-BURST_THEME = "boards that write the same items at the same moment"
-JOURNAL_THEME = "a journal that goes round, of boards that lose power"
-DISPUTES_THEME = "rounds that some boards see and others do not"
-OPERATORS_THEME = "operators who do not wait for each other"
-DRAIN_THEME = "clients who take away all there is"
-SPLIT_SIDES_THEME = "clients on both sides of short splits, of a protocol of one's own"
-LATE_MESSAGES_THEME = "messages that come after a restart"
-TORN_STEPS_THEME = "power that fails in the middle of a step"
-MERGES_THEME = "stores that fill up on both sides of a split"
-ONE_LINK_THEME = "one link that is cut, so that probes need helpers"
-LATE_RUMOURS_THEME = "rumours that come after their keys were deleted, and after a restart"
-MIXED_THEME = "a little of everything"
-LONG_RUN_THEMES = frozenset(
-    (SESSIONS_THEME, STATE_COPIES_THEME, JOURNAL_THEME, OPERATORS_THEME, SPLIT_SIDES_THEME, TORN_STEPS_THEME)
-)  # themes that need longer runs
-# themes whose load suits other themes' faults
-LOAD_THEMES = frozenset((SESSIONS_THEME, RUMOURS_THEME, OPERATORS_THEME, DRAIN_THEME, MIXED_THEME))
+from .themes import (
+    BURST_THEME,
+    DISPUTES_THEME,
+    DRAIN_THEME,
+    HAND_OVER_OPERATION,
+    JOURNAL_THEME,
+    LATE_MESSAGES_THEME,
+    LOAD_THEMES,
+    MERGES_THEME,
+    MIXED_THEME,
+    OCCASIONAL_FAULTY_S,
+    ONE_LINK_THEME,
+    OPERATORS_THEME,
+    REFUTATION_THEME,
+    RUMOURS_THEME,
+    SESSIONS_THEME,
+    SPLIT_SIDES_THEME,
+    STATE_COPIES_THEME,
+    TORN_STEPS_THEME,
+    applicable_themes,
+    supports_hand_over,
+)
 
 ABSENCE_PROBABILITIES = {MIXED_THEME: 0.3, OPERATORS_THEME: 0.5}  # that a board is away again and again
 EDGE_CASE_FRACTIONS = (0.0, 0.2, 0.5)
@@ -72,18 +71,14 @@ FAST_ELECTION_TIMING = {"tick_ms": 10, "resend_ms": 50}  # lets a user's protoco
 RESEND_MS = 50  # for boards that resend everything each time
 SLOW_TICK_MS = 100  # so that a decision has many commands
 EQUIVOCATE_FAULT = "equivocate"
-HAND_OVER_OPERATION = "hand_over"
 QUICK_RETURN_FACTOR = 5
 MIN_JOURNAL_BLOCKS = 6
 MIN_SESSIONS = 9  # one more than a decision has commands
 OPERATIONS_PER_S = 50.0  # 50 % more would find little more, and take 50 % longer
 BURST_RUMOURS_PER_S = 1000.0  # so that some writes fall into the same millisecond
-BURST_PERIOD = 3  # in rotations: how often a burst takes the place of RUMOURS_THEME
-ONE_LINK_PERIOD, LATE_RUMOURS_PERIOD = 23, 19  # in seeds: how often these themes take the place of another
 FAST_PROBE_TIMING = {"tick_ms": 10, "probe_period_ms": 150, "probe_timeout_ms": 60}
+REFUTATION_SUSPICION_MS = 1500  # so that one suspicion outlasts a restart and the next failed probe
 BRIDGE_BOARDS = 5
-OCCASIONAL_THEMES = (ONE_LINK_THEME, LATE_RUMOURS_THEME)
-OCCASIONAL_FAULTY_S = 3.2  # how long the faults of those themes go on
 LIGHT_LOAD_PER_S, LATE_RUMOURS_PER_S = 2.0, 40.0
 FORGETTING_S = 0.8  # with FAST_GOSSIP_TIMING, a few boards forget their deleted keys within this time
 MIN_WRAP_S = 2.6  # a shorter run does not write its way round the smallest journal, whatever the load
@@ -103,48 +98,6 @@ class RareConditions:
     lost_round_percent: float = 0.0
 
 
-@dataclass(frozen=True)
-class SeedTheme:
-    """uses_few_boards: use the smallest cluster that tolerates a failure, which is quick to simulate.
-
-    runs_alone: leave out the campaign's own faults (except byzantine ones) and noise, which would disturb the theme.
-    """
-
-    name: str
-    uses_few_boards: bool = False
-    runs_alone: bool = False
-
-
-def choose_theme(campaign: Campaign, seed: int, random: Random) -> SeedTheme:
-    """Picks a seed's theme. Consecutive seeds rotate through the themes, so that none is left out for long.
-
-    Some themes share one slot in the rotation: few bugs need them, and the other themes find most bugs sooner.
-    """
-    if (occasional := _find_occasional_theme(campaign, seed)) is not None:
-        return SeedTheme(occasional, uses_few_boards=True, runs_alone=True)
-    themes, shared_themes = _applicable_themes(campaign), _slot_sharing_themes(campaign)
-    rotation, slot = divmod(seed, len(themes) + bool(shared_themes))
-    name = themes[slot] if slot < len(themes) else shared_themes[rotation % len(shared_themes)]
-    if name == RUMOURS_THEME and rotation % BURST_PERIOD == 1 and not campaign.workload.operations:
-        return SeedTheme(BURST_THEME, runs_alone=True)
-    uses_few_boards = name != MIXED_THEME and not campaign.workload.operations
-    return SeedTheme(
-        name,
-        uses_few_boards and random.random() < 0.85,
-        uses_few_boards and name != SESSIONS_THEME and random.random() < 0.8,
-    )
-
-
-def _find_occasional_theme(campaign: Campaign, seed: int) -> str | None:
-    """Each of these themes tests one mechanism of a default protocol, and seldom needs a second seed for that."""
-    acting = {PROTOCOLS[name].acts_as for name in campaign.protocols}
-    if campaign.workload.operations or campaign.network or campaign.churn or campaign.voters < 3:
-        return None
-    if seed % ONE_LINK_PERIOD == 0 and "membership" in acting and not set(LINK_KINDS).isdisjoint(campaign.kinds):
-        return ONE_LINK_THEME
-    return LATE_RUMOURS_THEME if seed % LATE_RUMOURS_PERIOD == 0 and "gossip" in acting else None
-
-
 def _draw_occasional_conditions(
     drawn: Campaign, faulty_s: float, theme: str, has_wipes: bool, random: Random
 ) -> RareConditions:
@@ -157,6 +110,10 @@ def _draw_occasional_conditions(
         return RareConditions(
             workload, FAST_PROBE_TIMING, faults=(bridge if drawn.boards == BRIDGE_BOARDS else one_way,)
         )
+    if theme == REFUTATION_THEME:
+        timing = {**FAST_PROBE_TIMING, "suspicion_ms": REFUTATION_SUSPICION_MS}
+        workload = replace(workload, rumours_per_s=min(LIGHT_LOAD_PER_S, workload.rumours_per_s))
+        return RareConditions(workload, timing, faults=tuple(fault_patterns.return_unheard(one, other, faulty_s)))
     # The load ends so early that the boards forget the deleted keys before the restart.
     faults = fault_patterns.held_until_restart(one, 0.1, faulty_s, {"kinds": ("rumour",)})
     if has_wipes:
@@ -171,61 +128,96 @@ def draw_rare_conditions(
     campaign: Campaign, run_campaign: Campaign, faulty_s: float, theme: str, random: Random
 ) -> RareConditions:
     """Draws the theme's conditions. campaign: the original. run_campaign: what the seed has drawn so far."""
-    if theme in OCCASIONAL_THEMES:
+    if theme in OCCASIONAL_FAULTY_S:
         return _draw_occasional_conditions(run_campaign, faulty_s, theme, "wipe" in campaign.kinds, random)
     target_protocol = random.choice([name for name in campaign.protocols if PROTOCOLS[name].handled_messages])
-    load_theme = theme
-    if theme == LATE_MESSAGES_THEME:
-        load_theme = (
-            OPERATORS_THEME
-            if _supports_hand_over(PROTOCOLS[target_protocol])
-            else RUMOURS_THEME
-            if target_protocol == "gossip"
-            else MIXED_THEME
-        )
-    elif theme in (TORN_STEPS_THEME, MERGES_THEME):
-        load_theme = random.choice([name for name in _applicable_themes(campaign) if name in LOAD_THEMES])
+    load_theme = _choose_load_theme(campaign, theme, target_protocol, random)
     workload = _theme_workload(run_campaign.workload, load_theme, campaign.protocols, faulty_s, random)
     workload = _add_operator_requests(workload, load_theme, campaign.protocols, random)
     timing = _draw_board_limits(campaign, run_campaign.voters, theme, random)
     board_names = [f"b{number}" for number in range(1, run_campaign.boards + 1)]
     if theme == SPLIT_SIDES_THEME:
-        # Only a program can store too late; Brownout's boards store everything before they send.
-        can_store_late = campaign.subject.stores_by_itself and POWER_FAULTS & set(campaign.kinds)
-        splits = (fault_patterns.late_store_faults if can_store_late else fault_patterns.split_faults)(
-            board_names, faulty_s, random
-        )
-        return RareConditions(workload, {**timing, **FAST_ELECTION_TIMING}, {}, tuple(splits))
-    filters: list[fault_patterns.MessageFilter] = [
-        {"kinds": (kind,)} for kind in PROTOCOLS[target_protocol].handled_messages
-    ]
-    filters += [{"body": fault.parameters["body"]} for fault in campaign.faults if "body" in fault.parameters]
-    faults = _theme_faults(board_names, faulty_s, theme, filters, random)
+        splits = _draw_short_splits(campaign, board_names, faulty_s, random)
+        return RareConditions(workload, {**timing, **FAST_ELECTION_TIMING}, faults=splits)
+    faults = _theme_faults(board_names, faulty_s, theme, _list_message_filters(campaign, target_protocol), random)
     if faults:
-        timing |= FAST_CATCH_UP_TIMING | (_aggressive_timing(campaign, 2) if theme == STATE_COPIES_THEME else {})
-        timing |= FAST_GOSSIP_TIMING if load_theme == RUMOURS_THEME else {}
-    if theme == SESSIONS_THEME and random.random() < 0.5:  # its large batches then have the greatest size
-        workload = replace(workload, long_values=bool(workload.mix))
-    # With slow ticks and short timeouts, boards would declare each other dead.
-    if theme == SESSIONS_THEME and run_campaign.timing.get("probe_timeout_ms", 2 * SLOW_TICK_MS) >= 2 * SLOW_TICK_MS:
-        timing["tick_ms"] = SLOW_TICK_MS
-    options = {
-        name: PROTOCOLS[name].small for name in campaign.protocols if theme == MERGES_THEME and PROTOCOLS[name].small
-    }
-    conditions = RareConditions(workload, timing, options, tuple(faults))
+        timing |= _recovery_timing(campaign, theme, load_theme)
+    conditions = RareConditions(workload, timing, faults=tuple(faults))
+
+    if theme == SESSIONS_THEME:
+        return _add_large_batches(conditions, run_campaign, random)
     if theme == DISPUTES_THEME:
         return _add_voting_disputes(conditions, campaign, random)
+    if theme == MERGES_THEME:
+        bounded_protocols = filter_protocols(lambda protocol: protocol.small, campaign.protocols)
+        conditions = replace(conditions, options={name: PROTOCOLS[name].small for name in bounded_protocols})
     if load_theme == OPERATORS_THEME:
-        hasty = _aggressive_options(filter_protocols(_supports_hand_over, campaign.protocols))
-        if theme == OPERATORS_THEME and faults and hasty.keys().isdisjoint(campaign.options):
-            # Each board then hands over several times, now with and now without the board that is away.
-            hasty = {name: {key: ms // QUICK_RETURN_FACTOR for key, ms in hasty[name].items()} for name in hasty}
-        return replace(conditions, options=options | hasty)
+        return _add_hasty_hand_overs(conditions, campaign, theme)
     if theme in (MIXED_THEME, RUMOURS_THEME) and random.random() < 0.3:
-        burst_loss = {kind: random.choice(LOSS_PERCENTS) for kind in peer_message_kinds(campaign.protocols)}
-        burst_loss = {kind: percent for kind, percent in burst_loss.items() if percent}
-        return replace(conditions, burst_loss=burst_loss, interval_ms=random.choice(LOSS_INTERVALS_MS))
+        return _add_burst_loss(conditions, campaign, random)
     return conditions
+
+
+def _choose_load_theme(campaign: Campaign, theme: str, target_protocol: str, random: Random) -> str:
+    """Some themes have only faults, and borrow the load of another theme."""
+    if theme in (TORN_STEPS_THEME, MERGES_THEME):
+        return random.choice([name for name in applicable_themes(campaign) if name in LOAD_THEMES])
+    if theme != LATE_MESSAGES_THEME:
+        return theme
+    if supports_hand_over(PROTOCOLS[target_protocol]):
+        return OPERATORS_THEME
+    return RUMOURS_THEME if target_protocol == "gossip" else MIXED_THEME
+
+
+def _draw_short_splits(
+    campaign: Campaign, board_names: Sequence[str], faulty_s: float, random: Random
+) -> tuple[FaultSpec, ...]:
+    # Only a program can store too late; Brownout's boards store everything before they send.
+    can_store_late = campaign.subject.stores_by_itself and POWER_FAULTS & set(campaign.kinds)
+    pattern = fault_patterns.late_store_faults if can_store_late else fault_patterns.split_faults
+    return tuple(pattern(board_names, faulty_s, random))
+
+
+def _list_message_filters(campaign: Campaign, protocol: str) -> list[fault_patterns.MessageFilter]:
+    """One filter for each kind of message of the protocol, and for each body that the campaign's faults match."""
+    by_kind = [{"kinds": (kind,)} for kind in PROTOCOLS[protocol].handled_messages]
+    by_body = [{"body": fault.parameters["body"]} for fault in campaign.faults if "body" in fault.parameters]
+    return [*by_kind, *by_body]
+
+
+def _recovery_timing(campaign: Campaign, theme: str, load_theme: str) -> dict[str, int]:
+    """Lets boards recover between the theme's faults, which follow each other closely."""
+    timing = dict(FAST_CATCH_UP_TIMING)
+    if theme == STATE_COPIES_THEME:
+        timing |= _aggressive_timing(campaign, 2)
+    if load_theme == RUMOURS_THEME:
+        timing |= FAST_GOSSIP_TIMING
+    return timing
+
+
+def _add_large_batches(conditions: RareConditions, run_campaign: Campaign, random: Random) -> RareConditions:
+    """Slow ticks put many commands into a decision, and long values then give it the greatest size."""
+    workload, timing = conditions.workload, dict(conditions.timing)
+    if random.random() < 0.5:
+        workload = replace(workload, long_values=bool(workload.mix))
+    # With slow ticks and short timeouts, boards would declare each other dead.
+    if run_campaign.timing.get("probe_timeout_ms", 2 * SLOW_TICK_MS) >= 2 * SLOW_TICK_MS:
+        timing["tick_ms"] = SLOW_TICK_MS
+    return replace(conditions, workload=workload, timing=timing)
+
+
+def _add_hasty_hand_overs(conditions: RareConditions, campaign: Campaign, theme: str) -> RareConditions:
+    hasty = _aggressive_options(filter_protocols(supports_hand_over, campaign.protocols))
+    if theme == OPERATORS_THEME and conditions.faults and hasty.keys().isdisjoint(campaign.options):
+        # Each board then hands over several times, now with and now without the board that is away.
+        hasty = {name: {key: ms // QUICK_RETURN_FACTOR for key, ms in hasty[name].items()} for name in hasty}
+    return replace(conditions, options={**conditions.options, **hasty})
+
+
+def _add_burst_loss(conditions: RareConditions, campaign: Campaign, random: Random) -> RareConditions:
+    percents = {kind: random.choice(LOSS_PERCENTS) for kind in peer_message_kinds(campaign.protocols)}
+    burst_loss = {kind: percent for kind, percent in percents.items() if percent}
+    return replace(conditions, burst_loss=burst_loss, interval_ms=random.choice(LOSS_INTERVALS_MS))
 
 
 FAULT_PATTERNS: Mapping[str, Callable[[Sequence[str], float, Random], list[FaultSpec]]] = {
@@ -260,10 +252,6 @@ def _aggressive_timing(campaign: Campaign, factor: int) -> dict[str, int]:
 
 def _high_traffic_protocols(protocols: Sequence[str]) -> tuple[str, ...]:
     return filter_protocols(lambda protocol: protocol.loud, protocols)
-
-
-def _supports_hand_over(protocol: ProtocolInfo) -> bool:
-    return HAND_OVER_OPERATION in protocol.operations
 
 
 def _aggressive_options(protocols: Sequence[str]) -> dict[str, Mapping[str, int]]:
@@ -306,35 +294,6 @@ def with_constant_equivocation(
         return tuple(faults)
     equivocation = replace(equivocations[0], at_s=0.1, for_s=round(faulty_s - 0.2, 3), jitter_s=0.0)
     return (*(fault for fault in faults if fault.kind not in BYZANTINE_KINDS), equivocation)
-
-
-def _applicable_themes(campaign: Campaign) -> list[str]:
-    protocols = campaign.protocols
-    themes = (
-        [SESSIONS_THEME, STATE_COPIES_THEME, DISPUTES_THEME]
-        if filter_protocols(lambda protocol: protocol.decides, protocols)
-        else []
-    )
-    themes += [RUMOURS_THEME] if "gossip" in protocols else []
-    themes += [JOURNAL_THEME] if filter_protocols(lambda protocol: protocol.bounded, protocols) == protocols else []
-    themes += [OPERATORS_THEME] if filter_protocols(_supports_hand_over, protocols) else []
-    themes += (
-        [SPLIT_SIDES_THEME]
-        if custom_protocol_names(campaign) and "split" in campaign.kinds and not campaign.workload.operations
-        else []
-    )
-    themes += (
-        [DRAIN_THEME] if any(campaign.workload.operation_spec(name).takes for name in campaign.workload.mix) else []
-    )
-    return [*themes, MIXED_THEME]
-
-
-def _slot_sharing_themes(campaign: Campaign) -> list[str]:
-    """Returns the themes that share one slot in the rotation."""
-    merges = [MERGES_THEME] if filter_protocols(lambda protocol: protocol.changes, campaign.protocols) else []
-    # The first two themes restart boards, and a program need not survive that unless its campaign cuts power.
-    can_restart = not campaign.subject.stores_by_itself or any(KINDS[kind].power_effect for kind in campaign.kinds)
-    return [LATE_MESSAGES_THEME, TORN_STEPS_THEME, *merges] if can_restart else merges
 
 
 def smallest_board_limits(campaign: Campaign, voter_count: int) -> dict[str, int]:
@@ -437,7 +396,7 @@ def _add_operator_requests(
 ) -> WorkloadPlan:
     """Adds operators' `hand_over` requests to the load, if the protocols support them."""
     if (
-        not filter_protocols(_supports_hand_over, protocols)
+        not filter_protocols(supports_hand_over, protocols)
         or workload.operations
         or (theme != OPERATORS_THEME and random.random() < 0.5)
     ):

@@ -20,7 +20,7 @@ from ..config.faults.voltage import total_sag_duration_s
 from ..config.rig.file import PlannedBoard
 from ..labs.simulated.network import NetworkNoise
 from ..subjects.protocols.registry import PROTOCOLS, filter_protocols, single_board_config
-from . import custom_protocols, endings, extremes, rare_conditions
+from . import custom_protocols, endings, extremes, rare_conditions, themes
 
 # How long the faults go on. Two short runs find more than one twice as long; themes that fill nothing need even less.
 MIN_FAULTY_S, MAX_FAULTY_S = 1.6, 3.6
@@ -63,22 +63,22 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     """Returns the run for this seed. The same campaign and seed always give the same run."""
     load_code_of(campaign)  # another process may have read the campaign
     random = Random(f"rarities {campaign.name}:{seed}")
-    theme = rare_conditions.choose_theme(campaign, seed, random)
+    theme = themes.choose_theme(campaign, seed, random)
     slowdown = 1.0
     original = campaign
     if custom_protocols.custom_protocol_names(campaign):
         options_random = Random(f"authored {campaign.name}:{seed}")
         options = custom_protocols.draw_protocol_options(
-            campaign, options_random, use_shortest_times=theme.name == rare_conditions.SPLIT_SIDES_THEME
+            campaign, options_random, use_shortest_times=theme.name == themes.SPLIT_SIDES_THEME
         )
         campaign, slowdown = replace(campaign, options=options), custom_protocols.slowdown_factor(campaign, options)
     extremes_random = Random(f"extremes {campaign.name}:{seed}")
     chosen_extremes = extremes.choose_extremes(extremes_random)
     min_boards = campaign.boards if extremes.MOST_BOARDS in chosen_extremes else endings.min_voter_count(original, seed)
-    if theme.name == rare_conditions.ONE_LINK_THEME:
+    if theme.name == themes.ONE_LINK_THEME:
         min_boards = min(rare_conditions.BRIDGE_BOARDS, campaign.voters)
     run = _RunGenerator(campaign, Random(f"swarm {campaign.name}:{seed}"), theme, slowdown, min_boards).draw_run()
-    if theme.name == rare_conditions.BURST_THEME:
+    if theme.name == themes.BURST_THEME:
         run = _shorten_to_burst(run)
     run = _with_rare_conditions(
         _without_faults_or_loss(run, random) if theme.runs_alone else run,
@@ -121,7 +121,7 @@ def _with_rare_conditions(
     options = {
         name: {**run_campaign.options.get(name, {}), **theme_options.get(name, {})} for name in campaign.protocols
     }
-    if theme == rare_conditions.ONE_LINK_THEME:
+    if theme in (themes.ONE_LINK_THEME, themes.REFUTATION_THEME):
         noise = NetworkNoise()  # late messages would excuse every suspicion
     if conditions.burst_loss or conditions.lost_round_percent:
         noise = replace(
@@ -132,7 +132,7 @@ def _with_rare_conditions(
             until_s=min(run_campaign.duration_s, run.faulty_s),
         )
     faults = run_campaign.faults
-    if theme == rare_conditions.DISPUTES_THEME and run_campaign.voters >= MIN_BYZANTINE_VOTERS:
+    if theme == themes.DISPUTES_THEME and run_campaign.voters >= MIN_BYZANTINE_VOTERS:
         faults = rare_conditions.with_constant_equivocation(campaign, faults, run.faulty_s)
     run_campaign = replace(
         run_campaign,
@@ -149,14 +149,14 @@ class _RunGenerator:
         self,
         campaign: Campaign,
         random: Random,
-        theme: rare_conditions.SeedTheme,
+        theme: themes.SeedTheme,
         slowdown: float,
         min_boards: int = 0,
     ) -> None:
         """slowdown: the factor by which runs must be longer than usual. min_boards: voters count first."""
         self.campaign = campaign
         self.random = random
-        self.is_mixed_theme = theme.name == rare_conditions.MIXED_THEME
+        self.is_mixed_theme = theme.name == themes.MIXED_THEME
         self.probabilistic_protocols = filter_protocols(lambda protocol: protocol.chance, campaign.protocols)
         has_byzantine_faults = any(fault.select in BYZANTINE_SELECTORS for fault in campaign.faults)
         min_voters = MIN_BYZANTINE_VOTERS if has_byzantine_faults else MIN_VOTERS
@@ -177,14 +177,14 @@ class _RunGenerator:
             self.voter_count, self.learner_count = campaign.voters, campaign.learners
         self.board_names = [f"b{number}" for number in range(1, self.voter_count + self.learner_count + 1)]
         # For protocols that send several times as much as others, longer runs cost more than they find.
-        needs_long_run = theme.name in rare_conditions.LONG_RUN_THEMES and not filter_protocols(
+        needs_long_run = theme.name in themes.LONG_RUN_THEMES and not filter_protocols(
             lambda protocol: protocol.loud, campaign.protocols
         )
         bounds_s = (MIN_FAULTY_S, MAX_FAULTY_S) if needs_long_run else (MIN_SHORT_FAULTY_S, MAX_SHORT_FAULTY_S)
         min_s, max_s = (min(slowdown * bound_s, campaign.duration_s) for bound_s in bounds_s)
         self.faulty_s = round(random.uniform(min_s, max_s), 3)
-        if theme.name in rare_conditions.OCCASIONAL_THEMES:
-            self.faulty_s = min(rare_conditions.OCCASIONAL_FAULTY_S, campaign.duration_s)
+        if theme.name in themes.OCCASIONAL_FAULTY_S:
+            self.faulty_s = min(themes.OCCASIONAL_FAULTY_S[theme.name], campaign.duration_s)
         if campaign.sites is not None:  # boards need this time to switch routes
             self.faulty_s = min(campaign.duration_s, round(self.faulty_s + REROUTE_TIMEOUT_S, 3))
 

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 from brownout.config.campaign.file import load_campaign
 from brownout.config.rig.file import load_rig
-from brownout.search import fault_patterns, rare_conditions
+from brownout.search import fault_patterns, themes
 from brownout.search.explore import try_seed
 from brownout.search.swarm import draw_swarm_run
 
@@ -58,11 +58,11 @@ def test_correct_firmware_survives_all_themes(name: str) -> None:
     campaign, rig = load_campaign(name), load_rig("sim")
     seed_by_theme: dict[str, int] = {}
     for seed in range(40):
-        theme = rare_conditions.choose_theme(campaign, seed, Random(f"rarities {campaign.name}:{seed}")).name
+        theme = themes.choose_theme(campaign, seed, Random(f"rarities {campaign.name}:{seed}")).name
         if theme in (
-            rare_conditions.LATE_MESSAGES_THEME,
-            rare_conditions.TORN_STEPS_THEME,
-            rare_conditions.MERGES_THEME,
+            themes.LATE_MESSAGES_THEME,
+            themes.TORN_STEPS_THEME,
+            themes.MERGES_THEME,
         ):
             seed_by_theme.setdefault(theme, seed)
     assert len(seed_by_theme) == 3

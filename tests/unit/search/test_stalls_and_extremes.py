@@ -10,7 +10,7 @@ import pytest
 from brownout.cli import main
 from brownout.config.campaign.file import load_campaign
 from brownout.labs.simulated.runs import simulate
-from brownout.search import endings, extremes, rare_conditions
+from brownout.search import endings, extremes, rare_conditions, themes
 from brownout.search.explore import explore_seeds, plan_seed
 from brownout.search.limits import watch_limits
 from brownout.search.swarm import draw_swarm_run
@@ -111,7 +111,7 @@ def test_limit_is_reached_when_it_turns_something_away(vote_count: int, is_reach
 
 
 def seeds_with_theme(theme):
-    return [seed for seed in range(200) if rare_conditions.choose_theme(SPLIT_BRAIN, seed, Random(0)).name == theme]
+    return [seed for seed in range(200) if themes.choose_theme(SPLIT_BRAIN, seed, Random(0)).name == theme]
 
 
 def test_long_runs_of_the_journal_theme_wrap_around(monkeypatch):
@@ -122,7 +122,7 @@ def test_long_runs_of_the_journal_theme_wrap_around(monkeypatch):
         program(journal, sequence, *position)
 
     monkeypatch.setattr(Journal, "_program_and_verify", record_block)
-    seeds = seeds_with_theme(rare_conditions.JOURNAL_THEME)
+    seeds = seeds_with_theme(themes.JOURNAL_THEME)
     for seed in [seed for seed in seeds if draw_swarm_run(SPLIT_BRAIN, seed).faulty_s >= rare_conditions.MIN_WRAP_S][
         :4
     ]:
@@ -141,7 +141,7 @@ def test_bursts_give_writes_to_one_item_the_same_stamp(monkeypatch):
         return merge(protocol, update, repair)
 
     monkeypatch.setattr(gossip.Gossip, "merge", record_tie)
-    assert "invalid" not in {simulate_seed(seed).verdict for seed in seeds_with_theme(rare_conditions.BURST_THEME)}
+    assert "invalid" not in {simulate_seed(seed).verdict for seed in seeds_with_theme(themes.BURST_THEME)}
     assert any(ties)
 
 

@@ -11,7 +11,7 @@ import pytest
 from brownout import Campaign, UsageError, read_campaign
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.labs.simulated.runs import Simulated
-from brownout.search import rare_conditions
+from brownout.search import themes
 from brownout.search.explore import explore_seeds
 from brownout.subjects.programs.bodies import has_matching_body, matches_pattern
 from brownout.subjects.programs.lines import encode_json, parse_effects
@@ -161,11 +161,11 @@ def test_clients_use_program_and_model_operations(tmp_path: Path) -> None:
 def test_restart_search_themes_require_power_cuts(tmp_path: Path) -> None:
     def chosen_themes(text: str) -> set[str]:
         campaign = make_lock_campaign(tmp_path, MUTEX_WORKLOAD + text)
-        return {rare_conditions.choose_theme(campaign, seed, Random(seed)).name for seed in range(12)}
+        return {themes.choose_theme(campaign, seed, Random(seed)).name for seed in range(12)}
 
     assert chosen_themes(CUT_FAULT) - chosen_themes("") == {
-        rare_conditions.LATE_MESSAGES_THEME,
-        rare_conditions.TORN_STEPS_THEME,
+        themes.LATE_MESSAGES_THEME,
+        themes.TORN_STEPS_THEME,
     }
 
 
@@ -179,9 +179,7 @@ def test_torn_step_theme_detects_split_store(tmp_path: Path) -> None:
     )
     seeds = range(quick_or_long(70, 1), 400)
     torn_seeds = [
-        seed
-        for seed in seeds
-        if rare_conditions.choose_theme(campaign, seed, Random(seed)).name == rare_conditions.TORN_STEPS_THEME
+        seed for seed in seeds if themes.choose_theme(campaign, seed, Random(seed)).name == themes.TORN_STEPS_THEME
     ]
     (seed_result,) = explore_seeds(campaign, torn_seeds, SIM_RIG, jobs=1).violations
     assert seed_result.violated == ("mutex",)
