@@ -28,7 +28,8 @@ FIRMWARE_FOLDER = ROOT / "firmware"
 CAMPAIGN_BY_CORE_FILE = {
     **dict.fromkeys(("gossip", "repair"), "demo gossip"),
     "register": "demo",
-    **dict.fromkeys(("vote", "catchup"), "demo wiped-voter"),  # only a board that has lost its journal runs all of them
+    "catchup": "demo wiped-voter",  # only a board that has lost its journal runs all of it
+    "vote": "demo wiped-voter stake",  # and only `stake` gives voters other weights than 1
     "membership": "minority-down",
 }
 # The others have their folder's name. `commit` ships one for each of its modes.

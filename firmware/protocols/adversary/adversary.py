@@ -18,7 +18,7 @@ TURNED = 112
 HONEST = 0
 SILENT = 1  # sends nothing
 EQUIVOCATE = 2  # as proposer and voter, sends the boards in `split` a different value from the rest
-LIE = 3  # alters every digest, value id, client text and decided value that it sends, and proposes for future views
+LIE = 3  # alters every digest, value id, client text and decided value that it sends, and makes false proposals
 REPLAY_OLD = 4  # resends earlier messages
 DELAY_VOTES = 5  # delays every message that names a value
 CORRUPT = 6  # flips bits after the header
@@ -150,8 +150,12 @@ class Adversary:
             else:
                 outgoing.append((to, data))
             return
-        if behaviour == LIE and not self._has_flooded and [row[0] for row in field_specs[1:3]] == ["view", "value"]:
-            self._propose_for_future_views(to, message, seal, outgoing)
+        if behaviour == LIE and seal is not None and [row[0] for row in field_specs[1:3]] == ["view", "value"]:
+            if not self._has_flooded:
+                self._propose_for_future_views(to, message, seal, outgoing)
+            if self.node.protocol("byzantine") is not None:
+                self._propose_false_write(to, message, seal, outgoing)
+                return
         for board in self._recipient_boards(to):
             forged = self._forge_message(board, message, field_specs, seal, data)
             self._tampered_count += forged is not data
@@ -159,7 +163,7 @@ class Adversary:
 
     def _propose_for_future_views(self, to, message, seal, outgoing):
         # Once, and to one board: another value for each of the next views that this board leads, to fill its memory.
-        if seal is None or to <= 0:
+        if to <= 0:
             return
         self._has_flooded = True
         height, view = message[5][:2]
@@ -169,6 +173,17 @@ class Adversary:
             fields = seal.close(to, message[4], (height, view, value))
             outgoing.append((to, codec.encode_message(*(message[:5] + (fields,)))))
         self._tampered_count += _FUTURE_VIEWS
+
+    def _propose_false_write(self, to, message, seal, outgoing):
+        # Replaces a proposal by a waiting write of another board's client, with another text. Until there is such a
+        # write, it withholds the proposal. Nobody would vote for its own clients' commands, which it has falsified.
+        self._tampered_count += 1
+        for entry in self.node.protocol("byzantine").pool.entries:
+            if entry[0] != self.node.board and entry[1] >= schema.FIRST_CLIENT and entry[5] is not None:
+                value = codec.pack(_BATCH_SPECS[0], ([tuple(entry[:5]) + ("lie",)],))
+                fields = seal.close(to, message[4], message[5][:2] + (value,))
+                outgoing.append((to, codec.encode_message(*(message[:5] + (fields,)))))
+                return
 
     def _save_for_replay(self, to, data):
         if len(self._replay_buffer) < _MAX_REPLAY_MESSAGES:

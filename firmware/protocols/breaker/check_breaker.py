@@ -14,7 +14,7 @@ from brownout.config.faults.kinds import POWERS_OFF, kinds_where
 from brownout.history.types import BoardEvent, Check
 from brownout.subjects.protocols.registry import filter_protocols
 
-from . import check_breaker_answers
+from . import check_breaker_answers, check_breaker_errors
 
 PLACE = 100
 CLOSED, OPEN, HALF_OPEN = range(3)
@@ -39,6 +39,7 @@ def check(run: Run) -> Check:
     checked_outage_count = _check_opens_when_cut_off(run, findings) if has_membership else 0
     warning = "" if has_membership else "; warning: without the protocol `membership`, no breaker notices a lost quorum"
     check_breaker_answers.check_answers(run, findings)
+    check_breaker_errors.check_opens_for_errors(run, findings)
     stale_read_count = sum(operation.status == "stale" for operation in run.history.operations)
     findings.metrics |= {
         "breaker_openings": opening_counts,

@@ -5,9 +5,7 @@ log is rebuilt from the heights that some boot reported completely. Whether the 
 checked here.
 """
 
-from collections.abc import Iterator
-
-from brownout.checkers.analysis.boots import Boot
+from brownout.checkers.analysis.applied_log import rebuild_log
 from brownout.checkers.analysis.run import STATUS_NAMES, Run
 from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Operation, Outcome
@@ -52,13 +50,13 @@ def _check_stale_reads(run: Run, findings: Findings) -> int:
     ]
     if not reads:
         return 0
-    log = _rebuild_log(run)
+    log = rebuild_log(run)
     latest_writes: dict[str, BoardEvent] = {}  # key -> its latest write
     compared_count = height = 0
     for read in sorted(reads, key=_reply_height):
         while height < _reply_height(read) and height + 1 in log:
             height += 1
-            for event in log[height]:
+            for event in log[height].applied:
                 if OPERATIONS.get(event.fields["operation"]) in WRITE_OPERATIONS and not event.fields["status"]:
                     latest_writes[event.fields["key"]] = event
         if height < _reply_height(read):
@@ -77,29 +75,3 @@ def _check_stale_reads(run: Run, findings: Findings) -> int:
 
 def _reply_height(operation: Operation) -> int:
     return operation.height or 0
-
-
-def _rebuild_log(run: Run) -> dict[int, list[BoardEvent]]:
-    """Returns height -> the commands applied there, for each height that some boot reported completely."""
-    log: dict[int, list[BoardEvent]] = {}
-    for boots in run.boots.values():
-        for boot in boots:
-            for height, events in _applied_by_height(boot):
-                log.setdefault(height, events)
-    return log
-
-
-def _applied_by_height(boot: Boot) -> Iterator[tuple[int, list[BoardEvent]]]:
-    """Yields (height, applied commands). They directly follow the decision; any other event ends the list."""
-    height = next_sequence = 0
-    applied: list[BoardEvent] = []
-    for event in boot.events:
-        if event.sequence != next_sequence:
-            height = 0
-        next_sequence = event.sequence + 1
-        if height and event.kind in ("applied", "admitted", "bonded"):
-            applied += [event] if event.kind == "applied" else []
-            continue
-        if height:
-            yield height, applied
-        height, applied = (event.fields["height"], []) if event.kind == "decided" else (0, [])

@@ -14,7 +14,7 @@ from history_builder import HistoryBuilder, assert_invalid, assert_valid, assert
 # What the check says of each promise on the page, in their order, when it is broken.
 SAID = (
     "took an operation while its breaker was open; was refused a; the log held a different value; was without a "
-    "majority for; did not keep its breaker open across a reboot"
+    "majority for; kept its breaker closed, although; did not keep its breaker open across a reboot"
 )
 
 TRIP, RESET = 160, 161

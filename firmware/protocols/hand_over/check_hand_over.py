@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from brownout.checkers.analysis.boots import Boot
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.evidence import Findings
+from brownout.checkers.wrong_views import iter_absences
 from brownout.config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where
 from brownout.history.types import BOOT_TIMES_KEY, BoardEvent, Check, FaultStage, Operation
 
@@ -209,11 +210,12 @@ def _check_promises_and_successor(
     weights = run.weights_at(fields["from_height"])
     if weights is None:
         return
-    # A voter whose events for this period are incomplete may have promised.
+    # A voter whose events for this period are incomplete may have promised, unless it was off.
     unrecorded = {
         board
         for board in run.voters
         if not any(_is_boot_recorded_between(run, boot, passing, event) for boot in run.boots.get(board, ()))
+        and not _was_off_between(run, board, passing, event)
     }
     promises = {board: promise for board, promise in promises.items() if not _is_surely_later(run, promise, event)}
     supporters = {*promises, *unrecorded}
@@ -223,10 +225,21 @@ def _check_promises_and_successor(
         findings.wrong(f"{event.board} handed over though no quorum had promised", event, *promises.values())
 
 
+def _uncertainty_ns(run: Run) -> int:
+    """Only the simulator knows the boards' clocks exactly."""
+    return 0 if run.history.manifest.get(BOOT_TIMES_KEY) else TIME_UNCERTAINTY_NS
+
+
+def _was_off_between(run: Run, board: str, first: BoardEvent, last: BoardEvent) -> bool:
+    from_ns, until_ns = run.times.happened_ns(first) - _uncertainty_ns(run), last.received_ns + _uncertainty_ns(run)
+    if first is last or not run.has_examination or run.is_time_unsure_between(from_ns, until_ns):
+        return False
+    return any(off_ns <= from_ns and until_ns <= on_ns for off_ns, on_ns in iter_absences(run, board))
+
+
 def _is_surely_later(run: Run, event: BoardEvent, other: BoardEvent) -> bool:
-    """Whether an event happened after one of another board. Only the simulator knows the boards' clocks exactly."""
-    uncertainty_ns = 0 if run.history.manifest.get(BOOT_TIMES_KEY) else TIME_UNCERTAINTY_NS
-    is_later = run.times.happened_ns(event) - uncertainty_ns > other.received_ns
+    """Whether an event happened after one of another board."""
+    is_later = run.times.happened_ns(event) - _uncertainty_ns(run) > other.received_ns
     return is_later and run.has_examination and not run.is_time_unsure_between(other.received_ns, event.received_ns)
 
 

@@ -122,6 +122,8 @@ def test_cluster_restarts_only_from_configured_state() -> None:
     cluster.run(3000)
     assert not [sent for sent in cluster.sent if sent.kind in (schema.PREVOTE, schema.PRECOMMIT)]
     assert restore_state(cluster, 1, other)[2] is True
+    other_content = tuple(page.replace(b"v3", b"v9") for page in state.pages)
+    assert restore_state(cluster, 1, SavedState(state.height, other_content))[2] is True
     for board in (1, 2, 3):
         assert restore_state(cluster, board, state)[2] is False
     put_value(cluster, 1, 8, "new")

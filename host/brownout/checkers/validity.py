@@ -15,10 +15,11 @@ from ..subjects.protocols.registry import OPERATIONS
 from .analysis.run import STATUS_NAMES, Run
 from .analysis.store_holdings import LINEAGE_SHIFT
 from .evidence import Findings
+from .sessions import report_expired_clients_served
 
 WRONG = (
-    "a board applied a command in the name of a client that never sent it, applied a command twice, or gave a client "
-    "the wrong result"
+    "a board applied a command in the name of a client that never sent it, applied a command twice or for a client "
+    "that had expired, or gave a client the wrong result"
 )
 
 
@@ -28,6 +29,7 @@ def check(run: Run) -> Check:
     requests = {(operation.client, operation.request): operation for operation in operations}
     applied_count = _check_commands_were_requested(run, requests, findings)
     _check_applied_once(run, findings)
+    report_expired_clients_served(run, findings)
     _check_client_answers(run, requests, findings)
     merged_count = _check_merges_match_writes(run, findings)
     applied_count = findings.count("commands_applied", applied_count)

@@ -142,7 +142,7 @@ def report_absent_boards_kept_alive(run: Run, views: ViewChanges, detection_ns: 
     """
     limit_ns = 2 * detection_ns
     for subject in run.boards:
-        for absence in _iter_absences(run, subject, run.setting("suspicion_ms") * 1_000_000):
+        for absence in iter_absences(run, subject, run.setting("suspicion_ms") * 1_000_000):
             for observer in (board for board in run.boards if board != subject):
                 beliefs = list(_iter_beliefs(run, observer, views.get((observer, subject), ())))
                 for from_ns, until_ns in overlaps_of(run.stretches.of_boards(observer), *absence):
@@ -161,7 +161,7 @@ def report_absent_boards_kept_alive(run: Run, views: ViewChanges, detection_ns: 
                             return
 
 
-def _iter_absences(run: Run, board: str, min_ns: int) -> Iterator[Span]:
+def iter_absences(run: Run, board: str, min_ns: int = 0) -> Iterator[Span]:
     """The times in which the board was surely silent. One whose flash has failed may still answer pings."""
     uptimes = run.timeline.uptimes[board]
     for uptime, after in zip(uptimes, [*uptimes[1:], None], strict=False):

@@ -64,6 +64,11 @@ class StoreModel(ProtocolModel):
         if operation.operation in self.writes:
             self.registers[operation.key].end_write(operation, self.now_ns, self.horizon_ns)
 
+    def shares_queues(self, operation: Operation) -> bool:
+        # A board's limit counts only what was sent to it. But the model cannot tell how many commands `commit` has
+        # added, or how many repeats of old requests a board has taken for new ones because it had fallen behind.
+        return "commit" in self.cluster.options or (self.cluster.has_repeats and self.was_disturbed(operation))
+
     def may_be_full(self, operation: Operation) -> bool:
         if operation.operation not in self.writes or operation.value is None:
             return False

@@ -112,7 +112,6 @@ class ProtocolModel:
     name: ClassVar[str]
     operations: tuple[str, ...]
     needs: ClassVar[Needs] = Needs()
-    shares_queues: ClassVar[bool] = True  # boards pass their clients' requests on to each other's queues
     passes_requests_on: ClassVar[bool] = False  # the answer may come from another board than the one that was asked
     is_slow: ClassVar[bool] = False  # a sound board may take seconds for an answer
     served_statuses: ClassVar[Mapping[str, Sequence[str]]] = {}  # operation -> its results, if there is more than `ok`
@@ -190,6 +189,10 @@ class ProtocolModel:
         """Whether such a request waits in the boards' queues."""
         return True
 
+    def shares_queues(self, operation: Operation) -> bool:
+        """Whether requests to other boards may have counted towards the limit that made the board refuse this one."""
+        return True
+
     def may_be_crowded(self, operation: Operation, limit: int) -> bool:
         """Whether `limit` requests may have been waiting at the board. A fault alone is no reason to think so."""
         board = answerer(operation)
@@ -202,7 +205,8 @@ class ProtocolModel:
             if ended_ns > last_served_ns and (ended_ns > known_ns or not self.is_served(other))
         ]
         held += self.pending.values()
-        held_count = sum(self.shares_queues or board in _boards_asked(other) for other in held)
+        is_shared = self.shares_queues(operation)
+        held_count = sum(is_shared or board in _boards_asked(other) for other in held)
         # Boards queue some commands of their own, and old requests that come again. So half the limit is enough.
         return 2 * held_count >= limit or self.cluster.has_own_protocols
 

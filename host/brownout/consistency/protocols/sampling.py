@@ -40,7 +40,6 @@ class SamplingModel(ProtocolModel):
     name = "sampling"
     operations = ("choose", "chosen")
     served_statuses = {"choose": ("ok", "mismatch")}
-    shares_queues = False
 
     def __init__(self, cluster: Cluster, circumstances: Circumstances, report: Report) -> None:
         super().__init__(cluster, circumstances, report)
@@ -93,6 +92,9 @@ class SamplingModel(ProtocolModel):
         if operation.operation == "chosen":
             return Needs()
         return None if len(self._proposed_keys()) > self._max_keys else Needs(1.0, tuple(self.cluster.weights))
+
+    def shares_queues(self, operation: Operation) -> bool:
+        return False
 
     def can_refuse(self, operation: Operation) -> bool:
         if operation.operation != "choose":
