@@ -425,52 +425,66 @@ class Workload:
                 self._try_overdue_operation(slot)
 
     def _start_next_operation(self, slot: ClientSlot, planned_s: float | None) -> PendingOperation:
-        load_pattern, elapsed_s = self._load_pattern, self._elapsed_s()
-        name = load_pattern.choose_operation(slot.random, elapsed_s)
-        if self._operation_spec(name).after not in ("", *slot.last_values):
-            name = self._operation_spec(name).after
-        spec = self._operation_spec(name)
-        edge_case = (
-            edge_cases.choose_edge_case(slot.random, self.plan.odd)
-            if self.plan.odd and load_pattern.is_full_load(elapsed_s)
-            else ""
-        )
+        """Draws an operation and sends it. The order of the draws is part of what a seed means."""
+        elapsed_s = self._elapsed_s()
+        name = self._choose_operation(slot, elapsed_s)
+        spec, edge_case = self._operation_spec(name), self._choose_edge_case(slot, elapsed_s)
         if edge_case == edge_cases.NEW_CLIENT:
             self._assign_new_client_id(slot)
-        context = self._operation_context(slot, name, load_pattern.choose_key_count(slot.random, self.plan.keys))
+        context = self._operation_context(slot, name, self._load_pattern.choose_key_count(slot.random, self.plan.keys))
         key = spec.key(context)
-        value = None if spec.value is None else spec.value(context, key)
-        if (
-            spec.value is not None
-            and not spec.form
-            and (edge_case == edge_cases.EDGE_VALUE or (edge_case and spec.edges))
-        ):
-            value = edge_cases.choose_edge_value(spec, context, key)
-        elif not (spec.edges or spec.takes or spec.form) and load_pattern.should_write_null(slot.random, elapsed_s):
-            value = None
-        elif value and not (spec.edges or spec.form) and self.plan.long_values:
-            value = edge_cases.pad_value(value)
+        value = self._choose_value(spec, context, key, edge_case, elapsed_s)
         expected = None if spec.expected is None else spec.expected(context, key)
-        boards = slot.random.sample(self._boards, len(self._boards))
-        if spec.stays:
-            boards = [self._boards[slot.client % len(self._boards)]]
+        boards = self._choose_boards(slot, spec)
         if edge_case in (edge_cases.REPLAY, edge_cases.OVERSIZED):
             self._send_invalid_request(edge_case, slot, name, key, boards[0])
-        fanout = (
-            edge_cases.FAN_OUT_BOARD_COUNT
-            if edge_case == edge_cases.FAN_OUT and self._can_retry(spec) and spec.elsewhere
-            else 1
-        )
-        boards, probed_board = self._silent_boards.choose_boards(
-            boards, self._now_s(), self._can_retry(spec) and spec.elsewhere
-        )
+        can_ask_others = self._can_retry(spec) and spec.elsewhere
+        fanout = edge_cases.FAN_OUT_BOARD_COUNT if edge_case == edge_cases.FAN_OUT and can_ask_others else 1
+        boards, probed_board = self._silent_boards.choose_boards(boards, self._now_s(), can_ask_others)
         pending = self._start_operation(
             slot, (name, key, value, expected), boards, self.plan.operation_timeout_s, fanout, planned_s
         )
         if probed_board is not None and probed_board not in boards[:fanout]:
-            self._silent_boards.mark_awaiting_reply(probed_board, (slot.client, slot.request_count), self._now_s())
-            self._resend_request(pending, probed_board)
+            self._probe_silent_board(pending, probed_board)
         return pending
+
+    def _choose_operation(self, slot: ClientSlot, elapsed_s: float) -> str:
+        """An operation of the mix, or the one that has to come before it if this client has not yet made that."""
+        name = self._load_pattern.choose_operation(slot.random, elapsed_s)
+        earlier_name = self._operation_spec(name).after
+        return earlier_name if earlier_name and earlier_name not in slot.last_values else name
+
+    def _choose_edge_case(self, slot: ClientSlot, elapsed_s: float) -> str:
+        """Empty for an ordinary request."""
+        if self.plan.odd and self._load_pattern.is_full_load(elapsed_s):
+            return edge_cases.choose_edge_case(slot.random, self.plan.odd)
+        return ""
+
+    def _choose_value(
+        self, spec: ClientOperation, context: OperationContext, key: str, edge_case: str, elapsed_s: float
+    ) -> str | None:
+        """The operation's usual value, or one at the edge of what is allowed, a null, or a long one."""
+        value = None if spec.value is None else spec.value(context, key)
+        if spec.form:
+            return value
+        if spec.value is not None and (edge_case == edge_cases.EDGE_VALUE or (edge_case and spec.edges)):
+            return edge_cases.choose_edge_value(spec, context, key)
+        if spec.edges:
+            return value
+        if not spec.takes and self._load_pattern.should_write_null(context.random, elapsed_s):
+            return None
+        return edge_cases.pad_value(value) if value and self.plan.long_values else value
+
+    def _choose_boards(self, slot: ClientSlot, spec: ClientOperation) -> list[str]:
+        """The boards in the order in which the client asks them."""
+        boards = slot.random.sample(self._boards, len(self._boards))
+        return [self._boards[slot.client % len(self._boards)]] if spec.stays else boards
+
+    def _probe_silent_board(self, pending: PendingOperation, board: str) -> None:
+        """Sends a copy of the request to a board that has stopped answering, to find out whether it is back."""
+        operation = pending.operation
+        self._silent_boards.mark_awaiting_reply(board, (operation.client, operation.request), self._now_s())
+        self._resend_request(pending, board)
 
     def _operation_context(self, slot: ClientSlot, name: str, key_count: int) -> OperationContext:
         return OperationContext(
