@@ -108,6 +108,16 @@ class Findings:
         view._is_dated = not self._piece.is_whole
         return view
 
+    @property
+    def in_reopened_piece(self) -> Findings:
+        """Like `in_piece`, for rules that give a board the benefit of the doubt until it has caught up.
+
+        What such a board reports later can prove that a step of another board, in an earlier piece, was wrong.
+        """
+        view = self.in_piece
+        view._piece = replace(self._piece, from_ns=min(self._piece.from_ns, self._piece.reopened_from_ns))
+        return view
+
     def _is_elsewhere(self, evidence: Iterable[EvidenceSource]) -> bool:
         entries = filter(None, map(evidence_to_json, evidence))
         return self._is_dated and not self._piece.has(max(map(_evidence_time_s, entries), default=0) * 1e9 or None)

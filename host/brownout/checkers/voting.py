@@ -31,7 +31,7 @@ def check(run: Run) -> Check:
     findings = Findings("voting", run.piece).in_piece
     voting_steps.check_single_board_rules(run, findings)
     _check_voting_rights(run, findings)
-    recounted_count = voting_steps.check_quorum_rules(run, findings)
+    recounted_count = voting_steps.check_quorum_rules(run, findings.in_reopened_piece)
     vote_count = findings.count("votes", len(run.piece.select(run.of(*VOTE_KINDS))))
     recounted_count = findings.count("decisions_recounted", recounted_count)
     if not vote_count:

@@ -32,6 +32,8 @@ class Piece:
     has_faults_to_come: bool = False
     earlier_totals: dict[str, Any] = field(default_factory=dict)
     totals: dict[str, Any] = field(default_factory=dict)  # those that this piece has added to
+    # Set if earlier pieces were judged while boards still lagged: what those report now bears on events since then.
+    reopened_from_ns: int = FOREVER_NS
 
     @property
     def is_last(self) -> bool:

@@ -29,7 +29,7 @@ from ..analysis.mishaps import STALL_KINDS
 from ..analysis.run import Run
 from ..convergence import last_heard_ns
 from ..second_opinion import run_excusing_surroundings
-from .judge import MAX_RESEND_NS, PieceCutter
+from .judge import MAX_RESEND_NS, SLACK_NS, PieceCutter
 from .mishap_news import MishapNews
 
 DELIVERY_NS = 2_000_000_000  # how long an event may take, and the longest that a running board stays silent
@@ -80,7 +80,9 @@ class Lookout(PieceCutter):
         return sorted(news, key=lambda entry: entry["at_s"])
 
     def _look_at_piece(self, until_ns: int, now_ns: int, knows_surroundings: bool) -> list[dict[str, Any]]:
-        full_run = Run(self._build_history(until_ns, now_ns))
+        history = self._build_history(until_ns, now_ns)
+        piece = replace(history.piece, reopened_from_ns=history.past.horizon_ns + SLACK_NS)
+        full_run = Run(replace(history, piece=piece))
         run = _end_boots_at_holes(full_run)
         silent_boards = [board for board in run.boards if last_heard_ns(run, board) < until_ns]
         is_complete = run is full_run and not any(_may_be_held_up(run, board) for board in silent_boards)

@@ -16,11 +16,7 @@ from brownout.subjects.protocols.operations import LOG_OPERATIONS
 from long_campaigns import cut_at_random, look_out
 from patched_firmware import copy_firmware_with_bug
 
-QUICK_BUGS = ("cas-on-absent", "commit-presumed", "mirror-one-row-a-counter")
-KNOWN_FAILURES = {
-    "old-lock-taken-up-at-boot": "`voting` finds it at the end, but not while the run goes on",
-    "programs-not-read-back": "the search calls its run invalid, but the same run is unknown once it is stored",
-}
+QUICK_BUGS = ("cas-on-absent", "commit-presumed", "mirror-one-row-a-counter", "old-lock-taken-up-at-boot")
 NOTICE_S = 20  # a violation that is this old when the campaign ends has been announced
 
 
@@ -29,9 +25,7 @@ def find_violations(document):
 
 
 def mark_case(name):
-    marks = [pytest.mark.rest if name in QUICK_BUGS else pytest.mark.long]
-    marks += [pytest.mark.xfail(reason=KNOWN_FAILURES[name], strict=True)] if name in KNOWN_FAILURES else []
-    return pytest.param(name, marks=marks)
+    return pytest.param(name, marks=pytest.mark.rest if name in QUICK_BUGS else pytest.mark.long)
 
 
 @pytest.mark.parametrize("name", [mark_case(bug.name) for bug in mutants.read_catalogue()])
