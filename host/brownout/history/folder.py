@@ -30,7 +30,7 @@ from .examination import split_off_examination
 from .gc_tuning import disable_gc
 from .in_progress import end_at_last_event, is_run_in_progress, read_progress
 from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines, read_json_object
-from .outliers import remove_outliers
+from .outliers import select_genuine_events
 from .table_files import Connection
 from .types import BOOT_SERIES_GAP, MAX_UPTIME_MS, BoardEvent, FaultRecord, FaultStage, Gap, History, Operation, Outcome
 from .writer import EventWriter, encode_json
@@ -273,7 +273,7 @@ def load_history(
     if len(events) < len(all_events):
         damage.append(integrity.describe_impossible_clocks(len(all_events) - len(events)))
     if kinds is None:
-        events, outlier_gaps = remove_outliers(events)
+        events, outlier_gaps = select_genuine_events(events, manifest)
         gaps += outlier_gaps
     if damage:
         manifest = {**manifest, "damage": damage}

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby, pairwise
+from typing import Any
 
 from .types import BOOT_SERIES_GAP, FIRST_UNCOUNTED_BOOT, BoardEvent, Gap
 
@@ -16,6 +17,17 @@ from .types import BOOT_SERIES_GAP, FIRST_UNCOUNTED_BOOT, BoardEvent, Gap
 MAX_FINAL_SEQUENCE_GAP = 256
 SLACK_NS = 1_000_000_000
 GAP_REASON = "what came by this number cannot be the board's own"
+
+
+def select_genuine_events(
+    events: Iterable[BoardEvent], manifest: Mapping[str, Any]
+) -> tuple[list[BoardEvent], list[Gap]]:
+    """Like `remove_outliers`, for every way of building a run's History.
+
+    The simulator has no other senders and flips no bits of events. What looks like an outlier there is the board's own
+    doing, so it stays in the record for the checks.
+    """
+    return (list(events), []) if manifest.get("rung") == "sim" else remove_outliers(events)
 
 
 def remove_outliers(events: Iterable[BoardEvent]) -> tuple[list[BoardEvent], list[Gap]]:

@@ -12,15 +12,20 @@ import cbor2
 import duckdb
 import pytest
 from brownout.checkers import check_history
+from brownout.checkers.streaming.window import RunWindow
 from brownout.cli import main
+from brownout.config.campaign.planner import plan
 from brownout.hardware.transport.events import EventError, decode_events
 from brownout.history.events import EventArrivalTracker
 from brownout.history.examination import split_off_examination, whole_history
-from brownout.history.folder import EVENTS, load_history, sort_events
+from brownout.history.folder import EVENTS, RunFolder, load_history, sort_events
 from brownout.history.outliers import GAP_REASON, remove_outliers
+from brownout.history.piece import Piece
+from brownout.history.reader import Recorded
 from brownout.history.types import BoardEvent, Gap, History
+from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.subjects.protocols.registry import EVENTS as ROWS
-from sim_runner import parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 
 CAMPAIGN_TOML = """
@@ -131,6 +136,21 @@ def test_backwards_clock_stays_in_record() -> None:
     kept_events, gaps = remove_outliers(events_with_stamps(1, 2, 9, 3, 4))
     assert [event.stamp for event in kept_events] == [1, 2, 3, 4]
     assert [(gap.first, gap.last, gap.reason) for gap in gaps] == [(3, 3, GAP_REASON)]
+
+
+@pytest.mark.parametrize(("rung", "kept_stamps"), [("sim", [3, 4, 1, 5]), ("chip", [3, 4, 5]), ("bench", [3, 4, 5])])
+def test_memory_folder_and_pieces_keep_the_same_events(tmp_path: Path, rung: str, kept_stamps: list[int]) -> None:
+    """Only the simulator is known to deliver nothing but a board's own events, so there the checks see the odd one."""
+    events, manifest = events_with_stamps(3, 4, 1, 5), {"rung": rung}
+    in_memory = InMemoryRunRecorder(plan(parse_campaign_text(CAMPAIGN_TOML), SIM_RIG, 1))
+    for record in (in_memory, RunFolder(tmp_path)):
+        record.append_events(events)
+        record.finish(manifest)
+    window = RunWindow({})
+    window.add(Recorded(events, [], []))
+    for history in (in_memory.history(), load_history(tmp_path), window.build_history(manifest, [], Piece())):
+        assert [event.stamp for event in history.events] == kept_stamps
+        assert len(history.gaps) == len(events) - len(kept_stamps)
 
 
 def test_boot_with_only_boot_event_is_kept() -> None:

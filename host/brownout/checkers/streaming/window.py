@@ -15,7 +15,7 @@ from ...config.faults.kinds import OFF_WHEN_TRIGGERED, kind_named
 from ...history.events import decode_omitted_events
 from ...history.examination import split_off_examination
 from ...history.folder import sort_events
-from ...history.outliers import remove_outliers
+from ...history.outliers import select_genuine_events
 from ...history.piece import FOREVER_NS, Piece
 from ...history.reader import Recorded
 from ...history.types import (
@@ -79,7 +79,7 @@ class RunWindow:
 
     def build_history(self, manifest: Mapping[str, Any], gaps: Iterable[Gap], piece: Piece) -> History:
         self.events = sort_events(self.events)
-        events, outlier_gaps = remove_outliers(self.events)
+        events, outlier_gaps = select_genuine_events(self.events, manifest)
         fault_ids = [*self.faults, *(self._coming_fault_ids if piece.is_last else ())]
         planned_faults = [self._planned_faults[name] for name in fault_ids if name in self._planned_faults]
         records = sorted((record for records in self.faults.values() for record in records), key=lambda r: r.at_ns)
