@@ -108,6 +108,7 @@ class PendingOperation:
     sent_s: float = 0.0
     retry_number: int = 0  # of the one retry that is to come
     ignores_next_reply: bool = False
+    has_ended: bool = False
     was_stuck: bool = False  # a spare client stepped in while it was pending
 
 
@@ -298,7 +299,7 @@ class Workload:
         pending.ignores_next_reply = step.loses_first_answer
 
         def send_again() -> None:
-            if self._is_pending(pending) and pending.send_count and self._connection is not None:
+            if not pending.has_ended and pending.send_count and self._connection is not None:
                 self._connection.publish(f"{self.topic_prefix}/cmd/{step.board}", pending.message, qos=0)
 
         if step.is_doubled:
@@ -322,9 +323,7 @@ class Workload:
 
     def _run_event_loop(self) -> None:
         while not self._closed.is_set():
-            now_s = self._now_s()
-            while self._timers and (self._timers[0][0] <= now_s or self._has_finished(self._timers[0][3])):
-                heapq.heappop(self._timers)[2]()  # the action does nothing if its operation has ended
+            self._run_due_timers()
             if self._is_draining and not self._pending_operations:
                 self._drained.set()
             wait_s = self._timers[0][0] - self._now_s() if self._timers else IDLE_POLL_INTERVAL_S
@@ -336,6 +335,16 @@ class Workload:
                 item()
             else:
                 self._on_reply_message(*item)
+
+    def _run_due_timers(self) -> None:
+        """A timer whose operation has ended does nothing, so it is not waited for."""
+        timers, now_s = self._timers, self._now_s()
+        while timers:
+            due_s, _order, action, pending = timers[0]
+            if due_s > now_s and (pending is None or not pending.has_ended):
+                return
+            heapq.heappop(timers)
+            action()
 
     def _schedule_at(self, due_s: float, action: Callable[[], None], pending: PendingOperation | None = None) -> None:
         heapq.heappush(self._timers, (due_s, next(self._timer_order), action, pending))
@@ -389,7 +398,7 @@ class Workload:
         """Starts the slot's next operation if its last one has ended or is stuck, and a client is free."""
         if self._is_draining or slot not in self._overdue_slots:
             return
-        if slot.latest is not None and self._is_pending(slot.latest):
+        if slot.latest is not None and not slot.latest.has_ended:
             stuck_from_s = self._patience.stuck_from_s(slot.latest.sent_s)
             if self._now_s() < stuck_from_s:
                 self._schedule_at(stuck_from_s, lambda: self._try_overdue_operation(slot), slot.latest)
@@ -421,7 +430,7 @@ class Workload:
         if pending.slot.stands_in_for is not None:
             self._idle_spare_slots.append(pending.slot)
         for slot in list(self._overdue_slots):
-            if slot.latest is None or slot.latest.was_stuck or not self._is_pending(slot.latest):
+            if slot.latest is None or slot.latest.was_stuck or slot.latest.has_ended:
                 self._try_overdue_operation(slot)
 
     def _start_next_operation(self, slot: ClientSlot, planned_s: float | None) -> PendingOperation:
@@ -662,7 +671,7 @@ class Workload:
 
     def _send_request(self, pending: PendingOperation) -> None:
         """Sends a request to a board. If it is safe to repeat, retries on that board or another after a timeout."""
-        if not self._is_pending(pending):
+        if pending.has_ended:
             return
         assert self._connection is not None
         spec = self._operation_spec(pending.operation.operation)
@@ -691,7 +700,7 @@ class Workload:
     def _on_attempt_timeout(self, pending: PendingOperation) -> None:
         """Records that the board did not answer in time, and retries."""
         operation = pending.operation
-        if self._is_pending(pending) and operation.tried and not pending.slot.is_gossip:
+        if not pending.has_ended and operation.tried and not pending.slot.is_gossip:
             self._silent_boards.mark_awaiting_reply(
                 operation.tried[-1], (operation.client, operation.request), self._now_s()
             )
@@ -701,14 +710,8 @@ class Workload:
     def _can_retry(spec: ClientOperation) -> bool:
         return spec.again
 
-    def _has_finished(self, pending: PendingOperation | None) -> bool:
-        return pending is not None and not self._is_pending(pending)
-
-    def _is_pending(self, pending: PendingOperation) -> bool:
-        return self._pending_operations.get((pending.operation.client, pending.operation.request)) is pending
-
     def _on_operation_timeout(self, pending: PendingOperation) -> None:
-        if self._is_pending(pending):
+        if not pending.has_ended:
             outcome, status = (Outcome.INFO, "timeout") if pending.send_count else (Outcome.FAIL, "unsent")
             self._finish_operation(
                 pending, outcome, ClientReply(pending.operation.client, pending.operation.request, status)
@@ -784,7 +787,7 @@ class Workload:
             # not after a failure: a refused request could succeed when replayed
             self._replayable_operations.append(pending)
         del self._pending_operations[operation.client, operation.request]
-        slot.is_busy = False
+        pending.has_ended, slot.is_busy = True, False
         operation.outcome = outcome
         operation.status = reply.status
         operation.result = reply.value

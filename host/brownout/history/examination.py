@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from itertools import groupby
+from operator import attrgetter
 
 from .types import EXAMINATION_KEY, BoardEvent, Examination, History, Operation
 
@@ -26,7 +27,7 @@ def split_off_examination(history: History) -> History:
     examination = Examination([operation for operation in history.operations if operation.purpose], [], None)
     if from_ns is not None:
         examination.ended_ns, manifest = manifest.get("ended_ns"), {**manifest, "ended_ns": from_ns}
-        for _boot, group in groupby(history.events, key=lambda event: (event.board, event.boot)):
+        for _boot, group in groupby(history.events, key=attrgetter("board", "boot")):
             boot_events = list(group)
             end = _count_events_before(boot_events, from_ns)
             events += boot_events[:end]
@@ -63,7 +64,7 @@ def whole_history(history: History) -> History:
         return history
     events_by_boot: dict[str, dict[int, list[BoardEvent]]] = {}
     for part in (history.events, examination.events):
-        for (board, boot), group in groupby(part, key=lambda event: (event.board, event.boot)):
+        for (board, boot), group in groupby(part, key=attrgetter("board", "boot")):
             events_by_boot.setdefault(board, {}).setdefault(boot, []).extend(group)
     events = [event for boots in events_by_boot.values() for boot_events in boots.values() for event in boot_events]
     end = {} if examination.ended_ns is None else {"ended_ns": examination.ended_ns}

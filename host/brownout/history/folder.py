@@ -19,6 +19,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import asdict
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -444,7 +445,7 @@ def sort_events(events: Iterable[BoardEvent]) -> list[BoardEvent]:
     for board in sorted(by_board, key=_natural_sort_key):
         events_by_boot = by_board[board]
         for boot in _order_boots(events_by_boot):
-            ordered.extend(sorted(events_by_boot[boot], key=lambda event: event.sequence))
+            ordered.extend(sorted(events_by_boot[boot], key=attrgetter("sequence")))
     return ordered
 
 
@@ -462,7 +463,9 @@ def _order_boots(events_by_boot: Mapping[int, list[BoardEvent]]) -> list[int]:
     def first_received_ns(series: list[int]) -> int:
         return min(event.received_ns for boot in series for event in events_by_boot[boot])
 
-    return [boot for series in sorted(series_list, key=first_received_ns) for boot in series]
+    if len(series_list) > 1:
+        series_list.sort(key=first_received_ns)
+    return [boot for series in series_list for boot in series]
 
 
 def _natural_sort_key(name: str) -> tuple[str, int]:

@@ -493,13 +493,16 @@ class SimBoard(PoweredBoard, Replica):
 
     def append(self, records: list[tuple[int, bytes | None]]) -> None:
         assert self.journal is not None
-        self._count_effect()
-        self._simulate_allocation()
+        may_fail = self._effects_left >= 0 or self.allocations_left is not None
+        if may_fail:
+            self._count_effect()
+            self._simulate_allocation()
         self.journal.append(records)
         self._depart_ns += self.flash.busy_ns
         self.flash.busy_ns = 0
-        self._simulate_allocation()
-        self._count_effect()
+        if may_fail:
+            self._simulate_allocation()
+            self._count_effect()
 
     def _count_effect(self) -> None:
         if self._effects_left >= 0:

@@ -112,7 +112,11 @@ _TYPE_TEMPLATES = {
     "v": ("({0} is None or type({0}) is str)", "v[{0}]"),
 }
 # Encoding templates for the two clocks in an event's header, whose values rarely repeat and are not worth caching.
-_CLOCK_TEMPLATES = {name: f"number({name}) if 255 < {name} < {1 << 63} else u[{name}]" for name in ("now_ms", "stamp")}
+_CLOCK_TEMPLATES = {
+    name: f"u[{name}] if not 255 < {name} < {1 << 63} else uint16(25, {name}) if {name} < {1 << 16}"
+    f" else uint32(26, {name}) if {name} < {1 << 32} else uint64(27, {name})"
+    for name in ("now_ms", "stamp")
+}
 
 
 @cache
@@ -125,7 +129,8 @@ def _generate_packer(items: SpecItems, header_field_names: str = "", prefix: byt
     field_names = [f"f{index}" for index in range(len(items) - len(names))]
     namespace: dict[str, Any] = {**_encoding_caches, **_bytes_headers, "join": b"".join, "NotPlainError": NotPlainError}
     namespace["single"] = struct.Struct(">Bf").pack
-    namespace |= {"number": _encode_large_int, "first": prefix or bytes([0x80 | len(items)])}
+    namespace |= {"uint16": _pack_uint16, "uint32": _pack_uint32, "uint64": _pack_uint64}
+    namespace["first"] = prefix or bytes([0x80 | len(items)])
     conditions, parts = ["True"], ["first"]
     for item, name in zip(items, names + field_names, strict=True):
         if isinstance(item, tuple):

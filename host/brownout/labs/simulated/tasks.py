@@ -90,15 +90,22 @@ class VirtualSignal:
 class VirtualInbox:
     def __init__(self, clock: VirtualClock) -> None:
         self._items: deque[Any] = deque()
-        self._condition = VirtualCondition(clock)
+        self._clock = clock
+        self._waiting: list[_ParkedTask] = []
 
     def put(self, item: Any) -> None:
         self._items.append(item)
-        self._condition.notify_all()
+        for parked_task in self._waiting:
+            parked_task.wake()
 
     def get(self, block: bool = True, timeout: float | None = None) -> Any:
-        if block:
-            self._condition.wait_for(lambda: bool(self._items), timeout)
+        if block and not self._items:
+            parked_task = _ParkedTask(self._clock.engine)
+            self._waiting.append(parked_task)
+            try:
+                self._clock.wait_for_wake(parked_task, timeout)
+            finally:
+                self._waiting.remove(parked_task)
         if not self._items:
             raise queue.Empty
         return self._items.popleft()
@@ -145,6 +152,9 @@ class VirtualClock:
         """Yields to the engine until the task is woken or the timeout expires."""
         parked_task = _ParkedTask(self.engine)
         register(parked_task)
+        self.wait_for_wake(parked_task, timeout_s)
+
+    def wait_for_wake(self, parked_task: _ParkedTask, timeout_s: float | None) -> None:
         if timeout_s is not None:
             # Round up, so that a wait for a fraction of a nanosecond still makes progress.
             self.engine.call_at(self.engine.now_ns + max(0, int(timeout_s * 1e9)) + 1, parked_task.time_out)
