@@ -5,6 +5,7 @@ from brownout.labs.simulated.transcript import BoardFactories
 from brownout.subjects.protocols.registry import PROTOCOLS
 from brownout_node.core import schema
 from brownout_node.core.node import Node
+from brownout_node.storage import journal
 from sim_runner import find_check, parse_campaign_text, run_on_sim
 
 CAMPAIGN = '[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\nprotocols = {}\n'
@@ -48,3 +49,19 @@ def test_trials_do_not_change_the_run(monkeypatch):
     assert any(event.kind == "caught_up" for event in tried.history.events)
     monkeypatch.setattr(trial_boot, "MAX_TRIED_BOARDS", 0)
     assert run_on_sim(campaign).trace_hash == tried.trace_hash
+
+
+def test_torn_write_that_would_count_at_the_boot_after_next_is_invalid(monkeypatch):
+    """The board catches up and overwrites the torn records, so only a trial right after its boot can see them."""
+    load = "[workload]\nclients = 31\noperations_per_s = 300\nkeys = 16\n"
+    delay = '[[fault]]\nkind = "delay"\nselect = "all"\nms = 30\nat_s = 0.1\nfor_s = 0.8\n'
+    cut = '[[fault]]\nkind = "cut_mid_write"\nselect = "all"\noperation = 2\nat_s = 0.5\nfor_s = 0.1\n'
+    campaign = parse_campaign_text(CAMPAIGN.format(["vote"]) + load + delay + cut)
+    assert run_on_sim(campaign).verdict == "valid"
+    walk_records = journal.Journal._walk_records
+
+    def walk_past_beginnings(self, sequence):
+        return (record for record in walk_records(self, sequence) if record[0] != journal._BEGIN)
+
+    monkeypatch.setattr(journal.Journal, "_walk_records", walk_past_beginnings)
+    assert "would not keep its state through a restart" in find_check(run_on_sim(campaign), "examination")["detail"]

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from operator import attrgetter
 from typing import Any, cast
 
+from brownout_node.core import schema
 from brownout_node.core.errors import JournalError
 from brownout_node.core.node import Node
 from brownout_node.storage.journal import Journal
@@ -18,6 +19,7 @@ from brownout_node.storage.journal import Journal
 from ...history.types import BoardEvent
 from ...subjects.protocols.own_modules import copy_config
 from .board import PoweredBoard, SimBoard
+from .flash import SimFlash
 
 BOOT_INFO = ("", "", bytes(8), "")
 LOG_BY_CATCH_UP_KIND = {"caught_up": "vote", "byzantine_caught_up": "byzantine"}
@@ -63,7 +65,9 @@ KEPT_STATE: Mapping[str, Mapping[str, Reader]] = {
 
 
 class TrialBoots:
-    """Tries a board after each copy of a state, whose leftovers later writes would soon hide, and all at the end.
+    """Tries all boards at the end, and one whenever it has leftovers that later writes would soon hide.
+
+    A copy of a state leaves those, and so does a write that a power cut has torn.
 
     forgotten: board -> what its first failed trial has missed.
     """
@@ -72,6 +76,7 @@ class TrialBoots:
         tried_boards = [board for board in boards.values() if isinstance(board, SimBoard)][:MAX_TRIED_BOARDS]
         self._boards = {board.name: board for board in tried_boards}
         self._copied_heights: dict[str, int] = {}
+        self._torn_counts: dict[str, int] = {}
         self.forgotten: dict[str, list[dict[str, Any]]] = {}
 
     def on_events(self, events: Iterable[BoardEvent]) -> None:
@@ -82,14 +87,25 @@ class TrialBoots:
                 if height != self._copied_heights.get(board.name, 1):
                     self._copied_heights[board.name] = height
                     self._try_board(board)
+            elif event.kind == "boot" and (board := self._boards.get(event.board)) and _is_steady(board):
+                self._try_after_torn_write(board)
+
+    def _try_after_torn_write(self, board: SimBoard) -> None:
+        """This boot has written behind the torn write, so the next one may read the journal differently."""
+        if board.flash.torn_count != self._torn_counts.get(board.name, 0):
+            self._torn_counts[board.name] = board.flash.torn_count
+            if (journal := _reopen_journal(board.flash)) is not None:
+                self._try_board(board, journal)
 
     def try_all_boards(self) -> None:
         for board in filter(_is_steady, self._boards.values()):
             self._try_board(board)
 
-    def _try_board(self, board: SimBoard) -> None:
-        assert isinstance(board.node, Node) and board.journal is not None
-        if board.name not in self.forgotten and (rows := _find_forgotten_state(board.node, board.journal)):
+    def _try_board(self, board: SimBoard, journal: Journal | None = None) -> None:
+        """journal: by default the one that the board has open, which saves reading its flash again."""
+        journal = journal or board.journal
+        assert isinstance(board.node, Node) and journal is not None
+        if board.name not in self.forgotten and (rows := _find_forgotten_state(board.node, journal)):
             self.forgotten[board.name] = [{**row, "at_ns": board.engine.now_ns} for row in rows]
 
 
@@ -97,6 +113,18 @@ def _is_steady(board: SimBoard) -> bool:
     """Whether it runs, has stored all of its last step, and reading its flash leaves the run as it is."""
     is_between_steps = isinstance(board.node, Node) and getattr(board, "_ready", None) is None and not board.halted
     return is_between_steps and board.flash.error_rates is None
+
+
+def _reopen_journal(flash: SimFlash) -> Journal | None:
+    """The journal as a boot would find it; None if it is damaged, which a real boot would report."""
+    copy = SimFlash(blocks=flash.blocks)  # opening may write
+    copy.data[:] = flash.data
+    try:
+        journal = Journal(copy)
+        journal.open()
+    except JournalError:
+        return None
+    return journal if journal.condition == schema.JOURNAL_VALID else None
 
 
 def _find_forgotten_state(node: Node, journal: Journal) -> list[dict[str, str]]:
