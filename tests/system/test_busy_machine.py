@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import os
 import shutil
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 from brownout import runner
 from brownout.config.campaign.file import read_campaign
 from brownout.config.rig.file import load_rig
+from brownout.labs.watched_rig import WatchedRig
+from brownout_virtual.bench.namespaces import processes
 from mqtt_helpers import wait_until
+from namespace_bench import NamespaceBench
 from virtual_lab_helpers import HostSerialPort, start_lab
 
 pytestmark = pytest.mark.system
@@ -39,6 +43,28 @@ def test_lab_records_cpu_starvation(tmp_path: Path) -> None:
         for port in ports:
             port.close()
         lab.close()
+
+
+@pytest.mark.needs("/proc/self/schedstat")
+@pytest.mark.needs("mosquitto")
+@pytest.mark.needs("nft")
+def test_run_learns_that_boards_of_mock_bench_starve(tmp_path: Path) -> None:
+    """As above. What the bench has measured is in the entries for the run's manifest, on the run's clock."""
+    with NamespaceBench(tmp_path, {"east": list(BOARDS)}) as bench, ExitStack() as stack:
+        for board in BOARDS:
+            for pid in processes(bench.namespace(board)):
+                os.sched_setaffinity(pid, {min(os.sched_getaffinity(0))})
+            port = stack.enter_context(closing(HostSerialPort(Path(bench.rig.board(board).port))))
+            port.write(b"\r")
+            port.read_until(b">>> ")
+            port.write(b"exec('while True: pass')\r")
+        rig = stack.enter_context(WatchedRig(bench.rig, [], directory=tmp_path / "run", cluster=1))
+
+        def is_starvation_recorded() -> bool:
+            intervals = rig.describe_surroundings().get("processor", {}).get("spells", ())
+            return any(percent >= 60 and 1e9 < until_ns <= rig.now_ns() for _from_ns, until_ns, percent in intervals)
+
+        wait_until(is_starvation_recorded, "the run learns that its boards wait")
 
 
 def test_startup_crash_is_reported_with_log(tmp_path: Path, root: Path) -> None:

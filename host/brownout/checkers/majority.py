@@ -251,7 +251,7 @@ class ProgressChecker:
         return f"{names} were up and could reach each other{through}"
 
     def _count_tested_faults(self) -> tuple[int, int]:
-        """Counts the faults during which progress was due for a whole bound: (observed, hidden by a slow host)."""
+        """Counts the faults during which progress was due for a whole bound: (observed, hidden by a mishap)."""
         run, tested_count, unseen_count = self._run, 0, 0
         for outage in run.outages_in_piece:
             last_start_ns = run.undone_ns(outage) - run.progress_ns
@@ -262,12 +262,19 @@ class ProgressChecker:
             is_due = False
             for start_ns in due_starts_ns:
                 is_due = True
-                if run.seen_ns(start_ns, start_ns + run.progress_ns) == run.progress_ns:
+                if self._is_testable(start_ns, start_ns + run.progress_ns):
                     tested_count += outage.fault in run.effective
                     break
             else:
                 unseen_count += is_due
         return tested_count, unseen_count
+
+    def _is_testable(self, from_ns: int, until_ns: int) -> bool:
+        """Starvation alone hides nothing: progress in spite of it counts, and a stall during it is judged by itself."""
+        run = self._run
+        if run.seen_ns(from_ns, until_ns) == until_ns - from_ns:
+            return True
+        return bool(run.timeline.starved_ns) and not run.timeline.mishaps_between(from_ns, until_ns)
 
     def _was_progress_due(self, start_ns: int) -> bool:
         end_ns = start_ns + self._run.progress_ns

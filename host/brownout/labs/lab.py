@@ -146,6 +146,10 @@ class Lab:
         """Outages and stalls of lab parts that the host cannot watch, timed by the host's monotonic clock."""
         return []
 
+    def starvation(self) -> dict[str, Any] | None:
+        """When boards that are processes lacked processor time, unless the lab's status tells that; otherwise None."""
+        return None
+
     def unreachable_gateways(self) -> dict[str, int]:
         """Gateway -> when it was last heard from, by the host's monotonic clock, for those that are out of reach."""
         return {}

@@ -6,6 +6,7 @@ the same in both cases. Must not judge: the checkers do that, using the interval
 
 from __future__ import annotations
 
+import json
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
@@ -130,6 +131,23 @@ class StarvationMonitor:
             "spells": [list(interval) for interval in self.starved_intervals],
             "standstills": [list(interval) for interval in self.standstills],
         }
+
+
+def mock_bench_starvation_file(address: str) -> Path:
+    """The file in which a mock bench on this machine keeps its `to_json`. address: of any of its gateways or boards.
+
+    Each mock bench has a network 10.x.0.0/16 of its own. That identifies it even by a rig file that the user wrote.
+    """
+    network = ".".join(address.split(".")[:2])
+    return Path(f"/run/brownout-bench-{network}.json")
+
+
+def read_mock_bench_starvation(address: str) -> dict[str, Any] | None:
+    """Returns what the mock bench with this address has measured; None for a real bench, which has no such file."""
+    try:
+        return dict(json.loads(mock_bench_starvation_file(address).read_bytes()))
+    except (OSError, ValueError):
+        return None
 
 
 def starvation_and_failure_manifest_entries(

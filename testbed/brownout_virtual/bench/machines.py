@@ -1,8 +1,8 @@
 """A running bench: gateways and boards in network namespaces, wired together like a real bench.
 
 It simulates the hardware: the hubs, relays and pins that the stand-in tools on the gateways switch, and the boards that
-they power. The host never talks to it, only to sshd, mosquitto and nftables on the gateways. When it ends, all its
-processes die and its namespaces are removed. Must not know what a campaign is.
+they power. The host never talks to it, only to sshd, mosquitto and nftables on the gateways; it only reads the file of
+starvation.py. When it ends, all its processes die and its namespaces are removed. Must not know what a campaign is.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ from .rig_file import write_rig
 from .servers import BROKER_PORT, PLAIN_PORT, BenchBroker, GatewaySshd, LinkServer, make_key, program
 from .settings import Settings
 from .standins import TOOLS, Answer, iter_uhubctl_steps, power_tools_for
+from .starvation import StarvationReport
 from .tool_io import Enumeration, ToolReply, encode_reply
 from .truth import TruthLog
 from .units import EXIT_NOT_RUNNING, Units
@@ -70,6 +71,7 @@ class Bench(BenchComponents):
         self.ended = asyncio.Event()
         self._servers: list[asyncio.Server] = []
         self._truth = TruthLog(self.paths.log)
+        self._starvation = StarvationReport(self)
         self._hub_locks: dict[tuple[str, str], asyncio.Lock] = defaultdict(asyncio.Lock)  # by gateway and hub
 
     async def start(self, progress: Callable[[str], None]) -> None:
@@ -98,6 +100,7 @@ class Bench(BenchComponents):
         )
         progress(f"boards: {len(self.chips) + len(self.computers)} have power")
         self._write_files_for_host()
+        self._starvation.start()
         directory.write_document(self.paths, self.to_document())
 
     def _write_files_for_host(self) -> None:
@@ -383,6 +386,7 @@ class Bench(BenchComponents):
     async def stop(self) -> None:
         """Stops everything, boards first, and removes the namespaces."""
         self.ended.set()
+        self._starvation.stop()
         for computer in self.computers.values():
             computer.power_off()
         for chip in self.chips.values():

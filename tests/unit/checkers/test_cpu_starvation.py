@@ -7,6 +7,7 @@ finding at all, where they had not. Safety needs no time: a machine that was sho
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -27,6 +28,7 @@ from history_builder import (
     build_run_with_lagging_board,
     build_run_with_undetected_failure,
 )
+from sim_runner import run_on_sim
 
 Scenario = Callable[[], HistoryBuilder]
 
@@ -205,3 +207,18 @@ def test_unstarted_run_has_no_valid_checks(has_started: bool) -> None:
         check = verdict["checks"][0]
         assert check["detail"] == "the run never began: board b1 has power, but no boot event came"
         assert check["evidence"] == [{"said": "its log ends with:"}]
+
+
+def test_progress_that_starved_boards_made_counts() -> None:
+    history = run_on_sim("minority-down").history
+    starved = replace(history, manifest={**history.manifest, "processor": starvation_manifest((0, 1000 * SECOND_NS))})
+    idle_check, starved_check = majority.check(Run(history)), majority.check(Run(starved))
+    assert idle_check.metrics["outages_of_a_minority_checked"] > 0
+    assert (starved_check.verdict, starved_check.detail) == (Verdict.VALID, idle_check.detail)
+
+
+def test_stall_of_starved_boards_is_unknown() -> None:
+    builder = build_run_with_isolated_board()
+    verdict = checkers.check_history(builder.history(processor=starvation_manifest((0, builder.now_ns))))
+    (check,) = [check for check in verdict["checks"] if check["name"] == "majority"]
+    assert check["verdict"] == "unknown" and "the host was too slow" in check["detail"]

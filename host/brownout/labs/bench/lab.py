@@ -37,6 +37,7 @@ from ...history.types import InfrastructureFailure
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.server import DEVICES, REPLICAS
 from ..lab import Lab, wait_until
+from ..processor_time import read_mock_bench_starvation
 from ..virtual.switches import LabControlClient
 from . import BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
@@ -444,6 +445,10 @@ class BenchLab(Lab):
             control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
             self._proxy_log.add_state(control.request("link", "state"))
         return self._proxy_log.failures
+
+    def starvation(self) -> dict[str, Any] | None:
+        assert self.rig.broker is not None
+        return read_mock_bench_starvation(self.rig.broker.host)
 
     def unreachable_gateways(self) -> dict[str, int]:
         return self._presence.list_unreachable()
