@@ -307,7 +307,8 @@ A campaign file describes a test: its boards, the requests that clients send the
 [glossary](../concepts/how-a-run-works.md#glossary) explains the terms. A key that cannot take effect draws a warning.
 
 On boards that are slower than a Pico, the times marked *stretched* are multiplied by a factor that the run prints, and
-the rates marked *lowered* are divided by its square. A campaign that sets a time in `[timing]` runs as written.
+the rates marked *lowered* are divided by its square. A time that you set in `[timing]` is used as it is, and a campaign
+that sets every time in that table runs as written.
 A campaign may also have the [`[sim]` table](rig-file.md#sim) of a rig file.
 """
 BOARD_HEADERS = ("[timing]", "[bounds]")

@@ -30,6 +30,7 @@ MIN_VOTERS = 3  # a smaller cluster tolerates no failure
 NO_FALLBACK = "nothing"
 SUBSTITUTE_DURATION_S = 1.0  # if the fault that is replaced has no duration
 MAX_REPEATED_FAULTS = 10_000  # each one waits in its own thread
+TIME_KEYS = {name: key for name, key in TIMING_KEYS.keys.items() if key.stretch}
 
 
 def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
@@ -48,17 +49,28 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     if campaign.names and not {board.name for board in rig.boards}.issuperset(campaign.names):
         notes.append(f"the first boards stand for {abbreviate_boards(campaign.names)}, in this order")
     reason, slowdown = rig.pace
-    if slowdown > 1 and (own_times := times_set_by(campaign)):
-        notes.append(f"not made {slowdown:g} times as slow, since it sets timing.{own_times[0]} itself: {reason}")
+    if slowdown > 1 and sets_all_times(campaign):
+        notes.append(f"not made {slowdown:g} times as slow, since it sets every time in [timing] itself: {reason}")
     elif slowdown > 1 and campaign.subject.can_slow_down:
-        campaign = slow_down_campaign(campaign, slowdown)
-        notes.append(f"{slowdown:g} times as slow: {reason}")
+        own_times = ", ".join(f"timing.{name}" for name in TIME_KEYS if name in campaign.timing)
+        notes.append(f"{slowdown:g} times as slow: {reason}" + (f"; kept as set: {own_times}" if own_times else ""))
+        campaign = _slow_down_except_own_times(campaign, slowdown)
     return campaign, tuple(dict.fromkeys(notes))
 
 
-def times_set_by(campaign: Campaign) -> list[str]:
-    """The times among its [timing] keys. A campaign that has any is taken to suit its boards already."""
-    return [name for name, key in TIMING_KEYS.keys.items() if key.stretch and name in campaign.timing]
+def sets_all_times(campaign: Campaign) -> bool:
+    """Whether it sets every time in [timing]. Then it was written for its boards, or has been slowed down already."""
+    return all(name in campaign.timing for name in TIME_KEYS)
+
+
+def _slow_down_except_own_times(campaign: Campaign, factor: float) -> Campaign:
+    """Slows a campaign down, but keeps the times that it sets in [timing]."""
+    slowed = slow_down_campaign(campaign, factor)
+    timing = {**slowed.timing, **campaign.timing}
+    # A probe must time out within its period, so a period that is kept may leave no room for a longer timeout.
+    if timing["probe_timeout_ms"] >= timing["probe_period_ms"]:
+        timing["probe_timeout_ms"] = single_board_config(campaign.timing).probe_timeout_ms
+    return replace(slowed, timing=timing)
 
 
 def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
@@ -188,8 +200,7 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
 def slow_down_campaign(campaign: Campaign, factor: float) -> Campaign:
     """Multiplies all times of a campaign by `factor`, and divides the clients' load by its square."""
     config = single_board_config(campaign.timing)
-    times = {name: key for name, key in TIMING_KEYS.keys.items() if key.stretch}
-    timing = {name: key.stretch_value(getattr(config, name), factor) for name, key in times.items()}
+    timing = {name: key.stretch_value(getattr(config, name), factor) for name, key in TIME_KEYS.items()}
     campaign = stretch_campaign(campaign, factor)
     return replace(
         campaign,

@@ -152,14 +152,33 @@ def test_slow_boards_stretch_campaign_timing(tmp_path: Path) -> None:
     without_spare_clients = replace(campaign, workload=replace(campaign.workload, spare_clients=0))
     assert fitted == slow_down_campaign(without_spare_clients, 2.5)
     assert notes[1:] == ("2.5 times as slow: b2 takes 47 ms",)
-    custom_timing = replace(without_spare_clients, timing={"tick_ms": 40})
-    note = "not made 2.5 times as slow, since it sets timing.tick_ms itself: b2 takes 47 ms"
-    assert fit_campaign_to_rig(custom_timing, rig) == (custom_timing, (note,))
+    note = "not made 2.5 times as slow, since it sets every time in [timing] itself: b2 takes 47 ms"
+    assert fit_campaign_to_rig(fitted, rig) == (fitted, (note,)), "a campaign is slowed down only once"
     with_fan_out, _ = fit_campaign_to_rig(replace(without_spare_clients, timing={"gossip_fanout": 3}), rig)
-    assert (with_fan_out.duration_s, with_fan_out.timing["gossip_fanout"]) == (2.5 * custom_timing.duration_s, 3)
+    assert (with_fan_out.duration_s, with_fan_out.timing["gossip_fanout"]) == (2.5 * campaign.duration_s, 3)
     chip = load_rig("chip")
     slow_chip = chip.with_place(clock_mhz=50)
     assert fit_campaign_to_rig(campaign, slow_chip)[1][1:] == ("2.5 times as slow: the boards run at 50 MHz",)
+
+
+@pytest.mark.parametrize(
+    ("timing", "probe_timeout_ms"),
+    [({"tick_ms": 40}, 500), ({"probe_period_ms": 600}, 500), ({"probe_period_ms": 500}, 200)],
+)
+def test_time_that_is_set_holds_and_the_others_are_stretched(tmp_path: Path, timing, probe_timeout_ms) -> None:
+    rig = replace(write_desk_rig(tmp_path, ["esp32"] * 5), measured=("b2 takes 47 ms", 2.5))
+    campaign = load_campaign("split-brain")
+    all_stretched, _ = fit_campaign_to_rig(campaign, rig)
+    fitted, notes = fit_campaign_to_rig(replace(campaign, timing=timing), rig)
+    expected_timing = {**all_stretched.timing, **timing, "probe_timeout_ms": probe_timeout_ms}
+    assert fitted == replace(all_stretched, timing=expected_timing)
+    assert notes[-1] == f"2.5 times as slow: b2 takes 47 ms; kept as set: timing.{next(iter(timing))}"
+
+
+def test_campaign_written_for_chips_is_not_stretched() -> None:
+    campaign = load_campaign("chips")
+    fitted, _ = fit_campaign_to_rig(campaign, load_rig("chip").with_place(clock_mhz=50))
+    assert (fitted.duration_s, fitted.timing) == (campaign.duration_s, campaign.timing)
 
 
 def test_board_model_can_declare_slowdown(tmp_path: Path) -> None:
