@@ -11,9 +11,15 @@ import pytest
 from brownout import runner
 from brownout.config.campaign.file import Campaign, load_campaign
 from brownout.config.campaign.fit import fit_campaign_to_rig
+from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
+from brownout.execution.session import RunSession
+from brownout.labs.kinds import open_testbed
+from brownout.labs.simulated.runs import InMemoryRunRecorder
+from brownout_node.transport import serial
 from patched_firmware import copy_firmware_with_bug, run_with_firmware
 from unplanned_failures import (
+    TimedActions,
     assert_crash_is_reported,
     assert_power_losses_are_reported,
     copy_crashing_firmware,
@@ -71,3 +77,35 @@ def test_unplanned_failures_report_board_and_time(tmp_path: Path) -> None:
     assert_power_losses_are_reported(
         verdict_json, slowdown=fit_campaign_to_rig(shortened_campaign("blackout"), rig)[0].duration_s / 3.0
     )
+
+
+@pytest.mark.parametrize("sent_bytes", [2, 4, 9], ids=["in the length", "after the length", "in the frame"])
+def test_pico_goes_on_when_its_link_breaks_in_a_frame(tmp_path: Path, sent_bytes: int) -> None:
+    """The link carries nothing for longer than the watchdog waits. Then the rest of the frame comes after all."""
+    rig = load_rig("chip").with_image(Path(os.environ[IMAGE_VARIABLE]))
+    campaign = replace(load_campaign("chips"), duration_s=12.0, faults=())
+    run_plan = plan(campaign, rig, 1)
+    testbed = open_testbed(run_plan, rig, tmp_path)
+    board, frame = testbed.world.boards["b3"], serial.encode_to_board(bytes((serial.CLIENT,)) + bytes(40))
+    silences_ns = []
+
+    def break_link() -> None:
+        board._pending_input += frame[:sent_bytes]
+        board._queue_frame = lambda _payload: None
+        testbed.world.lockstep.wake(board, testbed.engine.now_ns)
+
+    def measure_silence() -> None:
+        silences_ns.append(testbed.engine.now_ns - board.last_output_ns)
+
+    def mend_link() -> None:
+        board._pending_input += frame[sent_bytes:]
+        del board._queue_frame
+
+    record = InMemoryRunRecorder(run_plan)
+    actions = TimedActions((1, break_link), (7, measure_silence), (10.5, mend_link))
+    RunSession(run_plan, rig, record, testbed, actions).run()
+    events = [event for event in record.history().events if event.board == "b3"]
+    assert silences_ns[0] < 3e9
+    assert [event.kind for event in events].count("boot") == 1
+    assert events[-1].received_ns > record.history().manifest["began_ns"] + 10.5e9
+    assert "decided" in {event.kind for event in events[len(events) // 2 :]}, "it hears its peers again"

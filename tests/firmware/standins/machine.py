@@ -9,6 +9,8 @@ collection of garbage; an ESP32 keeps its timers itself.
 import os
 import sys
 
+import vfs
+
 log = []
 cause = 1
 reason = 0  # what an RP2's watchdog has to do with its last reset: 1: it bit; 2: the program asked for it
@@ -153,7 +155,8 @@ class Timer:
         if not _is_rp2() and not 0 <= id <= 3:
             raise ValueError("invalid Timer number")
         self.id = id
-        self._file = open(_SENTINEL_PATH)  # closed when this object is collected
+        # The file is closed when this object is collected. A test may have mounted the chip's flash at the root.
+        self._file = vfs.VfsPosix().open(_SENTINEL_PATH, "r")
         descriptor = self._file.fileno()
         _timers[:] = [alarm for alarm in _timers if alarm.descriptor != descriptor]
         self._alarm = _HardwareTimer(descriptor)
