@@ -228,6 +228,34 @@ report(ring_bytes=max(ring_bytes), flush_ms=max(flush_ms))
         assert results["flush_ms"] == 0, "it does not wait for a console that takes nothing"
 
 
+@pytest.mark.parametrize("accepted_bytes", [64, 0], ids=["115,200 baud", "no reader"])
+def test_esp32_reports_its_trap_before_it_sleeps(run_micropython: ScriptRunner, accepted_bytes: int) -> None:
+    script = f"""
+from brownout_node import traps
+written = bytearray()
+
+class Console:
+    packet, most, stream = 1, 64, None
+
+    def write(self, data):
+        written.extend(data[:{accepted_bytes}])
+        return min(len(data), {accepted_bytes})
+
+def power_off(port):
+    frames = [data for is_frame, data in board._serial_module.HostDecoder().feed(bytes(written)) if is_frame]
+    report(is_reported=any([frame.endswith(board.telemetry._cable[-1][1]) for frame in frames]))
+    raise SystemExit
+
+Port.console, Port.power_off = lambda port: Console(), power_off
+board = boot({IDLE_SETTINGS}, telemetry="serial")
+for height in range(60):
+    board.node.emit(shell.schema.CAUGHT_UP, (height, height + 1, 2))
+board._run_step()
+traps.Trap((1, 1, shell.schema.POWER_OFF), board, board.now).after(1)
+"""
+    assert run_board_script(run_micropython, "esp32", script)[1] == {"is_reported": bool(accepted_bytes)}
+
+
 TRAFFIC_SCRIPT = """
 import lwip, random
 from lwip import Link

@@ -9,7 +9,9 @@ from brownout.checkers.analysis.figures import measure_run
 from brownout.config.campaign.fit import with_duration
 from brownout.config.campaign.plan_file import read_plan
 from brownout.history.types import NOTHING_TO_ACT_ON
+from brownout.labs.simulated.board import SimBoard
 from brownout.labs.simulated.conditions import SimConditions
+from brownout_node.core import schema
 from observed_runs import observe_run
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from true_faults import WatchedTestbed, watch_run
@@ -189,3 +191,16 @@ def test_any_error_of_a_fault_ends_the_run():
     campaign = make_campaign(GOSSIP, 'kind = "unplug"; select = ["b2"]; at_s = 0.2; for_s = 0.5', duration_s=1)
     with pytest.raises(KeyError, match="b2"):
         watch_run(campaign, 1, BrokenCableTestbed)
+
+
+def test_trap_of_a_board_that_only_falls_asleep_is_proven_by_its_outlet(monkeypatch):
+    """An ESP32 cannot cut its own power, and its serial port stays."""
+    halt = SimBoard.trapped
+    monkeypatch.setattr(SimBoard, "trapped", lambda board, _action: halt(board, schema.HALT))
+    run = run_on_sim(make_campaign("", 'kind = "trap"; select = ["b2"]; count = 3; at_s = 1; for_s = 2'))
+    assert run.verdict == "valid" and find_check(run, "faults")["metrics"]["proven"] == 1
+    trapped, boot = [
+        event for event in run.history.events if event.board == "b2" and event.kind in ("trapped", "boot")
+    ][1:]
+    assert (trapped.kind, boot.fields["reset_cause"]) == ("trapped", "power")
+    assert first_fault_row(run)["lasted_ms"] == pytest.approx((boot.received_ns - trapped.received_ns) / 1e6, abs=100)

@@ -30,9 +30,12 @@ def _wait_for_own_power_loss(
     armed_ns: int,
     deadline_ns: int,
     is_own: Callable[[PowerState], bool],
-    between_polls: Callable[[], None],
+    between_polls: Callable[[], int | None],
 ) -> int | None:
-    """Waits until this fault has cut the board's power, and keeps it off. Returns the time; None if it ran out."""
+    """Waits until this fault has cut the board's power, and keeps it off. Returns the time; None if it ran out.
+
+    between_polls: returns that time if it has cut the power itself.
+    """
     testbed = active.testbed
     running_ns, boot = armed_ns, testbed.cluster_state.boot_numbers([board])
     while True:
@@ -49,7 +52,8 @@ def _wait_for_own_power_loss(
             return None
         if (current_boot := testbed.cluster_state.boot_numbers([board])) != boot:  # another fault has restarted it
             running_ns, boot = testbed.now_ns(), current_boot
-        between_polls()
+        if (cut_ns := between_polls()) is not None:
+            return cut_ns
 
 
 def _record_strikes(active: ActiveFault, struck_ns: Mapping[str, int], evidence: dict[str, Any], missing: str) -> None:
@@ -139,7 +143,22 @@ def _wait_for_trap_to_cut_power(
             return True  # the board's last event may have gone with its power
         return active.testbed.cluster_state.wait_for_trap(board, armed_ns, RIVAL_POLL_S) is not None
 
-    return _wait_for_own_power_loss(active, board, armed_ns, deadline_ns, is_own, keep_armed)
+    reported_ns: int | None = None
+
+    def switch_off_if_only_asleep() -> int | None:
+        """An ESP32 can only go into deep sleep, and keeps its serial port. So its outlet has to finish the job."""
+        nonlocal reported_ns
+        testbed = active.testbed
+        if (event := testbed.cluster_state.wait_for_trap(board, armed_ns, 0)) is None:
+            keep_armed()
+        elif reported_ns is None:
+            reported_ns = event.received_ns  # a board that can cut its own power has one more poll to do so
+        elif testbed.power.state([board])[board].on:
+            active.power_off([board])
+            return None if testbed.power.state([board])[board].on else reported_ns
+        return None
+
+    return _wait_for_own_power_loss(active, board, armed_ns, deadline_ns, is_own, switch_off_if_only_asleep)
 
 
 def _wait_for_halt(
