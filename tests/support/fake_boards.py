@@ -10,6 +10,7 @@ import itertools
 import os
 import select
 import socket
+import termios
 import threading
 import time
 import tty
@@ -54,8 +55,16 @@ class FakeSerialBoard:
         self._thread.start()
 
     def print_line(self, text: str) -> None:
+        self.print_bytes(text.encode() + b"\r\n")
+
+    def print_bytes(self, data: bytes) -> None:
         with contextlib.suppress(BlockingIOError):
-            os.write(self._master_fd, text.encode() + b"\r\n")
+            os.write(self._master_fd, data)
+
+    @property
+    def host_speed(self) -> int:
+        """The speed that the host has set for the port, as a constant of termios."""
+        return termios.tcgetattr(self._slave_fd)[4]
 
     def publish(self, client_id: str, topic: str) -> None:
         """Connects first if need be; a broker that is away is tried again at the next call."""

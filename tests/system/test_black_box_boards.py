@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import json
+import re
 import signal
 import socket
 import subprocess
+import termios
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -96,6 +99,26 @@ def test_rig_new_detects_foreign_firmware_without_writing(plug_board: PlugBoard,
     for command in (["run", "demo"], ["flash"]):
         assert main([*command, "--rig", "rig.toml"]) == 2
         assert "no board has a `model`, so none is flashed" in " ".join(capsys.readouterr().err.split())
+
+
+def firmware_at_9600_baud(board: FakeSerialBoard) -> Iterator[None]:
+    """At 115200 baud, a UART reads each long low level as a zero byte, or as one with only its last bits set."""
+    while True:
+        board.print_bytes(b"measured\r\n" if board.host_speed == termios.B9600 else b"\0\x80\0\xf8\0\x80\xf8\0")
+        yield
+
+
+def test_outage_wizard_names_the_option_for_another_baud_rate(plug_board: PlugBoard, capsys: Any, monkeypatch) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO(""))
+    plug_board(firmware_at_9600_baud)
+    command = ["new", "outage", "--port", "ports", "--broker", f"127.0.0.1:{free_port()}", "--listen", "2"]
+    assert main(command) == 4
+    output = " ".join(capsys.readouterr().err.split())
+    assert re.search("b1 printed (garbage|nothing) at 115200 baud. .* give it with --baud-rate", output)
+    assert main([*command, "--baud-rate", "9600", "--works", "^measured"]) == 0
+    assert load_rig("rig.toml").board("b1").console_baud_rate == 9600
+    assert main(["new", "outage", "--force", "--baud-rate", "9600"]) == 2
+    assert "set `baud_rate` in the board's table" in " ".join(capsys.readouterr().err.split())
 
 
 @pytest.mark.rest

@@ -49,6 +49,12 @@ NO_POWER_SWITCH_NOTE = (
     "broker; by default port 1883.",
 )
 @click.option(
+    "--baud-rate",
+    type=click.IntRange(300, 10_000_000),
+    metavar="RATE",
+    help="For a new rig file: the speed of the boards' serial consoles; by default 115200.",
+)
+@click.option(
     "--run", "command", metavar="COMMAND", help="For a new rig file: run this emulator or program as the board."
 )
 @click.option(
@@ -140,6 +146,7 @@ def outage(
     key: Path | None = None,
     long_outage_min: float | None = None,
     alone: str | None = None,
+    baud_rate: int | None = None,
 ) -> None:
     """Create a campaign for your own firmware.
 
@@ -166,6 +173,8 @@ def outage(
     given_patterns = wizard.PatternOptions(works, promised, found, alone)
     if program is None and (library or board_kind):
         raise UsageError("--library and --board need --program")
+    if baud_rate and (program or command or flash):
+        raise UsageError("--baud-rate is for serial ports; virtual boards need none")
     if (certificate is None) != (key is None):
         raise UsageError("--certificate and --key must be given together")
     long_outage_s = 60 * (long_outage_min or 0.0)
@@ -196,7 +205,9 @@ def outage(
         rig_name = str(RIG_FILE)
     if rig_name is not None and (places or broker):
         raise UsageError(f"--port and --broker are for a new rig file, but {rig_name} exists; edit it, or remove it")
-    rig = _rig_from_serial_ports(places, broker) if rig_name is None else load_rig(rig_name)
+    if rig_name is not None and baud_rate:
+        raise UsageError(f"--baud-rate is for a new rig file; in {rig_name}, set `baud_rate` in the board's table")
+    rig = _rig_from_serial_ports(places, broker, baud_rate) if rig_name is None else load_rig(rig_name)
     if isinstance(rig.place, VirtualSpec) and rig.place.command is not None:
         write_for_virtual_boards(rig)
         return
@@ -212,6 +223,13 @@ def outage(
     set_aside_boards = read_set_aside_boards(rig.source)
     rig = replace(rig, chosen=tuple(board.name for board in rig.boards if board.name not in set_aside_boards))
     observations = listening.listen_to_boards(rig, for_s, lambda message: echo_line(message, err=True))
+    remedy = "give it with --baud-rate" if rig_name is None else f"set `baud_rate` in its table in {rig_name}"
+    for board, symptom in observations.describe_unreadable_consoles().items():
+        echo_line(
+            f"note      {board} printed {symptom} at {rig.board(board).console_baud_rate} baud. If its console has"
+            f" another rate, such as 9600, 57600 or 74880, {remedy}",
+            err=True,
+        )
     interview = _interview_user(observations, given_patterns)
     under_test, idle_boards = interview.under_test, interview.idle_boards
     if rig_name is None:
@@ -450,7 +468,7 @@ def _parse_rig_text(text: str) -> Rig:
     return parse_rig(TomlTable(parse_toml(text.encode(), str(RIG_FILE)), str(RIG_FILE)))
 
 
-def _rig_from_serial_ports(port_paths: Sequence[str], broker: str | None) -> Rig:
+def _rig_from_serial_ports(port_paths: Sequence[str], broker: str | None, baud_rate: int | None = None) -> Rig:
     """Builds a rig from this machine's serial ports, without writing its file yet."""
     from ..config.rig.file import BrokerSpec
     from ..labs.desk import ports
@@ -470,7 +488,7 @@ def _rig_from_serial_ports(port_paths: Sequence[str], broker: str | None) -> Rig
     rig = _parse_rig_text(ports.format_rig_file([*map(ports.PortIdentity, serial_ports)], None))
     for board in rig.boards:
         echo_line(f"  {board.name}  {board.port}", err=True)
-    boards = tuple(replace(board, mqtt_port=int(port)) for board in rig.boards)
+    boards = tuple(replace(board, mqtt_port=int(port), baud_rate=baud_rate or 0) for board in rig.boards)
     return replace(rig, boards=boards, broker=BrokerSpec(host) if host else None)
 
 
@@ -485,6 +503,7 @@ def _format_rig_file(rig: Rig, fault_targets: FaultTargets) -> str:
     )
     for board in rig.boards:
         entries = {"name": board.name, "port": board.port, "mqtt_port": board.mqtt_port}
+        entries |= {"baud_rate": board.baud_rate} if board.baud_rate else {}
         sections.append(
             format_table("[[board]]", entries | {"mesh": None if board.name in fault_targets.connected else "serial"})
         )

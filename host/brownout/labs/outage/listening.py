@@ -39,6 +39,7 @@ MAX_SIMILAR_ENTRIES = 2000  # up to twice that limit, a line is still kept unles
 MAX_SUBSCRIPTIONS = 30  # per client
 REPL_BANNER = re.compile(r"MicroPython \S+ on \S+ linux ")  # of a virtual board
 DIGITS = re.compile(r"\d+")
+UNDECODABLE_BYTE = re.compile(r"\\x[89a-f][\da-f]")  # as a console line shows it
 
 TimedTexts = list[tuple[float, str]]  # seconds since the listening began, and a line or a topic
 
@@ -91,6 +92,15 @@ class OutputCapture:
     @property
     def distinct_lines(self) -> list[str]:
         return list(dict.fromkeys(text for lines in self.lines.values() for _, text in lines))
+
+    def describe_unreadable_consoles(self) -> dict[str, str]:
+        """Maps each board whose console may have another baud rate to what it has printed."""
+        symptoms = {}
+        for board, lines in self.lines.items():
+            garbled_count = sum(bool(UNDECODABLE_BYTE.search(text)) for _, text in lines)
+            if 2 * garbled_count >= len(lines):
+                symptoms[board] = "garbage" if lines else "nothing"
+        return symptoms
 
     def append_timed_text(self, entries: TimedTexts, text: str, at_s: float | None = None) -> None:
         if not text.strip() or len(entries) >= 2 * MAX_ENTRIES:

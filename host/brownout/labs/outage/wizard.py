@@ -244,8 +244,8 @@ def _choose_health_checks(
         )
     if not suggestion_by_board:
         raise RigError(
-            "no board repeated a line or a topic to show that it works. Listen longer (--listen 120), name a line "
-            "(--works), or, if a console is not at 115200, run `brownout rig new` and add `baud_rate` to its board"
+            "no board repeated a line or a topic to show that it works. Listen longer (--listen 120), or name a line"
+            " (--works)"
             + "".join(f"\n  {board}: {text}" for board, lines in capture.lines.items() for _, text in lines[-3:])
         )
     return suggestion_by_board
