@@ -65,3 +65,7 @@ def test_torn_write_that_would_count_at_the_boot_after_next_is_invalid(monkeypat
 
     monkeypatch.setattr(journal.Journal, "_walk_records", walk_past_beginnings)
     assert "would not keep its state through a restart" in find_check(run_on_sim(campaign), "examination")["detail"]
+
+
+def test_protocol_that_another_replaces_is_not_tried():
+    assert run_on_sim(parse_campaign_text(CAMPAIGN.format(["vote", "stake"]))).verdict == "valid"

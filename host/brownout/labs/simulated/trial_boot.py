@@ -136,7 +136,9 @@ def _find_forgotten_state(node: Node, journal: Journal) -> list[dict[str, str]]:
     except Exception as error:
         return [{"protocol": "the board", "part": "its boot", "now": "running", "then": _shorten(error)}]
     rows = []
-    for protocol, twin in zip(node.protocols, restarted.protocols, strict=True):
+    # Of two protocols with one name, such as `vote` and `stake`, only the later gets messages and writes the journal.
+    pairs_by_name = {pair[0].name: pair for pair in zip(node.protocols, restarted.protocols, strict=True)}
+    for protocol, twin in pairs_by_name.values():
         for part, read in KEPT_STATE.get(protocol.name, {}).items():
             try:
                 now, then = read(protocol), read(twin)
