@@ -60,6 +60,8 @@ LOSS_INTERVALS_MS = (50.0, 150.0, 400.0, 1000.0)
 CATCH_UP_NAME_PARTS = ("fetch", "entries", "state")
 LOST_ROUND_PERCENTS = (80.0, 100.0, 100.0)
 LOST_PROPOSAL_PERCENTS = (25.0, 35.0, 35.0, 50.0)  # of proposals, for each pair of boards
+LATE_VOTES_PROBABILITY = 0.3
+LATE_VOTE_PERCENTS = {"prevote": 30.0, "precommit": 60.0}
 AGGRESSIVE_TIMING = {  # rounds as short as the links allow, so that one height has many
     "tick_ms": 10,
     "propose_timeout_ms": 40,
@@ -274,14 +276,19 @@ def _add_voting_disputes(conditions: RareConditions, campaign: Campaign, random:
         )
     if "ask_proposal" in burst_loss and proposal_loss_percent < max(LOST_PROPOSAL_PERCENTS):
         burst_loss["ask_proposal"] = 100.0  # otherwise boards would get most lost proposals from each other
+    interval_ms, lost_round_percent = random.choice(LOSS_INTERVALS_MS[:2]), random.choice(LOST_ROUND_PERCENTS)
+    if burst_loss.keys() >= LATE_VOTE_PERCENTS.keys() and random.random() < LATE_VOTES_PROBABILITY:
+        # A vote that is lost only briefly comes after its receiver has timed out, and so changes the next round.
+        burst_loss |= LATE_VOTE_PERCENTS
+        interval_ms, lost_round_percent = LOSS_INTERVALS_MS[0], lost_round_percent / 2
     return replace(
         conditions,
         workload=replace(conditions.workload, rumours_per_s=0.0),
         timing={**conditions.timing, **timing},
         options=_aggressive_options(filter_protocols(lambda protocol: protocol.decides, campaign.protocols)),
         burst_loss={kind: percent for kind, percent in burst_loss.items() if percent},
-        interval_ms=random.choice(LOSS_INTERVALS_MS[:2]),
-        lost_round_percent=random.choice(LOST_ROUND_PERCENTS),
+        interval_ms=interval_ms,
+        lost_round_percent=lost_round_percent,
     )
 
 

@@ -76,3 +76,12 @@ def test_dispute_seeds_produce_conflicting_locks():
                 locked_values[event.fields["height"]].add(event.fields["value_id"])
         disputed_height_count += sum(len(values) > 1 for values in locked_values.values())
     assert disputed_height_count >= 5  # single losses by pair come to less than one in ten runs
+
+
+def test_some_dispute_seeds_delay_votes_past_the_timeouts():
+    campaign = load_campaign("demo")
+    seeds = [seed for seed in range(400) if choose_theme(campaign, seed, Random(seed)).name == DISPUTES_THEME]
+    noises = [draw_swarm_run(campaign, seed).noise for seed in seeds]
+    late = [noise for noise in noises if "precommit" in noise.lasting]
+    assert len(noises) / 8 < len(late) < len(noises) / 2
+    assert all(noise.spell_ms <= 50 and noise.unheard_percent <= 50 for noise in late)
