@@ -37,7 +37,7 @@ def add_up_overall(figures: RunFigures) -> dict[str, Any]:
         longest["ms"] = round(longest_ns / 1e6, 3)
         totals["divergence"] = {"share": round(total_ns / elapsed_ns, 6), "longest": longest}
     for name, waits in run.waits.items():
-        longest_ms = round(add_up_stretches(piece, f"{name} outage", waits.outages_ns, *span_ns).longest_ns / 1e6, 3)
+        longest_ms = round(run.add_up_longest_downtime_ns(name) / 1e6, 3)
         worst = piece.add_up(f"{name} worst outage", period["outage"][name], _choose_longer)
         totals["outage"][name] = worst and {**worst, "ms": longest_ms}
         latencies = (request.latency for request in waits.planned_between(from_ns, until_ns))

@@ -32,6 +32,7 @@ from .run_index import BROKER_KINDS, RunIndex
 from .store_holdings import build_store_holdings
 from .stretches import Stretches
 from .timeline import Timeline
+from .totals import add_up_stretches
 from .views import Views
 from .waiting import Waits, find_requests
 
@@ -184,7 +185,19 @@ class Run(RunIndex):
     @cached_property
     def waits(self) -> dict[str, Waits]:
         """How long clients waited, for the operations of the log and for those of gossip."""
-        return {name: Waits(requests) for name, requests in find_requests(self, self.timeline).items()}
+        requests_by_class = find_requests(self, self.timeline, may_read_alone=self.may_serve_reads_alone)
+        return {name: Waits(requests) for name, requests in requests_by_class.items()}
+
+    @property
+    def may_serve_reads_alone(self) -> bool:
+        """Whether the boards promise progress that reads do not show, because no log of ours decides those."""
+        promises_progress = self.has_examination and bool(self.limits.progress_needs)
+        return self.subject.may_serve_reads_alone or (promises_progress and not self.has_log)
+
+    def add_up_longest_downtime_ns(self, name: str) -> int:
+        """The longest downtime of the operations of LOG or GOSSIP, from time 0 until the end of this piece."""
+        span_ns = max(self.zero_ns, self.piece.from_ns), min(self.ended_ns, self.piece.until_ns)
+        return add_up_stretches(self.piece, f"{name} outage", self.waits[name].outages_ns, *span_ns).longest_ns
 
     # The timeline's answers about deadlines, under the names that users' checks know.
 

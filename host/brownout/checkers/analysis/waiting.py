@@ -7,7 +7,7 @@ as having taken more than its timeout. Gives no verdicts.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import NamedTuple
 
 from ...history.types import Operation, Outcome
@@ -37,18 +37,29 @@ class Request(NamedTuple):
         return Duration((self.until_ns - self.planned_ns) / 1e6, not self.is_served)
 
 
-def find_requests(run: RunIndex, timeline: Timeline) -> dict[str, list[Request]]:
-    """LOG and GOSSIP -> the run's operations of that class, in order of their planned start."""
+def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = False) -> dict[str, list[Request]]:
+    """LOG and GOSSIP -> the run's operations of that class, in order of their planned start.
+
+    may_read_alone: a board may answer reads while no write can succeed, so only writes show that there is service.
+    """
     timeout_ns = round(run.history.plan.get("workload", {}).get("operation_timeout_s", DEFAULT_TIMEOUT_S) * 1e9)
     has_gossip = "gossip" in run.manifest.protocols
     gossip_names = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS) if has_gossip else ()
     requests: dict[str, list[Request]] = {LOG: [], GOSSIP: []}
+    read_names = _find_read_names(run, gossip_names) if may_read_alone else ()
     for operation in run.history.operations:
         request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), timeline)
-        if run.subject.may_serve_reads_alone and operation.operation == "get":
+        if operation.operation in read_names:
             request = request._replace(shows_service=False)
         requests[GOSSIP if operation.operation in gossip_names else LOG].append(request)
     return {name: sorted(class_requests) for name, class_requests in requests.items()}
+
+
+def _find_read_names(run: RunIndex, gossip_names: Container[str]) -> set[str]:
+    """The operations that carry no value. Empty if the load has no others, since reads are then all the service."""
+    operations = [operation for operation in run.history.operations if operation.operation not in gossip_names]
+    write_names = {operation.operation for operation in operations if operation.value is not None}
+    return {operation.operation for operation in operations} - write_names if write_names else set()
 
 
 def _is_refused(operation: Operation, timeline: Timeline) -> bool:
