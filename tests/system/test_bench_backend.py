@@ -228,7 +228,7 @@ def test_power_cycle_limit_persists_across_commands(bench: NamespaceBench) -> No
     assert run_brownout(*argv).returncode == 0
     over_limit_result = run_brownout(*argv)
     assert over_limit_result.returncode == 4
-    assert "b1 has had 1 power cycles within the last hour" in over_limit_result.stderr
+    assert "b1 has had 1 power cycle within the last hour" in over_limit_result.stderr
     assert "free again in" in over_limit_result.stderr
     assert run_brownout("power", "state", "b1", "--rig", str(limited_rig)).stdout.split()[1] == "on"
     assert run_brownout(*argv, "--force").returncode == 0

@@ -22,8 +22,9 @@ from ..history.piece import STATE_PREFIX
 from ..history.types import Check, Operation, Outcome, Verdict
 from ..subjects.protocols.operations import LOG_OPERATIONS
 from ..subjects.protocols.registry import HUB, MAJORITY
+from ..util.plurals import format_count
 from .analysis.run import Run
-from .analysis.waiting import REFUSALS
+from .analysis.waiting import LOG, REFUSALS
 from .evidence import Findings, deadline
 from .lagging import report_lagging_voters
 from .liveness import SINGLE_BOARD_OPERATIONS, select_writes
@@ -54,7 +55,7 @@ class Request:
 
 def check(run: Run) -> Check:
     result = ProgressChecker(run).check()
-    if result.verdict is Verdict.INVALID or run.has_log or not run.has_examination:
+    if result.verdict is Verdict.INVALID or not run.may_serve_reads_alone:
         return result
     writes_result = ProgressChecker(run, counts_only_writes=True).check()  # reads may have hidden a stall
     return writes_result if writes_result.verdict is Verdict.INVALID else result
@@ -75,36 +76,31 @@ class ProgressChecker:
 
     def check(self) -> Check:
         run, findings = self._run, Findings("majority", self._run.piece)
-        stalls = list(self._find_stalls())
         unseen_count = sum(
             self._judge_stall(from_ns, until_ns, findings)
-            for from_ns, until_ns in stalls
+            for from_ns, until_ns in self._find_stalls()
             if until_ns - from_ns >= run.progress_ns
         )
         if run.has_log:
             report_lagging_voters(run, self._quorums, findings)
         tested_count, unseen_fault_count = self._count_tested_faults()
         tested_count = findings.count("outages_of_a_minority_checked", tested_count)
-        ended_stalls = ((until_ns - from_ns, from_ns) for from_ns, until_ns in stalls if run.piece.has(until_ns))
-        stall_ns, from_ns = run.piece.add_up("majority.longest_stall", max(ended_stalls, default=(0, 0)), max)
-        until_ns = from_ns + stall_ns
+        downtime_ns = run.add_up_longest_downtime_ns(LOG)
         findings.metrics |= {
             "progress_needs": self._needs,
-            "longest_stall_s": round(stall_ns / 1e9, 3) if self._requests or stall_ns else None,
+            "longest_stall_s": round(downtime_ns / 1e9, 3) if self._requests or downtime_ns else None,
         }
         # What a mishap has voided is counted by the check `faults`, and leaves no doubt here.
         doubtful_count = max(unseen_count, unseen_fault_count) if run.timeline.has_doubts else 0
         findings.unseen(doubtful_count, tested_count, "enough voters were connected to test their progress")
-        stall_text = ""
-        if until_ns - from_ns >= MIN_REPORTED_STALL_NS:
-            stall_text = f"; the longest pause was {self._describe_span(from_ns, until_ns)}"
         if not tested_count:
             return findings.not_tested(
-                f"this check needs a fault that lasts {self._bound_text} while a quorum stays connected{stall_text}"
+                f"this check needs a fault that lasts {self._bound_text} while a quorum stays connected"
             )
-        return findings.check(
-            f"the cluster kept working during {tested_count} fault{'s' * (tested_count > 1)}{stall_text}"
-        )
+        summary = f"the cluster kept working during {format_count(tested_count, 'fault')}"
+        if downtime_ns >= MIN_REPORTED_STALL_NS:
+            summary += f"; the run's longest downtime was {downtime_ns / 1e9:.1f} s"
+        return findings.check(summary)
 
     @property
     def _bound_text(self) -> str:

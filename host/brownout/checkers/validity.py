@@ -12,6 +12,7 @@ from brownout_node.core import schema
 
 from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..subjects.protocols.registry import OPERATIONS
+from ..util.plurals import format_count
 from .analysis.run import STATUS_NAMES, Run
 from .analysis.store_holdings import LINEAGE_SHIFT
 from .evidence import Findings
@@ -36,7 +37,10 @@ def check(run: Run) -> Check:
     merged_count = findings.count("items_merged", merged_count)
     if not (applied_count or merged_count):
         return findings.not_tested("no command was applied, and no item merged")
-    return findings.check(f"{applied_count} applied commands and {merged_count} merged items match what clients sent")
+    return findings.check(
+        f"{format_count(applied_count, 'applied command')} and {format_count(merged_count, 'merged item')} match what"
+        " clients sent"
+    )
 
 
 def _check_commands_were_requested(run: Run, requests: dict[tuple[int, int], Operation], findings: Findings) -> int:

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from ..util.plurals import format_count
 from .common import PATH, fixed_rig_option, json_option, plain_option, split_names
 from .firmware import firmware_option, import_firmware
 from .printing import print_result
@@ -47,7 +48,8 @@ def backup(rig_name: str, boards: str, folder: Path, cluster: int | None, as_jso
     with tempfile.TemporaryDirectory() as scratch_folder:
         saved_backup = save_backup(rig_name, split_names(boards), folder, Path(scratch_folder), cluster)
     lines = [
-        f"{name:12} the log below height {entry['height']}, {entry['registers']} registers, digest {entry['digest']}"
+        f"{name:12} the log below height {entry['height']}, {format_count(entry['registers'], 'register')},"
+        f" digest {entry['digest']}"
         for name, entry in saved_backup.manifest["boards"].items()
     ]
     lines += [f"{name:12} {reason}" for name, reason in saved_backup.manifest["missing"].items()]
@@ -118,7 +120,7 @@ def restore(
     lines = [f"{name:12} {_format_restore_status(board_report)}" for name, board_report in report.boards.items()]
     lines.append(
         f"cluster {report.cluster}, from the state of {report.source}: every restored board agrees on the log below"
-        f" height {report.height} ({report.registers} registers); {report.lost}"
+        f" height {report.height} ({format_count(report.registers, 'register')}); {report.lost}"
     )
     if not board_names:
         decided_height = report.decided_at

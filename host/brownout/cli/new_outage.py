@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..errors import RigError, UsageError, require_writable_file
+from ..util.plurals import format_count
 from ..util.toml_writer import format_table
 from .common import NEW_FILE, TimeParamType, bench_rig_option, find_local_rig_files
 from .printing import echo_line, format_shell_command
@@ -481,7 +482,7 @@ def _rig_from_serial_ports(port_paths: Sequence[str], broker: str | None, baud_r
     if not (serial_ports := ports.list_ports(port_paths)):
         raise RigError(NO_PORTS_MESSAGE)
     micropython_count = sum(ports.is_micropython(serial_port, b"") for serial_port in serial_ports)
-    summary = f"{len(serial_ports)} port{'' if len(serial_ports) == 1 else 's'}" + (
+    summary = format_count(len(serial_ports), "port") + (
         f", {micropython_count} of them MicroPython" if micropython_count else ""
     )
     echo_line(f"{summary}; nothing is written to any port.", err=True)

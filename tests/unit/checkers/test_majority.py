@@ -10,6 +10,7 @@ from random import Random
 
 import pytest
 from brownout.checkers import majority
+from brownout.checkers.analysis.figures import measure_run
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.quorums import QuorumTimeline
 from brownout.errors import UsageError
@@ -165,8 +166,28 @@ def test_stall_without_a_quorum_is_reported_with_its_length() -> None:
     decided_ns = sorted(event.received_ns for event in simulated.history.events if event.kind == "decided")
     gap_s = max(later - earlier for earlier, later in pairwise(decided_ns)) / 1e9
     stall_s = check["metrics"]["longest_stall_s"]
-    assert 7.0 - 0.2 < stall_s == pytest.approx(gap_s, abs=0.1)
-    assert f"the longest pause was {stall_s:.1f} s" in check["detail"]
+    assert 7.0 - 0.2 < stall_s == pytest.approx(gap_s, abs=0.3), "clients notice a little later"
+    assert stall_s == pytest.approx(measure_run(simulated.history).overall["outage"]["log"]["ms"] / 1000, abs=0.001)
+    assert check["detail"].endswith("a quorum stays connected"), "what was not tested has no figure"
+
+
+def test_reads_hide_no_downtime_of_an_own_protocol(tmp_path: Path) -> None:
+    """Boards answer `get` by themselves, and `put` only once all boards have answered."""
+    source = ROLL_CALL.format(needed=5, about={"progress_needs": "all"}).replace('((200, "roll_call"),)', "()")
+    source = source.replace("operations = (200,)", "operations = (schema.PUT, schema.GET)").replace(
+        "        self.counts[client, request] = 1",
+        "        if operation == schema.GET:\n            return self.node.reply(client, request, schema.OK, None, 0)\n"
+        "        self.counts[client, request] = 1",
+    )
+    (tmp_path / "roll_call.py").write_text(source)
+    text = campaign_text(5, 8.0, [SPAN | SPLIT], "mix = { put = 1, get = 9 }", 40.0)
+    (tmp_path / "campaign.toml").write_text(text.replace("['vote']", "['roll_call.py']"))
+    simulated = run_on_sim(tmp_path / "campaign.toml")
+    downtime_ms = measure_run(simulated.history).overall["outage"]["log"]["ms"]
+    assert downtime_ms > 6000
+    assert find_check(simulated, "majority")["metrics"]["longest_stall_s"] == pytest.approx(
+        downtime_ms / 1000, abs=0.001
+    )
 
 
 @pytest.mark.parametrize("shape", ["ring", "bridge", "star", "chain"])
@@ -260,8 +281,8 @@ def judge_roll_call(folder: Path, needed: int, about: dict, fault: dict, limits:
 def test_own_protocol_is_held_to_its_promise(tmp_path, needed, about, fault, limits, expected) -> None:
     check = judge_roll_call(tmp_path, needed, about, fault, limits)
     assert (check["verdict"], check["tested"]) == expected
-    stall_words = "no operation succeeded for" if expected[0] == "invalid" else "the longest pause was"
-    assert (stall_words in check["detail"]) == (needed > 3)
+    assert ("no operation succeeded for" in check["detail"]) == (expected[0] == "invalid")
+    assert (check["metrics"]["longest_stall_s"] > 1) == (needed > 3)
 
 
 def test_unknown_promise_is_refused(tmp_path: Path) -> None:

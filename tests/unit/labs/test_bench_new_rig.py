@@ -157,6 +157,10 @@ def test_campaign_list_tells_what_a_rig_lacks(tmp_path):
     write_rig(tmp_path)
     campaigns = list_campaigns(tmp_path)
     assert all(campaigns[name]["runs"] for name in ("demo", "split-brain", "blackout", "commit", "mixed-serial"))
+    assert campaigns["mixed-serial"]["changes"][:2] == [
+        "isolate instead of unplug, which this rig cannot do",
+        "without the unplug at 10 s",
+    ]
     assert campaigns["torn-write"]["lacks"] == ["the fault cut_mid_write"]
     assert campaigns["byzantine"]["lacks"] == ["more memory than a stock ESP32 has on Wi-Fi"]
     write_rig(tmp_path, tls=True)

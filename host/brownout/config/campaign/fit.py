@@ -100,11 +100,15 @@ def substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str]
     support = dict(campaign.subject.fault_support(rig))
     if any(board.computer and not board.outlet for board in rig.for_campaigns):
         support |= dict.fromkeys(filter(needs_outlet, support), Support.ABSENT)
+    replaced_kinds = {fault.kind for fault in campaign.faults if fault.instead not in (None, NO_FALLBACK)}
     for fault in campaign.faults:
         if fault.instead is None or support[fault.kind] is not Support.ABSENT:
             faults.append(fault)
         elif fault.instead == NO_FALLBACK:
-            notes.append(f"without {fault.kind}, which this rig cannot do")
+            if fault.kind in replaced_kinds:  # then another note gives the reason, and this one says which fault
+                notes.append(f"without the {fault.kind} at {fault.at_s:g} s")
+            else:
+                notes.append(f"without {fault.kind}, which this rig cannot do")
             campaign = _leave_out(campaign, fault, "this rig cannot do it")
         else:
             notes.append(f"{fault.instead} instead of {fault.kind}, which this rig cannot do")

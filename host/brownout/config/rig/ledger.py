@@ -18,6 +18,7 @@ from typing import Any
 
 from ...errors import RigError
 from ...util.atomic_write import write_text
+from ...util.plurals import format_count
 from .lock import lock_rig_folder, path_beside, user_name
 
 SET_ASIDE_BOARD_ADVICE = "name another board, or run brownout rig take-back"
@@ -218,8 +219,9 @@ class WearLedger:
                 "use a milder campaign, a larger budget, or --force"
             )
         available_at = time.strftime("%H:%M:%S", time.gmtime(now_s + wait_s))
+        recent_text = format_count(recent_count, budget.description.removesuffix("s"), budget.description)
         raise RigError(
-            f"{requester}: {board} has had {recent_count} {budget.description} within the"
+            f"{requester}: {board} has had {recent_text} within the"
             f" last {budget.window_name}, and {limit_text}; "
             f"free again in {_format_duration(wait_s)}, at {available_at} UTC; or --force"
         )
