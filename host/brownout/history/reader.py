@@ -75,6 +75,10 @@ class RecordReader:
     def has_later_events(self) -> bool:
         return self._events.next_item is not None
 
+    @property
+    def has_later_operations(self) -> bool:
+        return self._operation_lines.next_item is not None
+
     def read_until(self, until_ns: int) -> Recorded:
         """Returns what was recorded by then, and has not been returned yet."""
         all_events = self._events.take_until(until_ns)

@@ -108,7 +108,7 @@ def _select_delays(manifest: Mapping[str, Any], from_ns: int, until_ns: int) -> 
 
 def is_piece_full(window: RunWindow, piece_share: float) -> bool:
     """piece_share: of the window's time. The margins are judged twice, so they may be at most half of it."""
-    return (len(window.events) >= WINDOW_EVENTS or len(window.faults) >= WINDOW_FAULTS) and piece_share >= 0.5
+    return (window.size >= WINDOW_EVENTS or len(window.faults) >= WINDOW_FAULTS) and piece_share >= 0.5
 
 
 class Judge(PieceCutter):

@@ -124,7 +124,7 @@ class Lookout(PieceCutter):
 
     def _forget_before(self, run: Run, from_ns: int) -> None:
         if self.may_forget:
-            is_full = len(self.window.events) > WINDOW_EVENTS // 2  # under a long fault; looks have to stay quick
+            is_full = self.window.size > WINDOW_EVENTS // 2  # under a long fault; looks have to stay quick
             self.window.trim(run, from_ns - self._look_back_ns if is_full else self._find_horizon_ns(from_ns))
             self._reported_faults &= self.window.faults.keys()
 

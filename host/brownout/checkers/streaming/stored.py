@@ -12,6 +12,7 @@ from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS, can_jud
 from ...contracts import Progress, quiet
 from ...history.folder import (
     count_events,
+    count_lines,
     load_history,
     read_gaps,
     read_manifest_and_plan,
@@ -19,7 +20,7 @@ from ...history.folder import (
 )
 from ...history.gc_tuning import raise_gc_threshold
 from ...history.in_progress import is_run_in_progress, read_progress
-from ...history.integrity import VERDICT, read_verdict
+from ...history.integrity import OPERATIONS, VERDICT, read_verdict
 from ...history.on_demand import open_history
 from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader
@@ -49,7 +50,9 @@ def is_long_run(folder: Path) -> bool:
     if "began_ns" not in manifest or not can_judge_in_pieces(plan):
         return False
     has_many_faults = bool(manifest.get("finished")) and len(plan.get("faults", ())) >= WINDOW_FAULTS
-    return has_many_faults or count_events(folder) >= WINDOW_EVENTS
+    if has_many_faults or count_events(folder) >= WINDOW_EVENTS:
+        return True
+    return count_lines(folder / OPERATIONS) >= 2 * WINDOW_EVENTS  # an operation has two lines
 
 
 def judge_folder(folder: Path, progress: Progress = quiet) -> dict[str, Any]:
@@ -77,7 +80,7 @@ def judge_in_pieces(
     while now_ns < end_ns:
         now_ns = min(now_ns + STEP_NS, end_ns)
         judge.window.add(reader.read_until(now_ns))
-        if not reader.has_later_events:
+        if not (reader.has_later_events or reader.has_later_operations):
             break
         if judge.advance_to(now_ns):
             progress("judging", now_ns // STEP_NS, manifest.get("ended_ns", 0) // STEP_NS)

@@ -69,6 +69,11 @@ class RunWindow:
             self._coming_fault_ids.pop(record.id, None)
 
     @property
+    def size(self) -> int:
+        """The number of its events, or of its operations if they are more, as with servers, which report nothing."""
+        return max(len(self.events), len(self._operations))
+
+    @property
     def has_faults_to_come(self) -> bool:
         return bool(self._coming_fault_ids) or any(fault_end_ns(records) is None for records in self.faults.values())
 

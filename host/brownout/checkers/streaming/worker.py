@@ -57,7 +57,7 @@ def keep_lookout(folder: Path, is_closed: threading.Event) -> None:
         while now_ns < progress.recorded_ns:
             now_ns = min(now_ns + STEP_NS, progress.recorded_ns)
             lookout.window.add(recorded := reader.read_until(now_ns))
-            event_count += len(recorded.events)
+            event_count += max(len(recorded.events), len(recorded.operations))
             if now_ns == progress.recorded_ns or (lookout.may_forget and event_count >= MAX_EVENTS_PER_LOOK):
                 news, event_count = lookout.look(now_ns, progress.surveyed_ns >= now_ns - DELIVERY_NS), 0
                 judged_s = (now_ns - DELIVERY_NS - began_ns) / 1e9

@@ -7,7 +7,9 @@ from dataclasses import replace
 import pytest
 from brownout.checkers import check_history
 from brownout.checkers.analysis.fault_summary import pick_headline_figures
+from brownout.checkers.streaming import judge, stored
 from brownout.checkers.streaming.stored import judge_in_pieces
+from brownout.history import reader
 from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
 from brownout.history.writer import encode_event_lines
@@ -170,3 +172,17 @@ def test_shipped_campaign_draws_no_false_news(tmp_path, name):
     folder = record_run(name, 1, tmp_path)
     violations = {entry["check"] for entry in look_out(folder, every_s=4.3) if entry["type"] == "violation"}
     assert not violations or violations <= find_violations(check_history(load_history(folder)))
+
+
+def test_run_without_events_is_cut_by_its_operations(tmp_path, monkeypatch):
+    """Servers report no events."""
+    text = (
+        '[campaign]\nname = "quiet"\nduration_s = 200\nvoters = 1\n[workload]\noperations_per_s = 1\nrumours_per_s = 0'
+    )
+    folder = record_run(text, 1, tmp_path)
+    monkeypatch.setattr(stored, "count_events", lambda _folder: 0)
+    monkeypatch.setattr(reader, "iter_table_events", lambda _folder: iter(()))
+    assert not stored.is_long_run(folder)
+    for module in (stored, judge):
+        monkeypatch.setattr(module, "WINDOW_EVENTS", 50)
+    assert stored.judge_folder(folder)["pieces"] > 1
