@@ -6,6 +6,7 @@ a concurrent `add` has beaten. This is part of check_mirror.py.
 
 from bisect import bisect_left
 from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
 from brownout.checkers.analysis.boots import Boot
@@ -65,27 +66,37 @@ def _check_counts(run: Run, boot: Boot, reads: list[Operation], findings: Findin
 
 def _check_removals(run: Run, findings: Findings) -> None:
     """A board that holds a row of an element, which no other request can have dropped, must drop it for a `remove`."""
+    adds = {_request_of(event): _dot_of(event) for event in run.of("added")}
+    arrivals = {(event.board, _dot_of(event)): event for event in run.of("added", "mirrored")}
+    removers = set(map(_request_of, run.of("removed")))
+    for add, remove in _iter_undisturbed_removals(run):
+        arrival = arrivals.get((remove.answered or "", adds.get((add.client, add.request), (0, 0))))
+        if arrival is None or (remove.client, remove.request) in removers:
+            continue
+        if arrival.received_ns <= remove.invoked_ns and _is_recorded(run, run.life_of(arrival), remove):
+            detail = f"{arrival.board} acknowledged remove of {remove.value!r} from {remove.key!r}, but kept it"
+            findings.wrong(detail, step(arrival, "it holds this row"), remove)
+            return
+
+
+def _iter_undisturbed_removals(run: Run) -> Iterator[tuple[Operation, Operation]]:
+    """Yields each `remove` with the write before it, if no other write of that element overlaps the two."""
+    for writes in _group_writes_by_element(run):
+        if any(write.repeated or write.finished_ns is None for write in writes):
+            continue  # such a request may take effect at any time
+        for index, (add, remove) in enumerate(pairwise(writes)):
+            have_earlier_ended = all((other.finished_ns or 0) < add.invoked_ns for other in writes[:index])
+            do_later_wait = all(other.invoked_ns > (remove.finished_ns or 0) for other in writes[index + 2 :])
+            if remove.operation == "remove" and have_earlier_ended and do_later_wait:
+                yield add, remove
+
+
+def _group_writes_by_element(run: Run) -> Iterable[list[Operation]]:
     writes: dict[tuple[str, str | None], list[Operation]] = defaultdict(list)
     for write in run.history.operations:
         if write.operation in ("add", "remove") and write.outcome is not Outcome.FAIL:
             writes[write.key, write.value].append(write)
-    adds = {_request_of(event): _dot_of(event) for event in run.of("added")}
-    arrivals = {(event.board, _dot_of(event)): event for event in run.of("added", "mirrored")}
-    removers = set(map(_request_of, run.of("removed")))
-    for element_writes in writes.values():
-        if any(write.repeated or write.finished_ns is None for write in element_writes):
-            continue  # such a request may take effect at any time
-        for index, (add, remove) in enumerate(pairwise(element_writes)):
-            arrival = arrivals.get((remove.answered or "", adds.get((add.client, add.request), (0, 0))))
-            if arrival is None or remove.operation != "remove" or (remove.client, remove.request) in removers:
-                continue
-            is_first_after_add = all((other.finished_ns or 0) < add.invoked_ns for other in element_writes[:index])
-            is_alone = all(other.invoked_ns > (remove.finished_ns or 0) for other in element_writes[index + 2 :])
-            is_held = arrival.received_ns <= remove.invoked_ns
-            if is_held and is_first_after_add and is_alone and _is_recorded(run, run.life_of(arrival), remove):
-                detail = f"{arrival.board} acknowledged remove of {remove.value!r} from {remove.key!r}, but kept it"
-                findings.wrong(detail, step(arrival, "it holds this row"), remove)
-                return
+    return writes.values()
 
 
 def _is_recorded(run: Run, boot: Boot, operation: Operation) -> bool:

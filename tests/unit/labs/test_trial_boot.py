@@ -39,7 +39,13 @@ def test_every_kept_part_can_be_read():
         campaign = parse_campaign_text(CAMPAIGN.format(protocols))
         run_on_sim(campaign, parts=lambda _config: BoardFactories(node=NotedNode), traced=False, examined=False)
         protocol = nodes[-1].protocol(PROTOCOLS[name].acts_as)
-        assert len([read(protocol) for read in parts.values()]) > 0
+        unreadable_parts = []
+        for part, read in parts.items():
+            try:
+                read(protocol)
+            except (AttributeError, LookupError, TypeError, ValueError):
+                unreadable_parts.append(part)
+        assert unreadable_parts == [], name
 
 
 def test_trials_do_not_change_the_run(monkeypatch):
