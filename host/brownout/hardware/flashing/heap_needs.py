@@ -34,7 +34,7 @@ NEEDS = {
 }
 # Protocol -> bytes of compiled files that it brings, and bytes of heap for each, as files and frozen.
 SIZES = {
-    "adversary": 3089,
+    "adversary": 3334,
     "breaker": 2953,
     "byzantine": 21125,
     "commit": 9307,
