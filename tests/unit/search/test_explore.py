@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from random import Random
 
 import pytest
 from brownout.checkers import majority
@@ -22,7 +23,7 @@ from brownout.errors import UsageError
 from brownout.history.types import Verdict
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.labs.simulated.runs import simulate
-from brownout.search import endings
+from brownout.search import endings, themes
 from brownout.search.explore import ExplorationResult, SeedResult, explore_seeds, plan_seed, try_seed
 from brownout.search.swarm import MAX_FAULTY_S, MAX_LEARNERS, PROGRESS_TIMEOUT_S, REROUTE_TIMEOUT_S, draw_swarm_run
 from brownout.search.workers import TASKS_PER_WORKER
@@ -42,6 +43,7 @@ CAMPAIGN_NAMES = list(resources.bundled_campaigns())
 @settings(max_examples=quick_or_long(60, 200))
 @given(st.sampled_from(CAMPAIGN_NAMES), st.integers(0, 10**6))
 @example("low-battery", 7)
+@example("bitrot", themes.REFUTATION_PERIOD)
 @example("sites", endings.LOST_ROUTE_PERIOD)
 @example("split-brain", endings.LASTING_FAULT_PERIOD * endings.QUIET_PERIOD)
 def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
@@ -57,7 +59,9 @@ def test_sampled_campaign_stays_within_limits(name: str, seed: int) -> None:
     generated_kinds = {fault.kind for fault in sampled.faults if fault.place in ("core", "victim", "again", "ending")}
     assert set(sampled.kinds) - generated_kinds <= set(campaign.kinds)
     progress_timeout_s = PROGRESS_TIMEOUT_S * (2 if "work" in campaign.protocols else 1)
-    max_duration_s = MAX_FAULTY_S + (REROUTE_TIMEOUT_S if campaign.sites else 0.0)
+    theme = themes.choose_theme(campaign, seed, Random(0)).name
+    max_duration_s = themes.OCCASIONAL_FAULTY_S.get(theme, MAX_FAULTY_S) + 0.001
+    max_duration_s += REROUTE_TIMEOUT_S if campaign.sites else 0.0
     for sag in (fault for fault in sampled.faults if fault.kind == "sag"):  # its ramps are not shortened
         assert sag.at_s <= MAX_FAULTY_S
         max_duration_s = max(max_duration_s, sag.at_s + total_sag_duration_s(sag.for_s, sag.parameters) + 0.001)

@@ -65,6 +65,8 @@ class Pi:
         self.gateway = gateway
         script = 'case $1 in /*) echo "$1";; *) echo "$PWD/$1";; esac; echo "$SSH_CONNECTION"'
         tools, connection = gateway.run(["sh", "-c", script, "sh", rig.gateways[name].tools]).stdout.splitlines()[-2:]
+        if len(connection.split()) != 4:
+            raise RigError(f"{name}: its SSH server does not set SSH_CONNECTION, so link faults could not spare SSH")
         _host_address, _host_port, own_address, ssh_port = connection.split()
         self.address = rig.board(name).address or own_address
         self.ssh_port: int | None = int(ssh_port)
