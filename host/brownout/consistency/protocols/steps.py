@@ -16,6 +16,7 @@ LIMIT_TURNS = 3  # one in so many brief examinations goes to the limits
 MAX_CHEAP_KEYS = 32  # a larger store is costly to fill
 FILLING_TURNS = 7  # the same for filling a table, which costs more
 COSTLY_FILLING_TURNS = 4  # a large table is filled in only one of so many of those
+FIRST_FILLING_TURNS = 4  # after so many, the same holds for a small table: filling it again seldom shows anything new
 MAX_COPY_AGE_NS = 300_000_000
 
 
@@ -99,7 +100,8 @@ def pick_limit_board(examiner: Examiner, boards: Sequence[str]) -> list[str]:
 def pick_filling_board(examiner: Examiner, boards: Sequence[str], is_costly: bool = False) -> list[str]:
     """The one board whose tables are filled to their limits. Only a search does so: an ESP32 lacks the memory."""
     turn, is_skipped = divmod(examiner.seed + 1, FILLING_TURNS)
-    is_due = examiner.is_brief and not is_skipped and (not is_costly or turn % COSTLY_FILLING_TURNS == 1)
+    is_rationed = is_costly or turn > FIRST_FILLING_TURNS
+    is_due = examiner.is_brief and not is_skipped and (not is_rationed or turn % COSTLY_FILLING_TURNS == 1)
     return [boards[turn % len(boards)]] if is_due else []
 
 
