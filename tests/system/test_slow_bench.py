@@ -4,12 +4,14 @@ import json
 import os
 import subprocess
 import sys
+import time
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from brownout import load_campaign, load_rig, run
 from brownout.config.faults.kinds import KINDS
+from brownout.labs.bench.power import BenchPower
 from brownout.labs.campaign_support import find_what_rig_lacks
 from brownout.labs.lab import wait_until
 from brownout.on_gateway.lock_agent import is_alive
@@ -79,7 +81,14 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
 
 
 @pytest.mark.rest
-def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(tmp_path):
+def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(tmp_path, monkeypatch):
+    switch_off, switched_off_ns = BenchPower.off, []
+
+    def note_and_switch_off(power, boards):
+        switched_off_ns.append(time.monotonic_ns())
+        switch_off(power, boards)
+
+    monkeypatch.setattr(BenchPower, "off", note_and_switch_off)
     with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, bare=True, heap="esp32"):
         rig = set_up_as_in_tutorial(tmp_path)
         assert not rig.place.jig
@@ -94,6 +103,10 @@ def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(t
         # Ctrl-C can crash MicroPython's unix port. The boot that follows has no listener on its cable.
         lost_journal = [boot.start.fields["journal"] != 0 for boot in truth.figures.run.boots["b2"] if boot.start]
         assert lost_journal == [False, *(bool(KINDS[kind].journal_effect) for kind, _ in faults)]
+        # A trapped Pico only resets, so the outlet has to keep off a board whose port the trap has taken away.
+        trapped, returned = truth.power_changes[-2:]
+        last_switch_ns = switched_off_ns[-1] - truth.history.manifest["clock"]["monotonic_began_ns"]
+        assert trapped["at_ns"] < last_switch_ns < returned["at_ns"]
 
 
 @pytest.mark.long

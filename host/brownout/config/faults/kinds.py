@@ -367,10 +367,9 @@ _ALL_KINDS = (
                                  meaning="the board stops when it has reached `point` this many times"),
                   FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS),
                                  meaning="whether the board hangs with its power on, or shuts down. A real ESP32 shuts"
-                                 " down by going into deep sleep, after which Brownout switches its outlet off. A real"
-                                 " Pico resets instead. Use `halt` for boards"
-                                 " without a power switch; at a desk that cannot cut power, Brownout uses it in every"
-                                 " `[[fault]]`"),
+                                 " down by going into deep sleep, and a real Pico resets; Brownout then switches the"
+                                 " board's outlet off. Use `halt` for boards without a power switch; at a desk that"
+                                 " cannot cut power, Brownout uses it in every `[[fault]]`"),
               )),
     FaultKind("pause", "board", "the board freezes and then resumes, as in a long garbage collection or erase",
               PAUSE, "one", separation=ISOLATES_BOARDS,

@@ -46,6 +46,9 @@ def _wait_for_own_power_loss(
                 if not state.on and is_own(state):
                     active.keep_off(board)
                     active.note_change(POWER, [board], running_ns, is_taken=True, until_ns=off_ns)
+                    # A Pico can only reset itself. Its port is gone for a moment, so its outlet has to keep it off.
+                    if state.evidence.get("switch") == "on" and "switched_by" not in state.evidence:
+                        testbed.power.off([board])
                     return off_ns
             active.shared.stop.wait(RIVAL_POLL_S)
         if testbed.now_ns() >= deadline_ns or active.shared.no_new_faults.is_set():
