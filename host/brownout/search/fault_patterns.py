@@ -153,13 +153,13 @@ def torn_step_faults(board_names: Sequence[str], faulty_s: float, random: Random
     return _clip_faults(faulty_s, faults)
 
 
-def held_until_restart(board: str, at_s: float, until_s: float, message_filter: MessageFilter) -> list[FaultSpec]:
-    """Holds back all messages of one sort to a board. They are the first that it gets after a restart."""
+def hold_rumours_until_restart(board: str, at_s: float, until_s: float) -> list[FaultSpec]:
+    """Holds back all rumours to a board. It gets them after a restart, before a repair shows that they are old."""
     cut_at_s = max(at_s, until_s - RESTART_S)
     return [
-        _make_fault("hold", at_s, until_s - at_s, **message_filter, to=(board,)),
+        _make_fault("hold", at_s, until_s - at_s, kinds=("rumour",), to=(board,)),
         _make_fault("cut", cut_at_s, CUT_DURATION_S, board),
-        _make_fault("hold", cut_at_s, until_s - cut_at_s, to=(board,)),
+        _make_fault("drop", cut_at_s, until_s - cut_at_s, kinds=("sync", "repair"), to=(board,)),
     ]
 
 

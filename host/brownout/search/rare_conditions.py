@@ -117,7 +117,7 @@ def _draw_occasional_conditions(
         workload = replace(workload, rumours_per_s=min(LIGHT_LOAD_PER_S, workload.rumours_per_s))
         return RareConditions(workload, timing, faults=tuple(fault_patterns.return_unheard(one, other, faulty_s)))
     # The load ends so early that the boards forget the deleted keys before the restart.
-    faults = fault_patterns.held_until_restart(one, 0.1, faulty_s, {"kinds": ("rumour",)})
+    faults = fault_patterns.hold_rumours_until_restart(one, 0.1, faulty_s)
     if has_wipes:
         faults += fault_patterns.lose_last_writes(other, one, [f"b{n}" for n in range(1, drawn.boards + 1)])
     quiet_s = fault_patterns.RESTART_S + FORGETTING_S
