@@ -194,7 +194,8 @@ def test_comparison_fits_narrow_window_and_saves_charts(browser: Browser, tmp_pa
 def test_diagram_shows_and_filters_byzantine_votes(
     browser: Browser, tmp_path: Path, simulated_run: Callable[..., Simulated]
 ) -> None:
-    report = write_report(write_run_folder(simulated_run("byzantine").history, tmp_path))
+    history = simulated_run("byzantine").history
+    report = write_report(write_run_folder(history, tmp_path))
     browser.open(report.as_uri())
     browser.wait_until("document.querySelector('#diagram').dataset.ready === 'yes'")
     for phase in range(4):  # of each lane, and in the legend
@@ -208,7 +209,8 @@ def test_diagram_shows_and_filters_byzantine_votes(
         "new Set([...document.querySelectorAll('#diagram tbody tr')].map((row) => row.cells[2].textContent))"
     )
     assert browser.evaluate(f"[...{listed_kinds_js}].sort()") == ["byzantine_proposed", "byzantine_voted"]
-    assert int(browser.evaluate("document.querySelector('#diagram').dataset.shown")) > 2000
+    vote_count = sum(event.kind in ("byzantine_proposed", "byzantine_voted") for event in history.events)
+    assert int(browser.evaluate("document.querySelector('#diagram').dataset.shown")) == vote_count
     assert browser.evaluate("document.documentElement.scrollWidth <= innerWidth")
 
 
