@@ -139,6 +139,17 @@ def run_folder(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str, Path]
     return copy_run_folder
 
 
+@pytest.fixture(scope="module", autouse=True)
+def reset_process_wide_registries() -> None:
+    """A test file finds nothing that an earlier one registered. Which files share a worker differs from run to run."""
+    if registry := sys.modules.get("brownout.subjects.protocols.registry"):
+        registry.PROTOCOLS.load_all()
+        for name in registry.custom_protocols(list(registry.PROTOCOLS)):
+            registry._unregister_protocol(name)
+    if broker_keys := sys.modules.get("brownout.hardware.transport.broker_keys"):
+        broker_keys._credentials_by_address.clear()  # another broker may get the same free port
+
+
 CLUSTER_MODULES = {"cluster", "byzantine_cluster", "gossip_cluster", "vote_cluster"}
 
 

@@ -45,3 +45,13 @@ def test_deferred_files_exist_and_are_deselected(root: Path) -> None:
     assert result.returncode == pytest.ExitCode.NO_TESTS_COLLECTED and "`make test-rest`" in result.stdout, (
         result.stdout
     )
+
+
+def test_file_does_not_find_the_protocols_of_an_earlier_one(root: Path) -> None:
+    """The first registers event 200, which the second expects to be unknown."""
+    tests = (
+        "tests/unit/execution/test_varying_delays.py::test_messages_keep_their_order_by_default",
+        "tests/unit/history/test_telemetry.py::test_bad_event_error_keeps_earlier_events",
+    )
+    result = subprocess.run([sys.executable, "-m", "pytest", *tests], cwd=root, capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -89,19 +88,6 @@ select = ["b2"]
 at_s = 1.0
 for_s = 1.0
 """
-
-
-@pytest.fixture(scope="module", autouse=True)
-def isolate_registry() -> Iterator[None]:
-    """This file and the others of its process do not find each other's protocols."""
-    unregister_custom_protocols()
-    yield
-    unregister_custom_protocols()
-
-
-def unregister_custom_protocols() -> None:
-    for name in [name for name, protocol in registry.PROTOCOLS.items() if protocol.source is not None]:
-        registry._unregister_protocol(name)
 
 
 def test_protocol_file_next_to_campaign_runs(tmp_path: Path) -> None:
