@@ -33,13 +33,29 @@ PR_SET_CHILD_SUBREAPER = 36
 RUNNING, PAUSED, DOWN = "running", "paused", "down"
 
 
+def read_state_and_parent(stat_file: Path) -> tuple[str, int]:
+    """Raises OSError or ValueError if that process or thread has ended meanwhile."""
+    state, parent = stat_file.read_bytes().rpartition(b")")[2].split()[:2]
+    return state.decode(), int(parent)
+
+
+def read_state_of_remaining_thread(pid: int) -> str:
+    """A process is shown as ended (Z) once its first thread has. Another one may still hold its ports and locks."""
+    with suppress(OSError):
+        for path in Path(f"/proc/{pid}/task").glob("*/stat"):
+            with suppress(OSError, ValueError):
+                if (state := read_state_and_parent(path)[0]) not in "ZX":
+                    return state
+    return "Z"
+
+
 def read_descendants() -> dict[int, str]:
     """Process id -> its state as in ps(1), for the living processes below this one."""
     children: dict[int, dict[int, str]] = {}
     for path in Path("/proc").glob("[0-9]*/stat"):
-        with suppress(OSError, ValueError):  # it has ended meanwhile
-            state, parent = path.read_bytes().rpartition(b")")[2].split()[:2]
-            children.setdefault(int(parent), {})[int(path.parent.name)] = state.decode()
+        with suppress(OSError, ValueError):
+            pid, (state, parent) = int(path.parent.name), read_state_and_parent(path)
+            children.setdefault(parent, {})[pid] = read_state_of_remaining_thread(pid) if state == "Z" else state
     descendants: dict[int, str] = {}
     parents = [os.getpid()]
     while parents:

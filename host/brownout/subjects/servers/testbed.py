@@ -74,10 +74,16 @@ class ServerSwitches:
         run_for_each(lambda name: self._boards[name].restart(), boards)
 
     def pause(self, boards: Sequence[str], *, paused: bool) -> None:
-        for name in boards:
-            self._paused_starts.pop(name, None)
-        self._paused_starts |= {name: self._boards[name].start_count for name in boards if paused}
-        run_for_each(lambda name: self._boards[name].ask("pause" if paused else "resume"), boards)
+        if paused:
+            self._paused_starts |= {name: self._boards[name].start_count for name in boards}
+            run_for_each(lambda name: self._boards[name].ask("pause"), boards)
+            return
+        try:
+            run_for_each(lambda name: self._boards[name].ask("resume"), boards)
+        finally:
+            # The pause is forgotten last, or a slow agent would look as if something else had stopped the server.
+            for name in boards:
+                self._paused_starts.pop(name, None)
 
     def paused(self, boards: Sequence[str]) -> dict[str, bool | None]:
         states = {name: self._boards[name].ask("look") for name in boards}

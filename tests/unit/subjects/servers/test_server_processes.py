@@ -12,9 +12,10 @@ import pytest
 from brownout.errors import RigError
 from brownout.labs.lab import wait_until
 from brownout.on_gateway.links.rule import LinkRule
-from brownout.subjects.servers.agent import SOCKET_NAME
+from brownout.subjects.servers.agent import SOCKET_NAME, read_descendants
 from brownout.subjects.servers.clients import ClientProcess
 from brownout.subjects.servers.links import ServerLinks
+from brownout.subjects.servers.testbed import ServerSwitches
 
 TIMEOUT_S = 60.0
 
@@ -81,6 +82,27 @@ def test_agent_hangs_up_on_a_silent_host(tmp_path, monkeypatch):
                 assert json.loads(next(line for line in lines if line.strip())) == {"is_running": False}
         finally:
             agent.kill()
+
+
+def test_server_has_not_ended_while_one_of_its_threads_lives():
+    """After a kill, a thread that waits for the disk holds the ports that the next start of the server needs."""
+    program = "import ctypes, threading; threading.Thread(target=input).start(); ctypes.CDLL(None).pthread_exit(None)"
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE) as server:
+        try:
+            assert wait_until(lambda: has_ended(server.pid), TIMEOUT_S, 0.01)  # this goes by the first thread
+            assert server.pid in read_descendants()
+        finally:
+            server.kill()
+        assert wait_until(lambda: server.pid not in read_descendants(), TIMEOUT_S, 0.01)
+
+
+def test_pause_explains_a_stopped_server_until_it_has_been_resumed():
+    explained_while_asked = []
+    board = SimpleNamespace(start_count=1, ask=lambda _: explained_while_asked.append(switches.is_meant_to_pause("b1")))
+    switches = ServerSwitches(None, {"b1": board})
+    switches.pause(["b1"], paused=True)
+    switches.pause(["b1"], paused=False)
+    assert explained_while_asked == [True, True] and not switches.is_meant_to_pause("b1")
 
 
 def test_rule_whose_answer_was_lost_is_removed_at_the_heal():
