@@ -104,9 +104,11 @@ def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(t
         lost_journal = [boot.start.fields["journal"] != 0 for boot in truth.figures.run.boots["b2"] if boot.start]
         assert lost_journal == [False, *(bool(KINDS[kind].journal_effect) for kind, _ in faults)]
         # A trapped Pico only resets, so the outlet has to keep off a board whose port the trap has taken away.
-        trapped, returned = truth.power_changes[-2:]
+        # If the board is slow to go, the outlet even comes first.
+        trap_began_ns = min(record.at_ns for record in truth.history.faults if record.kind == "trap")
+        returned = truth.power_changes[-1]
         last_switch_ns = switched_off_ns[-1] - truth.history.manifest["clock"]["monotonic_began_ns"]
-        assert trapped["at_ns"] < last_switch_ns < returned["at_ns"]
+        assert trap_began_ns < last_switch_ns < returned["at_ns"]
 
 
 @pytest.mark.long
