@@ -23,6 +23,7 @@ from brownout.config.campaign.file import load_campaign
 from brownout.config.rig.file import load_rig
 from brownout.search.explore import ExplorationResult, explore_seeds
 from brownout.util import resources
+from brownout.util.plurals import format_count
 
 CRASH_CHECKS = {"crashes", "error"}
 
@@ -76,8 +77,8 @@ def search_until_deadline(totals: NightTotals, arguments: argparse.Namespace, de
                 campaign, seeds, rig, jobs=arguments.jobs, time_limit_s=remaining_s, stop_at_first=False
             )
             print(
-                f"{name:16} seeds {seeds.start}..{seeds.start + result.tried - 1}: {len(result.violations)} violations,"
-                f" {result.seconds:.0f} s",
+                f"{name:16} seeds {seeds.start}..{seeds.start + result.tried - 1}:"
+                f" {format_count(len(result.violations), 'violation')}, {result.seconds:.0f} s",
                 flush=True,
             )
             totals.add_exploration_result(name, result)
@@ -103,8 +104,9 @@ def main() -> int:
     ran_to_end = search_until_deadline(totals, arguments, started_s + 3600 * arguments.hours)
     counts = totals.to_json(time.monotonic() - started_s)
     print(
-        f"{counts['seeds']} seeds of {len(totals.seed_counts)} campaigns in {counts['seconds']:.0f} s:"
-        f" {counts['violations']} violations, {counts['crashes']} of them crashes"
+        f"{format_count(counts['seeds'], 'seed')} of {format_count(len(totals.seed_counts), 'campaign')}"
+        f" in {counts['seconds']:.0f} s: {format_count(counts['violations'], 'violation')},"
+        f" {counts['crashes']} by a crash"
         + "".join(f"; {check} unknown in {count}" for check, count in sorted(totals.unknown_counts.items()))
     )
     if arguments.json:

@@ -110,11 +110,15 @@ class LiveProgress:
         return self
 
     def __call__(self, what: str, done: int, total: int, note: str = "") -> None:
-        if self._bars is not None:
-            if what not in self._bar_ids:
-                self._bar_ids[what] = self._bars.add_task(what, total=total or None, note=note)
-            self._bars.update(self._bar_ids[what], completed=done, total=total or None, note=note)
+        if self._bars is None:
+            self._report_as_line(what, done, total, note)
             return
+        if what not in self._bar_ids:
+            self._bar_ids[what] = self._bars.add_task(what, total=total or None, note=note)
+        self._bars.update(self._bar_ids[what], completed=done, total=total or None, note=note)
+
+    def _report_as_line(self, what: str, done: int, total: int, note: str) -> None:
+        """Prints a task's start and end at once. A report in between waits if the task's last line is too recent."""
         now_s = time.monotonic()
         is_first = what not in self._task_printed_at_s
         is_finished = bool(total) and done >= total

@@ -51,7 +51,7 @@ def test_violations_are_counted_with_replay_command(
     result = run_night_tool(root, firmware, "--only", "split-brain", "--seeds", "1")
     assert result.returncode == 1, result.stdout + result.stderr
     assert "replay it: brownout explore split-brain --seed 1" in result.stdout
-    assert f"1 violations, {crash_count} of them crashes" in result.stdout.splitlines()[-1]
+    assert f"1 violation, {crash_count} by a crash" in result.stdout.splitlines()[-1]
 
 
 def test_no_seed_starts_after_time_limit(root: Path) -> None:

@@ -25,7 +25,7 @@ OWN_FIRMWARE_CODE = (
     "labs/outage/",
     "checkers/outage/",
     "config/campaign/under_test.py",
-    "cli/new_outage.py",
+    "cli/new_outage",
 )
 # The field of a campaign or a plan, the key of plan.json, or the name of the protocol that wraps a program.
 ASKS_FOR_PROGRAM = (

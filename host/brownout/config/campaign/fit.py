@@ -42,12 +42,24 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     if rig.place.fits_campaigns:
         campaign = _reduce_to_available_boards(campaign, rig, notes)
     campaign = _fit_load_to_boards(campaign, rig, notes)
+    notes += _describe_differences(campaign, rig)
+    campaign = _fit_times_to_pace(campaign, rig, notes)
+    return campaign, tuple(dict.fromkeys(notes))
+
+
+def _describe_differences(campaign: Campaign, rig: Rig) -> list[str]:
+    """What this rig does differently, although the campaign stays as it is."""
+    notes = []
     if rig.place.is_wired and any(fault.parameters.get("board") == "running" for fault in campaign.faults):
         notes.append("bitrot stops a board first, since only its prompt reaches the flash of a real board")
     if campaign.sim and not rig.place.imports_firmware:
         notes.append("without [sim], which holds only in the simulator")
     if campaign.names and not {board.name for board in rig.boards}.issuperset(campaign.names):
         notes.append(f"the first boards stand for {abbreviate_boards(campaign.names)}, in this order")
+    return notes
+
+
+def _fit_times_to_pace(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
     reason, slowdown = rig.pace
     if slowdown > 1 and sets_all_times(campaign):
         notes.append(f"not made {slowdown:g} times as slow, since it sets every time in [timing] itself: {reason}")
@@ -55,7 +67,7 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
         own_times = ", ".join(f"timing.{name}" for name in TIME_KEYS if name in campaign.timing)
         notes.append(f"{slowdown:g} times as slow: {reason}" + (f"; kept as set: {own_times}" if own_times else ""))
         campaign = _slow_down_except_own_times(campaign, slowdown)
-    return campaign, tuple(dict.fromkeys(notes))
+    return campaign
 
 
 def sets_all_times(campaign: Campaign) -> bool:

@@ -1,0 +1,106 @@
+"""The steps of `brownout new outage` that real and virtual boards share: the questions, and what is printed."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from ..config.rig.file import Rig, parse_rig
+from ..labs.outage.field_outages import MAX_WATCHED_KEEP_ALIVE_S, FaultTargets
+from ..labs.outage.health import describe_unsupported_protocol
+from ..labs.outage.listening import OutputCapture
+from ..labs.outage.storage_patterns import describe_stored_value_coverage
+from ..labs.outage.wizard import Interview, PatternOptions, interview_user
+from ..subjects.projects.imitated_links import IMITATED_LINK_NOTE, list_imitated_links
+from ..util.toml_reader import TomlTable, parse_toml
+from .printing import echo_line, format_shell_command
+
+RIG_FILE = Path("rig.toml")
+
+
+@dataclass(frozen=True)
+class CampaignOptions:
+    """What the command line says about the campaign, whichever boards it is for."""
+
+    path: Path
+    patterns: PatternOptions
+    long_outage_s: float
+    night: bool
+
+
+def interview_with_notes(observations: OutputCapture, given_patterns: PatternOptions) -> Interview:
+    """Also prints notes. Raises UsageError if one of the user's patterns is too slow for a line that was heard."""
+    for protocol in sorted(observations.unsupported_protocols):
+        echo_line(f"note      {describe_unsupported_protocol(protocol)}", err=True)
+    interview = interview_user(observations, given_patterns, _prompt_for_choice)
+    notes = list(describe_stored_value_coverage(interview.under_test, observations.distinct_lines))
+    if notice_s := interview.under_test.notice_within_s:
+        notes.append(f"a board gets {notice_s:g} s to notice a dead connection; `notice_within_s` changes that")
+    if any(client.keep_alive_s > MAX_WATCHED_KEEP_ALIVE_S for client in observations.clients.values()):
+        notes.append("the pauses around `isolate` are too short to show endless reconnects at this keep-alive")
+    if observations.stand_ins:
+        notes.append(f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}")
+    if links := list_imitated_links(observations.stand_ins):
+        consequence = "" if observations.clients else ". With no other link, a run cannot be valid"
+        notes.append(f"not tested: {' and '.join(links)} {IMITATED_LINK_NOTE}{consequence}")
+    if line := interview.possible_local_work:
+        notes.append(
+            f"no line was seen to go on without a network; if {line.example!r} should, add"
+            f" --alone {shlex.quote(line.health_check[1])}"
+        )
+    if observations.is_harmed_by_requests:
+        notes.append("each test message made the program raise an exception; put a message that it accepts in `ask`")
+    if any(map(interview.under_test.works_by_delivery, observations.lines)):
+        notes.append("a board shows no work, so the run checks only that the broker can pass it a message")
+    if request := interview.under_test.ask:
+        notes.append(f"the run sends {request.text!r} to {request.topic} every {request.every_s:g} s")
+    if command := interview.retained_command:
+        notes.append(f"for a while, it leaves {command[1]!r} retained on {command[0]}")
+    for note in notes:
+        echo_line(f"note      {note}", err=True)
+    return interview
+
+
+def _prompt_for_choice(question: str, choices: Mapping[str, str], default: str) -> str:
+    """Asks a question. An empty line or the end of the input selects the default."""
+    echo_line(question, err=True)
+    for answer, text in choices.items():
+        echo_line(f"  {answer:>4}  {text}", err=True)
+    echo_line(f"[{default}] ", err=True, end="")
+    answer = sys.stdin.readline().strip() or default
+    if not sys.stdin.isatty():
+        echo_line(answer, err=True)
+    return answer
+
+
+def adapt_fault_targets(
+    targets: FaultTargets, observations: OutputCapture, interview: Interview, long_outage_s: float
+) -> FaultTargets:
+    clients = observations.clients.values()
+    return replace(
+        targets,
+        connect_s=max(observations.connect_times_s.values(), default=targets.connect_s),
+        retained_command=interview.retained_command,
+        keep_alive_s=max((client.keep_alive_s for client in clients), default=0),
+        holds_connection=all(client.holds_connection for client in clients),
+        subscribes=any(client.subscriptions for client in clients),
+        period_s=interview.period_s,
+        long_outage_s=long_outage_s,
+        writes_flash=observations.has_written_flash and targets.supports("cut_mid_write"),
+    )
+
+
+def parse_rig_text(text: str) -> Rig:
+    """Parses the text of a rig file that has not been written yet."""
+    return parse_rig(TomlTable(parse_toml(text.encode(), str(RIG_FILE)), str(RIG_FILE)))
+
+
+def print_next_steps(fault_targets: FaultTargets, path: Path, rig_name: str | None) -> None:
+    """Prints what the campaign leaves out, the files written and the next command. rig_name: None for a new rig."""
+    if not fault_targets.connected:
+        echo_line("note      no board connected to the rig's broker, so there are no network faults", err=True)
+    echo_line(f"written   {'' if rig_name else f'{RIG_FILE}, '}{path}")
+    echo_line(f"next      {format_shell_command('run', path, '--rig', rig_name or RIG_FILE)}")

@@ -1,0 +1,137 @@
+"""`brownout new outage` for virtual boards, which are a command or run a MicroPython project."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from ..config.campaign.file import load_campaign
+from ..config.campaign.under_test import UnderTest
+from ..config.rig.file import Rig
+from ..contracts import Support
+from ..errors import UsageError
+from ..labs.outage import command_for_search, wizard
+from ..labs.outage.field_outages import FaultTargets
+from ..labs.outage.listening import OutputCapture
+from ..labs.outage.storage_patterns import captured_keys
+from ..labs.outage.trial_run import TrialOptions, try_virtual_boards
+from ..labs.virtual import VirtualSpec
+from ..subjects.projects.library import is_index_url
+from ..subjects.projects.project import load_project
+from ..util.atomic_write import write_text
+from ..util.toml_reader import read_toml
+from ..util.toml_writer import format_table
+from .common import find_local_rig_files
+from .new_outage_steps import RIG_FILE, CampaignOptions, adapt_fault_targets, interview_with_notes, print_next_steps
+from .printing import echo_line
+
+MAX_IDLE_SHARE = 0.1  # of a processor, for boards that mostly wait
+
+
+def write_campaign(
+    rig: Rig, board_count: int, trial: TrialOptions, options: CampaignOptions, rig_text: str | None = None
+) -> None:
+    """rig_text: the contents of the rig file, if it is new."""
+    observations = try_virtual_boards(rig, board_count, trial, partial(echo_line, err=True))
+    interview = interview_with_notes(observations, options.patterns)
+    named_boards = {  # each board has a port of its own
+        name: replace(identity, client_id="")
+        for name, identity in interview.under_test.boards.items()
+        if identity.topic_name or identity.works
+    }
+    settings, path = trial.under_test, options.path
+    paths: dict[str, Any] = {
+        name: text if is_index_url(text) else os.path.relpath(text, path.parent)
+        for name in ("program", "library", "certificate", "key")
+        if (text := getattr(settings, name))
+    }
+    under_test = replace(interview.under_test, boards=named_boards, files=settings.files, board=settings.board, **paths)
+    if not options.night:
+        under_test = replace(under_test, labs=_limit_labs(rig, under_test, observations))
+    boards = [*observations.lines]
+    fault_targets = FaultTargets(
+        boards,
+        [*observations.clients],
+        boards,
+        rig.support,
+        has_wifi_switch=bool(settings.program),
+        has_uplink_switch=bool(settings.program),
+    )
+    fault_targets = adapt_fault_targets(fault_targets, observations, interview, options.long_outage_s)
+    campaign = wizard.build_campaign(under_test, fault_targets, night=options.night)
+    if rig.support["cut_mid_write"] is Support.ABSENT:
+        requirement = rig.place.describe_missing_support("cut_mid_write", ())
+        echo_line(
+            f"note      the power is never cut inside a write{f'; that needs {requirement}' if requirement else ''}",
+            err=True,
+        )
+    elif not observations.has_written_flash:
+        echo_line(
+            "note      the flash did not change after startup, so at most one cut waits for a write;"
+            " if it writes rarely, use a longer --listen",
+            err=True,
+        )
+    with suppress(UsageError):  # without a flash there is nothing to search
+        command_for_search(rig)
+        campaign = wizard.add_power_cut_search(campaign)
+    if rig_text is not None:
+        write_text(RIG_FILE, rig_text)
+    rig_name = rig.name if settings.program else rig.source
+    write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
+    print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
+
+
+def _limit_labs(rig: Rig, under_test: UnderTest, observations: OutputCapture) -> int:
+    """How many copies of these boards can run side by side; 0 if all."""
+    command = rig.place.command if isinstance(rig.place, VirtualSpec) else None
+    is_storing = captured_keys(under_test.promised, observations.distinct_lines)
+    if command is not None and is_storing and not any("{flash}" in word for word in command.words):
+        count, reason = 1, "the program keeps its data outside {flash}"
+    elif observations.processor_share > MAX_IDLE_SHARE:
+        count = max(1, int(len(os.sched_getaffinity(0)) / 2 / observations.processor_share))
+        reason = f"the boards use {observations.processor_share:.0%} of a processor"
+    else:
+        return 0
+    echo_line(f"note      the kinds of outage run {count} at a time (`labs`), since {reason}", err=True)
+    return min(count, 100)
+
+
+def add_project(trial: TrialOptions, path: Path, library: str, board_kind: str | None) -> TrialOptions:
+    """Returns the options with which virtual boards run this project, and says what they get beside its files."""
+    if library and not is_index_url(library):
+        if not Path(library).is_dir():
+            raise UsageError(f"--library: {library} is no folder; allowed: a folder, or the URL of an index for mip")
+        library = str(Path(library).absolute())
+    project, bundled = load_project(path, library), load_campaign("outage").under_test
+    assert bundled is not None
+    board = board_kind or project.guess_board()
+    for note in [*project.notes, *([] if board_kind else [f"assuming --board {board}"])]:
+        echo_line(f"note      {note}", err=True)
+    # A settings.json is written for a program that reads one and has none, or has one with {host} or {port} in it.
+    texts = {
+        name: project.files.get(name, text.encode()).decode(errors="replace") for name, text in bundled.files.items()
+    }
+    files = {name: text for name, text in texts.items() if name in project.source and re.search("{host}|{port}", text)}
+    settings = replace(trial.under_test, program=str(path.absolute()), library=library, board=board, files=files)
+    return replace(trial, under_test=settings, needs_broker=project.has_mqtt_client)
+
+
+def rig_file_runs_command() -> bool:
+    """Whether this folder's rig file has boards that are a command, as after --run."""
+    virtual_table = read_toml(RIG_FILE).get("virtual") if RIG_FILE.is_file() else None
+    return isinstance(virtual_table, dict) and "run" in virtual_table
+
+
+def format_command_rig_file(command: str, flash: str | None, *, force: bool) -> str:
+    if str(RIG_FILE) in find_local_rig_files():
+        raise UsageError(f"{RIG_FILE} lists real boards; use --run in another folder")
+    entries = {"run": command, "flash": flash}
+    text = f"# Each board is this command; see docs/guides/emulators.md.\n{format_table('[virtual]', entries)}"
+    if RIG_FILE.exists() and not force and not (RIG_FILE.is_file() and RIG_FILE.read_bytes() == text.encode()):
+        raise UsageError(f"{RIG_FILE} already exists; allowed: --force, or --rig {RIG_FILE} instead of --run")
+    return text
