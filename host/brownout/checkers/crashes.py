@@ -2,13 +2,15 @@
 
 Boards restart by themselves, so a crash could otherwise go unnoticed. Running out of memory is excused while a fault
 fills the heap, and gives `unknown` if it was an ESP32's Wi-Fi that ran out. A board that degrades or enters safe mode
-without a fault to explain it has failed too.
+without a fault to explain it has failed too, and so has one that starts twice with the same boot number.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 from ..config.faults.kinds import kind_named, kinds_where
 from ..history.types import Check, FaultStage
@@ -22,6 +24,7 @@ from .outage.logged_tracebacks import describe_caveats, find_logged_tracebacks
 WRONG = (
     "a board's firmware crashed, even before the campaign began, or reported a flash failure or a lack of memory that "
     "no fault explains. (The fault `pressure` takes memory away, so running out of it then is excused.) "
+    "A board that starts twice with the same boot number fails it too, unless a fault has damaged its journal. "
     "The check is only `unknown` if a board has too little memory for Wi-Fi, or if firmware on an emulated Pico uses "
     "[hardware that is not emulated](../guides/chips.md#what-is-emulated)"
 )
@@ -72,6 +75,7 @@ def check(run: Run) -> Check:
         repeat_evidence = [{**entry, "trace": ""}] if run.subject.lists_every_finding else []
         findings.wrong(detail, *([entry] if is_new else repeat_evidence))
     _report_unexplained_failures(run, degrading_faults, findings)
+    _report_repeated_boots(run, degrading_faults, findings)
     missing_peripherals = _find_missing_peripherals(run)
     caveat = f"it used hardware that is not emulated: {', '.join(missing_peripherals)}" if missing_peripherals else ""
     # PIO mostly drives lights; a program that waits for it fails other checks.
@@ -108,6 +112,27 @@ def _report_unexplained_failures(run: Run, degrading_faults: list[Outage], findi
             f"{event.board} {what} at {run.moment(run.times.happened_ns(event))}, and no fault explains that: {reason}",
             event,
         )
+
+
+def _report_repeated_boots(run: Run, degrading_faults: list[Outage], findings: Findings) -> None:
+    """A board stores its boot number before it reports anything, so only a fault of its flash excuses a repetition."""
+    storage_faults = [outage for outage in degrading_faults if kind_named(outage.kind).group != "memory"]
+    for repeat in run.manifest.repeated_boots:
+        board, at_ns = repeat["board"], repeat["at_ns"]
+        is_explained = any(board in outage.boards and outage.overlaps(0, at_ns) for outage in storage_faults)
+        if run.piece.has(at_ns) and not is_explained:
+            findings.wrong(
+                f"{describe_repeated_boot(run, repeat)}, so it had not kept its count of boots",
+                {
+                    "board": board,
+                    "at_s": round(at_ns / 1e9, 6),
+                    "note": f"started with boot number {repeat['boot']} again",
+                },
+            )
+
+
+def describe_repeated_boot(run: Run, repeat: Mapping[str, Any]) -> str:
+    return f"{repeat['board']} started with boot number {repeat['boot']} again at {run.moment(repeat['at_ns'])}"
 
 
 def _find_missing_peripherals(run: Run) -> list[str]:

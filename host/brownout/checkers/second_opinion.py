@@ -4,6 +4,7 @@
   that passed on a busy machine is repeated as if it had been idle. If it fails then, it is `unknown`.
 - What a board does after the lab has changed its files proves nothing. So a check stays `invalid` only if it is also
   invalid on the part of the history that came before.
+- The same holds once a board has used a boot number twice, since the events of those two boots cannot be told apart.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from dataclasses import replace
 from ..history.absences import LAB_FAILURE_KEY
 from ..history.types import EXAMINATION_KEY, Check, History, Verdict
 from .analysis.run import Run
+from .crashes import describe_repeated_boot
 
 RunChecks = Callable[[Run], list[Check]]
 
@@ -23,8 +25,8 @@ def run_excusing_surroundings(run: Run, run_checks: RunChecks) -> list[Check]:
     checks = run_checks(run)
     if run.timeline.starved_ns:
         checks = _doubt_passes_under_load(run, checks, run_checks)
-    if any(check.verdict is Verdict.INVALID for check in checks):
-        checks = _doubt_violations_after_lab_failure(run, checks, run_checks)
+    if any(check.verdict is Verdict.INVALID for check in checks) and (doubt := _find_first_doubt(run)):
+        checks = _doubt_violations_after(run, checks, run_checks, *doubt)
     return checks
 
 
@@ -44,12 +46,22 @@ def _downgrade_to_unknown(check: Check, idle_check: Check) -> Check:
     return replace(check, verdict=Verdict.UNKNOWN, detail=detail, evidence=idle_check.evidence)
 
 
-def _doubt_violations_after_lab_failure(run: Run, checks: list[Check], run_checks: RunChecks) -> list[Check]:
-    if (failure := run.timeline.lab_failure) is None:
-        return checks
-    earlier_checks = run_checks(Run(_history_until(run.history, failure.from_ns)))
+def _find_first_doubt(run: Run) -> tuple[int, str] | None:
+    """From when the record may mislead the checks, and why."""
+    # The repetition itself still counts, so the doubt begins just after it.
+    repeats = [repeat for repeat in run.manifest.repeated_boots if repeat["at_ns"] <= run.ended_ns]
+    doubts = [(repeat["at_ns"] + 1, describe_repeated_boot(run, repeat)) for repeat in repeats]
+    if (failure := run.timeline.lab_failure) is not None:
+        doubts.append((failure.from_ns, failure.detail))
+    return min(doubts, default=None)
+
+
+def _doubt_violations_after(
+    run: Run, checks: list[Check], run_checks: RunChecks, from_ns: int, cause: str
+) -> list[Check]:
+    earlier_checks = run_checks(Run(_history_until(run.history, from_ns)))
     violations = {check.name: check for check in earlier_checks if check.verdict is Verdict.INVALID}
-    reason = f"{failure.detail}, which may explain this"
+    reason = f"{cause}, which may explain this"
     return [
         violations.get(check.name) or replace(check, verdict=Verdict.UNKNOWN, detail=f"{reason}: {check.detail}")
         if check.verdict is Verdict.INVALID
@@ -60,6 +72,7 @@ def _doubt_violations_after_lab_failure(run: Run, checks: list[Check], run_check
 
 def _history_until(history: History, until_ns: int) -> History:
     crashes = [crash for crash in history.manifest.get("crashes", ()) if crash["at_ns"] < until_ns]
+    repeats = [repeat for repeat in history.manifest.get("repeated_boots", ()) if repeat["at_ns"] < until_ns]
     manifest = {key: value for key, value in history.manifest.items() if key not in (EXAMINATION_KEY, LAB_FAILURE_KEY)}
     end_fields = {"healed_ns": until_ns, "ended_ns": until_ns, "finished": False}
     return replace(
@@ -67,5 +80,5 @@ def _history_until(history: History, until_ns: int) -> History:
         examination=None,
         events=[event for event in history.events if event.received_ns < until_ns],
         faults=[record for record in history.faults if record.at_ns < until_ns],
-        manifest={**manifest, **end_fields, "crashes": crashes},
+        manifest={**manifest, **end_fields, "crashes": crashes, "repeated_boots": repeats},
     )

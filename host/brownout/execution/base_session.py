@@ -396,7 +396,8 @@ class BaseSession:
     def _final_metadata(self) -> dict[str, Any]:
         metadata = {"ended_ns": self.testbed.now_ns(), "crashes": self._crashes_to_json(), "surroundings": []}
         facts = self.watch.add_to_facts(self.testbed.last_facts())
-        return {**metadata, **facts, **self.testbed.telemetry.malformed_summary()}
+        telemetry = self.testbed.telemetry
+        return {**metadata, **facts, **telemetry.malformed_summary(), **telemetry.repeated_boots_summary()}
 
     def _crashes_to_json(self) -> list[dict[str, Any]]:
         return [asdict(crash) for crash in self.testbed.crashes]

@@ -69,6 +69,7 @@ class LiveJudging:
             self._facts, self._surveyed_ns = testbed.describe_surroundings(), recorded_ns
             self._next_survey_s = now_s + SURVEY_INTERVAL_S
         facts = {**session.watch.add_to_facts(self._facts), "crashes": [asdict(crash) for crash in testbed.crashes]}
+        facts |= testbed.telemetry.repeated_boots_summary()
         write_progress(self._folder.path, RunProgress(recorded_ns, self._surveyed_ns, facts, testbed.telemetry.gaps()))
 
     def _tend_workers(self, session: BaseSession, now_s: float) -> None:

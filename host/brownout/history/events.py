@@ -58,6 +58,7 @@ class BootArrivals:
     serial_contiguous_through: int = 0  # everything that went by serial up to this number has arrived
     sent_by_mqtt: list[Span] = field(default_factory=list)
     overwritten_spans: list[Span] = field(default_factory=list)
+    boot_event: tuple[Any, ...] | None = None  # its uptime, logical time and fields
 
     def has_arrived(self, sequence: int) -> bool:
         return sequence <= self.contiguous_through or sequence in self.out_of_order
@@ -118,6 +119,7 @@ class EventArrivalTracker:
         self._boot_order: dict[str, list[int]] = {}
         self._last_serial_boot: dict[str, int] = {}  # board -> boot of its last serial frame
         self.dropped_count = 0  # how many events were dropped because of MAX_BOOTS
+        self.repeated_boots: dict[str, tuple[int, int]] = {}  # board -> the first number that it used twice, and when
 
     def add_events(
         self,
@@ -145,6 +147,11 @@ class EventArrivalTracker:
                     continue
                 arrivals = arrivals_by_boot[boot] = BootArrivals()
                 self._insert_boot(board, boot)
+            if kind == "boot":
+                # A boot event that is sent again is the same. Another one with this number comes from another boot.
+                arrivals.boot_event = arrivals.boot_event or (now_ms, stamp, fields)
+                if arrivals.boot_event != (now_ms, stamp, fields):
+                    self.repeated_boots.setdefault(board, (boot, now_ns))
             if previous_sequence is not None:
                 if boot in serial_sequences:
                     serial_sequences[boot].append(sequence)

@@ -87,6 +87,7 @@ class Manifest:
     processor: Entries | None = None  # when virtual boards had to wait for a processor
     lost_frames: Entries | None = None  # by board: what its serial cable lost
     malformed: Entries | None = None  # what arrived from boards and could not be read
+    repeated_boots: Sequence[Entries] = ()  # `board`, `boot` and `at_ns` of each board's first boot number used twice
 
     # Only in outage tests.
     not_begun: Sequence[str] = ()  # the ids of the faults that were skipped

@@ -186,6 +186,13 @@ class Telemetry:
             descriptions = dict.fromkeys(f"{board!r} by {channel}: {text}" for board, channel, text in self.malformed)
             return {"malformed": {"count": self.malformed_count, "first": list(descriptions)[:MAX_QUOTED_MALFORMED]}}
 
+    def repeated_boots_summary(self) -> dict[str, Any]:
+        """Returns, for the manifest, the boards that have started twice with one boot number; empty if none has."""
+        with self._changed:
+            repeats = self._tracker.repeated_boots.items()
+            entries = [{"board": board, "boot": boot, "at_ns": at_ns} for board, (boot, at_ns) in repeats]
+        return {"repeated_boots": entries} if entries else {}
+
     # Watching.
 
     def subscribe(self, callback: EventCallback) -> Callable[[], None]:
