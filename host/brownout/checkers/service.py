@@ -81,7 +81,7 @@ class _SilenceWatch:
         self._timeout_ns = round(run.history.plan["workload"]["operation_timeout_s"] * 1e9)
         self._has_reported = False
         has_own_links = run.history.plan.get("sim") or run.history.plan.get("network")
-        self._is_lossless = run.history.manifest.get("rung") == "sim" and not has_own_links
+        self._is_lossless = run.manifest.rung == "sim" and not has_own_links
 
     def follow(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
         board = operation.tried[0] if operation.tried else operation.board
