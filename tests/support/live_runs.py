@@ -49,6 +49,11 @@ class LiveRunWriter:
         self.folder.flush()
         return stamped
 
+    def record_fault(self, fault_id: str, kind: str, stage: str, *boards: str) -> None:
+        """On the same clock as `receive_events`. By the builder's own, a cut could seem older than the board's boot."""
+        now_ns, record = self.now_ns(), self.builder.record_fault(fault_id, kind, stage, *boards)
+        self.folder.append_fault(replace(record, planned_ns=now_ns, at_ns=now_ns))
+
     def finish(self, verdict: str = "valid") -> None:
         """As a run does: the record, then the verdict, then the report."""
         self.manifest |= {"finished": True, "ended_ns": self.now_ns()}

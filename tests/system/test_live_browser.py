@@ -101,8 +101,7 @@ def test_events_and_cuts_are_drawn_promptly(browser: Browser, tmp_path: Path) ->
         )
         assert browser.evaluate("document.querySelector('#votes tbody tr').dataset.subject") == "20"
         for stage in ("planned", "applied"):
-            builder.record_fault("f01", "cut", stage, "b2")
-            run_writer.folder.append_fault(builder.faults[-1])
+            run_writer.record_fault("f01", "cut", stage, "b2")
         start_s = time.monotonic()
         browser.wait_until("document.querySelector('[data-board=b2]').dataset.state === 'off'", timeout_s=5)
         assert time.monotonic() - start_s < MAX_CUT_DISPLAY_DELAY_S
@@ -422,9 +421,6 @@ def test_drawing_shows_sides_power_and_lag_above_folded_tables(browser: Browser,
     def list_all(selector: str, expression: str) -> str:
         return f"[...document.querySelectorAll('{selector}')].map((one) => one.{expression}).join()"
 
-    def record(*fault: str) -> None:
-        run_writer.folder.append_fault(builder.record_fault(*fault))
-
     with serve_runs(tmp_path) as urls:
         run_writer = LiveRunWriter(tmp_path, builder, plan={"faults": faults})
         builder.boot()
@@ -433,8 +429,8 @@ def test_drawing_shows_sides_power_and_lag_above_folded_tables(browser: Browser,
         browser.open(urls["live"])
         browser.wait_until("document.querySelectorAll('#room .node.up').length === 5")
         assert browser.evaluate("document.querySelectorAll('#room .wire').length") == 20
-        record("f01", "split", "applied", *boards)
-        record("f02", "cut", "applied", "b4")
+        run_writer.record_fault("f01", "split", "applied", *boards)
+        run_writer.record_fault("f02", "cut", "applied", "b4")
         known_count = len(builder.events)
         for number in range(4):
             builder.run_operation("put", "k1", f"v{number}", board="b3")
@@ -451,6 +447,6 @@ def test_drawing_shows_sides_power_and_lag_above_folded_tables(browser: Browser,
         for selector in ("#room", "#p-digests", "#news"):
             assert browser.evaluate(f"document.querySelector('{selector}').getBoundingClientRect().bottom") < 800
         _assert_page_fits_narrow_screen(browser)
-        record("f01", "split", "healed", *boards)
+        run_writer.record_fault("f01", "split", "healed", *boards)
         browser.wait_until(f"{list_all('#room [data-side]', 'dataset.side')} === 'b1 b2 b3 b4 b5'")
         assert browser.errors == []
