@@ -10,6 +10,7 @@ from functools import cache
 
 from ..consistency.workloads import operation_definition
 from ..history.finding_kinds import FindingKind, Remedy
+from ..history.manifest import MessageStorm
 from ..history.types import Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from ..util.plurals import format_count
@@ -19,7 +20,8 @@ from .evidence import Findings, step
 WRONG = (
     "after the last fault had ended, no client operation succeeded within `progress_within_s` of the first attempt, or "
     "a voter did not fetch the log entries that it had missed. A board serves the built-in gossip store's writes and "
-    "reads without the others, so they do not count here, and a run that has no other operations is `not tested`"
+    "reads without the others, so they do not count here, and a run that has no other operations is `not tested`. "
+    "In a run of `explore`, boards also must not flood each other with messages"
 )
 # a board answers these by itself, whatever happens to the others
 SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)
@@ -27,6 +29,9 @@ SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)
 
 def check(run: Run) -> Check:
     findings = Findings("liveness", run.piece)
+    if storm := run.manifest.storm:
+        _report_storm(storm, findings)
+        return findings.check("")
     if run.lacks_quorum:
         return findings.not_tested("faults have taken so many voters for good that no progress is due")
     has_active_fault = any(outage.until_ns is None and not run.is_lasting(outage.fault) for outage in run.outages)
@@ -52,6 +57,14 @@ def check(run: Run) -> Check:
         if summaries
         else findings.not_tested("no operation needed the cluster")
     )
+
+
+def _report_storm(storm: MessageStorm, findings: Findings) -> None:
+    board, duration_s = storm["board"], (storm["until_ns"] - storm["from_ns"]) / 1e9
+    note = f"received {storm['messages']:,} messages in {duration_s:g} s"
+    note += f", mostly {storm['kind']}" if "kind" in storm else ""
+    evidence = {"board": board, "at_s": storm["until_ns"] / 1e9, "note": note}
+    findings.wrong(f"a storm of messages ended the run: {board} {note}", evidence)
 
 
 def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:

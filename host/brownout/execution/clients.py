@@ -19,9 +19,9 @@ import itertools
 import queue
 import random
 from collections import Counter, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import NamedTuple
 
@@ -46,6 +46,7 @@ from ..protocols.programs.protocol import PROGRAM
 from ..protocols.registry import DEFAULT_PROTOCOLS
 from ..util.clock import Clock, Inbox, Task, WallClock
 from . import edge_cases, kept_keys
+from .closing_requests import iter_closing_requests
 from .load_pattern import LoadPattern
 from .silent_boards import SilentBoards
 from .spare_clients import Patience
@@ -86,6 +87,7 @@ class ClientSlot:
     last_values: dict[str, str | None] = field(default_factory=dict)  # key -> last value that this client saw
     due_s: float = 0.0
     script: deque[PlannedOperation] | None = None  # the remaining operations, if the campaign lists them
+    has_ended_script: bool = False
     is_busy: bool = False
     latest: PendingOperation | None = None  # the last operation of its schedule, whichever client sent it
     stands_in_for: ClientSlot | None = None  # set for a spare client
@@ -141,6 +143,7 @@ class Workload:
         self.topic_prefix = topic_prefix
         self.operations: list[Operation] = []  # in order of invocation; owned by the task until `stop` returns
         self.final_read_purpose = ""
+        self.on_scripted_start: Callable[[PlannedOperation, PendingOperation], None] = lambda _entry, _pending: None
         self._cluster = cluster
         self._boards = sorted(boards)
         self._seed = seed
@@ -209,6 +212,11 @@ class Workload:
             self._inbox.put(self._start_draining)
             self._drained.wait(self.plan.operation_timeout_s + 2 * self._attempt_timeout_s)
         return list(self.operations)
+
+    def go_on_after_script(self) -> None:
+        """Makes new requests like the scripted ones, each as a new client, until `stop` is called."""
+        requests = iter_closing_requests(self.plan, self._boards, self._seed)
+        self.call_later(0.0, partial(self._start_closing_request, requests))
 
     def take_ended_operations(self) -> list[Operation]:
         """Removes the oldest of `operations`, up to the first that is in progress. The task only ever appends."""
@@ -316,6 +324,27 @@ class Workload:
                 inbox.get(timeout=FINAL_READ_TIMEOUT_S)
                 return
         raise RigError("the clients have stopped before the closing examination was over")
+
+    # The interface for an adversary, which writes the script while it runs. Client n is the script's nth.
+
+    def list_idle_clients(self) -> list[int]:
+        """The scripted clients that have finished all their operations."""
+        return [number for number, slot in enumerate(self._slots, 1) if slot.has_ended_script]
+
+    def describe_client(self, client: int, random: random.Random, operation: str) -> OperationContext:
+        """What the key of the client's next operation depends on."""
+        return replace(self._operation_context(self._slots[client - 1], operation, self.plan.keys), random=random)
+
+    def extend_script(self, entry: PlannedOperation) -> None:
+        """Gives an idle client one more operation."""
+        slot = self._slots[entry.client - 1]
+        slot.script, slot.has_ended_script = deque([entry]), False
+        self._inbox.put(partial(self._schedule_scripted_operation, slot))
+
+    def repeat_request(self, pending: PendingOperation, board: str, delay_s: float) -> None:
+        """Does what `again` in its script would have done."""
+        resend = partial(self._resend_request, pending, board)
+        self._inbox.put(lambda: self._schedule_at(pending.sent_s + delay_s, resend))
 
     # The task.
 
@@ -540,6 +569,7 @@ class Workload:
 
     def _schedule_scripted_operation(self, slot: ClientSlot) -> None:
         """Schedules the next scripted operation. In a scripted slot, `due_s` stays at the start of the run."""
+        slot.has_ended_script = not slot.script
         if slot.script:
             planned_operation = slot.script.popleft()
             self._schedule_at(
@@ -566,6 +596,15 @@ class Workload:
         pending = self._start_operation(slot, request_fields, boards, self.plan.operation_timeout_s)
         for board, delay_s in planned_operation.again.items():
             self._schedule_at(self._now_s() + delay_s, partial(self._resend_request, pending, board))
+        self.on_scripted_start(planned_operation, pending)
+
+    def _start_closing_request(self, requests: Iterator[PlannedOperation]) -> None:
+        if self._is_draining or (request := next(requests, None)) is None:
+            return
+        slot = self._create_slot(f"closing {len(self.operations)}")
+        slot.script = deque()
+        self._start_scripted_operation(slot, request)
+        self._schedule_at(self._now_s() + request.at_s, partial(self._start_closing_request, requests))
 
     def _schedule_next_rumour(self, after_s: float) -> None:
         due_s = after_s + self._rumour_random.expovariate(

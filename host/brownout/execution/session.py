@@ -106,10 +106,15 @@ class RunSession(BaseSession):
         self._has_converged = False  # by the boards' own digests
         is_due = plan.subject.has_clients and is_examination_due(plan, self._cluster)
         self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
-        if not is_due and not plan.workload.get("operations"):
-            self._awaited_writes = {name for name in plan.workload["mix"] if operation_definition(name).is_write}
+        if not is_due and (plan.workload.get("until_served") or not plan.workload.get("operations")):
+            names = {entry["operation"] for entry in plan.workload.get("operations", ())} or plan.workload["mix"]
+            self._awaited_writes = {name for name in names if operation_definition(name).is_write}
         self._survivors = tuple(board.name for board in plan.boards)  # the boards that no fault has taken for good
-        self._ok_count = 0  # operations that were answered with ok
+        self.ok_count = 0  # operations that were answered with ok
+        self._last_served_ns = -1  # when the latest operation began that has shown progress
+        self._serves_only_gossip = all(
+            entry["operation"] in GOSSIP_OPERATIONS for entry in plan.workload.get("operations", ())
+        )
         self._last_gossip_writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
 
     def initial_manifest(self) -> dict[str, Any]:
@@ -230,7 +235,10 @@ class RunSession(BaseSession):
         is_progress = not operation.purpose and (
             not self._awaited_writes or operation.operation in self._awaited_writes
         )
-        self._ok_count += operation.outcome is Outcome.OK and is_progress
+        self.ok_count += operation.outcome is Outcome.OK and is_progress
+        needs_cluster = operation.operation not in GOSSIP_OPERATIONS or self._serves_only_gossip
+        if is_progress and needs_cluster and operation.status in ("ok", "mismatch"):
+            self._last_served_ns = max(self._last_served_ns, operation.invoked_ns)
         if operation.outcome is Outcome.OK and operation.operation in GOSSIP_OPERATIONS:
             self._last_gossip_writes[operation.board] = operation
         self.record.append_operation_complete(operation)
@@ -242,18 +250,29 @@ class RunSession(BaseSession):
         timeout_s = float(self.plan.checks["progress_within_s"])
         cluster_state = self.testbed.cluster_state
         self.progress("waiting for progress", 0, 1)
+        is_until_served = self.workload.plan.until_served and self.workload.plan.operations
+        since_ns = self.testbed.now_ns()
+        if is_until_served:
+            self.workload.go_on_after_script()
         if filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols):
             height = cluster_state.decided_height
             cluster_state.wait_until(lambda: cluster_state.decided_height > height, timeout_s)
-        elif WorkloadPlan.from_json(self.plan.workload).has_load:
-            initial_ok_count, deadline_ns = self._ok_count, self.testbed.now_ns() + int(timeout_s * 1e9)
-            while self._ok_count == initial_ok_count and self.testbed.now_ns() < deadline_ns:
+        elif self.workload.plan.has_load and not is_until_served:
+            initial_ok_count, deadline_ns = self.ok_count, self.testbed.now_ns() + int(timeout_s * 1e9)
+            while self.ok_count == initial_ok_count and self.testbed.now_ns() < deadline_ns:
                 self.testbed.clock.sleep(POLL_INTERVAL_S)
-        has_trickle = self.plan.workload.get("full_s") and not filter_protocols(
-            lambda row: row.slow, self.plan.protocols
-        )
-        self.testbed.clock.sleep(POST_HEAL_TRICKLE_S if has_trickle else POST_HEAL_LOAD_S)
+        if is_until_served:
+            self._wait_until_served(since_ns, since_ns + int(timeout_s * 1e9))
+        if filter_protocols(lambda row: row.slow, self.plan.protocols):
+            self.testbed.clock.sleep(POST_HEAL_LOAD_S)
+        elif not is_until_served:
+            self.testbed.clock.sleep(POST_HEAL_TRICKLE_S if self.plan.workload.get("full_s") else POST_HEAL_LOAD_S)
         self.progress("waiting for progress", 1, 1)
+
+    def _wait_until_served(self, since_ns: int, deadline_ns: int) -> None:
+        """Waits for the success of an operation that began at `since_ns` or later."""
+        while self._last_served_ns < since_ns and self.testbed.now_ns() < deadline_ns:
+            self.testbed.clock.sleep(POLL_INTERVAL_S)
 
     def collect_final_events(self) -> None:
         """Waits until all boards have caught up and converged, and no missing event can still arrive."""

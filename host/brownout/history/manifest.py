@@ -67,6 +67,14 @@ class ObservedRun(TypedDict):
     error: NotRequired[str]  # in the user's `observe` or check
 
 
+class MessageStorm(TypedDict):
+    board: str
+    from_ns: int
+    until_ns: int
+    messages: int  # how many the board received in that time
+    kind: NotRequired[str]  # the commonest
+
+
 @dataclass(frozen=True)
 class Manifest:
     """All times count on the host's clock, from before the boards were flashed."""
@@ -117,6 +125,7 @@ class Manifest:
     carried: Entries = field(default_factory=dict)  # the programs that sent any message, to boards or to services
     observed: ObservedRun | None = None
     ended_early: bool = False  # by the `until` of the user's check; `not_begun` has the faults that were still to come
+    storm: MessageStorm | None = None  # it ended a brief run in the simulator
     trace_hash: str | None = None  # of all that happened in a simulation
 
     # How well the run was observed.

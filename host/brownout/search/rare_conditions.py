@@ -247,6 +247,11 @@ def _theme_faults(
     return []
 
 
+def quick_timing(campaign: Campaign) -> dict[str, int]:
+    """Lets the built-in protocols vote, gossip and catch up several times in a second."""
+    return _aggressive_timing(campaign, 2) | FAST_CATCH_UP_TIMING | FAST_GOSSIP_TIMING
+
+
 def _aggressive_timing(campaign: Campaign, factor: int) -> dict[str, int]:
     timing = {name: factor * value for name, value in AGGRESSIVE_TIMING.items()}
     return timing | ({"resend_ms": factor * RESEND_MS} if _high_traffic_protocols(campaign.protocols) else {})

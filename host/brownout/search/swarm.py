@@ -7,7 +7,7 @@ campaign's boards, kinds of faults and load. Pure; must not simulate anything.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
@@ -68,9 +68,8 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     original = campaign
     if custom_protocols.custom_protocol_names(campaign):
         options_random = Random(f"authored {campaign.name}:{seed}")
-        options = custom_protocols.draw_protocol_options(
-            campaign, options_random, use_shortest_times=theme.name == themes.SPLIT_SIDES_THEME
-        )
+        time_factor = options_random.choice(custom_protocols.TIME_FACTORS)
+        options = custom_protocols.draw_protocol_options(campaign, options_random, time_factor=time_factor)
         campaign, slowdown = replace(campaign, options=options), custom_protocols.slowdown_factor(campaign, options)
     extremes_random = Random(f"extremes {campaign.name}:{seed}")
     chosen_extremes = extremes.choose_extremes(extremes_random)
@@ -142,6 +141,27 @@ def _with_rare_conditions(
         faults=(*faults, *conditions.faults),
     )
     return replace(run, campaign=run_campaign, noise=noise)
+
+
+def short_check_limits(campaign: Campaign, timing: Mapping[str, int], faults: Sequence[FaultSpec]) -> CheckLimits:
+    """Returns the campaign's check limits, or shorter ones that suit short runs with these timings."""
+    limits, config = campaign.checks, single_board_config(timing)
+    # A lock can delay a decision until every proposer has had a turn, so longer timeouts slow progress.
+    slowdown = max(1.0, float(config.propose_timeout_ms / single_board_config({}).propose_timeout_ms))
+    # Allow at least two sync rounds, for boards that sync or report rarely.
+    converge_s = max(CONVERGE_TIMEOUT_S, (2 * config.sync_period_ms + config.digest_period_ms) / 1e3)
+    # A wiped board and a malicious one can stall the log together, and timeouts grow for as long as it stalls.
+    has_wipe = any(fault.kind in kinds.JOURNAL_LOSS_KINDS for fault in faults)
+    stall_s = sum(fault.for_s for fault in faults if has_wipe and fault.kind in kinds.BYZANTINE_KINDS)
+    return CheckLimits(
+        PROBABILISTIC_TIMEOUT_S
+        if filter_protocols(lambda protocol: protocol.chance, campaign.protocols)
+        else min(PROGRESS_TIMEOUT_S * slowdown, limits.progress_within_s) + round(stall_s, 1),
+        min(converge_s, limits.converge_within_s),
+        operations_at_least=1,
+        reroute_within_s=min(REROUTE_TIMEOUT_S, limits.reroute_within_s),
+        progress_needs=limits.progress_needs,
+    )
 
 
 class _RunGenerator:
@@ -216,7 +236,9 @@ class _RunGenerator:
             faults=tuple(faults),
             nemesis=None,
             sites=None if campaign.sites is None else campaign.sites.restrict_to_boards(self.board_names),
-            checks=campaign.checks if campaign.network or campaign.sim else self._short_check_limits(timing, faults),
+            checks=campaign.checks
+            if campaign.network or campaign.sim
+            else short_check_limits(campaign, timing, faults),
         )
         return SwarmRun(run_campaign, self._draw_noise(), self.faulty_s)
 
@@ -367,26 +389,6 @@ class _RunGenerator:
             if factor != 1.0:
                 timing |= {name: max(10, round(getattr(base_config, name) * factor)) for name in names}
         return timing
-
-    def _short_check_limits(self, timing: dict[str, int], faults: Sequence[FaultSpec]) -> CheckLimits:
-        """Returns the campaign's check limits, or shorter ones that suit short runs with these timings."""
-        limits, config = self.campaign.checks, single_board_config(timing)
-        # A lock can delay a decision until every proposer has had a turn, so longer timeouts slow progress.
-        slowdown = max(1.0, float(config.propose_timeout_ms / single_board_config({}).propose_timeout_ms))
-        # Allow at least two sync rounds, for boards that sync or report rarely.
-        converge_s = max(CONVERGE_TIMEOUT_S, (2 * config.sync_period_ms + config.digest_period_ms) / 1e3)
-        # A wiped board and a malicious one can stall the log together, and timeouts grow for as long as it stalls.
-        has_wipe = any(fault.kind in kinds.JOURNAL_LOSS_KINDS for fault in faults)
-        stall_s = sum(fault.for_s for fault in faults if has_wipe and fault.kind in kinds.BYZANTINE_KINDS)
-        return CheckLimits(
-            PROBABILISTIC_TIMEOUT_S
-            if self.probabilistic_protocols
-            else min(PROGRESS_TIMEOUT_S * slowdown, limits.progress_within_s) + round(stall_s, 1),
-            min(converge_s, limits.converge_within_s),
-            operations_at_least=1,
-            reroute_within_s=min(REROUTE_TIMEOUT_S, limits.reroute_within_s),
-            progress_needs=limits.progress_needs,
-        )
 
     def _draw_workload(self) -> WorkloadPlan:
         random, max_workload = self.random, self.campaign.workload

@@ -25,6 +25,7 @@ from ...util import resources
 from ...util.plurals import format_count
 from ...util.text_decoding import decode_text
 from ...util.toml_keys import (
+    BOOLEAN,
     CAMPAIGN_FILE,
     IDENTIFIER,
     PATH,
@@ -51,6 +52,7 @@ from ..rig.boards import MAX_SIMULATED_BOARDS
 from ..rig.sim_timing import SIM_KEYS, read_sim_timing
 from ..rig.sites import SITE_KEYS, Sites, read_sites
 from .board_settings import BOUND_KEYS, TIMING_KEYS, read_board_settings
+from .chance import CHANCE_KEYS, read_chance
 from .fault_spec import FAULT_KEYS, read_fault
 from .fault_spec import MAX_DURATION_S as MAX_DURATION_S
 from .fault_spec import FaultSpec as FaultSpec
@@ -142,6 +144,9 @@ class CheckLimits:
     unexplained_at_most: int = declare(integer_in(0, 999),
         "how many times boards may [restart, freeze or lose their network](rules.md#restarts-and-freezes) in a"
         " `valid` run although nothing explains it. A crash is never allowed", 0)
+    allow_idle_faults: bool = declare(BOOLEAN,
+        "whether a run may be `valid` although a fault found nothing to act on, such as no message to drop. `shrink`"
+        " sets it, because mended code may no longer send the message that showed the bug", False)
     # fmt: on
 
 
@@ -176,6 +181,7 @@ class Campaign:
     # The campaign before `--for` changed its duration. The planner draws its faults first, so that they stay the same.
     as_written: Campaign | None = field(default=None, compare=False, repr=False)
     subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
+    chance: Mapping[str, Any] = field(default_factory=dict)  # fixes the seed and the noise of a simulated run
 
     @property
     def subject(self) -> Subject:
@@ -279,7 +285,7 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
 })  # fmt: skip
 CAMPAIGN_TABLES = {keys.header.strip("[]"): keys for keys in (
     CAMPAIGN_KEYS, TIMING_KEYS, BOUND_KEYS, SITE_KEYS, WORKLOAD_KEYS, OPERATION_KEYS, FAULT_KEYS, NEMESIS_KEYS,
-    CHECK_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS,
+    CHECK_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS, CHANCE_KEYS,
 )}  # fmt: skip
 
 
@@ -362,7 +368,7 @@ def _read_board_counts(table: TomlTable, max_voters: int) -> tuple[int, int]:
 
 
 def _add_surroundings(campaign: Campaign, document: TomlTable) -> Campaign:
-    """Reads [network], [churn], [outages] and [sim]."""
+    """Reads [network], [churn], [outages], [sim] and [chance]."""
     network = read_network(document.get_table("network")) if "network" in document else None
     outages = read_outages(document.get_table("outages"), campaign.duration_s) if "outages" in document else []
     labels = [name for fault in outages for name in fault.select or ()]
@@ -379,6 +385,7 @@ def _add_surroundings(campaign: Campaign, document: TomlTable) -> Campaign:
         network=network,
         churn=read_churn(document.get_table("churn")) if "churn" in document else None,
         sim=read_sim_timing(document.get_table("sim", {})),
+        chance=read_chance(document),
         names=names or derive_field_names(labels, campaign.boards, document.source),
     )
 

@@ -55,6 +55,10 @@ def _describe_differences(campaign: Campaign, rig: Rig) -> list[str]:
         notes.append("bitrot stops a board first, since only its prompt reaches the flash of a real board")
     if campaign.sim and not rig.place.imports_firmware:
         notes.append("without [sim], which holds only in the simulator")
+    if campaign.chance and rig.place.imports_firmware:
+        notes.append(f"with the seed {campaign.chance['seed']}, which [chance] fixes")
+    elif campaign.chance:
+        notes.append("without [chance], which holds only in the simulator")
     if campaign.names and not {board.name for board in rig.boards}.issuperset(campaign.names):
         notes.append(f"the first boards stand for {abbreviate_boards(campaign.names)}, in this order")
     return notes

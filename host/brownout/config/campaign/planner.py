@@ -87,6 +87,7 @@ class Plan:
     network: Network | None = None
     sim: Mapping[str, Any] = field(default_factory=dict)  # replaces times in a simulated rig's [sim]
     subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
+    noise: Mapping[str, Any] = field(default_factory=dict)  # the random network faults of the campaign's [chance]
 
     @property
     def subject(self) -> Subject:
@@ -110,7 +111,7 @@ class Plan:
 
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
-        optional_fields = ("sites", "left_out", "network", "sim", "subject_tables", *FOLDER_BY_TABLE)
+        optional_fields = ("sites", "left_out", "network", "sim", "noise", "subject_tables", *FOLDER_BY_TABLE)
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -120,6 +121,8 @@ class Plan:
             document["network"] = self.network.to_json()
         if self.sim:
             document["sim"] = _to_sorted_json(self.sim)
+        if self.noise:
+            document["noise"] = _to_sorted_json(self.noise)
         if self.left_out:
             document["left_out"] = list(self.left_out)
         return document | ({} if self.sites is None else {"sites": self.sites.to_json()})
@@ -129,6 +132,8 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     """Plans the campaign on this rig. Raises UsageError if the rig lacks something or the campaign is wrong."""
     require_fault_support(campaign, rig)
     load_code_of(campaign)
+    noise = dict(campaign.chance) if rig.place.imports_firmware else {}
+    seed = noise.pop("seed", seed)
     if lacks_observations(campaign) and CHECK not in list_check_parts(campaign.sources[campaign.checker or ""]):
         raise UsageError(f"{campaign.checker}: it asks for observations, but no protocol has the method observe(self)")
     if campaign.sites is not None and not rig.place.creates_boards:
@@ -169,6 +174,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         checks=asdict(campaign.checks) | {"progress_needs": progress_needs(campaign)},
         faults=faults,
         left_out=campaign.left_out,
+        noise=noise,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},
     )
 

@@ -54,6 +54,8 @@ def _format_replica_tables(campaign: Campaign, subject_table: str) -> list[str]:
         sections.append(format_table("[churn]", vars(campaign.churn)))
     if campaign.sim:
         sections.append(format_table("[sim]", campaign.sim))
+    if campaign.chance:
+        sections.append(format_table("[chance]", campaign.chance))
     sections.append(subject_table)
     sections += [format_table(f"[protocol.{name}]", options) for name, options in campaign.options.items()]
     sections.append(format_table("[workload]", _workload_toml_values(campaign.workload)))
@@ -69,7 +71,7 @@ def _protocol_name_or_file(campaign: Campaign, name: str) -> str:
 
 
 def _workload_toml_values(workload: WorkloadPlan) -> dict[str, Any]:
-    values = WORKLOAD_KEYS.values_of(workload, *WORKLOAD_KEYS.without("is_brief"))
+    values = WORKLOAD_KEYS.values_of(workload, *WORKLOAD_KEYS.without("is_brief", "until_served"))
     return {name: values.get(name) for name in (SCRIPTED_WORKLOAD_KEYS if workload.operations else values)}
 
 

@@ -35,7 +35,7 @@ from .fault_spec import MAX_DURATION_S
 
 MAX_OPERATIONS = 100_000
 MAX_TIMEOUT_S = 600
-SCRIPTED_WORKLOAD_KEYS = ("operation_timeout_s", "model", "consistency", "availability", "is_brief")
+SCRIPTED_WORKLOAD_KEYS = ("operation_timeout_s", "model", "consistency", "availability", "is_brief", "until_served")
 MAX_RESEND_DELAY_S = 86_400  # the longest delay before a request is repeated
 GOSSIP = Need("the protocol `gossip`", lambda use: "gossip" in use.campaign.protocols)
 RUMOURS = Need("gossip updates", lambda use: use.campaign.workload.rumours_per_s)
@@ -139,6 +139,10 @@ class WorkloadPlan:
     is_brief: bool = declare(BOOLEAN,
         "whether the closing examination asks only a sample, and nothing is read beside the load. `explore` sets it,"
         " to keep its runs short", False)
+    until_served: bool = declare(BOOLEAN,
+        "whether clients go on after the campaign, with new requests like the scripted ones, until one succeeds. The"
+        " run then ends without further waiting. `explore` and `shrink` set it",
+        False, needs=Need("`[[operation]]` tables", lambda use: use.campaign.workload.operations))
     # fmt: on
 
     @property
@@ -165,7 +169,8 @@ OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "The requests that clients on your computer send to the boards. If the campaign scripts them with `[[operation]]`"
-    " tables, this table may have only `operation_timeout_s`, `model`, `consistency` and `availability`.",
+    " tables, this table may have only `operation_timeout_s`, `model`, `consistency`, `availability`, `is_brief` and"
+    " `until_served`.",
     keys_of(WorkloadPlan))  # fmt: skip
 
 

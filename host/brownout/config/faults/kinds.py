@@ -347,6 +347,9 @@ _ALL_KINDS = (
                   *_MESSAGE_FILTER_PARAMETERS,
                   FaultParameter("copies", "integer", 1, 10, default=1, meaning="how many copies of each matching"
                                  " message are delivered in addition to the original"),
+                  FaultParameter("late_ms", "integer", 1, 600_000, unit="milliseconds",
+                                 meaning="the copies arrive this much later, even if the fault has ended by then, or"
+                                 " other faults drop the original or cut the link; by default they follow at once"),
               )),
     FaultKind("retained_command", "message", "a command is left on the broker as a retained MQTT message, so a board"
               " receives it again each time it subscribes",

@@ -61,6 +61,7 @@ def link_rules(fault: PlannedFault, boards: Sequence[str], all_boards: Sequence[
             height=fault.parameters.get("height"),
             nth=fault.parameters.get("nth"),
             amount=amount,
+            late_ms=fault.parameters.get("late_ms", 0),
             body=json.dumps(fault.parameters["body"]) if "body" in fault.parameters else None,
         )
         for number, (sources, targets) in enumerate(cuts, start=1)

@@ -149,6 +149,8 @@ class SimNetwork:
         until_s = inf if self.noise.until_s is None else self.noise.until_s
         self._noise_until_ns = 0 if self.noise.is_disabled else until_s * 1e9
         self.on_broker_change: Callable[[str, bool], None] | None = None
+        # Called with (source, target, data, deliver) for each message that reaches the rules, whatever they do to it.
+        self.arrival_listener: Callable[[str, str, bytes, Callable[[bytes], None]], None] | None = None
         self.sent_count = 0
         self.lost_count = 0
         self.records_affected_messages = True  # False if `affected_messages` is not needed
@@ -296,6 +298,8 @@ class SimNetwork:
     def _on_arrival(
         self, source: str, target: str, data: bytes, deliver: Callable[[bytes], None], path: BrokerPath, deaths: int
     ) -> None:
+        if self.arrival_listener is not None:
+            self.arrival_listener(source, target, data, deliver)
         if path.deaths == deaths and not path.stalled and (source, target) not in self._pairs_with_rules:
             deliver(data)
         else:
@@ -319,7 +323,11 @@ class SimNetwork:
         )
         if verdict is None:
             packet.deliver(packet.data)
-        elif verdict.drop:
+            return
+        if packet.seen_rules is None:  # as in the proxy, a message that was held gets no late copies when it goes on
+            for late_ms in verdict.late_copies_ms:
+                self.deliver_late_copy(self.engine.now_ns, late_ms, packet.deliver, packet.data)
+        if verdict.drop:
             self.lost_count += 1
         elif verdict.holding_rules:
             self._hold_packet(packet, verdict.holding_rules)
@@ -329,6 +337,15 @@ class SimNetwork:
             )
         else:
             self._deliver_copies(packet, verdict.copies)
+
+    def deliver_late_copy(self, due_ns: int, late_ms: int, deliver: Callable[[bytes], None], data: bytes) -> None:
+        """due_ns: when the original arrived.
+
+        Boards send at whole ticks, so a copy would often arrive in the same nanosecond as another message. The order
+        of the two would then depend on when the copy was scheduled, which is earlier in a script than for an adversary.
+        A few nanoseconds more for each millisecond avoid that.
+        """
+        self.engine.call_at(due_ns + late_ms * 1_000_003, deliver, data)
 
     def _deliver_delayed(self, packet: Packet, extra_copies: int) -> None:
         if packet.deaths == packet.path.deaths:

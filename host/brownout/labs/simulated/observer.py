@@ -83,6 +83,8 @@ class Observer:
         self._is_measuring = self._has_ended = False
         self._has_measures = bool(rules.until or rules.metrics)
         self._series: dict[str, SeriesRecorder] = {}
+        # Called with a board and the names of the values that a step of it has changed.
+        self.change_listener: Callable[[str, list[str]], None] | None = None
         self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}}
 
     @property
@@ -202,6 +204,8 @@ class Observer:
 
     def _check_change(self, board: Any, change: Change) -> None:
         self._last_changes[board.name] = change
+        if self.change_listener is not None:
+            self.change_listener(board.name, [name for name in change.new if change.new[name] != change.old.get(name)])
         if len(self._booted) < self._board_count:
             return
         self.outcome["changes"] += 1

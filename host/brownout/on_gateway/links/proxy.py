@@ -276,6 +276,12 @@ class LinkProxy:
             session = established[-1]
         session.deliver_held_message(message)
 
+    def deliver_late_copy(self, board: str, message: RelayedMessage) -> None:
+        """Uses the connection that the board has by now. The copy is lost if it has none."""
+        established = [session for session in self._sessions[board] if session.is_established]
+        if established:
+            established[-1].deliver_copy(message)
+
     # Sessions.
 
     def add_session(self, session: RelaySession) -> None:

@@ -22,6 +22,7 @@ class LinkRule:
     body: a JSON pattern that a program's message must match.
     jitter_ms, distribution: the part of a delay that varies; see `draw_delay_ms`.
     overtakes: a message with a shorter delay passes earlier ones, instead of waiting behind them.
+    late_ms: duplicates arrive this long after the original was due, whatever other rules do to that.
     """
 
     id: str
@@ -36,11 +37,13 @@ class LinkRule:
     jitter_ms: float = 0.0
     distribution: str = UNIFORM
     overtakes: bool = False
+    late_ms: int = 0
 
     def to_json(self) -> dict[str, Any]:
-        """A lab of an earlier release refuses the keys of a varying delay, so only such a rule has them."""
-        keys_of_jitter = () if self.jitter_ms else ("jitter_ms", "distribution", "overtakes")
-        return {key: value for key, value in asdict(self).items() if key not in keys_of_jitter}
+        """A lab of an earlier release refuses the keys of jitter and of late copies, so only such rules have them."""
+        unused_keys = [] if self.jitter_ms else ["jitter_ms", "distribution", "overtakes"]
+        unused_keys += [] if self.late_ms else ["late_ms"]
+        return {key: value for key, value in asdict(self).items() if key not in unused_keys}
 
 
 def draw_delay_ms(fixed_ms: float, jitter_ms: float, distribution: str, random: Random) -> float:

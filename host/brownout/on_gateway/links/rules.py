@@ -2,8 +2,9 @@
 
 Pure: no sockets and no clock. The proxy has every PUBLISH evaluated and carries out the verdict. Every matching
 rule counts the message, even if another rule decides its fate, because two overlapping faults must both be provable. A
-drop outranks a hold, and a hold outranks everything else; delays add up, and so do copies. `nth` counts separately for
-each directed pair, because the order of messages from different pairs is arbitrary.
+drop outranks a hold, and a hold outranks everything else; delays add up, and so do copies. Late copies are made whatever
+happens to the original. `nth` counts separately for each directed pair, because the order of messages from different
+pairs is arbitrary.
 
 Also runs on gateways (Python 3.9, standard library only), where the table of messages comes with the settings.
 """
@@ -61,6 +62,7 @@ class MessageVerdict:
     delay_s: float = 0.0
     copies: int = 0  # beyond the first
     overtakes: bool = False
+    late_copies_ms: tuple[int, ...] = ()  # the delay of each further copy
 
 
 def parse_rule(rule_json: Mapping[str, Any], boards: Iterable[str], messages: Mapping[int, MessageRow]) -> LinkRule:
@@ -269,6 +271,8 @@ class RuleBook:
             verdict.drop = True
         elif rule.action == "hold":
             verdict.holding_rules = (verdict.holding_rules or set()) | {rule.id}
+        elif rule.action == "duplicate" and rule.late_ms:
+            verdict.late_copies_ms += (rule.late_ms,) * (1 if rule.amount is None else int(rule.amount))
         elif rule.action == "duplicate":
             verdict.copies += 1 if rule.amount is None else int(rule.amount)
         elif rule.action == "delay" and state.random is not None:

@@ -14,6 +14,8 @@ from brownout_node.core.errors import MessageError
 
 from .protocol import MESSAGE_CHUNK_BYTES, PROGRAM_KIND
 
+TYPE_FIELDS = ("type", "kind")  # where programs usually say what sort of message a body is
+
 
 class JoinedMessageBody(bytes):
     """All chunks, concatenated. It starts with the first chunk's header, which link rules match against."""
@@ -52,6 +54,19 @@ def has_matching_body(data: bytes, pattern: str) -> bool:
         return matches_pattern(_decode_body(data), json.loads(pattern))
     except (MessageError, ValueError, KeyError):
         return False
+
+
+def find_type_pattern(data: bytes) -> str:
+    """The pattern, as JSON, that selects a program's messages of this one's type; empty if the body names no type."""
+    try:
+        body = _decode_body(data)
+    except (MessageError, ValueError, KeyError):
+        return ""
+    if isinstance(body, list) and body and isinstance(body[0], str):
+        return json.dumps(body[:1])
+    if isinstance(body, dict):
+        return next((json.dumps({name: body[name]}) for name in TYPE_FIELDS if isinstance(body.get(name), str)), "")
+    return ""
 
 
 def _decode_body(data: bytes) -> Any:

@@ -55,6 +55,14 @@ class _MessagePaths:
         # Maelstrom's services lead from each of their users to each other. Earlier releases did not name the users.
         may_use_services = run.plan.program.get("speaks") == "maelstrom"
         self._service_users = frozenset(carried.get("service_users", run.boards if may_use_services else ()))
+        # A late copy crosses any cut.
+        self._links_with_late_copies = {
+            (source, target)
+            for parameters in (entry.get("parameters", {}) for entry in run.planned_faults.values())
+            if "late_ms" in parameters
+            for source in parameters.get("from", run.boards)
+            for target in parameters.get("to", run.boards)
+        }
         self._cut_links: Callable[[Period], frozenset[Link]] = cache(self._find_cut_links)
         self._reach: Callable[[str, frozenset[Link]], set[str]] = cache(self._find_reachable_boards)
 
@@ -84,9 +92,10 @@ class _MessagePaths:
         """Only cuts between pairs count. Other faults are recorded as healed some time after messages flow again."""
         # A board that is joining its network after an unplanned boot is cut off too, but by no fault.
         cuts = [fault for fault in period.link_faults if fault.effect == CUT and fault.fault]
-        return frozenset().union(
+        cut_links = frozenset[Link]().union(
             *(fault.links for fault in cuts if self._run.fault_records[fault.fault][0].kind in PAIR_CUT_KINDS)
         )
+        return cut_links - self._links_with_late_copies
 
     def _find_reachable_boards(self, start: str, cut_links: frozenset[Link]) -> set[str]:
         reached, stack = {start}, [start]

@@ -1,0 +1,14 @@
+"""The adversary: it watches simulated boards, and strikes when one does something rare. It knows no protocol by name.
+
+    tactics.py    which means one seed uses, and how eagerly
+    setting.py    the boards, options and first requests with which that seed begins
+    cues.py       what boards do, and how rare each thing is
+    strategy.py   when to strike, and at which board
+    blows.py      what exactly to do then
+    requests.py   which requests clients make
+    moves.py      carries that out, and records it as faults and operations
+    attack.py     runs all this for one seed
+
+The record is an ordinary campaign. With the same seed it gives the same run without the adversary, so it can be read,
+run and shrunk like any other.
+"""

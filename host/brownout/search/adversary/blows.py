@@ -1,0 +1,168 @@
+"""Decides what exactly the adversary does to a board: which links it cuts, and which messages and requests it sends.
+
+The probabilities here apply to the seeds that have the means at all. They were tuned on the open published bugs.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from random import Random
+
+from ...config.campaign.file import FaultSpec
+from .cues import Action, MessageSort
+from .moves import Moves, make_fault
+from .setting import Setting
+from .tactics import Means
+
+CUT_TIMEOUTS = 2.0, 15.0  # the range of a cut's length, unless the next strike ends it
+MAX_REQUESTS = 150  # more could fill a log that has room for the campaign's own load
+RESERVED_CLIENTS = 3  # the steady load leaves these for requests at cues
+RECENT_COUNT = 4  # half of the late copies are of one of the last so many messages
+
+Boards = tuple[str, ...]
+
+
+class Blows:
+    """habit, in several methods: draws the choices that strikes at the same sort of cue may have in common."""
+
+    def __init__(self, setting: Setting, moves: Moves, random: Random) -> None:
+        self._setting, self._moves, self._random = setting, moves, random
+        self._cut_off: Boards = ()  # the boards around which the last cut was made
+        specs = setting.mix.specs
+        self._writes = [name for name in setting.mix.names if specs[name].is_write and specs[name].again]
+
+    def uses(self, means: Means, probability: float, habit: Random | None = None) -> bool:
+        return (habit or self._random).random() < probability and means in self._setting.means
+
+    def is_cut_off(self, board: str) -> bool:
+        return board in self._cut_off and bool(self._moves.active_cuts)
+
+    def strike(self, board: str, actions: Sequence[Action], habit: Random) -> None:
+        """actions: of the step that the board is taking; none if it is taking none."""
+        random, moves = self._random, self._moves
+        is_restart = self.uses(Means.RESTARTS, 0.35, habit)
+        if is_restart:
+            self._restart(board, habit)
+        if not is_restart or habit.random() < 0.5:
+            timeouts = math.exp(random.uniform(*map(math.log, CUT_TIMEOUTS)))
+            self.cut_links(board, actions, habit, round(timeouts * self._setting.timeout_ms))
+        if self.uses(Means.DOUBLES, 0.8, habit):
+            doubles = make_fault("duplicate", parameters={"to": (board,), "copies": 1})
+            moves.cut(doubles, self._setting.timeout_ms // 3)
+        if self.uses(Means.LATE_COPIES, 0.5):
+            self.copy_old_messages(random.choice(moves.boards))
+        # What a board takes on behind a cut makes its state differ. The answer of another shows a recovery.
+        if self.uses(Means.REQUESTS, 0.6, habit):
+            for _request in range(habit.choice((1, 1, 2, 4))):
+                self.request(board)
+        self.request(random.choice(self._list_others(board)))
+
+    def _list_others(self, board: str) -> list[str]:
+        return [other for other in self._moves.boards if other != board]
+
+    def _restart(self, board: str, habit: Random) -> None:
+        everybody = self._moves.boards
+        boards = habit.choices(([board], [self._random.choice(everybody)], everybody), (7, 2, 1))[0]
+        # Only a program can store after it has sent. On Brownout's boards, a cut inside a step only loses messages.
+        is_inside_step = self._setting.campaign.subject.stores_by_itself and habit.random() < 0.5
+        self._moves.restart(boards, is_inside_step=is_inside_step)
+
+    # Links.
+
+    def cut_links(self, board: str, actions: Sequence[Action], habit: Random, for_ms: int) -> None:
+        random, moves, others = self._random, self._moves, self._list_others(board)
+        near = [board]
+        if len(others) > 1 and self.uses(Means.COMPANIONS, 0.5 if len(others) > 2 else 0.2, habit):
+            near += random.sample(others, random.choice((1, random.randint(1, len(others) - 1))))
+        self._cut_off = tuple(sorted(near))
+        far = tuple(other for other in others if other not in near)
+        if not self.uses(Means.OVERLAPS, 0.5, habit):
+            moves.heal()
+        after_ms = 0
+        if actions and self.uses(Means.BROADCAST_CUTS, 0.4, habit):
+            # What the board is sending now reaches some of the others, or all. Only then does the cut begin.
+            after_ms = self._setting.transit_ms
+            if deaf := tuple(sorted(random.sample(others, random.randrange(len(others))))):
+                moves.cut(make_fault("one_way", parameters={"from": (board,), "to": deaf}), after_ms)
+        moves.cut(self._draw_cut(self._cut_off, far, actions, habit), for_ms, after_ms)
+
+    def _draw_cut(self, near: Boards, far: Boards, actions: Sequence[Action], habit: Random) -> FaultSpec:
+        is_outward = habit.random() < 0.6
+        ends = {"from": near, "to": far} if is_outward else {"from": far, "to": near}
+        kind = "hold" if self.uses(Means.HOLDS, 0.4, habit) else "drop"
+        if self.uses(Means.CUTS_BY_KIND, 0.4, habit) and (sorts := self._list_sorts(self._moves.boards)):
+            sent_now = [sort for sort in sorts if (Means.MESSAGE_CUES, sort) in actions]
+            sort = habit.choice(sent_now if sent_now and is_outward and habit.random() < 0.6 else sorts)
+            return make_fault(kind, sort, parameters=ends if habit.random() < 0.7 else {})
+        if kind == "hold":
+            return make_fault(kind, parameters=ends)
+        if self.uses(Means.ONE_WAY_CUTS, 0.5, habit):
+            return make_fault("one_way", parameters=ends)
+        return make_fault("split", groups=(near, far))
+
+    def _list_sorts(self, targets: Sequence[str]) -> list[MessageSort]:
+        """The sorts of message that these boards have been sent."""
+        kinds = self._setting.message_kinds
+        return sorted({sort for target in targets for sort in self._moves.arrivals[target] if sort.kind in kinds})
+
+    def lay_siege(self) -> Boards:
+        """Cuts off a minority for as long as the others may stall, and heals all else. Returns those others.
+
+        This is for boards that have not recovered from a strike. It returns none if the cuts are reason enough for that,
+        or if this seed lays no sieges.
+        """
+        moves, voters = self._moves, self._moves.boards[: self._setting.campaign.voters]
+        minority_size = (len(voters) - 1) // 2
+        cuts = [move.spec for move in moves.active_cuts]
+        is_due = not cuts or (len(cuts) == 1 and cuts[0].kind == "split" and len(self._cut_off) <= minority_size)
+        if not self.uses(Means.SIEGES, 1.0 if is_due else 0.3):
+            return ()
+        # The boards that were struck last stay away, and others fill the minority up.
+        ranked = sorted(self._random.sample(voters, len(voters)), key=lambda board: board not in self._cut_off)
+        self._cut_off = tuple(sorted(ranked[:minority_size]))
+        majority = tuple(board for board in moves.boards if board not in self._cut_off)
+        moves.heal()
+        moves.cut(make_fault("split", groups=(self._cut_off, majority)), self._setting.siege_ms)
+        return majority
+
+    # Messages and requests.
+
+    def copy_old_messages(self, board: str) -> None:
+        """Delivers one or two earlier messages to the board again, and now and then an earlier request."""
+        random, moves = self._random, self._moves
+        sorts = self._list_sorts([board])
+        for sort in random.sample(sorts, min(len(sorts), random.randint(1, 2))):
+            arrivals = moves.arrivals[board][sort]
+            original = random.choice(arrivals if random.random() < 0.5 else arrivals[-RECENT_COUNT:])
+            moves.copy_late(board, sort, original, moves.boards if random.random() < 0.7 else [original.source])
+        if moves.started_requests and random.random() < 0.3:
+            entry, pending = random.choice(moves.started_requests)
+            spec = self._setting.mix.specs[entry.operation]
+            if spec.again and spec.elsewhere:
+                moves.repeat_request(entry, pending, board)
+
+    def request(self, board: str, *, is_steady: bool = False) -> None:
+        mix, moves = self._setting.mix, self._moves
+        if mix.names and moves.request_count < MAX_REQUESTS:
+            self._send_request(board, mix.draw_name(self._random), RESERVED_CLIENTS * is_steady)
+
+    def request_write(self, board: str) -> None:
+        """A read may need no majority, so a siege asks for writes if the load has any."""
+        self._send_request(board, self._random.choice(self._writes or self._setting.mix.names), 0)
+
+    def has_served_write(self, first_index: int) -> bool:
+        """Whether a request like that has succeeded, of the started ones from this index on."""
+        return any(
+            pending.operation.status in ("ok", "mismatch") and (entry.operation in self._writes or not self._writes)
+            for entry, pending in self._moves.started_requests[first_index:]
+        )
+
+    def _send_request(self, board: str, name: str, reserved_count: int) -> None:
+        moves, mix = self._moves, self._setting.mix
+        clients = moves.workload.list_idle_clients()
+        if len(clients) <= reserved_count:
+            return
+        client = self._random.choice(clients)
+        name, key = mix.draw_request(name, moves.workload.describe_client(client, self._random, name))
+        moves.request(client, name, key, mix.choose_board(name, client, board, moves.boards))

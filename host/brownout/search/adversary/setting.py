@@ -1,0 +1,149 @@
+"""Draws the campaign with which an attack begins: few boards, short times, low limits, and one request of each client.
+
+It has no faults. Whatever the user's campaign sets stays as it is. Must not know any particular protocol.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from random import Random
+
+from ...config.campaign.file import Campaign
+from ...config.campaign.planner import progress_needs
+from ...config.campaign.workload import PlannedOperation, WorkloadPlan
+from ...config.faults.kinds import KINDS, LINK_KINDS, POWER_FAULTS
+from ...protocols.registry import HUB, MAJORITY, PROTOCOLS, filter_protocols
+from .. import custom_protocols, rare_conditions
+from ..swarm import ANSWER_TIMEOUT_S, PROBABILISTIC_TIMEOUT_S, short_check_limits
+from .requests import RequestMix
+from .tactics import Means, Tactics
+
+BOARD_COUNTS = (3, 3, 3, 4, 5, 5)
+CLIENT_COUNT = 12
+TICKS_PER_TIMEOUT = 2.5  # more would cost time, as heartbeats mostly come with ticks
+UNKNOWN_TIMEOUTS_MS = (100, 200, 400)  # guesses, for code that does not declare its times
+BUILT_IN_TIMEOUT_MS = 150  # about one failed round of voting, with the timing that it gets here
+MIN_TICK_MS, MAX_TICK_MS = 10, 50
+# For one hop. Two take just over 1 ms, so a fault that begins at the next whole millisecond catches a message that has
+# just been sent. With the odd microsecond, no message arrives at the very moment at which a fault begins.
+LATENCIES_MS = (0.501, 0.501, 2.001)
+QUICK_BOOT = {"boot_ms": 5.0, "connect_ms": 1.25}
+MAX_SIEGE_S = 20.0  # a longer one would cost as much as many seeds
+SIEGE_MARGIN_S = 2.0
+MAX_LONG_CUT_S = 8.0
+
+
+@dataclass(frozen=True)
+class Setting:
+    """campaign: its `duration_s` is only a bound. means: those of the tactics that this campaign allows."""
+
+    campaign: Campaign
+    means: frozenset[Means]
+    message_kinds: frozenset[str]  # those that the adversary may single out
+    timeout_ms: int
+    length_ms: int
+    siege_ms: int  # after so long without progress, the check `majority` has its violation
+    longest_cut_ms: int
+    transit_ms: int  # by then, what a board has sent in one step has arrived
+    mix: RequestMix
+
+
+def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Setting:
+    board_count = min(campaign.boards, random.choice(BOARD_COUNTS))
+    has_learner = campaign.learners > 0 and board_count > min(BOARD_COUNTS) and random.random() < 0.5
+    voter_count = min(campaign.voters, board_count - has_learner)
+    drawn = replace(campaign, voters=voter_count, learners=board_count - voter_count, serial_only=0)
+    drawn, timeout_ms = _with_short_times(drawn, Means.LOW_LIMITS in tactics.means, random)
+
+    length_s = min(campaign.duration_s, tactics.length * timeout_ms / 1e3)
+    siege_s = min(drawn.checks.progress_within_s, MAX_SIEGE_S) + SIEGE_MARGIN_S
+    longest_cut_s = min(campaign.duration_s, MAX_LONG_CUT_S)
+    mix = RequestMix(campaign, random)
+    latency_ms = random.choice(LATENCIES_MS)
+    drawn = replace(
+        drawn,
+        duration_s=length_s + 2 * siege_s + longest_cut_s,
+        faults=(),
+        nemesis=None,
+        as_written=None,
+        sim={"latency_ms": (latency_ms, latency_ms), **QUICK_BOOT, **campaign.sim, "switch_ms": 0.0},
+        workload=_draw_workload(drawn, mix, timeout_ms, random),
+        checks=replace(drawn.checks, operations_at_least=min(1, campaign.checks.operations_at_least)),
+    )
+    transit_ms = round(2 * drawn.sim["latency_ms"][1]) + 1
+    means = tactics.means - _find_forbidden_means(campaign, drawn)
+    # Beside a user's protocol, the built-in ones are only its surroundings.
+    protocols = custom_protocols.own_protocol_names(campaign) or campaign.protocols
+    return Setting(
+        campaign=drawn,
+        means=means,
+        message_kinds=frozenset(kind for name in protocols for kind in PROTOCOLS[name].handled_messages),
+        mix=mix,
+        timeout_ms=timeout_ms,
+        length_ms=round(1000 * length_s),
+        siege_ms=round(1000 * siege_s),
+        longest_cut_ms=round(1000 * longest_cut_s),
+        transit_ms=transit_ms,
+    )
+
+
+def _with_short_times(campaign: Campaign, has_low_limits: bool, random: Random) -> tuple[Campaign, int]:
+    """Returns the campaign with drawn options and timing, and the protocols' longest timeout in milliseconds."""
+    if not custom_protocols.has_own_code(campaign):
+        timing = rare_conditions.quick_timing(campaign)
+        timing |= rare_conditions.smallest_board_limits(campaign, campaign.voters) if has_low_limits else {}
+        hasty = {name: PROTOCOLS[name].hasty for name in campaign.protocols if PROTOCOLS[name].hasty}
+        timing = {**timing, **campaign.timing}
+        checks = short_check_limits(campaign, timing, ())
+        return replace(
+            campaign, timing=timing, options={**hasty, **campaign.options}, checks=checks
+        ), BUILT_IN_TIMEOUT_MS
+
+    options = custom_protocols.draw_protocol_options(
+        campaign, random, time_factor=min(custom_protocols.TIME_FACTORS), has_low_limits=has_low_limits
+    )
+    timeout_ms = custom_protocols.longest_time_ms(campaign, options) or random.choice(UNKNOWN_TIMEOUTS_MS)
+    tick_ms = min(MAX_TICK_MS, max(MIN_TICK_MS, round(timeout_ms / TICKS_PER_TIMEOUT)))
+    timing = {"tick_ms": tick_ms, "resend_ms": 2 * tick_ms, **campaign.timing}
+    options = {name: values for name, values in options.items() if values}
+    return replace(campaign, options=options, timing=timing), max(timeout_ms, 2 * timing["tick_ms"])
+
+
+def _draw_workload(campaign: Campaign, mix: RequestMix, timeout_ms: int, random: Random) -> WorkloadPlan:
+    """Lists one operation for each client. A client's id depends on how many there are, so none can be added later."""
+    original = campaign.workload
+    if not mix.names:
+        return replace(original, is_brief=True)
+    boards = [f"b{number}" for number in range(1, campaign.boards + 1)]
+    times_ms = sorted(random.sample(range(1, max(CLIENT_COUNT + 1, 3 * timeout_ms)), CLIENT_COUNT))
+    operations = []
+    for client, at_ms in enumerate(times_ms, 1):
+        name, key = mix.draw_first_request(client, random)
+        board = mix.choose_board(name, client, random.choice(boards), boards)
+        operations.append(PlannedOperation(at_ms / 1e3, client, name, key, boards=(board,)))
+    is_lucky = filter_protocols(lambda protocol: protocol.chance, campaign.protocols)
+    timeout_s = min(original.operation_timeout_s, max(ANSWER_TIMEOUT_S, 10 * timeout_ms / 1e3))
+    return WorkloadPlan(
+        mix=original.mix,
+        rumours_per_s=0.0,
+        operation_timeout_s=PROBABILISTIC_TIMEOUT_S if is_lucky else timeout_s,
+        operations=tuple(operations),
+        model=original.model,
+        consistency=original.consistency,
+        availability=original.availability,
+        is_brief=True,
+        until_served=True,
+    )
+
+
+def _find_forbidden_means(campaign: Campaign, drawn: Campaign) -> set[Means]:
+    forbidden = set()
+    # A program need not survive a restart unless its campaign cuts power.
+    if campaign.subject.stores_by_itself and not any(KINDS[kind].power_effect for kind in campaign.kinds):
+        forbidden.add(Means.RESTARTS)
+    # A siege asks whether a majority can do without the others. That must be promised, and be of interest to the user.
+    takes_boards_away = not {*LINK_KINDS, *POWER_FAULTS}.isdisjoint(campaign.kinds)
+    is_promised = progress_needs(campaign) in (HUB, MAJORITY) and drawn.checks.progress_within_s <= MAX_SIEGE_S
+    if not (takes_boards_away and is_promised and drawn.voters >= 3 and drawn.workload.operations) or campaign.network:
+        forbidden.add(Means.SIEGES)
+    return forbidden

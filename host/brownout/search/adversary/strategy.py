@@ -1,0 +1,234 @@
+"""Decides when the adversary acts, and on which board. blows.py decides what exactly it does.
+
+For each sort of cue, a seed draws once how it reacts. So one seed always strikes at a new leader, and another never
+does: a bug that needs the same blow twice gets it, and most of what the boards try goes far enough to matter.
+
+Nothing rare happens among boards that are left alone. So the adversary also strikes soon after they have recovered from
+its last strike, which it knows from a request that they serve, or when it has waited for that in vain. A protocol's own
+speed thus sets the pace.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from random import Random
+from typing import Any
+
+from .blows import Blows
+from .cues import RECONNECTED, Action, Cue, CueFinder
+from .moves import Moves
+from .setting import Setting
+from .tactics import Means, Tactics
+
+# Times, in timeouts of the protocol.
+POLL_TIMEOUTS = 0.2
+PATIENCE_TIMEOUTS = 2.5, 4.0  # the range of the time for which it waits for a recovery
+AMBUSH_TIMEOUTS = 0.5  # how long it waits for a chosen board or action, before it strikes anyway
+MAX_SIEGE_PAUSE_MS = 250  # between two requests
+# Factors for the probability of a strike at a cue.
+MESSAGE_WEIGHT = 0.2  # a step that only sends has changed little
+CUT_OFF_WEIGHT = 0.15  # what a board does behind a cut reaches nobody
+FOLLOW_UP_WEIGHT = 0.5  # within a timeout of the last strike, so that not every strike cuts the one before short
+DELAYED_SHARE = 0.25  # of the strikes at cues: they come a few steps later
+MAX_DELAY_STEPS = 4
+
+
+@dataclass(frozen=True)
+class Reaction:
+    """How one seed reacts to one sort of cue: the probability of each move, if the cue is rare."""
+
+    strike: float
+    copy: float
+    request: float
+    habit: int  # seeds the choices of half of the strikes at this cue, which are therefore alike
+
+
+class Adversary:
+    """Acts from its creation, when the campaign begins, until `is_over`. All links are healed by then."""
+
+    def __init__(self, setting: Setting, tactics: Tactics, moves: Moves, random: Random) -> None:
+        self.is_over = False
+        self._setting, self._tactics, self._moves, self._random = setting, tactics, moves, random
+        self._blows = Blows(setting, moves, random)
+        self._cues = CueFinder(setting.means, setting.timeout_ms)
+        self._reactions: dict[tuple[Action, bool], Reaction] = {}
+        self._end_ms = setting.length_ms
+        self._long_cut_from_ms = math.inf
+        if Means.LONG_CUT in setting.means:
+            self._long_cut_from_ms = random.uniform(0.1, 0.9) * setting.length_ms
+        self._is_waiting = False  # for the end of a siege or a long cut, which no strike may disturb
+
+        # What has happened since the last strike, and where the next is to come.
+        self._round = 0  # counts the strikes; a timer of an earlier round does nothing
+        self._last_strike_ms = 0
+        self._sent_counts = Counter[str]()  # by board: the messages of those steps that changed its state
+        self._fuses: dict[str, tuple[int, Reaction]] = {}  # board -> how many of its steps are to pass first
+        self._victim: str | None = None
+        self._awaited_action: Action | None = None
+
+        self._begin_round()
+        if setting.mix.names:
+            self._schedule_steady_request()
+        moves.call_at(self._end_ms, self._end_if_due)
+
+    def _end_if_due(self) -> None:
+        if not self._is_waiting and self._moves.next_ms > self._end_ms:
+            self._moves.heal()
+            self.is_over = True
+
+    def _call_after(self, timeouts: float, function: Callable[..., None], *arguments: Any) -> None:
+        """Calls the function later, unless the adversary has struck again or finished by then."""
+        current_round = self._round
+
+        def call_if_current() -> None:
+            if current_round == self._round and not self.is_over:
+                function(*arguments)
+
+        self._moves.call_at(self._moves.next_ms + round(timeouts * self._setting.timeout_ms), call_if_current)
+
+    # Cues.
+
+    def on_step(self, board: str, actions: Sequence[Action]) -> None:
+        cue = None if self.is_over else self._cues.find_cue(board, actions, self._moves.next_ms)
+        if cue is None or self._is_waiting:
+            return
+        reaction, draw = self._find_reaction(cue), self._random.random
+        sent_count = sum(means is Means.MESSAGE_CUES for means, _what in actions)
+        has_reconnected = RECONNECTED in actions
+        has_changed = len(actions) > sent_count + has_reconnected
+        if has_changed:
+            self._sent_counts[board] += sent_count
+
+        if board in self._fuses:
+            self._burn_fuse(board, actions)
+        elif self._awaited_action in actions or (board == self._victim and has_changed):
+            self._strike(board, actions, reaction)
+        elif reaction.strike and draw() < reaction.strike * self._weigh_cue(board, cue, has_changed):
+            if draw() < DELAYED_SHARE:
+                self._fuses[board] = self._random.randrange(MAX_DELAY_STEPS), reaction
+            else:
+                self._strike(board, actions, reaction)
+
+        weight = cue.rarity**2 * (1 if has_changed or has_reconnected else MESSAGE_WEIGHT)
+        if reaction.copy and draw() < reaction.copy * weight:
+            self._blows.copy_old_messages(board)
+        if (reaction.request and draw() < reaction.request * weight) or (
+            has_reconnected and self._blows.uses(Means.REQUESTS, 0.5)
+        ):
+            self._blows.request(board)
+
+    def _weigh_cue(self, board: str, cue: Cue, has_changed: bool) -> float:
+        weight = max(cue.rarity**2, self._tactics.frenzy) if has_changed else MESSAGE_WEIGHT * cue.rarity**3
+        if self._blows.is_cut_off(board):
+            weight *= CUT_OFF_WEIGHT
+        if self._moves.next_ms - self._last_strike_ms < self._setting.timeout_ms:
+            weight *= FOLLOW_UP_WEIGHT
+        return weight
+
+    def _burn_fuse(self, board: str, actions: Sequence[Action]) -> None:
+        step_count, reaction = self._fuses.pop(board)
+        if step_count:
+            self._fuses[board] = step_count - 1, reaction
+        else:
+            self._strike(board, actions, reaction)
+
+    def _find_reaction(self, cue: Cue) -> Reaction:
+        sort = cue.action, cue.is_first
+        if sort not in self._reactions:
+            self._reactions[sort] = self._draw_reaction()
+        return self._reactions[sort]
+
+    def _draw_reaction(self) -> Reaction:
+        random = self._random
+        return Reaction(
+            strike=random.choice((0.3, 0.6, 1.0)) * (random.random() < self._tactics.cue_share),
+            copy=random.choice((0.5, 1.0)) * self._blows.uses(Means.LATE_COPIES, 0.4),
+            request=random.choice((0.5, 1.0)) * self._blows.uses(Means.REQUESTS, 0.3),
+            habit=random.getrandbits(32),
+        )
+
+    # Rounds: a strike, and the wait for the boards to recover.
+
+    def _strike(self, board: str, actions: Sequence[Action], reaction: Reaction) -> None:
+        habit = Random(reaction.habit) if self._random.random() < 0.5 else self._random
+        self._last_strike_ms = self._moves.next_ms
+        self._begin_round()
+        if self._moves.next_ms < self._long_cut_from_ms:
+            self._blows.strike(board, actions, habit)
+            return
+        # Some timeouts are long and not declared, such as one after which a record is forgotten.
+        for_ms = round(self._random.uniform(0.2, 1.0) * self._setting.longest_cut_ms)
+        self._blows.cut_links(board, actions, habit, for_ms)
+        self._long_cut_from_ms = math.inf
+        self._end_ms += for_ms
+        self._wait()
+        self._call_after(for_ms / self._setting.timeout_ms, self._resume)
+
+    def _begin_round(self) -> None:
+        self._round += 1
+        self._sent_counts.clear()
+        self._victim = self._awaited_action = None
+        deadline_ms = self._moves.next_ms + round(self._random.uniform(*PATIENCE_TIMEOUTS) * self._setting.timeout_ms)
+        # Answers that are on their way by now say nothing about this strike, so the count is taken a little later.
+        self._call_after(POLL_TIMEOUTS, lambda: self._await_recovery(deadline_ms, self._moves.served_count))
+
+    def _await_recovery(self, deadline_ms: int, served_count: int) -> None:
+        if self._moves.served_count > served_count:
+            self._call_after(POLL_TIMEOUTS + self._random.random() * self._tactics.respite, self._lay_ambush, True)
+        elif self._moves.next_ms < deadline_ms:
+            self._call_after(POLL_TIMEOUTS, self._await_recovery, deadline_ms, served_count)
+        elif majority := self._blows.lay_siege():
+            self._wait()
+            self._watch_siege(majority, self._moves.next_ms, len(self._moves.started_requests))
+        else:
+            self._lay_ambush(False)
+
+    def _lay_ambush(self, has_recovered: bool) -> None:
+        """The strike is to come at the next step of the busiest board, or at the next action of a random sort."""
+        busiest = [
+            board
+            for board, _count in self._sent_counts.most_common()
+            if has_recovered or not self._blows.is_cut_off(board)
+        ]
+        if busiest and self._blows.uses(Means.BUSIEST, 0.8):
+            self._victim = busiest[0]
+        elif self._cues.known_actions:
+            self._awaited_action = self._random.choice(list(self._cues.known_actions))
+        fallback = self._victim or self._random.choice(self._moves.boards)
+        self._call_after(AMBUSH_TIMEOUTS, self._strike, fallback, (), self._draw_reaction())
+
+    def _wait(self) -> None:
+        self._round += 1
+        self._is_waiting = True
+
+    def _resume(self) -> None:
+        self._is_waiting = False
+        self._lay_ambush(True)
+        self._moves.call_at(self._end_ms, self._end_if_due)
+
+    def _watch_siege(self, majority: Sequence[str], from_ms: int, first_index: int) -> None:
+        """Keeps a minority away until the others have served a write. If they never do, the run ends with a stall."""
+        waited_ms = self._moves.next_ms - from_ms
+        if self._blows.has_served_write(first_index) or waited_ms >= self._setting.siege_ms:
+            self._resume()
+            return
+        self._blows.request_write(self._random.choice(majority))
+        # The longer it takes, the less often it asks, or all clients would be waiting.
+        timeouts = 0.5 + min(waited_ms / 4, MAX_SIEGE_PAUSE_MS) / self._setting.timeout_ms
+        self._call_after(timeouts, self._watch_siege, majority, from_ms, first_index)
+
+    # The steady load.
+
+    def _schedule_steady_request(self) -> None:
+        pause_ms = round(self._random.expovariate(self._tactics.load) * self._setting.timeout_ms)
+        self._moves.call_at(self._moves.next_ms + pause_ms, self._make_steady_request)
+
+    def _make_steady_request(self) -> None:
+        if self.is_over:
+            return
+        if not self._is_waiting:
+            self._blows.request(self._random.choice(self._moves.boards), is_steady=True)
+        self._schedule_steady_request()
