@@ -75,6 +75,8 @@ def shrink(
     Removes faults, client requests and boards, and shortens the run, as long as a check that RUN failed still fails in
     the simulator. If the run recorded its firmware, that firmware is used.
 
+    If a simulated run fails only with its exact timing, the result has a table `[chance]` that fixes the seed.
+
     Of a long run, on any rig, it first tries the minute before the violation, and wider stretches only if that minute
     does not fail by itself.
 
@@ -191,6 +193,8 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     console.print(f"from      {_format_campaign_size(result.before)}{window}")
     console.print(f"to        {_format_campaign_size(result.after)}, {result.campaign.duration_s:g} s ({result.ended})")
     console.print(f"violates  {result.check}, in {100 * result.rate:.0f}% of simulated runs")
+    if result.campaign.chance:
+        console.print("          it needs exact timing, which its [chance] fixes in the simulator only")
     if violation_flags:
         console.print(
             f"          and in {sum(violation_flags)} of {format_count(len(violation_flags), 'run')} on {rig}"

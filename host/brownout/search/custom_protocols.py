@@ -1,6 +1,7 @@
 """Draws the options of user-written protocols for a search, and estimates how much time they need.
 
-Values that the campaign sets are kept, since a protocol may guarantee nothing with other timings. Must not know any particular protocol.
+Values that the campaign sets are kept, since a protocol may guarantee nothing with other timings. Must not know any
+particular protocol.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -107,11 +107,41 @@ def make_explicit_campaign(
         faults=faults,
         names=tuple(board.name for board in run_plan.boards),
         # A shrunk campaign may keep a single operation, or none, and has to be valid once the bug is mended.
-        checks=replace(CheckLimits(**run_plan.checks), operations_at_least=0),
+        checks=replace(CheckLimits(**run_plan.checks), operations_at_least=0, allow_idle_faults=True),
         **{name: getattr(run_plan, name) for name in COPIED_FIELDS},
     )
     # A bench's boards may have any names, while the simulator's are b1, b2 and so on.
     return replace(rename_boards(campaign, [f"b{number}" for number in range(1, campaign.boards + 1)]), names=())
+
+
+def make_exact_campaign(run: FailedRun, run_plan: Plan) -> Campaign:
+    """Converts a simulated run into a campaign that repeats it exactly: its [chance] has the run's seed and noise.
+
+    The load stays as it was, scripted or random.
+    """
+    explicit = make_explicit_campaign(run, run_plan)
+    faults = [
+        part
+        for planned, spec in zip(run_plan.faults, explicit.faults, strict=True)
+        for part in (_to_one_way_faults(planned, spec) if spec.shape else [spec])
+    ]
+    noise = {name: value for name, value in asdict(run.noise).items() if value and not run.noise.is_disabled}
+    return replace(
+        explicit,
+        duration_s=run_plan.duration_s,
+        timing=run_plan.timing,
+        workload=WorkloadPlan.from_json(run_plan.workload),
+        faults=tuple(faults),
+        chance={"seed": run_plan.seed, **noise},
+    )
+
+
+def _to_one_way_faults(planned: PlannedFault, spec: FaultSpec) -> list[FaultSpec]:
+    """A split with a shape would be drawn anew, so its links are cut one by one."""
+    return [
+        replace(spec, kind="one_way", shape=None, parameters={"from": tuple(sources), "to": tuple(targets)})
+        for sources, targets in planned.parameters["cuts"]
+    ]
 
 
 def _to_planned_operations(

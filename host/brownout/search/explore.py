@@ -2,8 +2,9 @@
 
     explore_seeds(campaign, range(1, 1001))  ->  ExplorationResult
 
-A worker draws a run (swarm.py), simulates and checks it, and returns a summary without the history. The same campaign
-and seed give the same run anywhere, so a violation can be reproduced from its seed. Must not print or write files.
+A worker lets an adversary attack the boards (adversary/) or draws a run with a theme (swarm.py), checks that run, and
+returns a summary without the history. The same campaign and seed give the same run anywhere, so a violation can be
+reproduced from its seed. Must not print or write files.
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from random import Random
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import slow_down_campaign, substitute_unsupported_faults
@@ -31,14 +33,18 @@ from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
 from ..protocols.programs.lines import HANG_MESSAGE
 from ..protocols.registry import single_board_config, user_code_location
+from .adversary.attack import Attack
 from .coverage import coverage_states
+from .custom_protocols import has_own_code
 from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .swarm import SwarmRun, draw_swarm_run
+from .themes import ADVERSARY_THEME, choose_theme
 from .workers import start_workers
 
 SEEDS_PER_TASK = 1  # seeds per task: sending a task is cheap, and small ones let a search stop soon
 POLL_S = 0.5
+THEME_PERIOD = 5  # with a user's code, one seed in so many has a theme in place of the adversary
 
 
 @dataclass(frozen=True)
@@ -113,9 +119,35 @@ class ExplorationResult:
             self.checks_unknown.update(result.unknown)
 
 
+def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
+    """Decides between the adversary and a theme, and draws what that needs.
+
+    A user's code gets the adversary in most seeds. The others keep the campaign's own kinds of fault, and odd clients.
+    """
+    campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={})
+    load_code_of(campaign)
+    can_attack = rig.place.imports_firmware and campaign.boards > 1
+    if can_attack and has_own_code(campaign):
+        turn, remainder = divmod(seed, THEME_PERIOD)
+        return Attack(campaign, rig, seed) if remainder else _draw_themed_run(rig, campaign, turn)
+    if can_attack and choose_theme(campaign, seed, Random(seed)).name == ADVERSARY_THEME:
+        return Attack(campaign, rig, seed)
+    return _draw_themed_run(rig, campaign, seed)
+
+
 def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
-    """Draws this seed's run, slowed down to the pace of the rig's boards."""
-    run = draw_swarm_run(substitute_unsupported_faults(campaign, rig, []), seed)
+    """Returns this seed's run as a campaign. What an adversary does is known only once it has been simulated."""
+    drawn = draw_seed(campaign, rig, seed)
+    if isinstance(drawn, SwarmRun):
+        return drawn
+    with suppress(RigError):  # boards that do not start fail in the same way when the campaign is run
+        drawn.run()
+    return SwarmRun(drawn.campaign, NetworkNoise(), drawn.campaign.duration_s)
+
+
+def _draw_themed_run(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
+    """Draws a run, slowed down to the pace of the rig's boards."""
+    run = draw_swarm_run(campaign, seed)
     if any(model.platform == "rp2" for model in rig.board_models):
         run = replace(run, campaign=_limit_to_pace_of(campaign, run.campaign))
     _reason, slowdown = rig.pace
@@ -156,10 +188,10 @@ def plan_seed(campaign: Campaign, rig: Rig, seed: int) -> tuple[Plan, NetworkNoi
 def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     """Simulates and checks one seed. An error in Brownout itself becomes a verdict, so that other seeds continue."""
     started_s = time.process_time()
-    run_plan, noise = plan_seed(campaign, rig, seed)
     try:
-        with watch_limits(run_plan.protocols) as limits:
-            simulated = simulate(run_plan, rig, weather=noise, traced=False)
+        drawn = draw_seed(campaign, rig, seed)
+        with watch_limits(campaign.protocols) as limits:
+            simulated = _simulate_drawn_run(drawn, rig, seed)
         reached_states = coverage_states(simulated.history)
     except UsageError:
         raise
@@ -187,8 +219,19 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         "faults" in inconclusive_checks,
         _effective_fault_kinds(simulated),
         reached_states,
-        limits if run_plan.subject.runs_in_this_process and run_plan.rung != "chip" else {},
+        limits if campaign.subject.runs_in_this_process and rig.rung != "chip" else {},
     )
+
+
+def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simulated:
+    if isinstance(drawn, SwarmRun):
+        return simulate(plan(drawn.campaign, rig, seed), rig, weather=drawn.noise, traced=False)
+    simulated = drawn.run()
+    # A violation counts only if the record shows it too, since that is what the user can run again and shrink.
+    has_hang = any(HANG_MESSAGE in check.detail for check in simulated.found)  # a second wait would take seconds
+    if simulated.verdict == "invalid" and not has_hang:
+        return simulate(plan(drawn.campaign, rig, seed), rig, traced=False)
+    return simulated
 
 
 def _effective_fault_kinds(simulated: Simulated) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -41,6 +42,8 @@ class FailureOracle:
     seeds: list[int]
     required_failures: int = 1
     simulation_count: int = 0
+    call_count: int = 0  # the calls that the simulator has made for them, which measure their work
+    needs_examination: bool = True
     deadline_s: float | None = None
     on_smallest: Callable[[Campaign], None] = lambda _campaign: None
     on_simulation: Callable[[int], None] = lambda _count: None
@@ -84,6 +87,21 @@ class FailureOracle:
         if self._verdict_cache[key]:
             self.record_smallest(campaign)
         return self._verdict_cache[key]
+
+    @contextmanager
+    def trying_once(self) -> Iterator[None]:
+        """For campaigns with [chance], whose runs are all the same: one try, on the simulator's own boards."""
+        settings = self.seeds, self.required_failures, self._first_attempt
+        self.seeds, self.required_failures, self._first_attempt = self.seeds[:1], 1, 0
+        try:
+            yield
+        finally:
+            self.seeds, self.required_failures, self._first_attempt = settings
+
+    def skip_examination_if_needless(self, campaign: Campaign) -> None:
+        """Leaves the closing examination out of later tries, if this campaign fails without it."""
+        self.needs_examination = False
+        self.needs_examination = not any(self.simulate_each_seed(campaign, 1))
 
     def record_smallest(self, campaign: Campaign) -> None:
         if campaign is not self.smallest:
@@ -155,11 +173,12 @@ class FailureOracle:
                 plan(campaign, rig, seed),
                 rig,
                 traced=False,
-                examined=self.check not in UNEXAMINED_CHECKS,
+                examined=self.needs_examination and self.check not in UNEXAMINED_CHECKS,
                 progress=self.abort_at_time_limit,
             )
         except (RigError, UsageError):
             return False
+        self.call_count += simulated.calls
         return self.check in violated_checks(simulated)
 
 

@@ -5,7 +5,7 @@ Times are seconds into the run, and a pattern lasts until `faulty_s`. Pure; uses
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from random import Random
 from typing import Any
@@ -24,8 +24,6 @@ MAX_CUT_OPERATION = 8  # for `cut_mid_write`: the highest `operation` and, below
 MAX_CUT_BYTE = 160
 MAX_TRAP_EFFECTS = 30  # for `trap`: how many stores or sends may precede the power cut
 MID_WRITE_PROBABILITY = 0.6
-
-MessageFilter = Mapping[str, Any]  # the parameters with which a fault matches messages
 
 
 def _make_fault(kind: str, at_s: float, for_s: float, *boards: str, **parameters: Any) -> FaultSpec:
@@ -66,18 +64,6 @@ def absence_faults(
     return faults
 
 
-def split_faults(board_names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
-    """Repeatedly splits a few boards from the others, for long enough that both sides keep working."""
-    at_s, faults = 0.3, []
-    while at_s < faulty_s - 0.5:
-        for_s = min(random.uniform(0.5, 1.5), faulty_s - at_s)
-        faults.append(
-            make_split(board_names, at_s, for_s, random.sample(board_names, random.randint(1, len(board_names) // 2)))
-        )
-        at_s += for_s + random.uniform(0.1, 0.5)
-    return faults
-
-
 def make_split(board_names: Sequence[str], at_s: float, for_s: float, minority: Sequence[str]) -> FaultSpec:
     groups = (tuple(minority), tuple(name for name in board_names if name not in minority))
     return FaultSpec("victim", "split", round(at_s, 3), round(for_s, 3), groups=groups)
@@ -89,25 +75,6 @@ def make_one_way(board_names: Sequence[str], at_s: float, for_s: float, few: Seq
     return _make_fault(
         "one_way", at_s, for_s, **dict(zip(("from", "to"), ends if is_deaf else ends[::-1], strict=True))
     )
-
-
-def late_store_faults(board_names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
-    """Lets the majority run alone until one of its boards loses power, then joins that board to the minority.
-
-    In the new majority only that board knows what the old one acknowledged, and only if it had stored it.
-    """
-    minority, at_s = random.sample(board_names, (len(board_names) - 1) // 2), 0.2
-    faults: list[FaultSpec] = []
-    while at_s < faulty_s - 0.3:
-        # Short, since clients on the minority side block, and soon all do. Later splits allow for a board's boot.
-        for_s = round(random.uniform(0.35, 0.55) + (BOOT_DURATION_S if faults else 0.0), 3)
-        majority = [name for name in board_names if name not in minority]
-        moved_board = random.choice(majority)
-        faults.append(make_split(board_names, at_s, for_s, minority))
-        faults.append(_make_fault("cut", at_s + for_s - 0.2, CUT_DURATION_S, moved_board))
-        minority = [name for name in majority if name != moved_board]
-        at_s += for_s + 0.02
-    return faults[:-1]  # drop the last cut, which no split follows
 
 
 def restart_faults(board_names: Sequence[str], faulty_s: float, random: Random) -> list[FaultSpec]:
@@ -196,22 +163,3 @@ def outlive_source(laggard: str, source: str, others: Sequence[str], at_s: float
             (laggard, source), at_s + FIRST_CONTACT_S - 0.02, until_s - at_s - FIRST_CONTACT_S, [laggard], True
         ),
     ]
-
-
-def late_message_faults(
-    board_names: Sequence[str], faulty_s: float, random: Random, filters: Sequence[MessageFilter]
-) -> list[FaultSpec]:
-    """Holds back messages of one sort until their sender or receiver has restarted."""
-    at_s, faults = 0.2, []
-    while at_s < faulty_s - BOOT_DURATION_S:
-        board, direction, message_filter = (
-            random.choice(board_names),
-            random.choice(("from", "to")),
-            random.choice(filters),
-        )
-        cut_at_s = at_s + random.uniform(0.05, 0.3)
-        until_s = cut_at_s + BOOT_DURATION_S + random.uniform(0.05, 0.5)
-        faults.append(_make_fault("hold", at_s, until_s - at_s, **message_filter, **{direction: (board,)}))
-        faults.append(_make_fault("cut", cut_at_s, CUT_DURATION_S, board))
-        at_s = until_s + random.uniform(0.0, 0.3)
-    return _clip_faults(faulty_s, faults)

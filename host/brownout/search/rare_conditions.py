@@ -13,7 +13,7 @@ from random import Random
 
 from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.workload import WorkloadPlan
-from ..config.faults.kinds import BYZANTINE_KINDS, POWER_FAULTS
+from ..config.faults.kinds import BYZANTINE_KINDS
 from ..execution.clients import GOSSIP_KEY_COUNT
 from ..labs.simulated.flash import BLOCK_BYTES, DEFAULT_BLOCK_COUNT
 from ..protocols.operations import random_voter
@@ -32,7 +32,6 @@ from .themes import (
     DRAIN_THEME,
     HAND_OVER_OPERATION,
     JOURNAL_THEME,
-    LATE_MESSAGES_THEME,
     LOAD_THEMES,
     MERGES_THEME,
     MIXED_THEME,
@@ -42,7 +41,6 @@ from .themes import (
     REFUTATION_THEME,
     RUMOURS_THEME,
     SESSIONS_THEME,
-    SPLIT_SIDES_THEME,
     STATE_COPIES_THEME,
     TORN_STEPS_THEME,
     applicable_themes,
@@ -69,7 +67,6 @@ AGGRESSIVE_TIMING = {  # rounds as short as the links allow, so that one height 
     "timeout_step_ms": 10,
     "resend_ms": 15,
 }
-FAST_ELECTION_TIMING = {"tick_ms": 10, "resend_ms": 50}  # lets a user's protocol elect and answer within a short split
 RESEND_MS = 50  # for boards that resend everything each time
 SLOW_TICK_MS = 100  # so that a decision has many commands
 EQUIVOCATE_FAULT = "equivocate"
@@ -132,16 +129,14 @@ def draw_rare_conditions(
     """Draws the theme's conditions. campaign: the original. run_campaign: what the seed has drawn so far."""
     if theme in OCCASIONAL_FAULTY_S:
         return _draw_occasional_conditions(run_campaign, faulty_s, theme, "wipe" in campaign.kinds, random)
-    target_protocol = random.choice([name for name in campaign.protocols if PROTOCOLS[name].handled_messages])
-    load_theme = _choose_load_theme(campaign, theme, target_protocol, random)
+    # Only so that seeds keep their runs: docs/internals/mutants.md names the seed that finds each known bug.
+    random.choice([name for name in campaign.protocols if PROTOCOLS[name].handled_messages])
+    load_theme = _choose_load_theme(campaign, theme, random)
     workload = _theme_workload(run_campaign.workload, load_theme, campaign.protocols, faulty_s, random)
     workload = _add_operator_requests(workload, load_theme, campaign.protocols, random)
     timing = _draw_board_limits(campaign, run_campaign.voters, theme, random)
     board_names = [f"b{number}" for number in range(1, run_campaign.boards + 1)]
-    if theme == SPLIT_SIDES_THEME:
-        splits = _draw_short_splits(campaign, board_names, faulty_s, random)
-        return RareConditions(workload, {**timing, **FAST_ELECTION_TIMING}, faults=splits)
-    faults = _theme_faults(board_names, faulty_s, theme, _list_message_filters(campaign, target_protocol), random)
+    faults = _theme_faults(board_names, faulty_s, theme, random)
     if faults:
         timing |= _recovery_timing(campaign, theme, load_theme)
     conditions = RareConditions(workload, timing, faults=tuple(faults))
@@ -160,31 +155,11 @@ def draw_rare_conditions(
     return conditions
 
 
-def _choose_load_theme(campaign: Campaign, theme: str, target_protocol: str, random: Random) -> str:
+def _choose_load_theme(campaign: Campaign, theme: str, random: Random) -> str:
     """Some themes have only faults, and borrow the load of another theme."""
     if theme in (TORN_STEPS_THEME, MERGES_THEME):
         return random.choice([name for name in applicable_themes(campaign) if name in LOAD_THEMES])
-    if theme != LATE_MESSAGES_THEME:
-        return theme
-    if supports_hand_over(PROTOCOLS[target_protocol]):
-        return OPERATORS_THEME
-    return RUMOURS_THEME if target_protocol == "gossip" else MIXED_THEME
-
-
-def _draw_short_splits(
-    campaign: Campaign, board_names: Sequence[str], faulty_s: float, random: Random
-) -> tuple[FaultSpec, ...]:
-    # Only a program can store too late; Brownout's boards store everything before they send.
-    can_store_late = campaign.subject.stores_by_itself and POWER_FAULTS & set(campaign.kinds)
-    pattern = fault_patterns.late_store_faults if can_store_late else fault_patterns.split_faults
-    return tuple(pattern(board_names, faulty_s, random))
-
-
-def _list_message_filters(campaign: Campaign, protocol: str) -> list[fault_patterns.MessageFilter]:
-    """One filter for each kind of message of the protocol, and for each body that the campaign's faults match."""
-    by_kind = [{"kinds": (kind,)} for kind in PROTOCOLS[protocol].handled_messages]
-    by_body = [{"body": fault.parameters["body"]} for fault in campaign.faults if "body" in fault.parameters]
-    return [*by_kind, *by_body]
+    return theme
 
 
 def _recovery_timing(campaign: Campaign, theme: str, load_theme: str) -> dict[str, int]:
@@ -230,16 +205,7 @@ FAULT_PATTERNS: Mapping[str, Callable[[Sequence[str], float, Random], list[Fault
 }
 
 
-def _theme_faults(
-    board_names: Sequence[str],
-    faulty_s: float,
-    theme: str,
-    filters: Sequence[fault_patterns.MessageFilter],
-    random: Random,
-) -> list[FaultSpec]:
-    """Returns the theme's faults. filters: the sorts of messages that it may hold back."""
-    if theme == LATE_MESSAGES_THEME:
-        return fault_patterns.late_message_faults(board_names, faulty_s, random, filters)
+def _theme_faults(board_names: Sequence[str], faulty_s: float, theme: str, random: Random) -> list[FaultSpec]:
     if theme in FAULT_PATTERNS:
         return FAULT_PATTERNS[theme](board_names, faulty_s, random)
     if theme == RUMOURS_THEME or (theme in ABSENCE_PROBABILITIES and random.random() < ABSENCE_PROBABILITIES[theme]):
@@ -379,8 +345,6 @@ def _theme_workload(
     # a dispute needs something for boards to disagree on
     if theme == DISPUTES_THEME and not _high_traffic_protocols(protocols):
         return replace(workload, clients=9, operations_per_s=20.0)
-    if theme == SPLIT_SIDES_THEME:  # many clients, since those on the minority side block
-        return replace(workload, clients=15, operations_per_s=60.0, keys=min(workload.keys, 2), odd=0.0)
     if theme == DRAIN_THEME:
         theme_rate_per_s = max(OPERATIONS_PER_S, workload.operations_per_s)
         return replace(

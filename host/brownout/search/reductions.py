@@ -49,13 +49,18 @@ def truncate_campaign(campaign: Campaign, duration_s: float) -> Campaign:
     duration_s = round(max(MIN_DURATION_S, min(duration_s, campaign.duration_s)), 3)
     faults = []
     for fault in campaign.faults:
-        if fault.at_s + 0.05 <= duration_s:
+        if fault.at_s + 0.05 <= duration_s and find_effect_time_s(fault) <= duration_s:
             for_s = round(min(fault.for_s, duration_s - fault.at_s), 3)
             faults.append(replace(fault, for_s=for_s))
     operations = [operation for operation in campaign.workload.operations if operation.at_s <= duration_s]
-    if not operations:
+    if campaign.workload.operations and not operations:  # it would get a random load
         return campaign
     return replace(campaign.doing(operations), duration_s=duration_s, faults=tuple(faults))
+
+
+def find_effect_time_s(fault: FaultSpec) -> float:
+    """When a fault begins to change the run. Late copies do so only when they arrive."""
+    return fault.at_s + int(fault.parameters.get("late_ms", 0)) / 1000
 
 
 def shift_events_earlier(campaign: Campaign, by_s: float) -> Campaign:

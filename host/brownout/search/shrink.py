@@ -3,55 +3,38 @@
 Uses delta debugging over faults, messages, operations, boards and times. The run is first made explicit: operations are
 listed, boards are named, and random noise becomes a drop, hold or duplicate for each affected message. A smaller
 campaign is tried with several seeds and on slower boards too, so that the failure is due to its events and not to
-chance. A long run is first cut down to the minute before its violation (windows.py). Must not write files.
+chance. A long run is first cut down to the minute before its violation (windows.py).
+
+If a simulated run fails only with its exact timing, its record is shrunk instead, with its seed fixed
+(record_shrinker.py). So every simulated failure shrinks, and the result always fails. Must not write files.
 """
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
+from itertools import takewhile
 
-from ..config.campaign.file import Campaign, CheckLimits, FaultSpec
+from ..config.campaign.file import Campaign
 from ..config.campaign.plan_file import read_plan
-from ..config.campaign.planner import Plan
-from ..config.campaign.workload import PlannedOperation
+from ..config.campaign.planner import Plan, plan
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
 from ..labs.simulated import require_sim_spec
 from ..labs.simulated.runs import Simulated, simulate
 from ..util.plurals import format_count
-from .ddmin import minimal_failing_subset
-from .explicit import FailedRun, make_explicit_campaign, noise_to_faults
+from .explicit import FailedRun, make_exact_campaign, make_explicit_campaign, noise_to_faults
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
-from .reductions import (
-    hurry_campaign,
-    remove_board,
-    replace_faults_with_repeats,
-    shift_events_earlier,
-    shorter_faults,
-    simpler_faults,
-    stretch_campaign,
-    truncate_campaign,
-    try_dropping_one_fault,
-)
+from .record_shrinker import RecordShrinker
+from .shrinker import CampaignShrinker as CampaignShrinker
+from .shrinker import campaign_size as campaign_size
 from .windows import Window, cut_window, iter_windows
 
-STRETCH_FACTORS = (8.0, 4.0, 2.0)  # factors to try for slowing down the result, for boards slower than the simulator's
-MAX_STRETCHED_S = 5.0
-MIN_LONG_CAMPAIGN_S = (
-    30.0  # the time of such a campaign is shortened before anything else, since each try takes as long
-)
-HURRY_FACTORS = (1 / 16, 1 / 4, 1 / 2)
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
-READABLE_FAULT_COUNT = 3  # this many are easy to read; with more, `try_dropping_one_fault` is tried too
+FIXED_SEED_COUNT = 10  # how many seeds are tried for [chance]
 ROOT_CAUSE_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
-SHORT_CHECK_LIMITS = CheckLimits(1.0, 1.0, 0)
 EXPLICIT_VARIANTS = ((False, False), (True, False), (True, True))  # (include_after_heal, spread_clients), in order
-# These are judged at the end of a run.
-END_OF_RUN_CHECKS = ("liveness", "gossip", "membership", "durability", "linearizability", "answers", "examination")
 
 
 @dataclass(frozen=True)
@@ -67,10 +50,6 @@ class ShrinkResult:
     after: dict[str, int]
     ended: str  # smallest | time limit
     window_s: Window | None = None  # the stretch of a long run with which shrinking began
-
-
-def campaign_size(campaign: Campaign) -> dict[str, int]:
-    return {"boards": campaign.boards, "faults": len(campaign.faults), "operations": len(campaign.workload.operations)}
 
 
 def shrink_run(
@@ -101,16 +80,23 @@ def shrink_run(
         on_simulation=on_simulation,
     )
     oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
-    campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
-        _first_failing_campaign(run, run_plan, rig, oracle, progress),
-        None,
-    )
-    oracle.record_smallest(campaign)
-    oracle.increase_required_failures(campaign)
-    CampaignShrinker(oracle, campaign, progress).run()
-    smallest = oracle.smallest or campaign
+    # What an adversary has recorded needs its exact timing. Other runs often fail with any, which is worth more.
+    is_record = run_plan.rung == "sim" and run_plan.workload.get("until_served")
+    campaign, window = None, None
+    if not is_record:
+        campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
+            _first_failing_campaign(run, run_plan, rig, oracle, progress),
+            None,
+        )
+    if campaign is None:
+        campaign = _shrink_exact_record(run, run_plan, oracle, progress)
+    else:
+        oracle.record_smallest(campaign)
+        oracle.increase_required_failures(campaign)
+        CampaignShrinker(oracle, campaign, progress).run()
     end_reason = "time limit" if oracle.is_out_of_time else "smallest"
-    failure_rate = oracle.failure_rate(smallest)
+    smallest, failure_rate = _settle_chance(oracle, oracle.smallest or campaign)
+    oracle.record_smallest(smallest)
     elapsed_s = time.monotonic() - started_s
     return ShrinkResult(
         smallest,
@@ -131,7 +117,11 @@ def _choose_check(run: FailedRun, check: str | None) -> str:
         if check not in run.violated_checks:
             raise UsageError(f"--check: the run did not violate {check!r}; allowed: {', '.join(run.violated_checks)}")
         return check
-    return next((name for name in ROOT_CAUSE_CHECKS if name in run.violated_checks), run.violated_checks[0])
+    # A storm or a stall often follows from damage that another check shows.
+    return next(
+        (name for name in ROOT_CAUSE_CHECKS if name in run.violated_checks),
+        min(run.violated_checks, key=lambda name: name == "liveness" and "storm" in run.history.manifest),
+    )
 
 
 def _iter_explicit_campaigns(run: FailedRun, run_plan: Plan) -> Iterator[Campaign]:
@@ -165,8 +155,8 @@ def _find_failing_window(
 
 def _first_failing_campaign(
     run: FailedRun, run_plan: Plan, rig: Rig, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
-) -> Campaign:
-    """Returns an explicit campaign without network noise that violates the check.
+) -> Campaign | None:
+    """Returns an explicit campaign without network noise that violates the check; None if there is none.
 
     If the plain campaign does not fail, the operations after the last heal are added, since some runs fail only then.
     If that is not enough, they are spread over many clients, so that a missing answer delays few of them.
@@ -187,9 +177,64 @@ def _first_failing_campaign(
         )
     if failing_campaign is None and oracle.is_out_of_time:
         raise _time_limit_error(oracle, run_plan)
-    if failing_campaign is None:
-        raise _not_reproduced_error(oracle, run_plan)
     return failing_campaign
+
+
+def _shrink_exact_record(
+    run: FailedRun, run_plan: Plan, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
+) -> Campaign:
+    """Shrinks the run as it was, with its own seed. Returns the campaign with which that began."""
+    if run_plan.rung != "sim":
+        raise _not_reproduced_error(oracle, run_plan)
+    exact = make_exact_campaign(run, run_plan)
+    progress("the run's exact record", campaign_size(exact))
+    with oracle.trying_once():
+        # The bits that a fault of the flash flips are drawn anew, so such a run may need another seed.
+        campaign = _fix_failing_seed(oracle, exact, run_plan.seed)
+        if campaign is None:
+            raise (_time_limit_error if oracle.is_out_of_time else _not_reproduced_error)(oracle, run_plan)
+        oracle.skip_examination_if_needless(campaign)
+        shrinker = RecordShrinker(oracle, campaign, progress)
+        shrinker.run()
+        if not campaign.workload.operations and (listed := _list_operations(run, oracle, shrinker.campaign)):
+            RecordShrinker(oracle, listed, progress).run()
+    return campaign
+
+
+def _fix_failing_seed(oracle: FailureOracle, campaign: Campaign, first_seed: int) -> Campaign | None:
+    """The campaign with the first seed in its [chance] with which it fails."""
+    seeds = range(first_seed, first_seed + FIXED_SEED_COUNT)
+    candidates = (replace(campaign, chance={**campaign.chance, "seed": seed}) for seed in seeds)
+    return next(filter(oracle.still_violates, candidates), None)
+
+
+def _list_operations(run: FailedRun, oracle: FailureOracle, campaign: Campaign) -> Campaign | None:
+    """Replaces a random load by the requests that it has made, if the campaign then still fails with some seed."""
+    run_plan = plan(campaign, oracle.rig, campaign.chance["seed"])
+    history = simulate(run_plan, oracle.rig, traced=False).history
+    for listed in _iter_explicit_campaigns(replace(run, history=history), run_plan):
+        if listed.workload.operations:
+            workload = replace(listed.workload, until_served=True, is_brief=campaign.workload.is_brief)
+            candidate = replace(campaign, workload=workload, duration_s=listed.duration_s)
+            if failing := _fix_failing_seed(oracle, candidate, run_plan.seed):
+                return failing
+    return None
+
+
+def _settle_chance(oracle: FailureOracle, campaign: Campaign) -> tuple[Campaign, float]:
+    """Returns a campaign that always fails in the simulator, with [chance] only if it needs that, and its rate."""
+    if oracle.is_out_of_time:
+        return campaign, 1.0 if campaign.chance else oracle.failure_rate(campaign)
+    if not campaign.chance:
+        if (rate := oracle.failure_rate(campaign)) == 1:
+            return campaign, rate
+        with oracle.trying_once():
+            fixed = _fix_failing_seed(oracle, campaign, oracle.seeds[0])
+        return (campaign, rate) if fixed is None else (fixed, 1.0)
+    for freer in (replace(campaign, chance={}, sim={}), replace(campaign, chance={})):
+        if sum(takewhile(bool, oracle.simulate_each_seed(freer, SEED_COUNT))) == SEED_COUNT:
+            return freer, 1.0
+    return campaign, 1.0
 
 
 def _resimulate_run(run: FailedRun, run_plan: Plan, rig: Rig, oracle: FailureOracle) -> Simulated | None:
@@ -205,7 +250,7 @@ def _resimulate_run(run: FailedRun, run_plan: Plan, rig: Rig, oracle: FailureOra
 
 
 def _not_reproduced_error(oracle: FailureOracle, run_plan: Plan) -> UsageError:
-    reason = "the failure depends on chance"
+    reason = "the boards' code is not deterministic, or has changed since"
     if run_plan.rung != "sim":
         reason = f"the failure does not show in the simulator, so it depends on the rig {run_plan.rig!r} or on chance"
     return UsageError(
@@ -238,149 +283,3 @@ def _most_reliably_failing_campaign(
         if failure_counts[-1] >= REQUIRED_FAILURE_RATE * oracle.count_tries(campaign):
             return campaign
     return campaigns[failure_counts.index(max(failure_counts))] if any(failure_counts) else None
-
-
-class CampaignShrinker:
-    """Tries smaller campaigns, in rounds, until a whole round finds none."""
-
-    def __init__(
-        self, oracle: FailureOracle, campaign: Campaign, progress: Callable[[str, dict[str, int]], None]
-    ) -> None:
-        self.oracle = oracle
-        self.campaign = campaign
-        self._progress = progress
-
-    def run(self) -> None:
-        self._shorten_long_campaign()
-        if self.campaign.faults:
-            self._accept_candidate_if_failing(replace_faults_with_repeats(self.campaign))
-        previous_repr = None
-        while repr(self.campaign) != previous_repr and not self.oracle.is_out_of_time:
-            previous_repr = repr(self.campaign)
-            for stage, run_stage in (
-                ("bounds", self._shorten_check_limits),
-                ("time", self._trim_duration),
-                # Operations come first: without its faults, a run with many operations may still fail by chance.
-                ("operations", self._remove_operations),
-                ("repeated requests", self._remove_repeated_requests),
-                ("faults", self._remove_faults),
-                ("simpler faults", partial(self._replace_each_fault, simpler_faults)),
-                ("boards", self._remove_boards),
-                ("how long faults last", partial(self._replace_each_fault, shorter_faults)),
-                ("timings", self._simplify_settings),
-            ):
-                self._progress(stage, campaign_size(self.campaign))
-                run_stage()
-                self.oracle.increase_required_failures(self.campaign)
-            if repr(self.campaign) == previous_repr and len(self.campaign.faults) > READABLE_FAULT_COUNT:
-                self._progress("faults at other times", campaign_size(self.campaign))
-                self._accept_candidate_if_failing(
-                    try_dropping_one_fault(self.campaign, self.oracle.simulate_each_seed, self.oracle.required_failures)
-                )
-        self._progress("unhurried", campaign_size(self.campaign))
-        for factor in STRETCH_FACTORS:
-            is_short_enough = self.campaign.duration_s * factor <= MAX_STRETCHED_S
-            if is_short_enough and self._accept_candidate_if_failing(stretch_campaign(self.campaign, factor)):
-                break
-
-    def _shorten_long_campaign(self) -> None:
-        """Takes the steps that make every later try cheaper: fewer faults, and the same events in less time."""
-        previous_s = math.inf
-        while MIN_LONG_CAMPAIGN_S <= self.campaign.duration_s < previous_s and not self.oracle.is_out_of_time:
-            previous_s = self.campaign.duration_s
-            for stage, run_stage in (
-                ("faults", self._remove_faults),
-                ("pace", self._hurry),
-                ("time", self._trim_duration),
-            ):
-                self._progress(stage, campaign_size(self.campaign))
-                run_stage()
-
-    def _hurry(self) -> None:
-        for factor in HURRY_FACTORS:
-            if self._accept_candidate_if_failing(hurry_campaign(self.campaign, factor)):
-                break
-
-    def _accept_candidate_if_failing(self, candidate: Campaign) -> bool:
-        if candidate != self.campaign and self.oracle.still_violates(candidate):
-            self.campaign = candidate
-            return True
-        return False
-
-    def _remove_faults(self) -> None:
-        campaign = self.campaign
-        needed_faults = minimal_failing_subset(
-            campaign.faults,
-            lambda subset: self.oracle.still_violates(replace(campaign, faults=tuple(subset))),
-            lambda: self.oracle.is_out_of_time,
-        )
-        self._accept_candidate_if_failing(replace(campaign, faults=tuple(needed_faults)))
-
-    def _replace_each_fault(self, alternatives: Callable[[FaultSpec], Sequence[FaultSpec]]) -> None:
-        """Tries to replace each fault with one of its alternatives, the simplest first."""
-        for index in range(len(self.campaign.faults)):
-            for alternative in alternatives(self.campaign.faults[index]):
-                faults = list(self.campaign.faults)
-                faults[index] = alternative
-                if self._accept_candidate_if_failing(replace(self.campaign, faults=tuple(faults))):
-                    break
-
-    def _remove_operations(self) -> None:
-        """Removes operations, but keeps at least one: a campaign that lists none generates a random load."""
-        campaign = self.campaign
-
-        def fails(subset: list[PlannedOperation]) -> bool:
-            return bool(subset) and self.oracle.still_violates(campaign.doing(subset))
-
-        needed_operations = minimal_failing_subset(
-            campaign.workload.operations, fails, lambda: self.oracle.is_out_of_time
-        )
-        self._accept_candidate_if_failing(campaign.doing(needed_operations))
-
-    def _remove_repeated_requests(self) -> None:
-        """Removes the repetitions of requests."""
-        for index, operation in enumerate(self.campaign.workload.operations):
-            if operation.again:
-                operations = list(self.campaign.workload.operations)
-                operations[index] = replace(operation, again={})
-                self._accept_candidate_if_failing(self.campaign.doing(operations))
-
-    def _shorten_check_limits(self) -> None:
-        """Shortens the checks' time limits, and thus the runs, unless the violated check depends on them."""
-        if self.oracle.check not in (*END_OF_RUN_CHECKS, "majority"):
-            self._accept_candidate_if_failing(replace(self.campaign, checks=SHORT_CHECK_LIMITS))
-
-    def _trim_duration(self) -> None:
-        """Trims the end of the campaign, then the time before its first event."""
-        for fraction in (0.3, 0.5, 0.7, 0.85):
-            if self._accept_candidate_if_failing(truncate_campaign(self.campaign, fraction * self.campaign.duration_s)):
-                break
-        if not (self.campaign.faults or self.campaign.workload.operations):
-            return
-        last_event_s = max(
-            [fault.at_s + fault.for_s for fault in self.campaign.faults]
-            + [operation.at_s for operation in self.campaign.workload.operations]
-        )
-        self._accept_candidate_if_failing(truncate_campaign(self.campaign, last_event_s + 0.01))
-        fault_starts_s = [fault.at_s for fault in self.campaign.faults]
-        first_event_s = min(fault_starts_s + [operation.at_s for operation in self.campaign.workload.operations])
-        for fraction in (1.0, 0.7, 0.4):
-            if first_event_s > 0.05 and self._accept_candidate_if_failing(
-                shift_events_earlier(self.campaign, first_event_s * fraction)
-            ):
-                break
-
-    def _remove_boards(self) -> None:
-        for number in range(self.campaign.boards, 0, -1):
-            if self.campaign.boards > 1 and (smaller := remove_board(self.campaign, number)) is not None:
-                self._accept_candidate_if_failing(smaller)
-
-    def _simplify_settings(self) -> None:
-        if self.campaign.timing and not self._accept_candidate_if_failing(replace(self.campaign, timing={})):
-            for name in self.campaign.timing:
-                remaining_timing = {key: value for key, value in self.campaign.timing.items() if key != name}
-                self._accept_candidate_if_failing(replace(self.campaign, timing=remaining_timing))
-        if self.campaign.serial_only:
-            self._accept_candidate_if_failing(replace(self.campaign, serial_only=0))
-        single_client_operations = [replace(operation, client=1) for operation in self.campaign.workload.operations]
-        self._accept_candidate_if_failing(self.campaign.doing(single_client_operations))

@@ -64,6 +64,8 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     load_code_of(campaign)  # another process may have read the campaign
     random = Random(f"rarities {campaign.name}:{seed}")
     theme = themes.choose_theme(campaign, seed, random)
+    if theme.name == themes.ADVERSARY_THEME:
+        theme = themes.SeedTheme(themes.MIXED_THEME)
     slowdown = 1.0
     original = campaign
     if custom_protocols.custom_protocol_names(campaign):
@@ -143,6 +145,12 @@ def _with_rare_conditions(
     return replace(run, campaign=run_campaign, noise=noise)
 
 
+def names_boards(campaign: Campaign) -> bool:
+    """Whether a run must keep all boards, because listed operations, links or churn name them."""
+    has_listed_links = campaign.network is not None and campaign.network.links
+    return bool(campaign.workload.operations or campaign.churn or campaign.names or has_listed_links)
+
+
 def short_check_limits(campaign: Campaign, timing: Mapping[str, int], faults: Sequence[FaultSpec]) -> CheckLimits:
     """Returns the campaign's check limits, or shorter ones that suit short runs with these timings."""
     limits, config = campaign.checks, single_board_config(timing)
@@ -187,13 +195,7 @@ class _RunGenerator:
             self.voter_count, self.learner_count = min_voters, 0
         self.voter_count = max(self.voter_count, min(min_boards, campaign.voters))
         self.learner_count = max(self.learner_count, min(min_boards - campaign.voters, MAX_LEARNERS))
-        # Listed operations, links and churn name their boards, so keep all boards.
-        if (
-            campaign.workload.operations
-            or campaign.churn
-            or campaign.names
-            or (campaign.network and campaign.network.links)
-        ):
+        if names_boards(campaign):
             self.voter_count, self.learner_count = campaign.voters, campaign.learners
         self.board_names = [f"b{number}" for number in range(1, self.voter_count + self.learner_count + 1)]
         # For protocols that send several times as much as others, longer runs cost more than they find.

@@ -11,7 +11,7 @@ from random import Random
 from ..config.campaign.file import Campaign
 from ..config.faults.kinds import KINDS, LINK_KINDS, POWER_FAULTS
 from ..protocols.registry import PROTOCOLS, ProtocolInfo, filter_protocols
-from .custom_protocols import custom_protocol_names
+from .custom_protocols import has_own_code
 
 SESSIONS_THEME = "more clients than a store keeps sessions for"
 STATE_COPIES_THEME = "a board that is away again and again, and copies states"
@@ -21,8 +21,7 @@ JOURNAL_THEME = "a journal that goes round, of boards that lose power"
 DISPUTES_THEME = "rounds that some boards see and others do not"
 OPERATORS_THEME = "operators who do not wait for each other"
 DRAIN_THEME = "clients who take away all there is"
-SPLIT_SIDES_THEME = "clients on both sides of short splits, of a protocol of one's own"
-LATE_MESSAGES_THEME = "messages that come after a restart"
+ADVERSARY_THEME = "the adversary's turn"  # where it cannot act, such a seed is drawn like a mixed one
 TORN_STEPS_THEME = "power that fails in the middle of a step"
 MERGES_THEME = "stores that fill up on both sides of a split"
 ONE_LINK_THEME = "one link that is cut, so that probes need helpers"
@@ -30,7 +29,7 @@ LATE_RUMOURS_THEME = "rumours that come after their keys were deleted, and after
 REFUTATION_THEME = "a suspected board that returns, unheard by one other, and then stays off"
 MIXED_THEME = "a little of everything"
 LONG_RUN_THEMES = frozenset(
-    (SESSIONS_THEME, STATE_COPIES_THEME, JOURNAL_THEME, OPERATORS_THEME, SPLIT_SIDES_THEME, TORN_STEPS_THEME)
+    (SESSIONS_THEME, STATE_COPIES_THEME, JOURNAL_THEME, OPERATORS_THEME, TORN_STEPS_THEME)
 )  # themes that need longer runs
 # themes whose load suits other themes' faults
 LOAD_THEMES = frozenset((SESSIONS_THEME, RUMOURS_THEME, OPERATORS_THEME, DRAIN_THEME, MIXED_THEME))
@@ -96,11 +95,6 @@ def applicable_themes(campaign: Campaign) -> list[str]:
     themes += [JOURNAL_THEME] if filter_protocols(lambda protocol: protocol.bounded, protocols) == protocols else []
     themes += [OPERATORS_THEME] if filter_protocols(supports_hand_over, protocols) else []
     themes += (
-        [SPLIT_SIDES_THEME]
-        if custom_protocol_names(campaign) and "split" in campaign.kinds and not campaign.workload.operations
-        else []
-    )
-    themes += (
         [DRAIN_THEME] if any(campaign.workload.operation_spec(name).takes for name in campaign.workload.mix) else []
     )
     return [*themes, MIXED_THEME]
@@ -109,9 +103,13 @@ def applicable_themes(campaign: Campaign) -> list[str]:
 def _slot_sharing_themes(campaign: Campaign) -> list[str]:
     """Returns the themes that share one slot in the rotation."""
     merges = [MERGES_THEME] if filter_protocols(lambda protocol: protocol.changes, campaign.protocols) else []
-    # The first two themes restart boards, and a program need not survive that unless its campaign cuts power.
-    can_restart = not campaign.subject.stores_by_itself or any(KINDS[kind].power_effect for kind in campaign.kinds)
-    return [LATE_MESSAGES_THEME, TORN_STEPS_THEME, *merges] if can_restart else merges
+    adversary = [] if has_own_code(campaign) else [ADVERSARY_THEME]  # a user's code gets it in most seeds anyway
+    return [*adversary, *([TORN_STEPS_THEME] if can_restart_boards(campaign) else []), *merges]
+
+
+def can_restart_boards(campaign: Campaign) -> bool:
+    """A program need not survive a restart unless its campaign cuts power."""
+    return not campaign.subject.stores_by_itself or any(KINDS[kind].power_effect for kind in campaign.kinds)
 
 
 def supports_hand_over(protocol: ProtocolInfo) -> bool:

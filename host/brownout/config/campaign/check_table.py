@@ -129,6 +129,8 @@ _CAMPAIGN_ROWS = (
     CheckRow("availability",    _has_workload_key("availability"),       Holds.AT_END, Needs.OPERATIONS),
 )
 # fmt: on
+# Their findings rest on what the boards did, and not on how long a run waits for them.
+SAFETY_CHECKS = tuple(row.name for row in (*LEADING_ROWS, *TRAILING_ROWS) if row.holds is Holds.AT_ONCE)
 RUN_HEALTH_CHECKS = tuple(row.name for row in RUN_HEALTH_ROWS)
 
 

@@ -15,7 +15,7 @@ from ...protocols.registry import MESSAGES
 from .world import SimWorld
 
 INTERVAL_NS = 250_000_000
-ALLOWANCE = 3000  # about what a simulated board can process in a second
+ALLOWANCE = 10_000  # three seconds of work for a simulated board; a sound one that catches up may need half of that
 MIN_REFILL_PER_S, REFILL_PER_PEER_S = 1000, 200
 SAMPLE_SIZE = 200  # of the messages, to name the commonest kind
 

@@ -2,9 +2,9 @@
 
 Pure: no sockets and no clock. The proxy has every PUBLISH evaluated and carries out the verdict. Every matching
 rule counts the message, even if another rule decides its fate, because two overlapping faults must both be provable. A
-drop outranks a hold, and a hold outranks everything else; delays add up, and so do copies. Late copies are made whatever
-happens to the original. `nth` counts separately for each directed pair, because the order of messages from different
-pairs is arbitrary.
+drop outranks a hold, and a hold outranks everything else; delays add up, and so do copies. Late copies are made
+whatever happens to the original. `nth` counts separately for each directed pair, because the order of messages from
+different pairs is arbitrary.
 
 Also runs on gateways (Python 3.9, standard library only), where the table of messages comes with the settings.
 """

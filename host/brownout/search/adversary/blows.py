@@ -12,11 +12,12 @@ from random import Random
 from ...config.campaign.file import FaultSpec
 from .cues import Action, MessageSort
 from .moves import Moves, make_fault
-from .setting import Setting
+from .setting import CLIENT_COUNT, Setting
 from .tactics import Means
 
 CUT_TIMEOUTS = 2.0, 15.0  # the range of a cut's length, unless the next strike ends it
 MAX_REQUESTS = 150  # more could fill a log that has room for the campaign's own load
+REQUEST_BURST = 5
 RESERVED_CLIENTS = 3  # the steady load leaves these for requests at cues
 RECENT_COUNT = 4  # half of the late copies are of one of the last so many messages
 
@@ -49,7 +50,7 @@ class Blows:
             self.cut_links(board, actions, habit, round(timeouts * self._setting.timeout_ms))
         if self.uses(Means.DOUBLES, 0.8, habit):
             doubles = make_fault("duplicate", parameters={"to": (board,), "copies": 1})
-            moves.cut(doubles, self._setting.timeout_ms // 3)
+            moves.cut(doubles, 3 * self._setting.transit_ms)  # briefly: answers to doubles are doubled again
         if self.uses(Means.LATE_COPIES, 0.5):
             self.copy_old_messages(random.choice(moves.boards))
         # What a board takes on behind a cut makes its state differ. The answer of another shows a recovery.
@@ -109,8 +110,8 @@ class Blows:
     def lay_siege(self) -> Boards:
         """Cuts off a minority for as long as the others may stall, and heals all else. Returns those others.
 
-        This is for boards that have not recovered from a strike. It returns none if the cuts are reason enough for that,
-        or if this seed lays no sieges.
+        This is for boards that have not recovered from a strike. It returns none if the cuts are reason enough for
+        that, or if this seed lays no sieges.
         """
         moves, voters = self._moves, self._moves.boards[: self._setting.campaign.voters]
         minority_size = (len(voters) - 1) // 2
@@ -138,13 +139,15 @@ class Blows:
             moves.copy_late(board, sort, original, moves.boards if random.random() < 0.7 else [original.source])
         if moves.started_requests and random.random() < 0.3:
             entry, pending = random.choice(moves.started_requests)
-            spec = self._setting.mix.specs[entry.operation]
-            if spec.again and spec.elsewhere:
+            spec = self._setting.mix.specs.get(entry.operation)
+            if spec is not None and spec.again and spec.elsewhere:
                 moves.repeat_request(entry, pending, board)
 
     def request(self, board: str, *, is_steady: bool = False) -> None:
         mix, moves = self._setting.mix, self._moves
-        if mix.names and moves.request_count < MAX_REQUESTS:
+        # A request makes boards act, which gives cues for more requests. Those would take most of a run's time.
+        budget = CLIENT_COUNT + REQUEST_BURST + self._setting.requests_per_ms * moves.next_ms
+        if mix.names and moves.request_count < min(budget, MAX_REQUESTS):
             self._send_request(board, mix.draw_name(self._random), RESERVED_CLIENTS * is_steady)
 
     def request_write(self, board: str) -> None:

@@ -7,6 +7,7 @@ scripted one does, and moves whose order could matter never share one. Must not 
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
@@ -28,6 +29,7 @@ from .cues import MessageSort, read_message_sort
 
 MS_NS = 1_000_000
 MIN_FAULT_MS = round(1000 * MIN_FAULT_S)
+MIN_DURATION_MS = 50  # of a campaign
 PLACE = "adversary"
 
 
@@ -76,7 +78,7 @@ class Moves:
         self._moves: list[Move] = []
         self._operations = list(campaign.workload.operations)
         self._repeats: dict[float, dict[str, float]] = {}  # an operation's `at_s` -> its `again`
-        self._request_times_ms = {round(1000 * entry.at_s) for entry in self._operations}
+        self._request_times_ms = {math.ceil(round(1000 * entry.at_s, 3)) for entry in self._operations}
         self._cut_times_ms: set[int] = set()
         self._network.arrival_listener = self._on_arrival
         self.workload.on_scripted_start = lambda entry, pending: self.started_requests.append((entry, pending))
@@ -198,24 +200,22 @@ class Moves:
         moves = (move for move in self._moves if move.evidence is not None or not move.rules)
         return sorted(moves, key=lambda move: move.from_ms)
 
-    def lift_remaining_cuts(self) -> None:
-        """For a run that has ended before its adversary."""
+    def finish(self) -> Campaign:
+        """Returns the record. If the run has ended before its adversary, the cuts that remain end now."""
         for move in self._moves:
             if move.rules and move.until_ms >= self.next_ms:
                 move.until_ms = max(self.next_ms, move.from_ms + MIN_FAULT_MS)
                 self._lift(move)
-
-    def to_campaign(self, duration_s: float) -> Campaign:
-        operations = [replace(entry, again=self._repeats.get(entry.at_s, {})) for entry in self._operations]
+        operations = [replace(entry, again=self._repeats.get(entry.at_s, entry.again)) for entry in self._operations]
         operations.sort(key=lambda entry: entry.at_s)
         faults = tuple(_with_times(move.spec, move.from_ms, move.until_ms) for move in self._list_effective_moves())
-        duration_s = max(duration_s, self.last_move_ms / 1e3)
-        return replace(self._campaign.doing(operations), faults=faults, duration_s=duration_s)
+        duration_ms = max(round((self._engine.now_ns - self._began_ns) / MS_NS), self.last_move_ms, MIN_DURATION_MS)
+        return replace(self._campaign.doing(operations), faults=faults, duration_s=duration_ms / 1e3)
 
     def iter_fault_records(
         self, faults: Sequence[PlannedFault], injected: Sequence[FaultRecord]
     ) -> Iterator[FaultRecord]:
-        """The records that a run of `to_campaign` has. faults: of its plan. injected: what this run has recorded."""
+        """The records that a run of the recorded campaign has. faults: of its plan. injected: what this run has recorded."""
         for move, fault in zip(self._list_effective_moves(), faults, strict=True):
             if move.evidence is None:
                 yield from (replace(record, id=fault.id) for record in injected if record.id == move.planned.id)

@@ -15,11 +15,13 @@ MAX_KEYS = 4  # with few keys a read soon shows what became of a write, but the 
 
 
 class RequestMix:
-    """The operations of one seed. `names` is empty if the campaign has no load."""
+    """The operations of one seed. `names` is empty if the campaign has no random load."""
 
     def __init__(self, campaign: Campaign, random: Random) -> None:
         load = campaign.workload
         rates: dict[str, float] = {}
+        if load.operations:  # the campaign's own script stays as it is
+            load = replace(load, clients=0, rumours_per_s=0.0)
         if load.clients and load.operations_per_s and (total := sum(load.mix.values())):
             rates |= {name: load.operations_per_s * weight / total for name, weight in load.mix.items()}
         if load.rumours_per_s:

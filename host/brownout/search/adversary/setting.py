@@ -11,10 +11,11 @@ from random import Random
 from ...config.campaign.file import Campaign
 from ...config.campaign.planner import progress_needs
 from ...config.campaign.workload import PlannedOperation, WorkloadPlan
-from ...config.faults.kinds import KINDS, LINK_KINDS, POWER_FAULTS
+from ...config.faults.kinds import LINK_KINDS, POWER_FAULTS
 from ...protocols.registry import HUB, MAJORITY, PROTOCOLS, filter_protocols
 from .. import custom_protocols, rare_conditions
-from ..swarm import ANSWER_TIMEOUT_S, PROBABILISTIC_TIMEOUT_S, short_check_limits
+from ..swarm import ANSWER_TIMEOUT_S, PROBABILISTIC_TIMEOUT_S, names_boards, short_check_limits
+from ..themes import can_restart_boards
 from .requests import RequestMix
 from .tactics import Means, Tactics
 
@@ -23,6 +24,8 @@ CLIENT_COUNT = 12
 TICKS_PER_TIMEOUT = 2.5  # more would cost time, as heartbeats mostly come with ticks
 UNKNOWN_TIMEOUTS_MS = (100, 200, 400)  # guesses, for code that does not declare its times
 BUILT_IN_TIMEOUT_MS = 150  # about one failed round of voting, with the timing that it gets here
+MIN_TIMEOUT_MS = 60  # a boot takes about half as long
+REQUESTS_AT_CUES = 1.5  # for each timeout, on average at most
 MIN_TICK_MS, MAX_TICK_MS = 10, 50
 # For one hop. Two take just over 1 ms, so a fault that begins at the next whole millisecond catches a message that has
 # just been sent. With the odd microsecond, no message arrives at the very moment at which a fault begins.
@@ -40,6 +43,7 @@ class Setting:
     campaign: Campaign
     means: frozenset[Means]
     message_kinds: frozenset[str]  # those that the adversary may single out
+    requests_per_ms: float  # the most, on average
     timeout_ms: int
     length_ms: int
     siege_ms: int  # after so long without progress, the check `majority` has its violation
@@ -49,13 +53,11 @@ class Setting:
 
 
 def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Setting:
-    board_count = min(campaign.boards, random.choice(BOARD_COUNTS))
-    has_learner = campaign.learners > 0 and board_count > min(BOARD_COUNTS) and random.random() < 0.5
-    voter_count = min(campaign.voters, board_count - has_learner)
-    drawn = replace(campaign, voters=voter_count, learners=board_count - voter_count, serial_only=0)
+    drawn = _with_few_boards(campaign, random)
     drawn, timeout_ms = _with_short_times(drawn, Means.LOW_LIMITS in tactics.means, random)
 
     length_s = min(campaign.duration_s, tactics.length * timeout_ms / 1e3)
+    length_s = campaign.duration_s if campaign.workload.operations else length_s
     siege_s = min(drawn.checks.progress_within_s, MAX_SIEGE_S) + SIEGE_MARGIN_S
     longest_cut_s = min(campaign.duration_s, MAX_LONG_CUT_S)
     mix = RequestMix(campaign, random)
@@ -65,13 +67,14 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         duration_s=length_s + 2 * siege_s + longest_cut_s,
         faults=(),
         nemesis=None,
+        churn=None,
         as_written=None,
         sim={"latency_ms": (latency_ms, latency_ms), **QUICK_BOOT, **campaign.sim, "switch_ms": 0.0},
         workload=_draw_workload(drawn, mix, timeout_ms, random),
         checks=replace(drawn.checks, operations_at_least=min(1, campaign.checks.operations_at_least)),
     )
     transit_ms = round(2 * drawn.sim["latency_ms"][1]) + 1
-    means = tactics.means - _find_forbidden_means(campaign, drawn)
+    means = tactics.means - _find_forbidden_means(campaign, drawn, mix)
     # Beside a user's protocol, the built-in ones are only its surroundings.
     protocols = custom_protocols.own_protocol_names(campaign) or campaign.protocols
     return Setting(
@@ -79,12 +82,24 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         means=means,
         message_kinds=frozenset(kind for name in protocols for kind in PROTOCOLS[name].handled_messages),
         mix=mix,
+        requests_per_ms=(tactics.load + REQUESTS_AT_CUES) / timeout_ms,
         timeout_ms=timeout_ms,
         length_ms=round(1000 * length_s),
         siege_ms=round(1000 * siege_s),
         longest_cut_ms=round(1000 * longest_cut_s),
         transit_ms=transit_ms,
     )
+
+
+def _with_few_boards(campaign: Campaign, random: Random) -> Campaign:
+    if names_boards(campaign):
+        return replace(campaign, serial_only=0)
+    board_count = min(campaign.boards, random.choice(BOARD_COUNTS))
+    has_learner = campaign.learners > 0 and board_count > min(BOARD_COUNTS) and random.random() < 0.5
+    voter_count = min(campaign.voters, board_count - has_learner)
+    names = [f"b{number}" for number in range(1, board_count + 1)]
+    sites = None if campaign.sites is None else campaign.sites.restrict_to_boards(names)
+    return replace(campaign, voters=voter_count, learners=board_count - voter_count, serial_only=0, sites=sites)
 
 
 def _with_short_times(campaign: Campaign, has_low_limits: bool, random: Random) -> tuple[Campaign, int]:
@@ -106,7 +121,7 @@ def _with_short_times(campaign: Campaign, has_low_limits: bool, random: Random) 
     tick_ms = min(MAX_TICK_MS, max(MIN_TICK_MS, round(timeout_ms / TICKS_PER_TIMEOUT)))
     timing = {"tick_ms": tick_ms, "resend_ms": 2 * tick_ms, **campaign.timing}
     options = {name: values for name, values in options.items() if values}
-    return replace(campaign, options=options, timing=timing), max(timeout_ms, 2 * timing["tick_ms"])
+    return replace(campaign, options=options, timing=timing), max(MIN_TIMEOUT_MS, timeout_ms, 2 * timing["tick_ms"])
 
 
 def _draw_workload(campaign: Campaign, mix: RequestMix, timeout_ms: int, random: Random) -> WorkloadPlan:
@@ -136,14 +151,13 @@ def _draw_workload(campaign: Campaign, mix: RequestMix, timeout_ms: int, random:
     )
 
 
-def _find_forbidden_means(campaign: Campaign, drawn: Campaign) -> set[Means]:
+def _find_forbidden_means(campaign: Campaign, drawn: Campaign, mix: RequestMix) -> set[Means]:
     forbidden = set()
-    # A program need not survive a restart unless its campaign cuts power.
-    if campaign.subject.stores_by_itself and not any(KINDS[kind].power_effect for kind in campaign.kinds):
+    if not can_restart_boards(campaign):
         forbidden.add(Means.RESTARTS)
     # A siege asks whether a majority can do without the others. That must be promised, and be of interest to the user.
     takes_boards_away = not {*LINK_KINDS, *POWER_FAULTS}.isdisjoint(campaign.kinds)
     is_promised = progress_needs(campaign) in (HUB, MAJORITY) and drawn.checks.progress_within_s <= MAX_SIEGE_S
-    if not (takes_boards_away and is_promised and drawn.voters >= 3 and drawn.workload.operations) or campaign.network:
+    if not (takes_boards_away and is_promised and drawn.voters >= 3 and mix.names) or campaign.network:
         forbidden.add(Means.SIEGES)
     return forbidden

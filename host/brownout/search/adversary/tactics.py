@@ -48,7 +48,8 @@ SHARE_BY_MEANS = dict.fromkeys(Means, 0.6) | {
 class Tactics:
     """Times are in timeouts: the longest time that the protocol waits for anything, such as an election timeout.
 
-    length: how long the adversary acts. respite: the longest time for which it leaves boards alone once they have recovered.
+    length: how long the adversary acts.
+    respite: the longest time for which it leaves boards alone once they have recovered.
     cue_share: the share of the sorts of cue at which it strikes.
     frenzy: any step that writes or reports something counts as at least this rare.
     load: the clients' requests in each timeout, beside those at cues.
