@@ -27,7 +27,7 @@ NUMBER_FACTORS = (0.5, 1.0, 1.0, 1.0, 2.0)  # factors for each other option
 USUAL_TIMEOUT_MS = 400  # the longest timeout in the bundled protocols, which the length of runs is tuned for
 
 LOW_LIMIT_PROBABILITY = 0.7  # for each option, in a run with low limits
-TRIAL_S, TRIAL_OPERATIONS_PER_S = 3.0, 40.0  # of the run that shows whether an option is a capacity
+TRIAL_S, TRIAL_OPERATIONS_PER_S, TRIAL_VOTERS = 2.0, 40.0, 3  # of the run that shows whether an option is a capacity
 
 ProtocolOptions = Mapping[str, Mapping[str, int]]
 _is_capacity_by_trial: dict[str, bool] = {}
@@ -108,10 +108,13 @@ def _is_capacity(campaign: Campaign, protocol: str, option: str, minimum: int) -
     Such a store soon serves nobody, by design. The checks of progress would take that for a stall.
     """
     options = {**campaign.options, protocol: {**campaign.options.get(protocol, {}), option: minimum}}
-    workload = replace(campaign.workload, operations_per_s=TRIAL_OPERATIONS_PER_S, full_s=TRIAL_S, is_brief=True)
+    workload = replace(
+        campaign.workload, operations=(), operations_per_s=TRIAL_OPERATIONS_PER_S, full_s=TRIAL_S, is_brief=True
+    )
     checks = replace(campaign.checks, progress_within_s=TRIAL_S, converge_within_s=TRIAL_S)
     trial = replace(campaign, options=options, workload=workload, checks=checks, duration_s=TRIAL_S)
-    trial = replace(trial, faults=(), nemesis=None, as_written=None)
+    trial = replace(trial, voters=min(TRIAL_VOTERS, campaign.voters), learners=0, serial_only=0, names=())
+    trial = replace(trial, faults=(), nemesis=None, churn=None, network=None, sites=None, as_written=None)
     key = repr(trial)
     if key not in _is_capacity_by_trial:
         rig, operations = load_rig("sim"), []

@@ -18,7 +18,7 @@ from .tactics import Means
 CUT_TIMEOUTS = 2.0, 15.0  # the range of a cut's length, unless the next strike ends it
 MAX_REQUESTS = 150  # more could fill a log that has room for the campaign's own load
 REQUEST_BURST = 5
-RESERVED_CLIENTS = 3  # the steady load leaves these for requests at cues
+RESERVED_CLIENTS = 2  # the steady load leaves these for requests at cues
 RECENT_COUNT = 4  # half of the late copies are of one of the last so many messages
 
 Boards = tuple[str, ...]
@@ -57,7 +57,13 @@ class Blows:
         if self.uses(Means.REQUESTS, 0.6, habit):
             for _request in range(habit.choice((1, 1, 2, 4))):
                 self.request(board)
-        self.request(random.choice(self._list_others(board)))
+        if self._setting.mix.names and moves.request_count < MAX_REQUESTS and not self._is_request_waiting(board):
+            self._send_request(random.choice(self._list_others(board)), self._setting.mix.draw_name(random), 0)
+
+    def _is_request_waiting(self, struck_board: str) -> bool:
+        """Whether one of the latest requests is waiting at another board."""
+        latest = (pending for _entry, pending in self._moves.started_requests[-RECENT_COUNT:])
+        return any(not pending.has_ended and pending.operation.board != struck_board for pending in latest)
 
     def _list_others(self, board: str) -> list[str]:
         return [other for other in self._moves.boards if other != board]
@@ -86,12 +92,14 @@ class Blows:
             after_ms = self._setting.transit_ms
             if deaf := tuple(sorted(random.sample(others, random.randrange(len(others))))):
                 moves.cut(make_fault("one_way", parameters={"from": (board,), "to": deaf}), after_ms)
-        moves.cut(self._draw_cut(self._cut_off, far, actions, habit), for_ms, after_ms)
+        # What is held for very long comes as a flood, which even a sound protocol may take seconds to work off.
+        is_hold = for_ms <= max(CUT_TIMEOUTS) * self._setting.timeout_ms and self.uses(Means.HOLDS, 0.4, habit)
+        spec = self._draw_cut("hold" if is_hold else "drop", self._cut_off, far, actions, habit)
+        moves.cut(spec, for_ms, after_ms)
 
-    def _draw_cut(self, near: Boards, far: Boards, actions: Sequence[Action], habit: Random) -> FaultSpec:
+    def _draw_cut(self, kind: str, near: Boards, far: Boards, actions: Sequence[Action], habit: Random) -> FaultSpec:
         is_outward = habit.random() < 0.6
         ends = {"from": near, "to": far} if is_outward else {"from": far, "to": near}
-        kind = "hold" if self.uses(Means.HOLDS, 0.4, habit) else "drop"
         if self.uses(Means.CUTS_BY_KIND, 0.4, habit) and (sorts := self._list_sorts(self._moves.boards)):
             sent_now = [sort for sort in sorts if (Means.MESSAGE_CUES, sort) in actions]
             sort = habit.choice(sent_now if sent_now and is_outward and habit.random() < 0.6 else sorts)

@@ -31,6 +31,7 @@ RARE_PER_TIMEOUT = 0.7  # a sort of action that all boards together take no more
 START_TIMEOUTS = 2  # added to the time of the run, so that not everything looks frequent at its start
 
 Action = tuple[Means, object]  # the means that makes it a cue, and what exactly was done
+CueSort = tuple[Action, bool, bool]  # also whether it is the board's first in a while, and that board the busiest
 RECONNECTED: Action = Means.EVENT_CUES, schema.CONNECTED
 StepListener = Callable[[str, list[Action]], None]
 
@@ -45,8 +46,7 @@ class MessageSort(NamedTuple):
 class Cue(NamedTuple):
     """rarity: 1 for a rare one; otherwise the factor by which it would have to be rarer."""
 
-    action: Action
-    is_first: bool
+    sort: CueSort
     rarity: float
 
 
@@ -108,9 +108,9 @@ class CueFinder:
         self._means = means
         self._timeout_ms = timeout_ms
         self._last_ms: dict[tuple[str, Action], int] = {}
-        self._counts: Counter[tuple[Action, bool]] = Counter()
+        self._counts: Counter[CueSort] = Counter()
 
-    def find_cue(self, board: str, actions: Sequence[Action], now_ms: int) -> Cue | None:
+    def find_cue(self, board: str, actions: Sequence[Action], now_ms: int, is_busiest: bool) -> Cue | None:
         """Counts a step's actions, and returns the rarest of those that this seed takes as cues."""
         rarest, lowest_count = None, 0
         pause_ms = PAUSE_TIMEOUTS * self._timeout_ms
@@ -120,11 +120,11 @@ class CueFinder:
             self.known_actions[action] = None
             last_ms = self._last_ms.get((board, action))
             self._last_ms[board, action] = now_ms
-            sort = action, last_ms is None or now_ms - last_ms > pause_ms
+            sort = action, last_ms is None or now_ms - last_ms > pause_ms, is_busiest
             count = self._counts[sort] = self._counts[sort] + 1
             if rarest is None or count < lowest_count:
                 rarest, lowest_count = sort, count
         if rarest is None:
             return None
         rare_count = RARE_PER_TIMEOUT * (now_ms / self._timeout_ms + START_TIMEOUTS)
-        return Cue(*rarest, min(1.0, rare_count / lowest_count))
+        return Cue(rarest, min(1.0, rare_count / lowest_count))

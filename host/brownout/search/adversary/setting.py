@@ -20,16 +20,15 @@ from .requests import RequestMix
 from .tactics import Means, Tactics
 
 BOARD_COUNTS = (3, 3, 3, 4, 5, 5)
-CLIENT_COUNT = 12
+CLIENT_COUNT = 9
 TICKS_PER_TIMEOUT = 2.5  # more would cost time, as heartbeats mostly come with ticks
 UNKNOWN_TIMEOUTS_MS = (100, 200, 400)  # guesses, for code that does not declare its times
 BUILT_IN_TIMEOUT_MS = 150  # about one failed round of voting, with the timing that it gets here
 MIN_TIMEOUT_MS = 60  # a boot takes about half as long
-REQUESTS_AT_CUES = 1.5  # for each timeout, on average at most
 MIN_TICK_MS, MAX_TICK_MS = 10, 50
 # For one hop. Two take just over 1 ms, so a fault that begins at the next whole millisecond catches a message that has
 # just been sent. With the odd microsecond, no message arrives at the very moment at which a fault begins.
-LATENCIES_MS = (0.501, 0.501, 2.001)
+LATENCIES_MS = (0.501, 0.501, 0.501, 2.001)
 QUICK_BOOT = {"boot_ms": 5.0, "connect_ms": 1.25}
 MAX_SIEGE_S = 20.0  # a longer one would cost as much as many seeds
 SIEGE_MARGIN_S = 2.0
@@ -82,7 +81,7 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         means=means,
         message_kinds=frozenset(kind for name in protocols for kind in PROTOCOLS[name].handled_messages),
         mix=mix,
-        requests_per_ms=(tactics.load + REQUESTS_AT_CUES) / timeout_ms,
+        requests_per_ms=tactics.load / timeout_ms,
         timeout_ms=timeout_ms,
         length_ms=round(1000 * length_s),
         siege_ms=round(1000 * siege_s),

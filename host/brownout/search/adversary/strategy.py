@@ -18,7 +18,7 @@ from random import Random
 from typing import Any
 
 from .blows import Blows
-from .cues import RECONNECTED, Action, Cue, CueFinder
+from .cues import RECONNECTED, Action, Cue, CueFinder, CueSort
 from .moves import Moves
 from .setting import Setting
 from .tactics import Means, Tactics
@@ -31,9 +31,11 @@ MAX_SIEGE_PAUSE_MS = 250  # between two requests
 # Factors for the probability of a strike at a cue.
 MESSAGE_WEIGHT = 0.2  # a step that only sends has changed little
 CUT_OFF_WEIGHT = 0.15  # what a board does behind a cut reaches nobody
+FOLLOWER_WEIGHT = 0.3  # a board that only answers is one of several
 FOLLOW_UP_WEIGHT = 0.5  # within a timeout of the last strike, so that not every strike cuts the one before short
 DELAYED_SHARE = 0.25  # of the strikes at cues: they come a few steps later
 MAX_DELAY_STEPS = 4
+STEADY_SHARE = 0.5  # of the load; the other requests come at cues
 
 
 @dataclass(frozen=True)
@@ -54,7 +56,7 @@ class Adversary:
         self._setting, self._tactics, self._moves, self._random = setting, tactics, moves, random
         self._blows = Blows(setting, moves, random)
         self._cues = CueFinder(setting.means, setting.timeout_ms)
-        self._reactions: dict[tuple[Action, bool], Reaction] = {}
+        self._reactions: dict[CueSort, Reaction] = {}
         self._end_ms = setting.length_ms
         self._long_cut_from_ms = math.inf
         if Means.LONG_CUT in setting.means:
@@ -66,6 +68,7 @@ class Adversary:
         self._last_strike_ms = 0
         self._sent_counts = Counter[str]()  # by board: the messages of those steps that changed its state
         self._fuses: dict[str, tuple[int, Reaction]] = {}  # board -> how many of its steps are to pass first
+        self._busiest: str | None = None  # by those counts, of the boards that are not cut off
         self._victim: str | None = None
         self._awaited_action: Action | None = None
 
@@ -92,16 +95,21 @@ class Adversary:
     # Cues.
 
     def on_step(self, board: str, actions: Sequence[Action]) -> None:
-        cue = None if self.is_over else self._cues.find_cue(board, actions, self._moves.next_ms)
-        if cue is None or self._is_waiting:
+        if self.is_over:
             return
-        reaction, draw = self._find_reaction(cue), self._random.random
         sent_count = sum(means is Means.MESSAGE_CUES for means, _what in actions)
         has_reconnected = RECONNECTED in actions
         has_changed = len(actions) > sent_count + has_reconnected
         if has_changed:
             self._sent_counts[board] += sent_count
+            is_busier = self._busiest is None or self._sent_counts[board] > self._sent_counts[self._busiest]
+            if is_busier and not self._blows.is_cut_off(board):
+                self._busiest = board
+        cue = self._cues.find_cue(board, actions, self._moves.next_ms, board == self._busiest)
+        if cue is None or self._is_waiting:
+            return
 
+        reaction, draw = self._find_reaction(cue), self._random.random
         if board in self._fuses:
             self._burn_fuse(board, actions)
         elif self._awaited_action in actions or (board == self._victim and has_changed):
@@ -124,6 +132,8 @@ class Adversary:
         weight = max(cue.rarity**2, self._tactics.frenzy) if has_changed else MESSAGE_WEIGHT * cue.rarity**3
         if self._blows.is_cut_off(board):
             weight *= CUT_OFF_WEIGHT
+        elif board != self._busiest and Means.BUSIEST in self._setting.means:
+            weight *= FOLLOWER_WEIGHT
         if self._moves.next_ms - self._last_strike_ms < self._setting.timeout_ms:
             weight *= FOLLOW_UP_WEIGHT
         return weight
@@ -136,10 +146,9 @@ class Adversary:
             self._strike(board, actions, reaction)
 
     def _find_reaction(self, cue: Cue) -> Reaction:
-        sort = cue.action, cue.is_first
-        if sort not in self._reactions:
-            self._reactions[sort] = self._draw_reaction()
-        return self._reactions[sort]
+        if cue.sort not in self._reactions:
+            self._reactions[cue.sort] = self._draw_reaction()
+        return self._reactions[cue.sort]
 
     def _draw_reaction(self) -> Reaction:
         random = self._random
@@ -170,7 +179,7 @@ class Adversary:
     def _begin_round(self) -> None:
         self._round += 1
         self._sent_counts.clear()
-        self._victim = self._awaited_action = None
+        self._busiest = self._victim = self._awaited_action = None
         deadline_ms = self._moves.next_ms + round(self._random.uniform(*PATIENCE_TIMEOUTS) * self._setting.timeout_ms)
         # Answers that are on their way by now say nothing about this strike, so the count is taken a little later.
         self._call_after(POLL_TIMEOUTS, lambda: self._await_recovery(deadline_ms, self._moves.served_count))
@@ -223,7 +232,7 @@ class Adversary:
     # The steady load.
 
     def _schedule_steady_request(self) -> None:
-        pause_ms = round(self._random.expovariate(self._tactics.load) * self._setting.timeout_ms)
+        pause_ms = round(self._random.expovariate(STEADY_SHARE * self._tactics.load) * self._setting.timeout_ms)
         self._moves.call_at(self._moves.next_ms + pause_ms, self._make_steady_request)
 
     def _make_steady_request(self) -> None:

@@ -32,15 +32,26 @@ class Means(StrEnum):
 
 
 # The share of the seeds that use each means.
-SHARE_BY_MEANS = dict.fromkeys(Means, 0.6) | {
-    Means.BUSIEST: 0.75,
-    Means.OVERLAPS: 0.4,
-    Means.ONE_WAY_CUTS: 0.4,
+SHARE_BY_MEANS = {
     Means.MESSAGE_CUES: 0.8,
     Means.EVENT_CUES: 0.8,
-    Means.WRITE_CUES: 0.8,
-    Means.DOUBLES: 0.4,
-    Means.LONG_CUT: 0.1,
+    Means.WRITE_CUES: 0.85,
+    Means.OBSERVATION_CUES: 0.5,
+    Means.BUSIEST: 0.85,
+    # Each of these makes a strike weaker than a plain cut, so a seed gets few of them.
+    Means.BROADCAST_CUTS: 0.45,
+    Means.COMPANIONS: 0.3,
+    Means.ONE_WAY_CUTS: 0.3,
+    Means.CUTS_BY_KIND: 0.3,
+    Means.OVERLAPS: 0.2,
+    Means.HOLDS: 0.3,
+    Means.RESTARTS: 0.45,
+    Means.DOUBLES: 0.3,
+    Means.LATE_COPIES: 0.6,
+    Means.REQUESTS: 0.6,
+    Means.SIEGES: 0.7,
+    Means.LONG_CUT: 0.08,
+    Means.LOW_LIMITS: 0.7,
 }
 
 
@@ -52,7 +63,7 @@ class Tactics:
     respite: the longest time for which it leaves boards alone once they have recovered.
     cue_share: the share of the sorts of cue at which it strikes.
     frenzy: any step that writes or reports something counts as at least this rare.
-    load: the clients' requests in each timeout, beside those at cues.
+    load: the most requests that clients make in each timeout, on average. Requests take most of a run's time.
     """
 
     means: frozenset[Means]
@@ -66,9 +77,9 @@ class Tactics:
 def draw_tactics(random: Random) -> Tactics:
     return Tactics(
         means=frozenset(means for means, share in SHARE_BY_MEANS.items() if random.random() < share),
-        length=random.choice((6, 15, 30, 45)),
-        respite=random.choice((0.3, 1, 1, 4)),
-        cue_share=random.choice((0.2, 0.35, 0.5)),
-        frenzy=random.choice((0, 0, 0.2, 0.6)),
-        load=random.choice((0.4, 1, 1, 4)),
+        length=random.choice((6, 15, 30, 40)),
+        respite=random.choice((0.3, 1, 1, 3)),
+        cue_share=random.choice((0.3, 0.5, 0.7)),
+        frenzy=random.choice((0, 0.15, 0.15, 0.5)),
+        load=random.choice((0.5, 0.5, 1, 1, 2, 6)),
     )
