@@ -21,6 +21,7 @@ from ..cli.benchmarks.workbench import Workbench
 from ..cli.common import combine_options
 from ..config.campaign.board_settings import TIMING_KEYS
 from ..config.campaign.check_table import LEADING_ROWS, TRAILING_ROWS, WithAny
+from ..config.campaign.file import CheckLimits
 from ..config.campaign.planner import Plan
 from ..config.faults import kinds
 from ..config.faults.kinds import kinds_where
@@ -308,3 +309,7 @@ def esptool_command(target: ImageTarget, verb: str, *arguments: str, start_board
         return [sys.executable, "-m", "esptool", *options, verb, *arguments]
     offset = ESP32_IMAGE_OFFSETS[target.chip] if target.offset is None else target.offset
     return [sys.executable, "-m", "esptool", *options, verb, hex(offset), str(target.image.absolute())]
+
+
+FINISHED_CHECKS = ("liveness", "gossip", "membership", "durability", "linearizability", "answers", "examination")
+SHORT_CHECKS = CheckLimits(1.0, 1.0, 0)

@@ -24,6 +24,7 @@ NAMES = expand_rows(
         "cli.progress": "cli.common.LiveProgress cli.common.SAY_EVERY_S=PRINT_INTERVAL_S",
         "cli.replay_output": "cli.replay.LONGEST_VALUE=MAX_VALUE_CHARS",
         "search.failure_oracle": "sim.shrink.SLOWER=RIG_SLOWDOWNS sim.shrink.rig_of_try=rig_for_attempt",
+        "search.shrinker": "sim.shrink.UNHURRIED=STRETCH_FACTORS sim.shrink.UNHURRIED_AT_MOST_S=MAX_STRETCHED_S",
         "util.micropython": "firmware_build.COMPILE_WITHIN_S=COMPILE_TIMEOUT_S",
         "search.workers": "sim.explore.AHEAD=TASKS_PER_WORKER sim.explore.DASK_WITHIN_S=DASK_TIMEOUT_S"
         " sim.explore.DaskWorkers sim.explore.Processes=ProcessPoolWorkers sim.explore.ThisProcess=InProcessWorker"
@@ -40,6 +41,7 @@ NAMES = expand_rows(
         " checkers.CHECKERS checkers.NEEDS checkers.breaker.DEFAULT_QUORUM_MS checkers.items.newest_items"
         " checkers.majority.AWAY_KINDS checkers.majority.BROKEN checkers.membership.DEFAULT_TIMING"
         " cli.exhaustive.Command conditions.READINGS conditions.READ_WITHIN_S conditions.SLACK_MS"
+        " sim.shrink.FINISHED_CHECKS sim.shrink.SHORT_CHECKS"
         " cli.exhaustive.bounds_options cli.exhaustive.search_and_show doctor.access_point doctor.aside"
         " drivers.bench_broker.KINDS=ONE_BROKER drivers.bench_jig.CABLE_KINDS=CABLE"
         " drivers.bench_jig.STORAGE_KINDS=STORAGE_BY_JIG drivers.bench_power.KINDS=POWER"

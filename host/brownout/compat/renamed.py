@@ -920,10 +920,10 @@ RENAMED = {
     " FailureOracle.over=is_out_of_time FailureOracle.tries=simulation_count"
     " FailureOracle.until=deadline_s FailureOracle.violates=still_violates"
     " rig_for_attempt(number=attempt_index)",
-    "search.shrink": "AS_RECORDED=EXPLICIT_VARIANTS ENOUGH=REQUIRED_FAILURE_RATE FINISHED_CHECKS=END_OF_RUN_CHECKS"
+    "search.shrink": "AS_RECORDED=EXPLICIT_VARIANTS ENOUGH=REQUIRED_FAILURE_RATE"
     " NEAREST_CHECKS=ROOT_CAUSE_CHECKS Oracle=FailureOracle SEEDS=SEED_COUNT"
-    " SHORT_CHECKS=SHORT_CHECK_LIMITS Shrinker=CampaignShrinker"
-    " Shrunk=ShrinkResult UNHURRIED=STRETCH_FACTORS UNHURRIED_AT_MOST_S=MAX_STRETCHED_S"
+    " Shrinker=CampaignShrinker"
+    " Shrunk=ShrinkResult"
     " shrink=shrink_run size=campaign_size violated=violated_checks",
     "search.swarm": "CONVERGE_WITHIN_S=CONVERGE_TIMEOUT_S CORE_MARGIN_S=MINORITY_OUTAGE_MARGIN_S"
     " CORE_SHARE=MINORITY_OUTAGE_PROBABILITY Drawn=SwarmRun FACTORS=TIMING_FACTORS"

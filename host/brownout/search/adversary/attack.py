@@ -9,7 +9,7 @@ Must not write anything.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -32,14 +32,13 @@ from .tactics import Means, draw_tactics
 
 
 class Attack:
-    """One seed's attack. Creating it draws its tactics and its setting. left_out: means that it must not use."""
+    """One seed's attack. Creating it draws its tactics and its setting."""
 
-    def __init__(self, campaign: Campaign, rig: Rig, seed: int, left_out: Collection[Means] = ()) -> None:
+    def __init__(self, campaign: Campaign, rig: Rig, seed: int) -> None:
         load_code_of(campaign)  # another process may have read the campaign
         self._rig, self._seed = rig, seed
         self._random = Random(f"adversary {campaign.name}:{seed}")
-        tactics = draw_tactics(self._random)
-        self.tactics = replace(tactics, means=tactics.means.difference(left_out))
+        self.tactics = draw_tactics(self._random)
         self.setting = draw_setting(campaign, self.tactics, self._random)
         self.campaign = self.setting.campaign  # after `run`, this is the record: the same run for the same seed
         self._moves: Moves | None = None  # it and the adversary exist once the boards are up

@@ -78,34 +78,29 @@ class Blows:
     # Links.
 
     def cut_links(self, board: str, actions: Sequence[Action], habit: Random, for_ms: int) -> None:
+        """Heals all links, and cuts some or all of those between the board, or a few boards, and the rest."""
         random, moves, others = self._random, self._moves, self._list_others(board)
         near = [board]
         if len(others) > 1 and self.uses(Means.COMPANIONS, 0.5 if len(others) > 2 else 0.2, habit):
             near += random.sample(others, random.choice((1, random.randint(1, len(others) - 1))))
         self._cut_off = tuple(sorted(near))
         far = tuple(other for other in others if other not in near)
-        if not self.uses(Means.OVERLAPS, 0.5, habit):
-            moves.heal()
+        moves.heal()
         after_ms = 0
         if actions and self.uses(Means.BROADCAST_CUTS, 0.4, habit):
             # What the board is sending now reaches some of the others, or all. Only then does the cut begin.
             after_ms = self._setting.transit_ms
             if deaf := tuple(sorted(random.sample(others, random.randrange(len(others))))):
                 moves.cut(make_fault("one_way", parameters={"from": (board,), "to": deaf}), after_ms)
-        # What is held for very long comes as a flood, which even a sound protocol may take seconds to work off.
-        is_hold = for_ms <= max(CUT_TIMEOUTS) * self._setting.timeout_ms and self.uses(Means.HOLDS, 0.4, habit)
-        spec = self._draw_cut("hold" if is_hold else "drop", self._cut_off, far, actions, habit)
-        moves.cut(spec, for_ms, after_ms)
+        moves.cut(self._draw_cut(self._cut_off, far, actions, habit), for_ms, after_ms)
 
-    def _draw_cut(self, kind: str, near: Boards, far: Boards, actions: Sequence[Action], habit: Random) -> FaultSpec:
+    def _draw_cut(self, near: Boards, far: Boards, actions: Sequence[Action], habit: Random) -> FaultSpec:
         is_outward = habit.random() < 0.6
         ends = {"from": near, "to": far} if is_outward else {"from": far, "to": near}
         if self.uses(Means.CUTS_BY_KIND, 0.4, habit) and (sorts := self._list_sorts(self._moves.boards)):
             sent_now = [sort for sort in sorts if (Means.MESSAGE_CUES, sort) in actions]
             sort = habit.choice(sent_now if sent_now and is_outward and habit.random() < 0.6 else sorts)
-            return make_fault(kind, sort, parameters=ends if habit.random() < 0.7 else {})
-        if kind == "hold":
-            return make_fault(kind, parameters=ends)
+            return make_fault("drop", sort, parameters=ends if habit.random() < 0.7 else {})
         if self.uses(Means.ONE_WAY_CUTS, 0.5, habit):
             return make_fault("one_way", parameters=ends)
         return make_fault("split", groups=(near, far))
@@ -124,7 +119,7 @@ class Blows:
         moves, voters = self._moves, self._moves.boards[: self._setting.campaign.voters]
         minority_size = (len(voters) - 1) // 2
         cuts = [move.spec for move in moves.active_cuts]
-        is_due = not cuts or (len(cuts) == 1 and cuts[0].kind == "split" and len(self._cut_off) <= minority_size)
+        is_due = not cuts or (cuts[0].kind == "split" and len(self._cut_off) <= minority_size)
         if not self.uses(Means.SIEGES, 1.0 if is_due else 0.3):
             return ()
         # The boards that were struck last stay away, and others fill the minority up.
@@ -138,7 +133,10 @@ class Blows:
     # Messages and requests.
 
     def copy_old_messages(self, board: str) -> None:
-        """Delivers one or two earlier messages to the board again, and now and then an earlier request."""
+        """Delivers one or two earlier messages to the board again, and now and then an earlier request.
+
+        A cut may have dropped the original. Such a message has then been held back until this moment.
+        """
         random, moves = self._random, self._moves
         sorts = self._list_sorts([board])
         for sort in random.sample(sorts, min(len(sorts), random.randint(1, 2))):

@@ -1,7 +1,7 @@
 """Carries out an adversary's moves in a running simulation, and records each as a fault or an operation.
 
 The record must give the same run when it is a campaign's script. So every move happens at a whole millisecond, as a
-scripted one does, and moves whose order could matter never share one. Must not decide anything.
+scripted one does, and two requests never share one. Must not decide anything.
 """
 
 from __future__ import annotations
@@ -79,7 +79,6 @@ class Moves:
         self._operations = list(campaign.workload.operations)
         self._repeats: dict[float, dict[str, float]] = {}  # an operation's `at_s` -> its `again`
         self._request_times_ms = {math.ceil(round(1000 * entry.at_s, 3)) for entry in self._operations}
-        self._cut_times_ms: set[int] = set()
         self._network.arrival_listener = self._on_arrival
         self.workload.on_scripted_start = lambda entry, pending: self.started_requests.append((entry, pending))
 
@@ -109,17 +108,16 @@ class Moves:
     def cut(self, spec: FaultSpec, for_ms: int, after_ms: int = 0) -> None:
         """Applies a fault of links. Without `after_ms`, it meets what a board is sending in this step."""
         from_ms = self.next_ms + after_ms
-        self._cut_times_ms.add(from_ms)
-        move = self._add_move(spec, from_ms, _reserve_time(self._cut_times_ms, from_ms + max(MIN_FAULT_MS, for_ms)))
+        move = self._add_move(spec, from_ms, from_ms + max(MIN_FAULT_MS, for_ms))
         move.rules = link_rules(move.planned, move.planned.boards, self.boards)
         self.active_cuts.append(move)
         self.call_at(from_ms, self._network.apply_link_rules, move.rules)
         self.call_at(move.until_ms, self._lift, move)
 
     def heal(self) -> None:
-        """Ends all cuts. They end just after any cut that begins now, which so catches what they have held."""
+        """Ends all cuts, as soon as each has lasted as long as a fault must."""
         for move in self.active_cuts:
-            until_ms = _reserve_time(self._cut_times_ms, max(self.next_ms + 1, move.from_ms + MIN_FAULT_MS))
+            until_ms = max(self.next_ms, move.from_ms + MIN_FAULT_MS)
             if until_ms < move.until_ms:
                 move.until_ms = until_ms
                 self.call_at(until_ms, self._lift, move)
@@ -181,7 +179,7 @@ class Moves:
     # Clients.
 
     def request(self, client: int, operation: str, key: str, board: str) -> None:
-        at_ms = _reserve_time(self._request_times_ms, self.next_ms)
+        at_ms = self._reserve_request_time()
         self._operations.append(PlannedOperation(at_ms / 1e3, client, operation, key, boards=(board,)))
         self.workload.extend_script(self._operations[-1])
 
@@ -189,9 +187,16 @@ class Moves:
         """Sends an earlier request to a board again, unless it was refused: it might then succeed after all."""
         delays_s = self._repeats.setdefault(entry.at_s, {})
         if pending.has_ended and pending.operation.outcome is not Outcome.FAIL and board not in delays_s:
-            at_ms = _reserve_time(self._request_times_ms, self.next_ms)
+            at_ms = self._reserve_request_time()
             delays_s[board] = round(at_ms / 1e3 - entry.at_s, 3)
             self.workload.repeat_request(pending, board, delays_s[board])
+
+    def _reserve_request_time(self) -> int:
+        at_ms = self.next_ms
+        while at_ms in self._request_times_ms:
+            at_ms += 1
+        self._request_times_ms.add(at_ms)
+        return at_ms
 
     # The record.
 
@@ -233,11 +238,3 @@ class Moves:
 
 def _with_times(spec: FaultSpec, from_ms: int, until_ms: int) -> FaultSpec:
     return replace(spec, at_s=from_ms / 1e3, for_s=(until_ms - from_ms) / 1e3)
-
-
-def _reserve_time(reserved_ms: set[int], earliest_ms: int) -> int:
-    at_ms = earliest_ms
-    while at_ms in reserved_ms:
-        at_ms += 1
-    reserved_ms.add(at_ms)
-    return at_ms

@@ -26,10 +26,10 @@ UNKNOWN_TIMEOUTS_MS = (100, 200, 400)  # guesses, for code that does not declare
 BUILT_IN_TIMEOUT_MS = 150  # about one failed round of voting, with the timing that it gets here
 MIN_TIMEOUT_MS = 60  # a boot takes about half as long
 MIN_TICK_MS, MAX_TICK_MS = 10, 50
-# For one hop. Two take just over 1 ms, so a fault that begins at the next whole millisecond catches a message that has
-# just been sent. With the odd microsecond, no message arrives at the very moment at which a fault begins.
-LATENCIES_MS = (0.501, 0.501, 0.501, 2.001)
-QUICK_BOOT = {"boot_ms": 5.0, "connect_ms": 1.25}
+# Two hops take just over 1 ms, so a fault that begins at the next whole millisecond catches a message that has just
+# been sent. With the odd fractions, no message arrives at the very moment at which a fault begins. A quick boot lets a
+# board come back while the others are still in the same step of their protocol.
+QUICK_BOARDS = {"latency_ms": (0.501, 0.501), "boot_ms": 5.0, "connect_ms": 1.25}
 MAX_SIEGE_S = 20.0  # a longer one would cost as much as many seeds
 SIEGE_MARGIN_S = 2.0
 MAX_LONG_CUT_S = 8.0
@@ -60,7 +60,6 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
     siege_s = min(drawn.checks.progress_within_s, MAX_SIEGE_S) + SIEGE_MARGIN_S
     longest_cut_s = min(campaign.duration_s, MAX_LONG_CUT_S)
     mix = RequestMix(campaign, random)
-    latency_ms = random.choice(LATENCIES_MS)
     drawn = replace(
         drawn,
         duration_s=length_s + 2 * siege_s + longest_cut_s,
@@ -68,7 +67,7 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         nemesis=None,
         churn=None,
         as_written=None,
-        sim={"latency_ms": (latency_ms, latency_ms), **QUICK_BOOT, **campaign.sim, "switch_ms": 0.0},
+        sim={**QUICK_BOARDS, **campaign.sim, "switch_ms": 0.0},
         workload=_draw_workload(drawn, mix, timeout_ms, random),
         checks=replace(drawn.checks, operations_at_least=min(1, campaign.checks.operations_at_least)),
     )

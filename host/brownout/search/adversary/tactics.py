@@ -20,8 +20,6 @@ class Means(StrEnum):
     COMPANIONS = "cuts around several boards"
     ONE_WAY_CUTS = "one-way cuts"
     CUTS_BY_KIND = "cuts by kind of message"
-    OVERLAPS = "new cuts beside old ones"
-    HOLDS = "held messages"
     DOUBLES = "doubled messages"
     LATE_COPIES = "late copies"
     RESTARTS = "restarts"
@@ -33,18 +31,16 @@ class Means(StrEnum):
 
 # The share of the seeds that use each means.
 SHARE_BY_MEANS = {
-    Means.MESSAGE_CUES: 0.8,
-    Means.EVENT_CUES: 0.8,
+    Means.MESSAGE_CUES: 0.6,
+    Means.EVENT_CUES: 0.65,
     Means.WRITE_CUES: 0.85,
     Means.OBSERVATION_CUES: 0.5,
     Means.BUSIEST: 0.85,
     # Each of these makes a strike weaker than a plain cut, so a seed gets few of them.
     Means.BROADCAST_CUTS: 0.45,
-    Means.COMPANIONS: 0.3,
-    Means.ONE_WAY_CUTS: 0.3,
+    Means.COMPANIONS: 0.4,
+    Means.ONE_WAY_CUTS: 0.4,
     Means.CUTS_BY_KIND: 0.3,
-    Means.OVERLAPS: 0.2,
-    Means.HOLDS: 0.3,
     Means.RESTARTS: 0.45,
     Means.DOUBLES: 0.3,
     Means.LATE_COPIES: 0.6,
@@ -77,7 +73,7 @@ class Tactics:
 def draw_tactics(random: Random) -> Tactics:
     return Tactics(
         means=frozenset(means for means, share in SHARE_BY_MEANS.items() if random.random() < share),
-        length=random.choice((6, 15, 30, 40)),
+        length=random.choice((6, 15, 15, 30, 40)),
         respite=random.choice((0.3, 1, 1, 3)),
         cue_share=random.choice((0.3, 0.5, 0.7)),
         frenzy=random.choice((0, 0.15, 0.15, 0.5)),

@@ -1,0 +1,77 @@
+"""Measures the search: how many published bugs it finds within a CPU minute each, and what a find costs.
+
+Each bug is planted in a protocol such as a user would write, and searched from seed 1 with that protocol's ordinary
+campaign: first with a check of its events only, and then with its invariants too.
+"""
+
+from __future__ import annotations
+
+import itertools
+import statistics
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from ... import load_rig, read_campaign
+from ...errors import RigError
+from ...search.explore import try_seed
+from ...subjects.protocols.published_bugs import CAMPAIGN_FILE, PublishedBug, list_published_bugs, write_protocol
+from .measurements import Measurement
+from .workbench import Workbench
+
+LIMIT_S = 60.0
+TARGET_PERCENT, TARGET_MEDIAN_S = 75.0, 30.0
+
+
+def measure(workbench: Workbench, bugs: Sequence[PublishedBug] = (), limit_s: float = LIMIT_S) -> list[Measurement]:
+    """bugs: by default, all."""
+    measurements = []
+    for has_invariants, label in ((False, "without invariants"), (True, "with invariants")):
+        costs_s = {}
+        for bug in bugs or list_published_bugs():
+            workbench.progress(f"{bug.protocol}, {bug.name}, {label}", 0, 1)
+            folder = workbench.folder / label / bug.name
+            write_protocol(bug, folder, has_invariants=has_invariants)
+            costs_s[bug.name] = _measure_cost_of_find(folder / CAMPAIGN_FILE, limit_s)
+        measurements += summarise_finds(costs_s, limit_s, label)
+    return measurements
+
+
+def _measure_cost_of_find(campaign_file: Path, limit_s: float) -> float | None:
+    """The CPU seconds until the first violation; None if there is none within the limit."""
+    campaign, rig, started_s = read_campaign(campaign_file), load_rig("sim"), time.process_time()
+    for seed in itertools.count(1):
+        result = try_seed(campaign, rig, seed)
+        if result.verdict == "error":
+            raise RigError(f"seed {seed} of {campaign_file}: {result.detail}")
+        cost_s = time.process_time() - started_s
+        if cost_s > limit_s or result.is_violation:
+            break
+    return cost_s if cost_s <= limit_s else None
+
+
+def summarise_finds(costs_s: Mapping[str, float | None], limit_s: float, label: str) -> list[Measurement]:
+    """costs_s: by bug; None for one that was missed. A miss counts as dearer than any find in the median."""
+    missed = [name for name, cost_s in costs_s.items() if cost_s is None]
+    found_count = len(costs_s) - len(missed)
+    median_s = statistics.median(float("inf") if cost_s is None else cost_s for cost_s in costs_s.values())
+    is_median_known = median_s <= limit_s
+    return [
+        Measurement.from_values(
+            f"published bugs found within {limit_s:g} CPU seconds each, {label}",
+            100 * found_count / len(costs_s),
+            "%",
+            TARGET_PERCENT,
+            at_least=True,
+            samples=len(costs_s),
+            note=f"{found_count} of {len(costs_s)}" + (f"; missed: {', '.join(missed)}" if missed else ""),
+        ),
+        Measurement.from_values(
+            f"CPU time to find one, {label}",
+            median_s if is_median_known else None,
+            "s",
+            TARGET_MEDIAN_S,
+            samples=len(costs_s),
+            note="" if is_median_known else "half of them or more were missed",
+        ),
+    ]
