@@ -11,14 +11,10 @@ from brownout.search.swarm import draw_swarm_run
 
 pytestmark = pytest.mark.rest
 
-MESSAGE_FILTERS = [{"kinds": ("rumour",)}, {"kinds": ("ping",)}]
 BOARD_NAMES = ("b1", "b2", "b3")
 PATTERNS = {
     "merges": fault_patterns.merge_faults,
     "torn steps": fault_patterns.torn_step_faults,
-    "late messages": lambda names, until_s, random: fault_patterns.late_message_faults(
-        names, until_s, random, MESSAGE_FILTERS[:1]
-    ),
 }
 
 
@@ -32,28 +28,6 @@ def test_pattern_faults_end_within_fault_window(name: str) -> None:
         assert all(0 < fault.at_s < fault.at_s + fault.for_s <= fault_window_s + 0.001 for fault in faults)
 
 
-def test_held_messages_arrive_after_endpoint_restart() -> None:
-    for seed in range(50):
-        faults = fault_patterns.late_message_faults(BOARD_NAMES, 3.0, Random(seed), MESSAGE_FILTERS)
-        holds = [fault for fault in faults if fault.kind == "hold" and fault.at_s + fault.for_s < 3.0]
-        for hold in holds:
-            (board,) = hold.parameters.get("from") or hold.parameters["to"]
-            cuts = [fault.at_s for fault in faults if fault.kind == "cut" and fault.select == (board,)]
-            assert any(hold.at_s < at_s < hold.at_s + hold.for_s - fault_patterns.BOOT_DURATION_S for at_s in cuts)
-
-
-def test_holds_cover_messages_of_every_protocol() -> None:
-    campaign = load_campaign("hand-over")
-    held_kinds = {
-        kind
-        for seed in range(1200)
-        for fault in draw_swarm_run(campaign, seed).campaign.faults
-        if fault.place == "victim" and fault.kind == "hold"
-        for kind in fault.parameters["kinds"]
-    }
-    assert held_kinds >= {"pass", "promise", "ping", "proposal", "precommit", "state_page"}
-
-
 @pytest.mark.parametrize("name", ["demo", "mirror"])
 def test_correct_firmware_survives_all_themes(name: str) -> None:
     """Also small stores that fill up on both sides of a split, which takes the options of a protocol."""
@@ -62,7 +36,7 @@ def test_correct_firmware_survives_all_themes(name: str) -> None:
     for seed in range(40):
         theme = themes.choose_theme(campaign, seed, Random(f"rarities {campaign.name}:{seed}")).name
         if theme in (
-            themes.LATE_MESSAGES_THEME,
+            themes.ADVERSARY_THEME,
             themes.TORN_STEPS_THEME,
             themes.MERGES_THEME,
         ):

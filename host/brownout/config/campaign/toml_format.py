@@ -72,6 +72,8 @@ def _protocol_name_or_file(campaign: Campaign, name: str) -> str:
 
 def _workload_toml_values(workload: WorkloadPlan) -> dict[str, Any]:
     values = WORKLOAD_KEYS.values_of(workload, *WORKLOAD_KEYS.without("is_brief", "until_served"))
+    if workload.operations and workload.keys == WorkloadPlan.keys:
+        del values["keys"]
     return {name: values.get(name) for name in (SCRIPTED_WORKLOAD_KEYS if workload.operations else values)}
 
 

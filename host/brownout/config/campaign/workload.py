@@ -35,7 +35,15 @@ from .fault_spec import MAX_DURATION_S
 
 MAX_OPERATIONS = 100_000
 MAX_TIMEOUT_S = 600
-SCRIPTED_WORKLOAD_KEYS = ("operation_timeout_s", "model", "consistency", "availability", "is_brief", "until_served")
+SCRIPTED_WORKLOAD_KEYS = (
+    "operation_timeout_s",
+    "model",
+    "consistency",
+    "availability",
+    "keys",
+    "is_brief",
+    "until_served",
+)
 MAX_RESEND_DELAY_S = 86_400  # the longest delay before a request is repeated
 GOSSIP = Need("the protocol `gossip`", lambda use: "gossip" in use.campaign.protocols)
 RUMOURS = Need("gossip updates", lambda use: use.campaign.workload.rumours_per_s)
@@ -169,8 +177,8 @@ OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "The requests that clients on your computer send to the boards. If the campaign scripts them with `[[operation]]`"
-    " tables, this table may have only `operation_timeout_s`, `model`, `consistency`, `availability`, `is_brief` and"
-    " `until_served`.",
+    " tables, this table may have only `operation_timeout_s`, `model`, `consistency`, `availability`,"
+    " `keys` (for generated values), `is_brief` and `until_served`.",
     keys_of(WorkloadPlan))  # fmt: skip
 
 

@@ -19,6 +19,7 @@ CUT_TIMEOUTS = 2.0, 15.0  # the range of a cut's length, unless the next strike 
 MAX_REQUESTS = 150  # more could fill a log that has room for the campaign's own load
 REQUEST_BURST = 5
 RESERVED_CLIENTS = 2  # the steady load leaves these for requests at cues
+COPIES_PER_TIMEOUT, COPY_BURST = 2, 6  # more would mostly make the record longer
 RECENT_COUNT = 4  # half of the late copies are of one of the last so many messages
 
 Boards = tuple[str, ...]
@@ -30,6 +31,7 @@ class Blows:
     def __init__(self, setting: Setting, moves: Moves, random: Random) -> None:
         self._setting, self._moves, self._random = setting, moves, random
         self._cut_off: Boards = ()  # the boards around which the last cut was made
+        self._copy_count = 0
         specs = setting.mix.specs
         self._writes = [name for name in setting.mix.names if specs[name].is_write and specs[name].again]
 
@@ -138,8 +140,11 @@ class Blows:
         A cut may have dropped the original. Such a message has then been held back until this moment.
         """
         random, moves = self._random, self._moves
+        if self._copy_count > COPY_BURST + COPIES_PER_TIMEOUT * moves.next_ms / self._setting.timeout_ms:
+            return
         sorts = self._list_sorts([board])
         for sort in random.sample(sorts, min(len(sorts), random.randint(1, 2))):
+            self._copy_count += 1
             arrivals = moves.arrivals[board][sort]
             original = random.choice(arrivals if random.random() < 0.5 else arrivals[-RECENT_COUNT:])
             moves.copy_late(board, sort, original, moves.boards if random.random() < 0.7 else [original.source])
@@ -156,22 +161,23 @@ class Blows:
         if mix.names and moves.request_count < min(budget, MAX_REQUESTS):
             self._send_request(board, mix.draw_name(self._random), RESERVED_CLIENTS * is_steady)
 
-    def request_write(self, board: str) -> None:
-        """A read may need no majority, so a siege asks for writes if the load has any."""
-        self._send_request(board, self._random.choice(self._writes or self._setting.mix.names), 0)
+    def request_in_siege(self, board: str) -> None:
+        """Often a write, since a read may need no majority. Of any key, since some may live on the minority."""
+        names = self._writes if self._writes and self._random.random() < 0.4 else self._setting.mix.names
+        self._send_request(board, self._random.choice(names), 0, has_any_key=True)
 
     def has_served_write(self, first_index: int) -> bool:
-        """Whether a request like that has succeeded, of the started ones from this index on."""
+        """Whether a write has succeeded, or any request if the load has none, from this index on."""
         return any(
             pending.operation.status in ("ok", "mismatch") and (entry.operation in self._writes or not self._writes)
             for entry, pending in self._moves.started_requests[first_index:]
         )
 
-    def _send_request(self, board: str, name: str, reserved_count: int) -> None:
+    def _send_request(self, board: str, name: str, reserved_count: int, *, has_any_key: bool = False) -> None:
         moves, mix = self._moves, self._setting.mix
         clients = moves.workload.list_idle_clients()
         if len(clients) <= reserved_count:
             return
         client = self._random.choice(clients)
-        name, key = mix.draw_request(name, moves.workload.describe_client(client, self._random, name))
+        name, key = mix.draw_request(name, moves.workload.describe_client(client, self._random, name), has_any_key)
         moves.request(client, name, key, mix.choose_board(name, client, board, moves.boards))

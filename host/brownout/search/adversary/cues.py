@@ -59,7 +59,7 @@ def read_message_sort(data: bytes) -> MessageSort | None:
     return MessageSort(MESSAGES[kind][1], find_type_pattern(data) if kind == PROGRAM_KIND else "")
 
 
-class WatchedNode(Node):  # type: ignore[misc]
+class WatchedNode(Node):
     """Tells a listener of the actions of each step, before any of them is carried out."""
 
     def __init__(self, listener: StepListener, ignored_events: Collection[int], *arguments: Any) -> None:

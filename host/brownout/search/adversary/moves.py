@@ -6,6 +6,7 @@ scripted one does, and two requests never share one. Must not decide anything.
 
 from __future__ import annotations
 
+import itertools
 import json
 import math
 from collections.abc import Callable, Iterator, Sequence
@@ -79,6 +80,7 @@ class Moves:
         self._operations = list(campaign.workload.operations)
         self._repeats: dict[float, dict[str, float]] = {}  # an operation's `at_s` -> its `again`
         self._request_times_ms = {math.ceil(round(1000 * entry.at_s, 3)) for entry in self._operations}
+        self._late_times_ms: dict[str, set[int]] = {board: set() for board in self.boards}
         self._network.arrival_listener = self._on_arrival
         self.workload.on_scripted_start = lambda entry, pending: self.started_requests.append((entry, pending))
 
@@ -161,7 +163,8 @@ class Moves:
             for arrival in arrivals
             if from_ns <= arrival.at_ns < until_ns and arrival.source in sources
         ]
-        late_ms = self.next_ms - from_ms
+        # Copies with the same delay could arrive in the same nanosecond, and then in another order than in the script.
+        late_ms = _reserve_next(self._late_times_ms[target], self.next_ms - from_ms)
         for arrival in originals:
             self._network.deliver_late_copy(arrival.at_ns, late_ms, arrival.deliver, arrival.data)
         senders = tuple(sorted({arrival.source for arrival in originals}))
@@ -179,7 +182,7 @@ class Moves:
     # Clients.
 
     def request(self, client: int, operation: str, key: str, board: str) -> None:
-        at_ms = self._reserve_request_time()
+        at_ms = _reserve_next(self._request_times_ms, self.next_ms)
         self._operations.append(PlannedOperation(at_ms / 1e3, client, operation, key, boards=(board,)))
         self.workload.extend_script(self._operations[-1])
 
@@ -187,16 +190,9 @@ class Moves:
         """Sends an earlier request to a board again, unless it was refused: it might then succeed after all."""
         delays_s = self._repeats.setdefault(entry.at_s, {})
         if pending.has_ended and pending.operation.outcome is not Outcome.FAIL and board not in delays_s:
-            at_ms = self._reserve_request_time()
+            at_ms = _reserve_next(self._request_times_ms, self.next_ms)
             delays_s[board] = round(at_ms / 1e3 - entry.at_s, 3)
             self.workload.repeat_request(pending, board, delays_s[board])
-
-    def _reserve_request_time(self) -> int:
-        at_ms = self.next_ms
-        while at_ms in self._request_times_ms:
-            at_ms += 1
-        self._request_times_ms.add(at_ms)
-        return at_ms
 
     # The record.
 
@@ -220,7 +216,7 @@ class Moves:
     def iter_fault_records(
         self, faults: Sequence[PlannedFault], injected: Sequence[FaultRecord]
     ) -> Iterator[FaultRecord]:
-        """The records that a run of the recorded campaign has. faults: of its plan. injected: what this run has recorded."""
+        """The records that the script would give. faults: those of its plan. injected: this run's records."""
         for move, fault in zip(self._list_effective_moves(), faults, strict=True):
             if move.evidence is None:
                 yield from (replace(record, id=fault.id) for record in injected if record.id == move.planned.id)
@@ -238,3 +234,10 @@ class Moves:
 
 def _with_times(spec: FaultSpec, from_ms: int, until_ms: int) -> FaultSpec:
     return replace(spec, at_s=from_ms / 1e3, for_s=(until_ms - from_ms) / 1e3)
+
+
+def _reserve_next(reserved: set[int], lowest: int) -> int:
+    """Returns the lowest number from this one up that is not reserved yet, and reserves it."""
+    number = next(number for number in itertools.count(lowest) if number not in reserved)
+    reserved.add(number)
+    return number

@@ -33,6 +33,7 @@ class RequestMix:
                 self.specs.setdefault(spec.after, operation_definition(load.model, spec.after, campaign.protocols))
         self._has_rumours = bool(load.rumours_per_s)
         self._weights = [rates[name] * random.choice(WEIGHT_FACTORS) for name in self.names]
+        self._all_key_count = load.keys
         self._key_count = min(load.keys, random.choice((1, 2, MAX_KEYS, MAX_KEYS)))
 
     def draw_name(self, random: Random) -> str:
@@ -43,13 +44,13 @@ class RequestMix:
         name = self.names[client - 1] if client <= len(self.names) else self.draw_name(random)
         return self.draw_request(name, OperationContext(random, client, 1, self._key_count, {}))
 
-    def draw_request(self, name: str, context: OperationContext) -> tuple[str, str]:
+    def draw_request(self, name: str, context: OperationContext, has_any_key: bool = False) -> tuple[str, str]:
         """Returns (operation, key): the named operation, or the one that has to come before it for this client."""
         spec = self.specs[name]
         if spec.after and spec.after not in context.last_seen:
             spec = self.specs[spec.after]
         draw_key = random_gossip_key if self._has_rumours and name in GOSSIP_OPERATIONS else spec.key
-        return spec.name, draw_key(replace(context, key_count=self._key_count))
+        return spec.name, draw_key(replace(context, key_count=self._all_key_count if has_any_key else self._key_count))
 
     def choose_board(self, name: str, client: int, preferred: str, boards: Sequence[str]) -> str:
         """Some data types promise something only to a client that always asks the same board."""

@@ -29,7 +29,7 @@ MIN_TICK_MS, MAX_TICK_MS = 10, 50
 # Two hops take just over 1 ms, so a fault that begins at the next whole millisecond catches a message that has just
 # been sent. With the odd fractions, no message arrives at the very moment at which a fault begins. A quick boot lets a
 # board come back while the others are still in the same step of their protocol.
-QUICK_BOARDS = {"latency_ms": (0.501, 0.501), "boot_ms": 5.0, "connect_ms": 1.25}
+QUICK_BOARDS = {"latency_ms": (0.501, 0.501), "boot_ms": 5.0, "connect_ms": 10.25}
 MAX_SIEGE_S = 20.0  # a longer one would cost as much as many seeds
 SIEGE_MARGIN_S = 2.0
 MAX_LONG_CUT_S = 8.0
@@ -137,6 +137,7 @@ def _draw_workload(campaign: Campaign, mix: RequestMix, timeout_ms: int, random:
     is_lucky = filter_protocols(lambda protocol: protocol.chance, campaign.protocols)
     timeout_s = min(original.operation_timeout_s, max(ANSWER_TIMEOUT_S, 10 * timeout_ms / 1e3))
     return WorkloadPlan(
+        keys=original.keys,
         mix=original.mix,
         rumours_per_s=0.0,
         operation_timeout_s=PROBABILISTIC_TIMEOUT_S if is_lucky else timeout_s,

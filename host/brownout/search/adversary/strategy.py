@@ -224,7 +224,7 @@ class Adversary:
         if self._blows.has_served_write(first_index) or waited_ms >= self._setting.siege_ms:
             self._resume()
             return
-        self._blows.request_write(self._random.choice(majority))
+        self._blows.request_in_siege(self._random.choice(majority))
         # The longer it takes, the less often it asks, or all clients would be waiting.
         timeouts = 0.5 + min(waited_ms / 4, MAX_SIEGE_PAUSE_MS) / self._setting.timeout_ms
         self._call_after(timeouts, self._watch_siege, majority, from_ms, first_index)

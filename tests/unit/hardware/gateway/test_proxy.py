@@ -253,6 +253,21 @@ def test_duplicate_copies_nth_message_of_kind(testbed):
 
 @system
 @needs_broker
+def test_late_copy_outlives_its_rule_and_a_dropped_original(testbed):
+    b1, b2, _b3 = testbed.connect_all_boards()
+    testbed.apply_rule("duplicate", ["b1"], ["b2"], rule_id="copy", kinds=["precommit"], late_ms=300)
+    testbed.apply_rule("drop", ["b1"], ["b2"], kinds=["precommit"])
+    sent_s = time.monotonic()
+    b1.publish("bed/g/b1/b2", encode_precommit(1))
+    b1.publish("bed/g/b1/b2", b"no precommit")
+    first = b2.next_message()[1]
+    testbed.clear_rules()
+    assert {first, b2.next_message()[1]} == {b"no precommit", encode_precommit(1)}
+    assert time.monotonic() - sent_s >= 0.3
+
+
+@system
+@needs_broker
 def test_stalled_board_is_unread_until_cleared(testbed):
     b1, b2, _b3 = testbed.connect_all_boards()
     testbed.apply_rule("stall", ["b1"], ["*"])

@@ -16,7 +16,7 @@ from brownout.labs.simulated.runs import Simulated
 from brownout.protocols.programs.bodies import has_matching_body, matches_pattern
 from brownout.protocols.programs.lines import encode_json, parse_effects
 from brownout.search import themes
-from brownout.search.explore import explore_seeds
+from brownout.search.explore import THEME_PERIOD, explore_seeds
 from register_nodes import apply_replacements
 from sim_runner import SIM_RIG, run_on_sim, verdicts_by_check
 from simulated_mishaps import BOARD_AWAY, Mishap, simulate_mishaps
@@ -168,10 +168,7 @@ def test_restart_search_themes_require_power_cuts(tmp_path: Path) -> None:
         campaign = make_lock_campaign(tmp_path, MUTEX_WORKLOAD + text)
         return {themes.choose_theme(campaign, seed, Random(seed)).name for seed in range(12)}
 
-    assert chosen_themes(CUT_FAULT) - chosen_themes("") == {
-        themes.LATE_MESSAGES_THEME,
-        themes.TORN_STEPS_THEME,
-    }
+    assert chosen_themes(CUT_FAULT) - chosen_themes("") == {themes.TORN_STEPS_THEME}
 
 
 def test_torn_step_theme_detects_split_store(tmp_path: Path) -> None:
@@ -182,9 +179,11 @@ def test_torn_step_theme_detects_split_store(tmp_path: Path) -> None:
     campaign = make_lock_campaign(
         tmp_path, MUTEX_WORKLOAD + CUT_FAULT, apply_replacements(LOCK_SOURCE, split_store_bug)
     )
-    seeds = range(quick_or_long(70, 1), 400)
+    seeds = range(1, 400)
     torn_seeds = [
-        seed for seed in seeds if themes.choose_theme(campaign, seed, Random(seed)).name == themes.TORN_STEPS_THEME
+        seed * THEME_PERIOD
+        for seed in seeds
+        if themes.choose_theme(campaign, seed, Random(seed)).name == themes.TORN_STEPS_THEME
     ]
     (seed_result,) = explore_seeds(campaign, torn_seeds, SIM_RIG, jobs=1).violations
     assert seed_result.violated == ("mutex",)
