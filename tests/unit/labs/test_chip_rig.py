@@ -22,6 +22,7 @@ from brownout.labs import emulated
 from brownout.labs.emulated.image import build_file_system, load_program_flash
 from brownout.protocols.registry import single_board_config
 from brownout.search.explore import draw_run_for_rig, explore_seeds
+from brownout.search.swarm import draw_swarm_run
 from esp32_images import random_program_image, stock_micropython_image
 
 BOARD_CONFIG = {"cluster": 7, "board": 2, "name": "b2", "bed": "bed", "seed": 1, "roster": [[1, "b1", 1], [2, "b2", 1]]}
@@ -119,7 +120,7 @@ def test_killed_run_leaves_nothing_to_heal(tmp_path: Path, rig: str) -> None:
 def test_chip_swarm_matches_simulator_and_requires_image() -> None:
     campaign, chip_rig = load_campaign("split-brain"), load_rig("chip")
     for seed in range(20):
-        on_sim, on_chip = (draw_run_for_rig(rig, campaign, seed) for rig in (load_rig("sim"), chip_rig))
+        on_sim, on_chip = draw_swarm_run(campaign, seed), draw_run_for_rig(chip_rig, campaign, seed)
         assert on_chip.campaign.duration_s == on_sim.campaign.duration_s
         assert on_chip.noise.until_s == on_sim.noise.until_s
         assert [fault.kind for fault in on_chip.campaign.faults] == [fault.kind for fault in on_sim.campaign.faults]

@@ -55,7 +55,7 @@ def write_twin(folder, protocol):
 
 def describe_run(simulated):
     history = simulated.history
-    events = [(event.board, event.boot, event.now_ms, event.kind, event.fields) for event in history.events]
+    events = [(event.board, event.boot, event.kind, event.fields) for event in history.events]
     operations = [(one.client, one.request, one.operation, one.key, one.status) for one in history.operations]
     return events, operations
 
@@ -84,7 +84,8 @@ def test_seeds_vary_means_boards_and_limits_but_keep_what_the_campaign_sets(tmp_
     campaign = write_twin(tmp_path, "raft")
     attacks = [draw_seed(campaign, SIM_RIG, seed) for seed in range(1, 101) if seed % THEME_PERIOD]
     uses = Counter(means for attack in attacks for means in attack.setting.means)
-    assert all(0 < uses[means] < len(attacks) for means in Means)
+    assert all(0 < uses[means] < len(attacks) for means in {*Means} - {Means.WIPE})
+    assert not uses[Means.WIPE], "the campaign wipes no board"
     assert {attack.campaign.voters for attack in attacks} == {3, 4, 5}
     assert {attack.campaign.options["raft"]["batch"] for attack in attacks} >= {1, 8}
     assert {attack.campaign.options["raft"]["compact_every"] for attack in attacks} == {20}

@@ -11,7 +11,7 @@ from brownout.cli import main
 from brownout.config.campaign.file import load_campaign
 from brownout.labs.simulated.runs import simulate
 from brownout.search import endings, extremes, rare_conditions, themes
-from brownout.search.explore import explore_seeds, plan_seed
+from brownout.search.explore import THEME_PERIOD, explore_seeds, plan_seed
 from brownout.search.limits import watch_limits
 from brownout.search.swarm import draw_swarm_run
 from brownout_node.core import gossip, vote
@@ -63,7 +63,7 @@ def test_own_protocol_must_converge_without_load(tmp_path: Path, condition: str,
         "[workload]\nmodel = 'counter'\noperations_per_s = 60\n"
     )
     campaign = load_campaign(str(tmp_path / "tally.toml"))
-    runs = (plan_seed(campaign, SIM_RIG, turn * endings.QUIET_PERIOD) for turn in (1, 2, 3))
+    runs = (plan_seed(campaign, SIM_RIG, turn * endings.QUIET_PERIOD * THEME_PERIOD) for turn in (1, 2, 3))
     checks = [find_check(simulate(plan, SIM_RIG, weather=noise), "digests") for plan, noise in runs]
     details = [check["detail"] for check in checks if check["verdict"] != "valid"]
     assert bool(details) == is_found and all("without writes or faults" in detail for detail in details)

@@ -32,6 +32,7 @@ class Blows:
         self._setting, self._moves, self._random = setting, moves, random
         self._cut_off: Boards = ()  # the boards around which the last cut was made
         self._copy_count = 0
+        self._has_wiped = False
         specs = setting.mix.specs
         self._writes = [name for name in setting.mix.names if specs[name].is_write and specs[name].again]
 
@@ -47,7 +48,8 @@ class Blows:
         is_restart = self.uses(Means.RESTARTS, 0.35, habit)
         if is_restart:
             self._restart(board, habit)
-        if not is_restart or habit.random() < 0.5:
+        # A restart alone leaves the last cut in place, so a board may forget what only one other knows too.
+        if not is_restart or habit.random() < 0.4:
             timeouts = math.exp(random.uniform(*map(math.log, CUT_TIMEOUTS)))
             self.cut_links(board, actions, habit, round(timeouts * self._setting.timeout_ms))
         if self.uses(Means.DOUBLES, 0.8, habit):
@@ -72,10 +74,20 @@ class Blows:
 
     def _restart(self, board: str, habit: Random) -> None:
         everybody = self._moves.boards
-        boards = habit.choices(([board], [self._random.choice(everybody)], everybody), (7, 2, 1))[0]
-        # Only a program can store after it has sent. On Brownout's boards, a cut inside a step only loses messages.
-        is_inside_step = self._setting.campaign.subject.stores_by_itself and habit.random() < 0.5
-        self._moves.restart(boards, is_inside_step=is_inside_step)
+        boards = habit.choices(([board], [self._random.choice(self._list_others(board))], everybody), (6, 3, 1))[0]
+        # A power cut takes longer than a reset, but can fall inside a step. That matters only for a program, which may
+        # store after it has sent.
+        is_inside_step = self._setting.campaign.subject.stores_by_itself and habit.random() < 0.8
+        self._moves.restart(boards, "cut" if is_inside_step else "reset")
+
+    def wipe(self, board: str, for_ms: int) -> None:
+        """Erases the board's journal. Half of the time it then finds itself alone, and must act on its own."""
+        self._has_wiped = True
+        self._moves.heal()
+        self._moves.restart([board], "wipe")
+        if self._random.random() < 0.5:
+            self._cut_off = (board,)
+            self._moves.cut(make_fault("split", groups=((board,), tuple(self._list_others(board)))), for_ms)
 
     # Links.
 
@@ -122,7 +134,8 @@ class Blows:
         minority_size = (len(voters) - 1) // 2
         cuts = [move.spec for move in moves.active_cuts]
         is_due = not cuts or (cuts[0].kind == "split" and len(self._cut_off) <= minority_size)
-        if not self.uses(Means.SIEGES, 1.0 if is_due else 0.3):
+        # A board that has lost its journal may never vote again, so the others could be no majority.
+        if self._has_wiped or not self.uses(Means.SIEGES, 1.0 if is_due else 0.3):
             return ()
         # The boards that were struck last stay away, and others fill the minority up.
         ranked = sorted(self._random.sample(voters, len(voters)), key=lambda board: board not in self._cut_off)

@@ -18,6 +18,7 @@ from ...config.campaign.fault_spec import MIN_FAULT_S
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.planner import FaultPlanner
 from ...config.campaign.workload import PlannedOperation
+from ...config.faults.kinds import KINDS
 from ...config.faults.planned import PlannedFault, link_rules
 from ...execution.clients import PendingOperation
 from ...execution.faults.links import link_evidence
@@ -80,7 +81,7 @@ class Moves:
         self._operations = list(campaign.workload.operations)
         self._repeats: dict[float, dict[str, float]] = {}  # an operation's `at_s` -> its `again`
         self._request_times_ms = {math.ceil(round(1000 * entry.at_s, 3)) for entry in self._operations}
-        self._late_times_ms: dict[str, set[int]] = {board: set() for board in self.boards}
+        self._late_times_ms: set[int] = set()
         self._network.arrival_listener = self._on_arrival
         self.workload.on_scripted_start = lambda entry, pending: self.started_requests.append((entry, pending))
 
@@ -164,7 +165,7 @@ class Moves:
             if from_ns <= arrival.at_ns < until_ns and arrival.source in sources
         ]
         # Copies with the same delay could arrive in the same nanosecond, and then in another order than in the script.
-        late_ms = _reserve_next(self._late_times_ms[target], self.next_ms - from_ms)
+        late_ms = _reserve_next(self._late_times_ms, self.next_ms - from_ms)
         for arrival in originals:
             self._network.deliver_late_copy(arrival.at_ns, late_ms, arrival.deliver, arrival.data)
         senders = tuple(sorted({arrival.source for arrival in originals}))
@@ -173,10 +174,10 @@ class Moves:
 
     # Power.
 
-    def restart(self, boards: Sequence[str], *, is_inside_step: bool = False) -> None:
-        """is_inside_step: cut the power, which is slower than a reset, but can come between a step's effects."""
-        spec = make_fault("cut" if is_inside_step else "reset", select=tuple(boards))
-        move = self._add_move(spec, self.next_ms, self.next_ms + MIN_FAULT_MS * is_inside_step)
+    def restart(self, boards: Sequence[str], kind: str) -> None:
+        """kind: a fault of power, which lasts as briefly as it can."""
+        for_ms = MIN_FAULT_MS if KINDS[kind].has_duration else 0
+        move = self._add_move(make_fault(kind, select=tuple(boards)), self.next_ms, self.next_ms + for_ms)
         self._session.injector.schedule_fault(move.planned)
 
     # Clients.

@@ -62,7 +62,7 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
     mix = RequestMix(campaign, random)
     drawn = replace(
         drawn,
-        duration_s=length_s + 2 * siege_s + longest_cut_s,
+        duration_s=length_s + 2 * siege_s + 2 * longest_cut_s,
         faults=(),
         nemesis=None,
         churn=None,
@@ -154,6 +154,8 @@ def _find_forbidden_means(campaign: Campaign, drawn: Campaign, mix: RequestMix) 
     forbidden = set()
     if not can_restart_boards(campaign):
         forbidden.add(Means.RESTARTS)
+    if "wipe" not in campaign.kinds or drawn.voters < 3:
+        forbidden.add(Means.WIPE)
     # A siege asks whether a majority can do without the others. That must be promised, and be of interest to the user.
     takes_boards_away = not {*LINK_KINDS, *POWER_FAULTS}.isdisjoint(campaign.kinds)
     is_promised = progress_needs(campaign) in (HUB, MAJORITY) and drawn.checks.progress_within_s <= MAX_SIEGE_S

@@ -10,7 +10,6 @@ speed thus sets the pace.
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -28,6 +27,7 @@ POLL_TIMEOUTS = 0.2
 PATIENCE_TIMEOUTS = 2.5, 4.0  # the range of the time for which it waits for a recovery
 AMBUSH_TIMEOUTS = 0.5  # how long it waits for a chosen board or action, before it strikes anyway
 MAX_SIEGE_PAUSE_MS = 250  # between two requests
+WIPE_MS, AFTER_WIPE_TIMEOUTS = 300, 3  # how long the board is off, and how long it is left alone then
 # Factors for the probability of a strike at a cue.
 MESSAGE_WEIGHT = 0.2  # a step that only sends has changed little
 CUT_OFF_WEIGHT = 0.15  # what a board does behind a cut reaches nobody
@@ -58,10 +58,13 @@ class Adversary:
         self._cues = CueFinder(setting.means, setting.timeout_ms)
         self._reactions: dict[CueSort, Reaction] = {}
         self._end_ms = setting.length_ms
-        self._long_cut_from_ms = math.inf
-        if Means.LONG_CUT in setting.means:
-            self._long_cut_from_ms = random.uniform(0.1, 0.9) * setting.length_ms
-        self._is_waiting = False  # for the end of a siege or a long cut, which no strike may disturb
+        # The means that are used only once, each with the time from which it takes the place of the next strike.
+        self._due_times_ms = {
+            means: random.uniform(0.1, 0.9) * setting.length_ms
+            for means in (Means.LONG_CUT, Means.WIPE)
+            if means in setting.means
+        }
+        self._is_waiting = False  # for the end of a siege, a long cut or a wipe, which no strike may disturb
 
         # What has happened since the last strike, and where the next is to come.
         self._round = 0  # counts the strikes; a timer of an earlier round does nothing
@@ -165,13 +168,18 @@ class Adversary:
         habit = Random(reaction.habit) if self._random.random() < 0.5 else self._random
         self._last_strike_ms = self._moves.next_ms
         self._begin_round()
-        if self._moves.next_ms < self._long_cut_from_ms:
+        due = next((means for means, from_ms in self._due_times_ms.items() if from_ms <= self._moves.next_ms), None)
+        if due is None:
             self._blows.strike(board, actions, habit)
             return
-        # Some timeouts are long and not declared, such as one after which a record is forgotten.
-        for_ms = round(self._random.uniform(0.2, 1.0) * self._setting.longest_cut_ms)
-        self._blows.cut_links(board, actions, habit, for_ms)
-        self._long_cut_from_ms = math.inf
+        del self._due_times_ms[due]
+        if due is Means.WIPE:
+            for_ms = WIPE_MS + AFTER_WIPE_TIMEOUTS * self._setting.timeout_ms
+            self._blows.wipe(board, for_ms)
+        else:
+            # Some timeouts are long and not declared, such as one after which a record is forgotten.
+            for_ms = round(self._random.uniform(0.2, 1.0) * self._setting.longest_cut_ms)
+            self._blows.cut_links(board, actions, habit, for_ms)
         self._end_ms += for_ms
         self._wait()
         self._call_after(for_ms / self._setting.timeout_ms, self._resume)

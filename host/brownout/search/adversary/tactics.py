@@ -23,6 +23,7 @@ class Means(StrEnum):
     DOUBLES = "doubled messages"
     LATE_COPIES = "late copies"
     RESTARTS = "restarts"
+    WIPE = "a wiped journal"
     REQUESTS = "requests at cues"
     SIEGES = "sieges"
     LONG_CUT = "a long cut"
@@ -42,6 +43,7 @@ SHARE_BY_MEANS = {
     Means.ONE_WAY_CUTS: 0.4,
     Means.CUTS_BY_KIND: 0.3,
     Means.RESTARTS: 0.45,
+    Means.WIPE: 0.15,
     Means.DOUBLES: 0.3,
     Means.LATE_COPIES: 0.6,
     Means.REQUESTS: 0.6,

@@ -50,6 +50,7 @@ CONTEXTS = {
     "server": '[server]\nstart = "sh"\nclient = "client.py"',
     "server.folder": '[server]\nstart = "sh"\nclient = "client.py"\nfolder = "a"',
     "network": 'protocols = ["gossip"]\n[network]',
+    "chance": "[chance]\nseed = 7",
     "churn": "[churn]\nup_s = 9\ndown_s = 1",
     "outages": '[outages]\nfile = "a.csv"',
     "outages.dates": '[outages]\nfile = "dates.csv"\nspeed = 1e6\ndates = "day first"',
@@ -94,7 +95,7 @@ def list_values(key):
 
 def observe(campaign):
     """`description` and `expects` go into the results, not into the plan."""
-    run_plan = plan(campaign, VIRTUAL_RIG if "sim" not in campaign.document else SIM_RIG, 1)
+    run_plan = plan(campaign, VIRTUAL_RIG if not (campaign.chance or "sim" in campaign.document) else SIM_RIG, 1)
     return run_plan.to_document(), campaign.description, campaign.expects, list_ineffective_settings(campaign)
 
 

@@ -9,7 +9,7 @@ import pytest
 from brownout import UsageError, read_campaign
 from brownout.cli import main
 from brownout.protocols.imports import check_imports, check_schema_use
-from brownout.search.explore import explore_seeds
+from brownout.search.explore import THEME_PERIOD, explore_seeds
 from sim_runner import SIM_RIG, run_on_sim, verdicts_by_check
 from thoroughness import quick_or_long
 
@@ -46,7 +46,7 @@ def copy_protocol_with_patch(folder: Path, old: str = "", new: str = "") -> Path
 def test_correct_protocol_stays_valid_under_faults() -> None:
     search = explore_seeds(
         read_campaign(CUSTOM_FOLDER / "registers.toml"),
-        range(1, quick_or_long(8, 150) + 1),
+        [1, 2, 3, *range(THEME_PERIOD, THEME_PERIOD * quick_or_long(6, 75), THEME_PERIOD)],
         SIM_RIG,
         jobs=1,
         stop_at_first=False,

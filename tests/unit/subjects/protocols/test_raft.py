@@ -17,7 +17,10 @@ pytestmark = pytest.mark.rest
 
 SCRIPT_BY_BUG = {"older-term-committed": "figure-8", "cuts-at-each-append": "late-append"}
 # The manual searches for the two others, and test_manual.py does what it says.
-QUICKLY_DETECTED_BUGS = quick_or_long(("log-not-compared",), ("votes-twice", "log-not-compared", "saved-too-late"))
+QUICKLY_DETECTED_BUGS = quick_or_long(
+    ("log-not-compared", "wiped-board-votes"),
+    ("wiped-board-votes", "votes-twice", "log-not-compared", "saved-too-late"),
+)
 
 
 def make_raft_example(folder: Path, campaign: str = "raft", bug: str | None = None) -> Campaign:
