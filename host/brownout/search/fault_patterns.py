@@ -1,4 +1,4 @@
-"""Fault patterns for the themes of the search: which boards are cut off, or restarted, and when.
+"""Fault patterns for the themes of the search: which boards are cut off, restarted or delayed, and when.
 
 Times are seconds into the run, and a pattern lasts until `faulty_s`. Pure; uses the caller's random generator.
 """
@@ -118,6 +118,26 @@ def torn_step_faults(board_names: Sequence[str], faulty_s: float, random: Random
         faults.append(_make_fault("cut", at_s, CUT_DURATION_S, board))
         at_s += CUT_DURATION_S + BOOT_DURATION_S + random.uniform(0.05, 0.2)
     return _clip_faults(faulty_s, faults)
+
+
+def hold_rumours_until_restart(board: str, at_s: float, until_s: float) -> list[FaultSpec]:
+    """Holds back all rumours to a board. It gets them after a restart, before a repair shows that they are old."""
+    cut_at_s = max(at_s, until_s - RESTART_S)
+    return [
+        _make_fault("hold", at_s, until_s - at_s, kinds=("rumour",), to=(board,)),
+        _make_fault("cut", cut_at_s, CUT_DURATION_S, board),
+        _make_fault("drop", cut_at_s, until_s - cut_at_s, kinds=("sync", "repair"), to=(board,)),
+    ]
+
+
+def lose_last_writes(writer: str, receiver: str, board_names: Sequence[str]) -> list[FaultSpec]:
+    """Lets a board's gossip writes reach nobody, except as rumours to `receiver`, and then wipes its journal."""
+    others, sender = tuple(name for name in board_names if name not in (writer, receiver)), {"from": (writer,)}
+    return [
+        _make_fault("drop", 0.1, UNHEARD_S, to=others, **sender),
+        _make_fault("drop", 0.1, UNHEARD_S, kinds=("repair",), to=(receiver,), **sender),
+        _make_fault("wipe", UNHEARD_S, CUT_DURATION_S, writer),
+    ]
 
 
 def return_unheard(board: str, observer: str, until_s: float) -> list[FaultSpec]:

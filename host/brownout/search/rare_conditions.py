@@ -38,6 +38,7 @@ from .themes import (
     OCCASIONAL_FAULTY_S,
     ONE_LINK_THEME,
     OPERATORS_THEME,
+    REFUTATION_THEME,
     RUMOURS_THEME,
     SESSIONS_THEME,
     STATE_COPIES_THEME,
@@ -77,7 +78,8 @@ BURST_RUMOURS_PER_S = 1000.0  # so that some writes fall into the same milliseco
 FAST_PROBE_TIMING = {"tick_ms": 10, "probe_period_ms": 150, "probe_timeout_ms": 60}
 REFUTATION_SUSPICION_MS = 1500  # so that one suspicion outlasts a restart and the next failed probe
 BRIDGE_BOARDS = 5
-LIGHT_LOAD_PER_S = 2.0
+LIGHT_LOAD_PER_S, LATE_RUMOURS_PER_S = 2.0, 40.0
+FORGETTING_S = 0.8  # with FAST_GOSSIP_TIMING, a few boards forget their deleted keys within this time
 MIN_WRAP_S = 2.6  # a shorter run does not write its way round the smallest journal, whatever the load
 VALUE_BYTES, ROW_BYTES = 150, 45  # typical sizes of a decided value, and of a register, session or item
 
@@ -95,7 +97,9 @@ class RareConditions:
     lost_round_percent: float = 0.0
 
 
-def _draw_occasional_conditions(drawn: Campaign, faulty_s: float, theme: str, random: Random) -> RareConditions:
+def _draw_occasional_conditions(
+    drawn: Campaign, faulty_s: float, theme: str, has_wipes: bool, random: Random
+) -> RareConditions:
     one, other = (f"b{number}" for number in random.sample(range(1, drawn.boards + 1), 2))
     workload = replace(drawn.workload, operations_per_s=min(LIGHT_LOAD_PER_S, drawn.workload.operations_per_s))
     if theme == ONE_LINK_THEME:
@@ -105,9 +109,18 @@ def _draw_occasional_conditions(drawn: Campaign, faulty_s: float, theme: str, ra
         return RareConditions(
             workload, FAST_PROBE_TIMING, faults=(bridge if drawn.boards == BRIDGE_BOARDS else one_way,)
         )
-    timing = {**FAST_PROBE_TIMING, "suspicion_ms": REFUTATION_SUSPICION_MS}
-    workload = replace(workload, rumours_per_s=min(LIGHT_LOAD_PER_S, workload.rumours_per_s))
-    return RareConditions(workload, timing, faults=tuple(fault_patterns.return_unheard(one, other, faulty_s)))
+    if theme == REFUTATION_THEME:
+        timing = {**FAST_PROBE_TIMING, "suspicion_ms": REFUTATION_SUSPICION_MS}
+        workload = replace(workload, rumours_per_s=min(LIGHT_LOAD_PER_S, workload.rumours_per_s))
+        return RareConditions(workload, timing, faults=tuple(fault_patterns.return_unheard(one, other, faulty_s)))
+    # The load ends so early that the boards forget the deleted keys before the restart.
+    faults = fault_patterns.hold_rumours_until_restart(one, 0.1, faulty_s)
+    if has_wipes:
+        faults += fault_patterns.lose_last_writes(other, one, [f"b{n}" for n in range(1, drawn.boards + 1)])
+    quiet_s = fault_patterns.RESTART_S + FORGETTING_S
+    full_s = round(max(0.3, faulty_s - quiet_s), 3)
+    workload = replace(workload, rumours_per_s=LATE_RUMOURS_PER_S, deletes=0.5, full_s=full_s, quiet_s=quiet_s)
+    return RareConditions(workload, FAST_GOSSIP_TIMING, faults=tuple(faults))
 
 
 def draw_rare_conditions(
@@ -115,7 +128,7 @@ def draw_rare_conditions(
 ) -> RareConditions:
     """Draws the theme's conditions. campaign: the original. run_campaign: what the seed has drawn so far."""
     if theme in OCCASIONAL_FAULTY_S:
-        return _draw_occasional_conditions(run_campaign, faulty_s, theme, random)
+        return _draw_occasional_conditions(run_campaign, faulty_s, theme, "wipe" in campaign.kinds, random)
     # Only so that seeds keep their runs: docs/internals/mutants.md names the seed that finds each known bug.
     random.choice([name for name in campaign.protocols if PROTOCOLS[name].handled_messages])
     load_theme = _choose_load_theme(campaign, theme, random)

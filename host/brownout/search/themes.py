@@ -25,6 +25,7 @@ ADVERSARY_THEME = "the adversary's turn"  # where it cannot act, such a seed is 
 TORN_STEPS_THEME = "power that fails in the middle of a step"
 MERGES_THEME = "stores that fill up on both sides of a split"
 ONE_LINK_THEME = "one link that is cut, so that probes need helpers"
+LATE_RUMOURS_THEME = "rumours that come after their keys were deleted, and after a restart"
 REFUTATION_THEME = "a suspected board that returns, unheard by one other, and then stays off"
 MIXED_THEME = "a little of everything"
 LONG_RUN_THEMES = frozenset(
@@ -33,8 +34,8 @@ LONG_RUN_THEMES = frozenset(
 # themes whose load suits other themes' faults
 LOAD_THEMES = frozenset((SESSIONS_THEME, RUMOURS_THEME, OPERATORS_THEME, DRAIN_THEME, MIXED_THEME))
 # The themes that now and then take the place of another -> how long their faults go on.
-OCCASIONAL_FAULTY_S = {ONE_LINK_THEME: 3.2, REFUTATION_THEME: 7.2}
-ONE_LINK_PERIOD, REFUTATION_PERIOD = 23, 25  # in seeds: how often they do
+OCCASIONAL_FAULTY_S = {ONE_LINK_THEME: 3.2, LATE_RUMOURS_THEME: 3.2, REFUTATION_THEME: 7.2}
+ONE_LINK_PERIOD, LATE_RUMOURS_PERIOD, REFUTATION_PERIOD = 23, 19, 25  # in seeds: how often they do
 BURST_PERIOD = 3  # in rotations: how often a burst takes the place of RUMOURS_THEME
 HAND_OVER_OPERATION = "hand_over"
 
@@ -80,7 +81,7 @@ def _find_occasional_theme(campaign: Campaign, seed: int) -> str | None:
         return ONE_LINK_THEME
     if seed % REFUTATION_PERIOD == 0 and "membership" in campaign.protocols and POWER_FAULTS & set(campaign.kinds):
         return REFUTATION_THEME  # not with `lifeguard`, whose deadlines are too long for it
-    return None
+    return LATE_RUMOURS_THEME if seed % LATE_RUMOURS_PERIOD == 0 and "gossip" in acting else None
 
 
 def applicable_themes(campaign: Campaign) -> list[str]:
