@@ -15,7 +15,7 @@ import ast
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any
 
 from ..errors import UsageError
@@ -133,6 +133,7 @@ def parse_literal_assignments(file: str, source: str, *names: str) -> dict[str, 
     return assignments
 
 
+@lru_cache(16)  # a search asks for each of its seeds
 def parse_vote_rows(file: str, source: str) -> VoteRows:
     """Returns the rows of VOTES in `source`, the text of `file`. Raises UsageError if they are malformed."""
     return validate_row_format(file, *parse_literal_assignments(file, source, "VOTES").get("VOTES", (0, ())))

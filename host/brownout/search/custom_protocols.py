@@ -92,7 +92,7 @@ def draw_protocol_options(
 
 def _draw_low_limits(campaign: Campaign, protocol: str, random: Random) -> dict[str, int]:
     return {
-        option: min(maximum, minimum + random.choice((0, 0, 1, 3)))
+        option: min(maximum, minimum + random.choice((0, 0, 0, 1, 3)))
         for option, _default, minimum, maximum in option_ranges(protocol)
         if maximum - minimum > 1
         and not option.endswith("_ms")

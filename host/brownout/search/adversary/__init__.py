@@ -4,7 +4,9 @@
     setting.py    the boards, options and first requests with which that seed begins
     cues.py       what boards do, and how rare each thing is
     strategy.py   when to strike, and at which board
+    chase.py      one way to decide that: count the steps of whichever board takes the lead
     blows.py      what exactly to do then
+    past.py       which old messages and requests reach a board again
     requests.py   which requests clients make
     moves.py      carries that out, and records it as faults and operations
     attack.py     runs all this for one seed

@@ -1,6 +1,6 @@
-"""Decides what exactly the adversary does to a board: which links it cuts, and which messages and requests it sends.
+"""Decides what exactly the adversary does to a board: which links it cuts, and which requests clients make.
 
-The probabilities here apply to the seeds that have the means at all. They were tuned on the open published bugs.
+The probabilities here apply to the seeds that have the means at all. They were tuned on the published bugs.
 """
 
 from __future__ import annotations
@@ -8,10 +8,12 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from random import Random
+from string import digits
 
 from ...config.campaign.file import FaultSpec
-from .cues import Action, MessageSort
+from .cues import Action
 from .moves import Moves, make_fault
+from .past import Past
 from .setting import CLIENT_COUNT, Setting
 from .tactics import Means
 
@@ -19,8 +21,7 @@ CUT_TIMEOUTS = 2.0, 15.0  # the range of a cut's length, unless the next strike 
 MAX_REQUESTS = 150  # more could fill a log that has room for the campaign's own load
 REQUEST_BURST = 5
 RESERVED_CLIENTS = 2  # the steady load leaves these for requests at cues
-COPIES_PER_TIMEOUT, COPY_BURST = 2, 6  # more would mostly make the record longer
-RECENT_COUNT = 4  # half of the late copies are of one of the last so many messages
+RECENT_COUNT = 4  # so many requests count as the latest
 
 Boards = tuple[str, ...]
 
@@ -28,13 +29,13 @@ Boards = tuple[str, ...]
 class Blows:
     """habit, in several methods: draws the choices that strikes at the same sort of cue may have in common."""
 
-    def __init__(self, setting: Setting, moves: Moves, random: Random) -> None:
-        self._setting, self._moves, self._random = setting, moves, random
+    def __init__(self, setting: Setting, moves: Moves, past: Past, random: Random) -> None:
+        self._setting, self._moves, self._past, self._random = setting, moves, past, random
         self._cut_off: Boards = ()  # the boards around which the last cut was made
-        self._copy_count = 0
         self._has_wiped = False
         specs = setting.mix.specs
         self._writes = [name for name in setting.mix.names if specs[name].is_write and specs[name].again]
+        self._reads = [name for name in setting.mix.names if not specs[name].is_write]
 
     def uses(self, means: Means, probability: float, habit: Random | None = None) -> bool:
         return (habit or self._random).random() < probability and means in self._setting.means
@@ -45,29 +46,33 @@ class Blows:
     def strike(self, board: str, actions: Sequence[Action], habit: Random) -> None:
         """actions: of the step that the board is taking; none if it is taking none."""
         random, moves = self._random, self._moves
-        is_restart = self.uses(Means.RESTARTS, 0.35, habit)
+        is_restart = self.uses(Means.RESTARTS, self._setting.restart_share, habit)
         if is_restart:
             self._restart(board, habit)
         # A restart alone leaves the last cut in place, so a board may forget what only one other knows too.
         if not is_restart or habit.random() < 0.4:
             timeouts = math.exp(random.uniform(*map(math.log, CUT_TIMEOUTS)))
+            if not self._setting.strikes_at_cues:  # the other styles need another board to take over
+                timeouts = max(CUT_TIMEOUTS)
             self.cut_links(board, actions, habit, round(timeouts * self._setting.timeout_ms))
         if self.uses(Means.DOUBLES, 0.8, habit):
             doubles = make_fault("duplicate", parameters={"to": (board,), "copies": 1})
             moves.cut(doubles, 3 * self._setting.transit_ms)  # briefly: answers to doubles are doubled again
         if self.uses(Means.LATE_COPIES, 0.5):
-            self.copy_old_messages(random.choice(moves.boards))
+            self._past.copy_old_messages(random.choice(moves.boards))
         # What a board takes on behind a cut makes its state differ. The answer of another shows a recovery.
         if self.uses(Means.REQUESTS, 0.6, habit):
             for _request in range(habit.choice((1, 1, 2, 4))):
                 self.request(board)
-        if self._setting.mix.names and moves.request_count < MAX_REQUESTS and not self._is_request_waiting(board):
-            self._send_request(random.choice(self._list_others(board)), self._setting.mix.draw_name(random), 0)
+        if self._setting.mix.names and moves.request_count < MAX_REQUESTS and not self._is_request_waiting((board,)):
+            is_write = self._writes and (self.uses(Means.REQUESTS, 0.3) or Means.PATIENCE in self._setting.means)
+            name = random.choice(self._writes) if is_write else self._setting.mix.draw_name(random)
+            self._send_request(random.choice(self._list_others(board)), name, 0)
 
-    def _is_request_waiting(self, struck_board: str) -> bool:
+    def _is_request_waiting(self, struck_boards: Boards) -> bool:
         """Whether one of the latest requests is waiting at another board."""
         latest = (pending for _entry, pending in self._moves.started_requests[-RECENT_COUNT:])
-        return any(not pending.has_ended and pending.operation.board != struck_board for pending in latest)
+        return any(not pending.has_ended and pending.operation.board not in struck_boards for pending in latest)
 
     def _list_others(self, board: str) -> list[str]:
         return [other for other in self._moves.boards if other != board]
@@ -109,20 +114,13 @@ class Blows:
         moves.cut(self._draw_cut(self._cut_off, far, actions, habit), for_ms, after_ms)
 
     def _draw_cut(self, near: Boards, far: Boards, actions: Sequence[Action], habit: Random) -> FaultSpec:
-        is_outward = habit.random() < 0.6
-        ends = {"from": near, "to": far} if is_outward else {"from": far, "to": near}
-        if self.uses(Means.CUTS_BY_KIND, 0.4, habit) and (sorts := self._list_sorts(self._moves.boards)):
+        if self.uses(Means.CUTS_BY_KIND, 0.4, habit) and (sorts := self._past.list_sorts(self._moves.boards)):
+            is_outward = habit.random() < 0.6
+            ends = {"from": near, "to": far} if is_outward else {"from": far, "to": near}
             sent_now = [sort for sort in sorts if (Means.MESSAGE_CUES, sort) in actions]
             sort = habit.choice(sent_now if sent_now and is_outward and habit.random() < 0.6 else sorts)
             return make_fault("drop", sort, parameters=ends if habit.random() < 0.7 else {})
-        if self.uses(Means.ONE_WAY_CUTS, 0.5, habit):
-            return make_fault("one_way", parameters=ends)
         return make_fault("split", groups=(near, far))
-
-    def _list_sorts(self, targets: Sequence[str]) -> list[MessageSort]:
-        """The sorts of message that these boards have been sent."""
-        kinds = self._setting.message_kinds
-        return sorted({sort for target in targets for sort in self._moves.arrivals[target] if sort.kind in kinds})
 
     def lay_siege(self) -> Boards:
         """Cuts off a minority for as long as the others may stall, and heals all else. Returns those others.
@@ -145,27 +143,7 @@ class Blows:
         moves.cut(make_fault("split", groups=(self._cut_off, majority)), self._setting.siege_ms)
         return majority
 
-    # Messages and requests.
-
-    def copy_old_messages(self, board: str) -> None:
-        """Delivers one or two earlier messages to the board again, and now and then an earlier request.
-
-        A cut may have dropped the original. Such a message has then been held back until this moment.
-        """
-        random, moves = self._random, self._moves
-        if self._copy_count > COPY_BURST + COPIES_PER_TIMEOUT * moves.next_ms / self._setting.timeout_ms:
-            return
-        sorts = self._list_sorts([board])
-        for sort in random.sample(sorts, min(len(sorts), random.randint(1, 2))):
-            self._copy_count += 1
-            arrivals = moves.arrivals[board][sort]
-            original = random.choice(arrivals if random.random() < 0.5 else arrivals[-RECENT_COUNT:])
-            moves.copy_late(board, sort, original, moves.boards if random.random() < 0.7 else [original.source])
-        if moves.started_requests and random.random() < 0.3:
-            entry, pending = random.choice(moves.started_requests)
-            spec = self._setting.mix.specs.get(entry.operation)
-            if spec is not None and spec.again and spec.elsewhere:
-                moves.repeat_request(entry, pending, board)
+    # Requests.
 
     def request(self, board: str, *, is_steady: bool = False) -> None:
         mix, moves = self._setting.mix, self._moves
@@ -174,23 +152,47 @@ class Blows:
         if mix.names and moves.request_count < min(budget, MAX_REQUESTS):
             self._send_request(board, mix.draw_name(self._random), RESERVED_CLIENTS * is_steady)
 
+    def write_beside_cut(self) -> None:
+        """Asks a board that is not cut off for a write, unless one of the latest requests is still waiting there."""
+        board = self._random.choice(self._moves.boards)
+        is_allowed = self._writes and self._moves.request_count < MAX_REQUESTS
+        if is_allowed and not self.is_cut_off(board) and not self._is_request_waiting(self._cut_off):
+            self._send_request(board, self._random.choice(self._writes), 0)
+
+    def read_behind_cut(self) -> None:
+        """Asks a board that is cut off for what the others have written last. It cannot know, so it must not answer."""
+        moves = self._moves
+        written_keys = [
+            entry.key
+            for entry, pending in moves.started_requests[-RECENT_COUNT:]
+            if pending.operation.status == "ok" and entry.operation in self._writes
+        ]
+        if written_keys and self._reads and moves.active_cuts and self.uses(Means.REQUESTS, 1.0):
+            board, name = self._random.choice(self._cut_off), self._random.choice(self._reads)
+            self._send_request(board, name, 0, key=written_keys[-1])
+
     def request_in_siege(self, board: str) -> None:
         """Often a write, since a read may need no majority. Of any key, since some may live on the minority."""
         names = self._writes if self._writes and self._random.random() < 0.4 else self._setting.mix.names
         self._send_request(board, self._random.choice(names), 0, has_any_key=True)
 
-    def has_served_write(self, first_index: int) -> bool:
-        """Whether a write has succeeded, or any request if the load has none, from this index on."""
-        return any(
+    def count_served_writes(self, first_index: int = 0) -> int:
+        """How many writes have succeeded from this index on, or how many requests if the load has no writes."""
+        return sum(
             pending.operation.status in ("ok", "mismatch") and (entry.operation in self._writes or not self._writes)
             for entry, pending in self._moves.started_requests[first_index:]
         )
 
-    def _send_request(self, board: str, name: str, reserved_count: int, *, has_any_key: bool = False) -> None:
+    def _send_request(
+        self, board: str, name: str, reserved_count: int, *, has_any_key: bool = False, key: str = ""
+    ) -> None:
+        """key: replaces the one that is drawn, unless the operation makes keys of another form."""
         moves, mix = self._moves, self._setting.mix
         clients = moves.workload.list_idle_clients()
         if len(clients) <= reserved_count:
             return
         client = self._random.choice(clients)
-        name, key = mix.draw_request(name, moves.workload.describe_client(client, self._random, name), has_any_key)
+        context = moves.workload.describe_client(client, self._random, name)
+        name, drawn_key = mix.draw_request(name, context, has_any_key)
+        key = key if key.rstrip(digits) == drawn_key.rstrip(digits) else drawn_key
         moves.request(client, name, key, mix.choose_board(name, client, board, moves.boards))

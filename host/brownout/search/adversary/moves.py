@@ -146,6 +146,11 @@ class Moves:
         if source != HOST and target != HOST and (sort := read_message_sort(data)) is not None:
             self.arrivals[target].setdefault(sort, []).append(Arrival(self._engine.now_ns, source, data, deliver))
 
+    def list_old_arrivals(self, target: str, sort: MessageSort) -> list[Arrival]:
+        """Those that are old enough for `copy_late`."""
+        limit_ns = self._began_ns + (self.next_ms - MIN_FAULT_MS) * MS_NS
+        return [arrival for arrival in self.arrivals[target][sort] if arrival.at_ns < limit_ns]
+
     def copy_late(self, target: str, sort: MessageSort, original: Arrival, sources: Sequence[str]) -> None:
         """Delivers again what these boards sent together with an earlier message.
 

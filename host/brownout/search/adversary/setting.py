@@ -19,7 +19,7 @@ from ..themes import can_restart_boards
 from .requests import RequestMix
 from .tactics import Means, Tactics
 
-BOARD_COUNTS = (3, 3, 3, 4, 5, 5)
+BOARD_COUNTS = (3, 3, 3, 3, 4, 5, 5, 5)
 CLIENT_COUNT = 9
 TICKS_PER_TIMEOUT = 2.5  # more would cost time, as heartbeats mostly come with ticks
 UNKNOWN_TIMEOUTS_MS = (100, 200, 400)  # guesses, for code that does not declare its times
@@ -43,12 +43,17 @@ class Setting:
     means: frozenset[Means]
     message_kinds: frozenset[str]  # those that the adversary may single out
     requests_per_ms: float  # the most, on average
+    restart_share: float
     timeout_ms: int
     length_ms: int
     siege_ms: int  # after so long without progress, the check `majority` has its violation
     longest_cut_ms: int
     transit_ms: int  # by then, what a board has sent in one step has arrived
     mix: RequestMix
+
+    @property
+    def strikes_at_cues(self) -> bool:
+        return self.means.isdisjoint((Means.CHASES, Means.PATIENCE))
 
 
 def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Setting:
@@ -81,6 +86,7 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         message_kinds=frozenset(kind for name in protocols for kind in PROTOCOLS[name].handled_messages),
         mix=mix,
         requests_per_ms=tactics.load / timeout_ms,
+        restart_share=tactics.restart_share,
         timeout_ms=timeout_ms,
         length_ms=round(1000 * length_s),
         siege_ms=round(1000 * siege_s),

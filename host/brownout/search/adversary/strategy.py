@@ -1,7 +1,9 @@
 """Decides when the adversary acts, and on which board. blows.py decides what exactly it does.
 
 For each sort of cue, a seed draws once how it reacts. So one seed always strikes at a new leader, and another never
-does: a bug that needs the same blow twice gets it, and most of what the boards try goes far enough to matter.
+does: a bug that needs the same blow twice gets it, and most of what the boards try goes far enough to matter. Other
+seeds leave the strikes to a chase (chase.py), or strike only after a recovery. They use cues only for old messages and
+for requests.
 
 Nothing rare happens among boards that are left alone. So the adversary also strikes soon after they have recovered from
 its last strike, which it knows from a request that they serve, or when it has waited for that in vain. A protocol's own
@@ -17,14 +19,17 @@ from random import Random
 from typing import Any
 
 from .blows import Blows
+from .chase import Chase
 from .cues import RECONNECTED, Action, Cue, CueFinder, CueSort
 from .moves import Moves
+from .past import Past
 from .setting import Setting
 from .tactics import Means, Tactics
 
 # Times, in timeouts of the protocol.
 POLL_TIMEOUTS = 0.2
 PATIENCE_TIMEOUTS = 2.5, 4.0  # the range of the time for which it waits for a recovery
+TAKE_OVER_FACTOR = 1.7  # for that range, in the styles that need another board to take over
 AMBUSH_TIMEOUTS = 0.5  # how long it waits for a chosen board or action, before it strikes anyway
 MAX_SIEGE_PAUSE_MS = 250  # between two requests
 WIPE_MS, AFTER_WIPE_TIMEOUTS = 300, 3  # how long the board is off, and how long it is left alone then
@@ -54,9 +59,12 @@ class Adversary:
     def __init__(self, setting: Setting, tactics: Tactics, moves: Moves, random: Random) -> None:
         self.is_over = False
         self._setting, self._tactics, self._moves, self._random = setting, tactics, moves, random
-        self._blows = Blows(setting, moves, random)
+        self._past = Past(setting, moves, random)
+        self._blows = Blows(setting, moves, self._past, random)
+        self._chase = Chase(random) if Means.CHASES in setting.means else None
+        self._echo_share = random.choice((0.3, 1.0)) * (Means.ECHOES in setting.means)  # of the rare cues
         self._cues = CueFinder(setting.means, setting.timeout_ms)
-        self._reactions: dict[CueSort, Reaction] = {}
+        self._reactions: dict[CueSort | Action, Reaction] = {}
         self._end_ms = setting.length_ms
         # The means that are used only once, each with the time from which it takes the place of the next strike.
         self._due_times_ms = {
@@ -109,26 +117,38 @@ class Adversary:
             if is_busier and not self._blows.is_cut_off(board):
                 self._busiest = board
         cue = self._cues.find_cue(board, actions, self._moves.next_ms, board == self._busiest)
-        if cue is None or self._is_waiting:
+        if self._is_waiting:
             return
+        if cue is not None and self._echo_share and self._random.random() < self._echo_share * cue.rarity**2:
+            self._past.begin_echoes(board)
+        self._past.echo_if_due(board)
+        is_in_grace = self._moves.next_ms - self._last_strike_ms < self._tactics.grace * self._setting.timeout_ms
+        is_chased = has_changed and board == self._busiest and not is_in_grace
+        if self._chase is not None and is_chased and self._chase.count_step(board, actions):
+            self._strike(board, actions, self._find_reaction(actions[0]))
+        elif cue is not None:
+            self._strike_if_due(board, actions, cue, has_changed)
+            self._disturb(board, cue, has_changed, has_reconnected)
 
-        reaction, draw = self._find_reaction(cue), self._random.random
+    def _strike_if_due(self, board: str, actions: Sequence[Action], cue: Cue, has_changed: bool) -> None:
+        reaction, draw = self._find_reaction(cue.sort), self._random.random
         if board in self._fuses:
             self._burn_fuse(board, actions)
         elif self._awaited_action in actions or (board == self._victim and has_changed):
             self._strike(board, actions, reaction)
-        elif reaction.strike and draw() < reaction.strike * self._weigh_cue(board, cue, has_changed):
+        elif self._setting.strikes_at_cues and draw() < reaction.strike * self._weigh_cue(board, cue, has_changed):
             if draw() < DELAYED_SHARE:
                 self._fuses[board] = self._random.randrange(MAX_DELAY_STEPS), reaction
             else:
                 self._strike(board, actions, reaction)
 
+    def _disturb(self, board: str, cue: Cue, has_changed: bool, has_reconnected: bool) -> None:
+        """Now and then, meets the cue with old messages or with a request."""
+        reaction, draw = self._find_reaction(cue.sort), self._random.random
         weight = cue.rarity**2 * (1 if has_changed or has_reconnected else MESSAGE_WEIGHT)
-        if reaction.copy and draw() < reaction.copy * weight:
-            self._blows.copy_old_messages(board)
-        if (reaction.request and draw() < reaction.request * weight) or (
-            has_reconnected and self._blows.uses(Means.REQUESTS, 0.5)
-        ):
+        if draw() < reaction.copy * weight:
+            self._past.copy_old_messages(board)
+        if draw() < reaction.request * weight or (has_reconnected and self._blows.uses(Means.REQUESTS, 0.5)):
             self._blows.request(board)
 
     def _weigh_cue(self, board: str, cue: Cue, has_changed: bool) -> float:
@@ -148,10 +168,10 @@ class Adversary:
         else:
             self._strike(board, actions, reaction)
 
-    def _find_reaction(self, cue: Cue) -> Reaction:
-        if cue.sort not in self._reactions:
-            self._reactions[cue.sort] = self._draw_reaction()
-        return self._reactions[cue.sort]
+    def _find_reaction(self, sort: CueSort | Action) -> Reaction:
+        if sort not in self._reactions:
+            self._reactions[sort] = self._draw_reaction()
+        return self._reactions[sort]
 
     def _draw_reaction(self) -> Reaction:
         random = self._random
@@ -188,14 +208,26 @@ class Adversary:
         self._round += 1
         self._sent_counts.clear()
         self._busiest = self._victim = self._awaited_action = None
-        deadline_ms = self._moves.next_ms + round(self._random.uniform(*PATIENCE_TIMEOUTS) * self._setting.timeout_ms)
+        patience = self._random.uniform(*PATIENCE_TIMEOUTS)
+        if self._chase is not None:
+            self._chase.begin()
+        if not self._setting.strikes_at_cues:
+            patience *= TAKE_OVER_FACTOR
+        deadline_ms = self._moves.next_ms + round(patience * self._setting.timeout_ms)
         # Answers that are on their way by now say nothing about this strike, so the count is taken a little later.
-        self._call_after(POLL_TIMEOUTS, lambda: self._await_recovery(deadline_ms, self._moves.served_count))
+        self._call_after(POLL_TIMEOUTS, lambda: self._await_recovery(deadline_ms, self._count_served()))
+
+    def _count_served(self) -> int:
+        """A patient seed takes only a write as a recovery, since a board may answer a read by itself."""
+        return self._blows.count_served_writes() if Means.PATIENCE in self._setting.means else self._moves.served_count
 
     def _await_recovery(self, deadline_ms: int, served_count: int) -> None:
-        if self._moves.served_count > served_count:
+        if self._count_served() > served_count:
+            self._blows.read_behind_cut()
             self._call_after(POLL_TIMEOUTS + self._random.random() * self._tactics.respite, self._lay_ambush, True)
         elif self._moves.next_ms < deadline_ms:
+            if Means.PATIENCE in self._setting.means:
+                self._blows.write_beside_cut()
             self._call_after(POLL_TIMEOUTS, self._await_recovery, deadline_ms, served_count)
         elif majority := self._blows.lay_siege():
             self._wait()
@@ -229,7 +261,7 @@ class Adversary:
     def _watch_siege(self, majority: Sequence[str], from_ms: int, first_index: int) -> None:
         """Keeps a minority away until the others have served a write. If they never do, the run ends with a stall."""
         waited_ms = self._moves.next_ms - from_ms
-        if self._blows.has_served_write(first_index) or waited_ms >= self._setting.siege_ms:
+        if self._blows.count_served_writes(first_index) or waited_ms >= self._setting.siege_ms:
             self._resume()
             return
         self._blows.request_in_siege(self._random.choice(majority))

@@ -16,12 +16,14 @@ class Means(StrEnum):
     WRITE_CUES = "cues: writes to the journal"
     OBSERVATION_CUES = "cues: observations"
     BUSIEST = "strikes at the busiest board"
+    CHASES = "chases"
+    PATIENCE = "strikes only after a recovery"
     BROADCAST_CUTS = "cuts inside a broadcast"
     COMPANIONS = "cuts around several boards"
-    ONE_WAY_CUTS = "one-way cuts"
     CUTS_BY_KIND = "cuts by kind of message"
     DOUBLES = "doubled messages"
     LATE_COPIES = "late copies"
+    ECHOES = "echoes"
     RESTARTS = "restarts"
     WIPE = "a wiped journal"
     REQUESTS = "requests at cues"
@@ -37,20 +39,21 @@ SHARE_BY_MEANS = {
     Means.WRITE_CUES: 0.85,
     Means.OBSERVATION_CUES: 0.5,
     Means.BUSIEST: 0.85,
-    # Each of these makes a strike weaker than a plain cut, so a seed gets few of them.
-    Means.BROADCAST_CUTS: 0.45,
-    Means.COMPANIONS: 0.4,
-    Means.ONE_WAY_CUTS: 0.4,
-    Means.CUTS_BY_KIND: 0.3,
-    Means.RESTARTS: 0.45,
     Means.WIPE: 0.15,
-    Means.DOUBLES: 0.3,
+    Means.DOUBLES: 0.5,
     Means.LATE_COPIES: 0.6,
-    Means.REQUESTS: 0.6,
+    Means.ECHOES: 0.3,
+    Means.REQUESTS: 0.65,
     Means.SIEGES: 0.7,
     Means.LONG_CUT: 0.08,
-    Means.LOW_LIMITS: 0.7,
+    Means.LOW_LIMITS: 0.75,
 }
+# A seed has at most one of these styles. With None, it strikes at cues.
+WEIGHT_BY_STYLE = {Means.CHASES: 5, None: 3, Means.PATIENCE: 2}
+# These means take the place of a plain cut in some strikes. A deep bug needs several strikes in a row to be of the
+# right sort, which is unlikely in a seed that mixes many sorts. So a seed draws only a few of them, by these weights.
+WEIGHT_BY_VARIATION = {Means.BROADCAST_CUTS: 2, Means.COMPANIONS: 3, Means.CUTS_BY_KIND: 1.5, Means.RESTARTS: 3.5}
+VARIATION_COUNTS = (0, 1, 1, 1, 2, 2, 2)
 
 
 @dataclass(frozen=True)
@@ -62,6 +65,8 @@ class Tactics:
     cue_share: the share of the sorts of cue at which it strikes.
     frenzy: any step that writes or reports something counts as at least this rare.
     load: the most requests that clients make in each timeout, on average. Requests take most of a run's time.
+    restart_share: the share of the strikes that restart a board, if the seed has that means.
+    grace: for so long after a strike, a chase counts no steps. Without it, it often hits a board that is catching up.
     """
 
     means: frozenset[Means]
@@ -70,14 +75,24 @@ class Tactics:
     cue_share: float
     frenzy: float
     load: float
+    restart_share: float
+    grace: float
 
 
 def draw_tactics(random: Random) -> Tactics:
+    common_means = [means for means, share in SHARE_BY_MEANS.items() if random.random() < share]
+    style = random.choices(list(WEIGHT_BY_STYLE), list(WEIGHT_BY_STYLE.values()))[0]
+    variation_count = random.choice(VARIATION_COUNTS)
+    variations = random.choices(list(WEIGHT_BY_VARIATION), list(WEIGHT_BY_VARIATION.values()), k=variation_count)
+    # A chase needs many changes of leader. A short run shows damage that later work would cover up.
+    lengths = (30, 40) if style is Means.CHASES else (6, 15, 30, 30, 40)
     return Tactics(
-        means=frozenset(means for means, share in SHARE_BY_MEANS.items() if random.random() < share),
-        length=random.choice((6, 15, 15, 30, 40)),
+        means=frozenset(common_means + variations + ([style] if style else [])),
+        length=random.choice(lengths),
         respite=random.choice((0.3, 1, 1, 3)),
         cue_share=random.choice((0.3, 0.5, 0.7)),
         frenzy=random.choice((0, 0.15, 0.15, 0.5)),
         load=random.choice((0.5, 0.5, 1, 1, 2, 6)),
+        grace=random.choice((0, 0.6)),
+        restart_share=random.choice((0.35, 0.35, 0.7)),
     )
