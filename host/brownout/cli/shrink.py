@@ -117,6 +117,8 @@ def shrink(
 
     def on_step(step_name: str, size: dict[str, int]) -> None:
         nonlocal current_step, size_note
+        # While the load is still random, the number of its operations is not known.
+        size = {name: count for name, count in size.items() if count or name != "operations"}
         current_step, size_note = step_name, f"; the smallest so far has {_format_campaign_size(size)}"
 
     try:

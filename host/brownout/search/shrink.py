@@ -104,11 +104,20 @@ def shrink_run(
         failure_rate,
         oracle.simulation_count,
         elapsed_s,
-        campaign_size(campaign),
-        campaign_size(smallest),
+        _measure_size(oracle, campaign, run_plan.seed),
+        _measure_size(oracle, smallest, run_plan.seed),
         end_reason,
         window,
     )
+
+
+def _measure_size(oracle: FailureOracle, campaign: Campaign, seed: int) -> dict[str, int]:
+    """A random load lists no operations, so they are counted in a run."""
+    size = campaign_size(campaign)
+    if campaign.chance and not campaign.workload.operations:
+        history = simulate(plan(campaign, oracle.rig, seed), oracle.rig, traced=False, checked=False).history
+        size["operations"] = len(history.operations)
+    return size
 
 
 def _choose_check(run: FailedRun, check: str | None) -> str:

@@ -1,12 +1,15 @@
 """The adversary: its record is the run, it leaves sound code alone, and what it finds shrinks to a few faults."""
 
 from collections import Counter
+from random import Random
 
 import pytest
 from brownout import load_campaign, plan, read_campaign, simulate
-from brownout.cli.benchmarks.finding import summarise_finds
+from brownout.cli.benchmarks.finding import measure, summarise_finds
+from brownout.cli.benchmarks.workbench import Workbench
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.search.adversary.attack import Attack
+from brownout.search.adversary.chase import DEPTH_CHOICES, Chase
 from brownout.search.adversary.cues import CueFinder
 from brownout.search.adversary.tactics import Means
 from brownout.search.explore import THEME_PERIOD, draw_seed, explore_seeds, try_seed
@@ -104,6 +107,18 @@ def test_first_action_after_a_pause_is_rare_and_a_heartbeat_is_not():
     assert finder.find_cue("b2", heartbeat, 2000, True).rarity == 1
 
 
+def test_chase_ends_at_each_depth_and_counts_only_new_steps():
+    depths = set()
+    for seed in range(100):
+        chase = Chase(Random(seed))
+        chase.begin()
+        steps = [[(Means.EVENT_CUES, number // 3)] for number in range(30)]  # each action three times
+        index = next(index for index, step in enumerate(steps) if chase.count_step("b1", step))
+        assert index % 3 == 0
+        depths.add(index // 3 + 1)
+    assert depths == {depth for choices in DEPTH_CHOICES for depth in choices}
+
+
 @pytest.mark.parametrize("name", ["term-not-stored", "acknowledges-own-tail", "locks-outlive-coordinator"])
 @pytest.mark.repeats(keep=1)
 def test_find_shrinks_to_a_campaign_that_tells_the_bug_from_its_twin(tmp_path, name):
@@ -136,3 +151,11 @@ def test_benchmark_counts_a_miss_as_dearer_than_any_find():
     assert (share.value, share.note, share.meets_target) == (75.0, "3 of 4; missed: d", True)
     assert median.value == 22.5
     assert summarise_finds({"a": 1.0, "b": None}, 60.0, "alone")[1].value is None
+
+
+def test_benchmark_searches_with_and_without_invariants():
+    with Workbench(lambda *_progress: None) as workbench:
+        found = measure(workbench, [BUGS["merge-skipped"]], limit_s=600)
+        missed = measure(workbench, [BUGS["merge-skipped"]], limit_s=0)
+    assert [row.value for row in found[::2]] == [100, 100]
+    assert [row.value for row in missed] == [0, None, 0, None]

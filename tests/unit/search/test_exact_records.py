@@ -10,6 +10,8 @@ from brownout.labs.simulated.transcript import BoardFactories
 from brownout.protocols.registry import MESSAGE_IDS
 from brownout.search.explicit import FailedRun, make_exact_campaign
 from brownout.search.explore import plan_seed
+from brownout.search.failure_oracle import FailureOracle
+from brownout.search.shrink import _measure_size
 from brownout_node.core import codec
 from brownout_node.core.node import Node
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
@@ -76,3 +78,9 @@ def test_clients_go_on_after_a_script_until_they_are_served():
 
     assert describe_end("") == ([], False)
     assert describe_end("[workload]\nuntil_served = true\n") == (["ok"], True)
+
+
+def test_size_of_a_record_counts_the_operations_of_its_random_load():
+    campaign = parse_campaign_text(HEAD + "[chance]\nseed = 3\n")
+    size = _measure_size(FailureOracle(SIM_RIG, "voting", [3]), campaign, 3)
+    assert size["operations"] == len(run_on_sim(campaign).history.operations) > 0

@@ -23,7 +23,7 @@ QUICK_BUGS = (
     "hand-over-own-weight-is-one",
     "lifeguard-confirmation-restarts-clock",
 )
-SEED_COUNT = 30
+SEED_COUNT = 40
 
 
 def test_each_bug_fits_the_firmware():

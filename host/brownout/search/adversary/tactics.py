@@ -39,7 +39,7 @@ SHARE_BY_MEANS = {
     Means.WRITE_CUES: 0.85,
     Means.OBSERVATION_CUES: 0.5,
     Means.BUSIEST: 0.85,
-    Means.WIPE: 0.15,
+    Means.WIPE: 0.3,
     Means.DOUBLES: 0.5,
     Means.LATE_COPIES: 0.6,
     Means.ECHOES: 0.3,

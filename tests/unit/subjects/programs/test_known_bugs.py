@@ -43,7 +43,7 @@ STALE_READ_BUG = (
     ("file_name", "patches", "first_seed"),
     [
         pytest.param(
-            "registers.js", LATE_STORE_BUG, 174, marks=pytest.mark.needs("node"), id="stored after the answer"
+            "registers.js", LATE_STORE_BUG, 171, marks=pytest.mark.needs("node"), id="stored after the answer"
         ),
         pytest.param("registers.py", DOUBLE_APPLY_BUG, 1, id="a request applied twice"),
         pytest.param("registers.rs", STALE_READ_BUG, 1, marks=pytest.mark.needs("rustc"), id="a stale read"),
