@@ -84,7 +84,8 @@ def test_value_outside_model_is_rejected(tmp_path: Path) -> None:
 def test_diverged_final_states_are_detected(tmp_path: Path, about_source: str, verdict: str) -> None:
     ignore_updates_patch = "        if newer_rows and self.node.board != 2:"
     path = write_tally_campaign(tmp_path, old="        if newer_rows:", new=ignore_updates_patch)
-    path.write_text(path.read_text() + "\n[checks]\nprogress_within_s = 1.0\nconverge_within_s = 1.0\n")
+    limits = "[checks]\nprogress_within_s = 1.0\nconverge_within_s = 1.0\n"
+    path.write_text(path.read_text().replace("[checks]\n", limits))
     (tmp_path / "tally.py").write_text((tmp_path / "tally.py").read_text() + about_source)
     run = simulate(plan(read_campaign(path), RIG, 1), RIG)
     (check,) = (check for check in run.checks if check["name"] == "digests")
