@@ -184,7 +184,7 @@ class Blows:
         )
 
     def _send_request(
-        self, board: str, name: str, reserved_count: int, *, has_any_key: bool = False, key: str = ""
+        self, board: str, name: str, reserved_count: int, *, has_any_key: bool = False, key: str | None = None
     ) -> None:
         """key: replaces the one that is drawn, unless the operation makes keys of another form."""
         moves, mix = self._moves, self._setting.mix
@@ -194,5 +194,6 @@ class Blows:
         client = self._random.choice(clients)
         context = moves.workload.describe_client(client, self._random, name)
         name, drawn_key = mix.draw_request(name, context, has_any_key)
-        key = key if key.rstrip(digits) == drawn_key.rstrip(digits) else drawn_key
+        if key is None or key.rstrip(digits) != drawn_key.rstrip(digits):
+            key = drawn_key
         moves.request(client, name, key, mix.choose_board(name, client, board, moves.boards))
