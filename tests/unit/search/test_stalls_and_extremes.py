@@ -63,10 +63,12 @@ def test_own_protocol_must_converge_without_load(tmp_path: Path, condition: str,
         "[workload]\nmodel = 'counter'\noperations_per_s = 60\n"
     )
     campaign = load_campaign(str(tmp_path / "tally.toml"))
-    runs = (plan_seed(campaign, SIM_RIG, turn * endings.QUIET_PERIOD * THEME_PERIOD) for turn in (1, 2, 3))
+    runs = (plan_seed(campaign, SIM_RIG, turn * endings.QUIET_PERIOD * THEME_PERIOD) for turn in range(1, 6))
     checks = [find_check(simulate(plan, SIM_RIG, weather=noise), "digests") for plan, noise in runs]
     details = [check["detail"] for check in checks if check["verdict"] != "valid"]
-    assert bool(details) == is_found and all("without writes or faults" in detail for detail in details)
+    # If a write follows the quiet time, only the check of that stretch can tell. Otherwise the final deadline does.
+    assert any("without writes or faults" in detail for detail in details) == bool(details) == is_found
+    assert all("without writes or faults" in detail or "after the last change" in detail for detail in details)
 
 
 def test_quiet_ending_has_no_load_and_the_load_comes_back() -> None:
