@@ -13,9 +13,10 @@ from random import Random
 from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.fit import stretch_campaign as stretch_campaign
 from ..config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS, KINDS, POWER_FAULTS
+from .swarm import MIN_VOTERS as MIN_VOTERS
+from .swarm import fewest_voters
 
 MIN_DURATION_S = 0.5
-MIN_VOTERS = 3
 REPEAT_SPREAD = 1.2  # `replace_faults_with_repeats` repeats requests until this multiple of the run's length
 # For `try_dropping_one_fault`, which removes a fault and moves the other events.
 MAX_UNIMPROVED_CANDIDATES = 150  # candidates without an improvement before it gives up
@@ -101,7 +102,7 @@ def retime_events(campaign: Campaign, duration_s: float, new_time: Callable[[flo
 def remove_board(campaign: Campaign, number: int) -> Campaign | None:
     """Removes the board with this number and renumbers those after it. Returns None if too few would be left."""
     is_voter = number <= campaign.voters
-    if is_voter and campaign.voters <= MIN_VOTERS:
+    if is_voter and campaign.voters <= fewest_voters(campaign):
         return None  # a smaller cluster tolerates no failure, so its violations mean little
     network = campaign.network
     if network is not None and (network.links or network.topology == "random"):

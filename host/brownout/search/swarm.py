@@ -145,6 +145,16 @@ def _with_rare_conditions(
     return replace(run, campaign=run_campaign, noise=noise)
 
 
+def fewest_voters(campaign: Campaign) -> int:
+    """The smallest cluster that still tolerates one failure, or the campaign's own if that is smaller.
+
+    A protocol that signs its messages distrusts its peers, so it also needs four boards to refill a wiped one.
+    """
+    has_byzantine_faults = any(fault.select in BYZANTINE_SELECTORS for fault in campaign.faults)
+    is_byzantine = has_byzantine_faults or filter_protocols(lambda protocol: protocol.keys, campaign.protocols)
+    return min(campaign.voters, MIN_BYZANTINE_VOTERS if is_byzantine else MIN_VOTERS)
+
+
 def names_boards(campaign: Campaign) -> bool:
     """Whether a run must keep all boards, because listed operations, links or churn name them."""
     has_listed_links = campaign.network is not None and campaign.network.links
@@ -186,9 +196,7 @@ class _RunGenerator:
         self.random = random
         self.is_mixed_theme = theme.name == themes.MIXED_THEME
         self.probabilistic_protocols = filter_protocols(lambda protocol: protocol.chance, campaign.protocols)
-        has_byzantine_faults = any(fault.select in BYZANTINE_SELECTORS for fault in campaign.faults)
-        min_voters = MIN_BYZANTINE_VOTERS if has_byzantine_faults else MIN_VOTERS
-        min_voters = min(min_voters, campaign.voters)
+        min_voters = fewest_voters(campaign)
         self.voter_count = random.randint(min_voters, campaign.voters)
         self.learner_count = random.randint(0, min(MAX_LEARNERS, campaign.learners))
         if theme.uses_few_boards:

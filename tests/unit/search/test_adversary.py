@@ -1,6 +1,7 @@
 """The adversary: its record is the run, it leaves sound code alone, and what it finds shrinks to a few faults."""
 
 from collections import Counter
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -13,6 +14,7 @@ from brownout.search.adversary.chase import DEPTH_CHOICES, Chase
 from brownout.search.adversary.cues import CueFinder
 from brownout.search.adversary.tactics import Means
 from brownout.search.explore import THEME_PERIOD, draw_seed, explore_seeds, try_seed
+from brownout.search.reductions import remove_board
 from brownout.subjects.protocols.published_bugs import CAMPAIGN_FILE, list_published_bugs, write_protocol
 from cli_runner import run_in_process
 from register_nodes import write_node_campaign
@@ -92,6 +94,18 @@ def test_seeds_vary_means_boards_and_limits_but_keep_what_the_campaign_sets(tmp_
     assert {attack.campaign.voters for attack in attacks} == {3, 4, 5}
     assert {attack.campaign.options["raft"]["batch"] for attack in attacks} >= {1, 8}
     assert {attack.campaign.options["raft"]["compact_every"] for attack in attacks} == {20}
+
+
+@pytest.mark.parametrize("has_malicious_board", [True, False])
+def test_byzantine_cluster_keeps_four_voters_when_searched_or_shrunk(has_malicious_board):
+    """Three such boards tolerate no failure, so a wiped one would never be refilled."""
+    campaign = load_campaign("byzantine")
+    if not has_malicious_board:
+        campaign = replace(campaign, faults=tuple(fault for fault in campaign.faults if fault.kind == "wipe"))
+    assert {draw_seed(campaign, SIM_RIG, seed).campaign.voters for seed in range(1, 61)} == {4}
+    assert {Attack(campaign, SIM_RIG, seed).campaign.voters for seed in range(1, 21)} == {4}
+    assert remove_board(campaign, 4) is None
+    assert remove_board(replace(campaign, voters=5), 5).voters == 4
 
 
 def test_capacity_is_not_lowered_until_sound_boards_refuse_everything(tmp_path):

@@ -14,7 +14,7 @@ from ...config.campaign.workload import PlannedOperation, WorkloadPlan
 from ...config.faults.kinds import LINK_KINDS, POWER_FAULTS
 from ...protocols.registry import HUB, MAJORITY, PROTOCOLS, filter_protocols
 from .. import custom_protocols, rare_conditions
-from ..swarm import ANSWER_TIMEOUT_S, PROBABILISTIC_TIMEOUT_S, names_boards, short_check_limits
+from ..swarm import ANSWER_TIMEOUT_S, PROBABILISTIC_TIMEOUT_S, fewest_voters, names_boards, short_check_limits
 from ..themes import can_restart_boards
 from .requests import RequestMix
 from .tactics import Means, Tactics
@@ -98,8 +98,9 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
 def _with_few_boards(campaign: Campaign, random: Random) -> Campaign:
     if names_boards(campaign):
         return replace(campaign, serial_only=0)
-    board_count = min(campaign.boards, random.choice(BOARD_COUNTS))
-    has_learner = campaign.learners > 0 and board_count > min(BOARD_COUNTS) and random.random() < 0.5
+    min_count = max(min(BOARD_COUNTS), fewest_voters(campaign))
+    board_count = min(campaign.boards, max(min_count, random.choice(BOARD_COUNTS)))
+    has_learner = campaign.learners > 0 and board_count > min_count and random.random() < 0.5
     voter_count = min(campaign.voters, board_count - has_learner)
     names = [f"b{number}" for number in range(1, board_count + 1)]
     sites = None if campaign.sites is None else campaign.sites.restrict_to_boards(names)
