@@ -213,6 +213,7 @@ class Byzantine:
         ballot = self.ballots.get(height)
         if ballot is None:
             ballot = self.ballots[height] = Ballot(self, height)
+            ballot.decided = height < next_height  # a board that has caught up on a height had no ballot for it
         if kind == PROPOSAL:
             codec.unpack(BATCH, fields[2])
             return ballot.take_proposal(source, fields[1], fields[2])

@@ -290,6 +290,31 @@ def test_decision_from_single_board_is_ignored() -> None:
     testbed.check_safety()
 
 
+@pytest.mark.parametrize("missed_count", [1, 2, 5])
+def test_late_votes_do_not_decide_again_what_a_board_has_caught_up_on(missed_count: int) -> None:
+    testbed = ByzantineCluster()
+    cluster = testbed.cluster
+    cluster.run(500)
+    cluster.power_off(4)
+    for number in range(missed_count):
+        testbed.submit_and_wait(1, 1001 + number)
+    cluster.run(1000)
+    late_messages = [
+        sent
+        for sent in cluster.sent
+        if sent.kind in (byzantine.PROPOSAL, byzantine.VOTE) and sent.fields[0] == missed_count
+    ]
+    cluster.power_on(4)
+    assert cluster.run_until(lambda: testbed.protocol(4).register.next_height > missed_count, 5000)
+
+    for sent in late_messages:
+        testbed.protocol(sent.source).send(4, sent.kind, sent.fields[:-1])
+    cluster.run(1000)
+
+    heights = [event.fields["height"] for event in cluster.find_events("byzantine_decided") if event.board == 4]
+    assert late_messages and heights == list(range(1, missed_count + 1))
+
+
 @pytest.mark.parametrize("behaviour", [adversary.SILENT, adversary.LIE, adversary.CORRUPT])
 def test_lagging_board_catches_up_despite_adversary(behaviour: int) -> None:
     testbed = ByzantineCluster(7, 4, adversaries=(1,), latency_ms=(1, 5))
