@@ -342,6 +342,7 @@ def test_proof_of_work_deadlines_allow_bad_luck() -> None:
         ("wiped-voter", 316, NetworkNoise()),
         ("mirror", 1368, NetworkNoise()),
         ("cut-off", 7, NetworkNoise()),
+        ("sampling", 85, NetworkNoise()),
     ],
     ids=[
         "all breakers tripped",
@@ -351,6 +352,7 @@ def test_proof_of_work_deadlines_allow_bad_luck() -> None:
         "a lock's owner is found after a turn of slow rounds",
         "mirrors that ask each other seldom",
         "the only one who was asked had handed over",
+        "requests that wait for one key while another is served",
     ],
 )
 def test_past_false_alarms_stay_valid(name: str, seed: int, noise: NetworkNoise) -> None:

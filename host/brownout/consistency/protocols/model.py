@@ -120,7 +120,7 @@ class ProtocolModel:
         self.cluster, self.circumstances, self._report = cluster, circumstances, report
         self.pending: dict[RequestId, Operation] = {}  # oldest first
         # The latest requests that a board may have queued, with their ends, and when the last one that each board
-        # served was made. A board works off its queue in order, so it no longer holds what had ended by then.
+        # served was made.
         self._queued: deque[tuple[int, Operation]] = deque(maxlen=MAX_COUNTED_REQUESTS)
         self._last_served_ns: dict[str, int] = {}
         self._clients: set[int] = set()
@@ -193,16 +193,19 @@ class ProtocolModel:
         """Whether requests to other boards may have counted towards the limit that made the board refuse this one."""
         return True
 
+    def has_worked_off(self, board: str, operation: Operation, ended_ns: int) -> bool:
+        """Whether the board no longer holds a request that ended then. Most boards work off their queue in order."""
+        return ended_ns <= self._last_served_ns.get(board, -1)
+
     def may_be_crowded(self, operation: Operation, limit: int) -> bool:
         """Whether `limit` requests may have been waiting at the board. A fault alone is no reason to think so."""
         board = answerer(operation)
-        last_served_ns = self._last_served_ns.get(board, -1)
         # A board also lets go of a request soon after another has served it, unless a fault keeps that news from it.
         known_ns = -1 if self.was_disturbed(operation) else operation.invoked_ns - MAX_LAG_NS
         held = [
             other
             for ended_ns, other in self._queued
-            if ended_ns > last_served_ns and (ended_ns > known_ns or not self.is_served(other))
+            if not self.has_worked_off(board, other, ended_ns) and (ended_ns > known_ns or not self.is_served(other))
         ]
         held += self.pending.values()
         is_shared = self.shares_queues(operation)

@@ -96,6 +96,10 @@ class SamplingModel(ProtocolModel):
     def shares_queues(self, operation: Operation) -> bool:
         return False
 
+    def has_worked_off(self, board: str, operation: Operation, ended_ns: int) -> bool:
+        """Each request waits for its own key, so an answer about another key says nothing about it."""
+        return board in self._choices[operation.key].told
+
     def can_refuse(self, operation: Operation) -> bool:
         if operation.operation != "choose":
             return False
