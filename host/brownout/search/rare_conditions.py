@@ -16,7 +16,7 @@ from ..config.campaign.workload import WorkloadPlan
 from ..config.faults.kinds import BYZANTINE_KINDS
 from ..execution.clients import GOSSIP_KEY_COUNT
 from ..labs.simulated.flash import BLOCK_BYTES, DEFAULT_BLOCK_COUNT
-from ..protocols.operations import random_voter
+from ..protocols.operations import random_voter, unique_value
 from ..protocols.registry import (
     PROTOCOLS,
     filter_protocols,
@@ -172,11 +172,18 @@ def _recovery_timing(campaign: Campaign, theme: str, load_theme: str) -> dict[st
     return timing
 
 
+def _can_pad_values(workload: WorkloadPlan) -> bool:
+    """Only free text can be padded. Boards would rightly refuse every padded transfer, which looks like a stall."""
+    # Clients never pad a value that has boundary values of its own.
+    padded = [spec for spec in map(workload.operation_spec, workload.mix) if spec.value and not spec.edges]
+    return bool(workload.mix) and all(spec.value is unique_value and not spec.form for spec in padded)
+
+
 def _add_large_batches(conditions: RareConditions, run_campaign: Campaign, random: Random) -> RareConditions:
     """Slow ticks put many commands into a decision, and long values then give it the greatest size."""
     workload, timing = conditions.workload, dict(conditions.timing)
     if random.random() < 0.5:
-        workload = replace(workload, long_values=bool(workload.mix))
+        workload = replace(workload, long_values=_can_pad_values(workload))
     # With slow ticks and short timeouts, boards would declare each other dead.
     if run_campaign.timing.get("probe_timeout_ms", 2 * SLOW_TICK_MS) >= 2 * SLOW_TICK_MS:
         timing["tick_ms"] = SLOW_TICK_MS

@@ -79,8 +79,12 @@ def _find_occasional_theme(campaign: Campaign, seed: int) -> str | None:
         return None
     if seed % ONE_LINK_PERIOD == 0 and "membership" in acting and not set(LINK_KINDS).isdisjoint(campaign.kinds):
         return ONE_LINK_THEME
-    if seed % REFUTATION_PERIOD == 0 and "membership" in campaign.protocols and POWER_FAULTS & set(campaign.kinds):
-        return REFUTATION_THEME  # not with `lifeguard`, whose deadlines are too long for it
+    # This theme divides the boards for seconds. Where answers depend on luck, each side would settle on its own.
+    # It leaves out `lifeguard` too, whose deadlines are too long for it.
+    is_lucky = filter_protocols(lambda protocol: protocol.chance, campaign.protocols)
+    can_refute = "membership" in campaign.protocols and POWER_FAULTS & set(campaign.kinds) and not is_lucky
+    if seed % REFUTATION_PERIOD == 0 and can_refute:
+        return REFUTATION_THEME
     return LATE_RUMOURS_THEME if seed % LATE_RUMOURS_PERIOD == 0 and "gossip" in acting else None
 
 

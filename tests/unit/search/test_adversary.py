@@ -108,6 +108,12 @@ def test_byzantine_cluster_keeps_four_voters_when_searched_or_shrunk(has_malicio
     assert remove_board(replace(campaign, voters=5), 5).voters == 4
 
 
+def test_chain_is_never_divided_for_longer_than_it_promises_to_survive():
+    attacks = [Attack(load_campaign("work"), SIM_RIG, seed) for seed in range(1, 61)]
+    assert any(Means.LONG_CUT in attack.tactics.means for attack in attacks)
+    assert all(attack.setting.means.isdisjoint((Means.LONG_CUT, Means.SIEGES)) for attack in attacks)
+
+
 def test_capacity_is_not_lowered_until_sound_boards_refuse_everything(tmp_path):
     campaign = write_twin(tmp_path, "paxos")
     assert min(Attack(campaign, SIM_RIG, seed).campaign.options["paxos"]["entries"] for seed in range(30)) == 500

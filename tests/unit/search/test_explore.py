@@ -361,6 +361,21 @@ def test_past_false_alarms_stay_valid(name: str, seed: int, noise: NetworkNoise)
     assert run_on_sim(campaign, seed, weather=noise).verdict == "valid"
 
 
+def test_only_free_text_is_padded() -> None:
+    def pads_values(name: str) -> bool:
+        campaign = load_campaign(name)
+        return any(draw_swarm_run(campaign, seed).campaign.workload.long_values for seed in range(1, 201))
+
+    assert pads_values("demo") and not pads_values("commit-non-blocking")
+
+
+def test_chain_is_not_divided_for_a_test_of_membership() -> None:
+    def choose_theme(name: str) -> str:
+        return themes.choose_theme(load_campaign(name), themes.REFUTATION_PERIOD, Random(0)).name
+
+    assert choose_theme("demo") == themes.REFUTATION_THEME != choose_theme("work")
+
+
 def test_substitutes_are_explored(tmp_path: Path) -> None:
     (tmp_path / "c.toml").write_text(
         '[campaign]\nname = "c"\nvoters = 3\nduration_s = 3\n'

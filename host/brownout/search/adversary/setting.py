@@ -163,6 +163,9 @@ def _find_forbidden_means(campaign: Campaign, drawn: Campaign, mix: RequestMix) 
         forbidden.add(Means.RESTARTS)
     if "wipe" not in campaign.kinds or drawn.voters < 3:
         forbidden.add(Means.WIPE)
+    # Where answers depend on luck, each side of a long cut would settle on its own.
+    if filter_protocols(lambda protocol: protocol.chance, campaign.protocols):
+        forbidden.add(Means.LONG_CUT)
     # A siege asks whether a majority can do without the others. That must be promised, and be of interest to the user.
     takes_boards_away = not {*LINK_KINDS, *POWER_FAULTS}.isdisjoint(campaign.kinds)
     is_promised = progress_needs(campaign) in (HUB, MAJORITY) and drawn.checks.progress_within_s <= MAX_SIEGE_S
