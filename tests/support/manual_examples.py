@@ -42,6 +42,9 @@ def split_shell_commands(text: str) -> Iterator[list[str]]:
                 command.append(token)
 
 
+# This limit only ends what hangs. The commands take minutes of processor time, and share it with all other tests.
+COMMANDS_TIMEOUT_S = 1800
+
 # One process carries out all of them, since each would take longer to start than to run. It prints a line for each.
 COMMAND_RUNNER_SCRIPT = """
 import glob, json, sys, time
@@ -81,7 +84,7 @@ def run_commands(commands: list[list[str]], folder: Path) -> list[tuple[int, str
         capture_output=True,
         text=True,
         check=False,
-        timeout=550,
+        timeout=COMMANDS_TIMEOUT_S,
     )
     assert result.returncode == 0, result.stderr
     return [tuple(json.loads(line)) for line in result.stdout.splitlines()]

@@ -13,7 +13,15 @@ from pathlib import Path
 
 import pytest
 from brownout.config.campaign.file import read_campaign
-from manual_examples import FINDS_TAG, code_blocks, example_files, read_page, run_commands, split_shell_commands
+from manual_examples import (
+    COMMANDS_TIMEOUT_S,
+    FINDS_TAG,
+    code_blocks,
+    example_files,
+    read_page,
+    run_commands,
+    split_shell_commands,
+)
 
 GUIDES = sorted((Path(__file__).resolve().parents[3] / "docs" / "guides").glob("*.md"))
 RUN_TAGS = {"", FINDS_TAG, "minutes", "invalid-run"}
@@ -70,6 +78,7 @@ def collect_examples(page: Path) -> tuple[dict[str, str], list[tuple[list[str], 
 
 @pytest.mark.rest
 @pytest.mark.parametrize("page", [page for page in GUIDES if collect_examples(page)[1]], ids=lambda page: page.stem)
+@pytest.mark.timeout(COMMANDS_TIMEOUT_S + 60)
 def test_examples_run(page: Path, tmp_path: Path) -> None:
     files, steps = collect_examples(page)
     for name, text in files.items():

@@ -34,6 +34,7 @@ from brownout.protocols.hooks import board_source
 from brownout_node.core.config import Config
 from manual_examples import (
     CODE_BLOCK_PATTERN,
+    COMMANDS_TIMEOUT_S,
     FINDS_TAG,
     code_blocks,
     example_files,
@@ -254,6 +255,7 @@ def command_results(tmp_path_factory: pytest.TempPathFactory) -> dict[str, tuple
     "index", range(len(RUNNABLE_COMMANDS)), ids=lambda number: " ".join(RUNNABLE_COMMANDS[number][1][:4])
 )
 @pytest.mark.rest
+@pytest.mark.timeout(COMMANDS_TIMEOUT_S + 60)
 def test_documented_commands_exit_as_expected(index: int, command_results: dict[str, tuple[int, str, float]]) -> None:
     page, command, expected_code = RUNNABLE_COMMANDS[index]
     assert command[0] == "brownout", f"{page}: {command[0]} is no command of ours; say why it is not run"
@@ -262,6 +264,7 @@ def test_documented_commands_exit_as_expected(index: int, command_results: dict[
 
 
 @pytest.mark.rest
+@pytest.mark.timeout(COMMANDS_TIMEOUT_S + 60)
 def test_quoted_output_is_what_the_commands_print(command_results) -> None:
     printed = {line for _code, output, _seconds in command_results.values() for line in output.splitlines()}
     blocks = [block for page in PAGES for tag, block in code_blocks(page, "text") if tag == "output"]
