@@ -79,7 +79,7 @@ def _find_occasional_theme(campaign: Campaign, seed: int) -> str | None:
         return None
     if seed % ONE_LINK_PERIOD == 0 and "membership" in acting and not set(LINK_KINDS).isdisjoint(campaign.kinds):
         return ONE_LINK_THEME
-    # This theme divides the boards for seconds. Where answers depend on luck, each side would settle on its own.
+    # This theme divides the boards for seconds. Each side of a mined chain would make its own blocks final.
     # It leaves out `lifeguard` too, whose deadlines are too long for it.
     is_lucky = filter_protocols(lambda protocol: protocol.chance, campaign.protocols)
     can_refute = "membership" in campaign.protocols and POWER_FAULTS & set(campaign.kinds) and not is_lucky

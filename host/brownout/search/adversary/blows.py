@@ -52,7 +52,7 @@ class Blows:
         # A restart alone leaves the last cut in place, so a board may forget what only one other knows too.
         if not is_restart or habit.random() < 0.4:
             timeouts = math.exp(random.uniform(*map(math.log, CUT_TIMEOUTS)))
-            if not self._setting.strikes_at_cues:  # the other styles need another board to take over
+            if not self._setting.strikes_at_cues:  # a chase or a patient seed waits for another board to take over
                 timeouts = max(CUT_TIMEOUTS)
             self.cut_links(board, actions, habit, round(timeouts * self._setting.timeout_ms))
         if self.uses(Means.DOUBLES, 0.8, habit):

@@ -163,7 +163,7 @@ def _find_forbidden_means(campaign: Campaign, drawn: Campaign, mix: RequestMix) 
         forbidden.add(Means.RESTARTS)
     if "wipe" not in campaign.kinds or drawn.voters < 3:
         forbidden.add(Means.WIPE)
-    # Where answers depend on luck, each side of a long cut would settle on its own.
+    # A mined chain promises nothing under a long cut, since each side makes its own blocks final.
     if filter_protocols(lambda protocol: protocol.chance, campaign.protocols):
         forbidden.add(Means.LONG_CUT)
     # A siege asks whether a majority can do without the others. That must be promised, and be of interest to the user.
