@@ -6,6 +6,7 @@ import functools
 import http.server
 import json
 import threading
+import tracemalloc
 
 import pytest
 from brownout.errors import RigError, UsageError
@@ -36,6 +37,23 @@ def test_board_gets_the_folder_with_main_and_its_packages(tmp_path, checkout):
     project = load_project(write_files(tmp_path / "app", files | {"README.md": ""}), checkout)
     assert {*project.files} == {"main.py", "lib/app.py", "lib/umqtt/robust.py", "lib/umqtt/simple.py", "lib/ntptime.py"}
     assert project.files["lib/ntptime.py"] == b"# time"
+
+
+@pytest.mark.parametrize(("count", "size"), [(1, 200_000_000), (200, 500_000)])
+def test_neighbours_that_do_not_fit_are_named_and_not_read(tmp_path, count, size):
+    write_files(tmp_path, {"demo.py": "open('page.html')", "page.html": "hello"})
+    for number in range(count):
+        with (tmp_path / f"card{number}.img").open("wb") as file:
+            file.truncate(size)
+    tracemalloc.start()
+    try:
+        project = load_project(tmp_path / "demo.py")
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 10_000_000
+    assert project.files["page.html"] == b"hello"
+    assert "no room for card0.img" in project.left_out_note
 
 
 def test_own_copy_of_a_package_wins_and_is_completed(tmp_path, checkout):

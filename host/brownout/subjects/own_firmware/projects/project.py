@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import re
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
@@ -21,6 +21,8 @@ from .settings import SETTINGS_MODULE, make_up_settings
 START_FILES = ("boot.py", "main.py")
 BLOCK_BYTES = 4096
 MAX_BYTES = 800 * 1024  # of a larger project, only what its code refers to goes onto the flash
+FLASH_BYTES = 1024 * 1024  # of a virtual board's file system
+MAX_NAMED_FILES = 3
 _EXAMPLE = "(?:example|sample|template|dist|default)"
 EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}[._-]", re.IGNORECASE)
 PICO_SIGNS = re.compile(
@@ -33,16 +35,49 @@ ESP32_SIGNS = re.compile(r"^\s*(?:import|from) esp(?:32)?\b|\b(?:AIO)?ESPNow\(|A
 RENAMED_MODULES = {"urequests": "requests", "ussl": "ssl", "ubluetooth": "bluetooth"}
 
 
+class _LazyFiles(MutableMapping[str, bytes]):
+    """The files below a folder. Each is read only when it is asked for, since most may belong to something else."""
+
+    def __init__(self, root: Path) -> None:
+        self._entries: dict[str, Path | bytes] = {file.relative_to(root).as_posix(): file for file in _list_files(root)}
+
+    def size_of(self, name: str) -> int:
+        entry = self._entries[name]
+        return entry.stat().st_size if isinstance(entry, Path) else len(entry)
+
+    def __getitem__(self, name: str) -> bytes:
+        entry = self._entries[name]
+        if isinstance(entry, Path) and self.size_of(name) > FLASH_BYTES:
+            raise UsageError(f"the program needs {entry}, which is larger than a board's flash")
+        return entry.read_bytes() if isinstance(entry, Path) else entry
+
+    def __setitem__(self, name: str, data: bytes) -> None:
+        self._entries[name] = data
+
+    def __delitem__(self, name: str) -> None:
+        del self._entries[name]
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._entries
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._entries)
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+
 @dataclass
 class Project:
     """files: path on the board -> contents. modules: those that the start files import, directly or not.
 
-    notes: what was added or assumed, for the user.
+    notes: what was added or assumed, for the user. left_out_note: the one that names files which do not fit.
     """
 
-    files: dict[str, bytes]
+    files: MutableMapping[str, bytes]
     modules: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    left_out_note: str = ""
 
     @property
     def source(self) -> str:
@@ -83,7 +118,8 @@ def find_start(path: Path) -> tuple[Path, str]:
 def load_project(path: Path, library_source: str = "") -> Project:
     """Raises RigError if a package that it needs cannot be had."""
     root, entry = find_start(path)
-    project = Project({file.relative_to(root).as_posix(): file.read_bytes() for file in _list_files(root)})
+    files = _LazyFiles(root)
+    project = Project(files)
     if entry:
         project.files["main.py"] = project.files[entry]
     elif root != path:
@@ -94,13 +130,30 @@ def load_project(path: Path, library_source: str = "") -> Project:
     for name, example in examples.items():
         if name not in project.files and not name.endswith(".py") and PurePosixPath(name).name in source:
             _copy_example(project, example, name)
-    if sum(len(data) + BLOCK_BYTES for data in project.files.values()) > MAX_BYTES:
-        project.files = {
-            name: data
-            for name, data in project.files.items()
-            if name in project.modules or PurePosixPath(name).name in source or name.lower().startswith("readme.md")
-        }
+    _keep_what_fits(project, {name: files.size_of(name) + BLOCK_BYTES for name in files})
     return project
+
+
+def _keep_what_fits(project: Project, sizes: Mapping[str, int]) -> None:
+    """Reads the files that go onto the flash, and names the largest of the others."""
+    kept = {name for name, size in sizes.items() if size <= FLASH_BYTES}
+    if sum(sizes[name] for name in kept) > MAX_BYTES:
+        source = project.source
+        mentioned = {
+            name for name in kept if PurePosixPath(name).name in source or name.lower().startswith("readme.md")
+        }
+        kept = set(project.modules)
+        free_bytes = FLASH_BYTES - sum(sizes[name] for name in kept)
+        # Other projects below the folder may have files of the same names, so the nearest come first.
+        for name in sorted(mentioned - kept, key=lambda name: (name.count("/"), sizes[name], name)):
+            if sizes[name] <= free_bytes:
+                kept.add(name)
+                free_bytes -= sizes[name]
+    project.files = {name: project.files[name] for name in sizes if name in kept or name in project.modules}
+    if left_out := sorted(sizes.keys() - project.files.keys(), key=lambda name: (-sizes[name], name)):
+        others = f" and {len(left_out) - MAX_NAMED_FILES} more" if len(left_out) > MAX_NAMED_FILES else ""
+        project.left_out_note = f"a board's flash has no room for {', '.join(left_out[:MAX_NAMED_FILES])}{others}"
+        project.notes.append(project.left_out_note)
 
 
 def _list_files(folder: Path) -> list[Path]:
@@ -156,7 +209,7 @@ def _add_package(project: Project, module: str, source: str, *, is_optional: boo
         return
     # A package cannot be spread over two folders, and the project may have a part of it.
     is_in_root = any(name.startswith(f"{module.partition('.')[0]}/") for name in project.files) and "." in module
-    project.files |= {name if is_in_root else f"lib/{name}": data for name, data in files.items()}
+    project.files.update({name if is_in_root else f"lib/{name}": data for name, data in files.items()})
     is_folder = source and not is_index_url(source)
     project.notes.append(f"{module} is from {source if is_folder else f'micropython-lib, {library.VERSIONS[module]}'}")
 
