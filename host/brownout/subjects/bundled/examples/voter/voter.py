@@ -20,8 +20,10 @@ class Voter:
         self.period_ms = node.config.options_of("voter", OPTIONS)["period_ms"]
         self.neighbours = node.neighbours()
         self.opinion = node.board
+        self.started_ms = self.changed_ms = node.now_ms
 
     def on_start(self):
+        self.started_ms = self.changed_ms = self.node.now_ms
         self.plan_question()
 
     def plan_question(self):
@@ -36,11 +38,11 @@ class Voter:
     def on_message(self, source, kind, fields):
         if kind == QUESTION:
             self.node.send(source, ANSWER, (self.opinion,))
-        else:
-            self.opinion = fields[0]
+        elif fields[0] != self.opinion:
+            self.opinion, self.changed_ms = fields[0], self.node.now_ms
 
     def observe(self):
-        return {"opinion": self.opinion}
+        return {"opinion": self.opinion, "since_ms": self.changed_ms - self.started_ms}
 
 
 PROTOCOL = Voter
