@@ -81,6 +81,23 @@ def test_each_boot_is_a_fresh_machine(tmp_path):
     )
 
 
+@pytest.mark.parametrize(
+    ("place", "option", "exit_code"),
+    [("outside", "", 0), ("outside", "no_fsync", 1), ("home/below", "no_fsync", 1), ("home", "no_fsync", 3)],
+)
+def test_data_outside_the_boards_folder_is_cut_or_named(tmp_path, place, option, exit_code):
+    home, data = tmp_path / "home", tmp_path / place
+    data.mkdir(parents=True)
+    text = format_small_campaign(home, option, faults=[BLACKOUT.replace("1.5", "0.5")], boards=1)
+    (home / "start.sh").write_text(f'cd {data} && BROWNOUT_FOLDER={data} exec python3 "$@"')
+    result = run_campaign(home, text.replace("python3 server.py", "sh start.sh server.py"))
+    assert result.returncode == exit_code, result.stdout + result.stderr
+    if data == home:
+        assert f"keeps data in {home}/" in read_verdict(home)[2]["faults"]["detail"]
+    else:
+        assert not list(data.iterdir())
+
+
 def assert_split_stops_frames(home, *options):
     (home / "broadcast.py").write_text(BROADCAST)
     split = '{ kind = "split", groups = [["b1", "b2"], ["b3"]], at_s = 0.5, for_s = 2 }'

@@ -95,3 +95,6 @@ class Machines(Protocol):
 
     def facts(self, start_s: float) -> dict[str, Any]:
         """Entries for the manifest. start_s: how long the servers took from their start until they answered."""
+
+    def last_facts(self) -> dict[str, Any]:
+        """Entries for the manifest that are known only at the end of the run."""

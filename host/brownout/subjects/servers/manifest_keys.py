@@ -5,3 +5,4 @@ KEPT_CACHE_KEY = "why_cuts_keep_cache"  # on virtual boards; empty if a cut lose
 LINK_LIMIT_KEY = "link_faults_limit"  # what gets past a link fault, and why; empty if nothing does
 ASKS_OTHERS_KEY = "client_asks_others"  # the client has connected to another address than it was given
 NO_LEADER_KEY = "no_leader_ns"  # the times at which a fault looked for the leader, and the client named none
+HOST_FILES_KEY = "written_host_files"  # on virtual boards: path -> whether its board read it again after a cut

@@ -26,9 +26,9 @@ from .board import ServerBoard
 from .campaign import ServerTable
 from .links import fit_to_kernel
 from .machines import PacketFilter, run_for_each
-from .manifest_keys import KEPT_CACHE_KEY
+from .manifest_keys import HOST_FILES_KEY, KEPT_CACHE_KEY
 from .start_command import place_files
-from .virtual_files import create_disk, explain_missing_disks, write_name_files
+from .virtual_files import create_disk, explain_missing_disks, read_shared_writes, share_folder, write_name_files
 
 BOOT_FILE = Path(__file__).with_name("virtual_boot.py")
 OWN_NAMESPACES = ("unshare", "--net", "--ipc", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -123,6 +123,7 @@ class VirtualMachine:
         Path(self.folder).mkdir()
         if self._disk:
             create_disk(Path(self._disk))
+            share_folder(Path(self._disk), Path(server.folder))
         self._shared_folders.append(server.folder)
         # In the user namespace everybody is root, which some servers refuse. A second one makes them the user again.
         as_user = ["unshare", f"--map-user={os.geteuid()}", f"--map-group={os.getegid()}"] if os.geteuid() else []
@@ -245,6 +246,11 @@ class Namespaces:
 
     def facts(self, start_s: float) -> dict[str, Any]:
         return {KEPT_CACHE_KEY: self.why_no_disks}
+
+    def last_facts(self) -> dict[str, Any]:
+        writes = [entry for image in self.directory.glob("*.ext4") for entry in read_shared_writes(image).items()]
+        # Of two entries for one file, the one that says that it was read back sorts last, and so stays.
+        return {HOST_FILES_KEY: dict(sorted(writes))}
 
     def off(self, boards: Sequence[str]) -> None:
         run_for_each(lambda board: self.machines[board].power_off(), boards)

@@ -267,6 +267,9 @@ class Pis:
         boot_s, switch_times = saved_hardware_times(self._rig, list(self._boards))
         return {"boot_s": round(boot_s + start_s, 1), "switch_times": switch_times}
 
+    def last_facts(self) -> dict[str, Any]:
+        return {}
+
     def _remove_servers(self) -> None:
         self._has_ended.set()
 

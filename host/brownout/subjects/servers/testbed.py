@@ -354,4 +354,4 @@ class ServerTestbed:
 
     def last_facts(self) -> dict[str, Any]:
         client_facts = {ASKS_OTHERS_KEY: self._client.asks_others, NO_LEADER_KEY: self._leaderless_ns}
-        return self.describe_surroundings() | client_facts
+        return self.describe_surroundings() | client_facts | self._machines.last_facts()

@@ -10,13 +10,17 @@ from ...history.manifest import CrashEntry
 from ...history.types import Check
 from ...history.verdict import VerdictDocument
 from .catch_up import measure_catch_up
-from .manifest_keys import KEPT_CACHE_KEY, LINK_LIMIT_KEY
+from .manifest_keys import HOST_FILES_KEY, KEPT_CACHE_KEY, LINK_LIMIT_KEY
 from .subject import CUT_KINDS, LINK_KINDS
 from .void_faults import report_void_faults
 
 KEPT_CACHE_NOTE = (
     "Durability under cuts was not tested: a cut only killed the server and spared the page cache, so a missing fsync"
     " goes unnoticed. The boards had no disks of their own, since {reason}."
+)
+HOST_FILES_NOTE = (
+    "The server wrote {files}, in a folder that the boards share with this computer. No cut reaches that, so the"
+    " durability of data there was not tested."
 )
 EARLIER_RELEASE = "an earlier release made this run"
 
@@ -36,6 +40,8 @@ class ServerVerdict(VerdictPart):
         reason = manifest.get(KEPT_CACHE_KEY, EARLIER_RELEASE)
         if kinds.intersection(CUT_KINDS) and document["rung"] == "virtual" and reason:
             notes.append(KEPT_CACHE_NOTE.format(reason=reason))
+        if paths := list(manifest.get(HOST_FILES_KEY, ())):
+            notes.append(HOST_FILES_NOTE.format(files=paths[0] + f" and {len(paths) - 1} more" * (len(paths) > 1)))
         if kinds.intersection(LINK_KINDS) and (limit := manifest.get(LINK_LIMIT_KEY)):
             notes.append(f"The link faults did not drop every packet: {limit}.")
         if notes:

@@ -1,6 +1,8 @@
 """The first process of a virtual board. It makes the board a machine of its own, runs the agent, and cuts the disk.
 
-    virtual_boot.py NAME FOLDER DISK [SHARED_FOLDER...]    DISK: the image to mount at FOLDER; empty if there is none
+    virtual_boot.py NAME FOLDER DISK [NEEDED_FOLDER...]
+
+DISK is the image that takes the board's writes, or empty. Beside it lie the files with SHARING_SUFFIX and USES_SUFFIX.
 
 It runs in new namespaces, so nobody else sees its mounts, and they end with it. A power cut is the end of its standard
 input. Must not import Brownout.
@@ -9,6 +11,7 @@ input. Must not import Brownout.
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import runpy
 import signal
@@ -26,6 +29,8 @@ SYSTEM_PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/
 MOUNT_OPTIONS = "loop,nobarrier,noinit_itable"
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSHING_JOURNAL = 0x8004587D, 2
 RELEASE_TIMEOUT_S = 10.0
+SHARING_SUFFIX = ".sharing"  # JSON: the folder that stays shared with the host, and its subfolders that do not
+USES_SUFFIX = ".uses"  # the log of virtual_root.SharedFileWatch
 
 
 def run(*argv: str | Path, pass_fds: Sequence[int] = ()) -> str:
@@ -67,10 +72,16 @@ def mount_disk(disk: str, folder: Path) -> None:
             sys.exit(f"something still holds its disk {disk}")
         time.sleep(0.01)
     run("mount", "-t", "ext4", "-o", MOUNT_OPTIONS, disk, folder)
-    # Some servers accept only an empty folder.
-    if (lost_and_found := folder / "lost+found").exists():
-        lost_and_found.rmdir()
-        run("sync", "--file-system", folder)
+
+
+def redirect_writes(disk: str, folder: Path) -> None:
+    """From here on, the board writes to its disk wherever it writes."""
+    virtual_root = runpy.run_path(str(Path(__file__).with_name("virtual_root.py")))
+    shared_folder, own_subfolders = json.loads(Path(disk + SHARING_SUFFIX).read_bytes())
+    log_descriptor = os.open(disk + USES_SUFFIX, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+    shared_mounts = virtual_root["enter_own_root"](folder, Path(shared_folder), own_subfolders)
+    run("sync", "--file-system", folder)
+    virtual_root["SharedFileWatch"](shared_mounts, log_descriptor)
 
 
 def cut_disk(descriptor: int) -> None:
@@ -87,6 +98,8 @@ def main(name: str, folder: str, disk: str, *shared_folders: str) -> None:
     descriptor = os.open(folder, os.O_RDONLY)
     # The cut must never reach a file system of the host.
     has_own_disk = bool(disk) and os.fstat(descriptor).st_dev != Path(disk).stat().st_dev
+    if has_own_disk:
+        redirect_writes(disk, Path(folder).resolve())
     agent["Agent"](None).run()
     if has_own_disk:
         agent["signal_descendants"](signal.SIGSTOP, "Tt")  # or the server would see its disk fail, and report that

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Mapping
@@ -9,7 +10,8 @@ from pathlib import Path
 
 from ...errors import RigError
 from ...hardware.gateway.connection import LocalGateway
-from .virtual_boot import MOUNT_OPTIONS
+from .virtual_boot import MOUNT_OPTIONS, SHARING_SUFFIX, USES_SUFFIX
+from .virtual_root import WROTE
 
 DISK_SIZE = "64G"  # the image is sparse, and takes only what the server writes
 # With blocks of 4 KiB and a journal, as on an SD card. The tables are left unwritten, since a new file reads as zeros.
@@ -25,6 +27,27 @@ exec "$@"
 def create_disk(image: Path) -> None:
     """Raises RigError."""
     LocalGateway().run(["mkfs.ext4", *MKFS_OPTIONS, *MKFS_EXTENDED_OPTIONS, str(image), DISK_SIZE])
+
+
+def share_folder(image: Path, folder: Path) -> None:
+    """Lets the board of this disk share the folder with the host, except for the subfolders that it has now."""
+    subfolders = [path.name for path in folder.iterdir() if path.is_dir() and not path.is_symlink()]
+    Path(f"{image}{SHARING_SUFFIX}").write_text(json.dumps([str(folder.resolve()), subfolders]), "utf-8")
+
+
+def read_shared_writes(image: Path) -> dict[str, bool]:
+    """Each file of the host that the board of this disk wrote -> whether a later boot read it."""
+    is_read_back, written_inodes = dict[str, bool](), set[int]()
+    for line in _read(f"{image}{USES_SUFFIX}").split("\n")[:-1]:
+        use, path, inode = json.loads(line)
+        if "__pycache__" in Path(path).parts:
+            continue
+        if use == WROTE:
+            written_inodes.add(inode)
+            is_read_back[path] = is_read_back.get(path, False)
+        elif inode in written_inodes:
+            is_read_back[path] = True
+    return is_read_back
 
 
 def explain_missing_disks(directory: Path) -> str:

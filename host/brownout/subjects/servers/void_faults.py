@@ -12,7 +12,8 @@ from ...checkers.analysis.run import Run
 from ...checkers.evidence import Findings
 from ...history.examination import all_operations
 from ...history.types import FaultStage, Operation
-from .manifest_keys import ASKS_OTHERS_KEY, NO_LEADER_KEY
+from .manifest_keys import ASKS_OTHERS_KEY, HOST_FILES_KEY, NO_LEADER_KEY
+from .subject import CUT_KINDS
 
 STOPPING_KINDS = ("pause", "cut", "cycle", "blackout")
 RECORDING_NS = 500_000_000  # a fault is recorded within this time of the choice of its boards
@@ -24,6 +25,7 @@ def report_void_faults(run: Run, findings: Findings) -> list[str]:
         return []
     fault_ids = []
     answered = [operation for operation in all_operations(run.history) if operation.answered]
+    kept_files = [path for path, is_read_back in run.history.manifest.get(HOST_FILES_KEY, {}).items() if is_read_back]
     for outage in run.outages_in_piece:
         problem = f"fault {outage.fault} ({outage.kind}) could not be proven"
         if _has_missed_leader(run, outage):
@@ -39,6 +41,13 @@ def report_void_faults(run: Run, findings: Findings) -> list[str]:
                 outage.applied,
                 answer,
                 remedy="start the server's own program with `exec`, and let the client ask only the given address",
+            )
+        elif kept_files and outage.kind in CUT_KINDS:
+            findings.open(
+                f"{problem}: the server keeps data in {kept_files[0]}, on this computer's disk, so durability was not"
+                " tested",
+                outage.applied,
+                remedy="let the server keep its data in BROWNOUT_FOLDER",
             )
         else:
             continue
