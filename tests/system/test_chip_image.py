@@ -25,13 +25,15 @@ from brownout.hardware.flashing.chip_image import (
     write_images,
 )
 from brownout.hardware.flashing.prompt import RAW_BANNER
+from brownout.hardware.flashing.uf2 import encode_uf2
 from cli_runner import BROWNOUT_ARGV, run_brownout
-from esp32_images import stock_micropython_image
+from esp32_images import random_program_image, stock_micropython_image
 from esp32_mock_bootloader import mock_bootloader
 from thoroughness import quick_or_long
 
 pytestmark = [pytest.mark.rest, pytest.mark.system]
 BOARD_COUNT = quick_or_long(2, 8)
+PICO_IMAGE = encode_uf2(bytes(4096), 0x10000000, "rp2040")
 
 
 def test_parallel_write_reports_missing_board(tmp_path: Path) -> None:
@@ -49,18 +51,20 @@ def test_parallel_write_reports_missing_board(tmp_path: Path) -> None:
 
 def test_interrupted_write_resumes_with_remaining_boards(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     image, progress_file = tmp_path / "firmware.bin", tmp_path / "bench.flashed.json"
-    image.write_bytes(b"\xe9" + random.Random(1).randbytes(4095))
+    image.write_bytes(random_program_image("esp32", 4096))
     options = ["--chip", "esp32", "--no-reset", "--done", str(progress_file)]
     with mock_bootloader(chip="esp32") as mock:
         board_args = [f"b1={mock.url()}", "b2=socket://127.0.0.1:1"]
         assert main(["chip", "write", str(image), *board_args, *options]) == 4
         assert "b2 at socket://127.0.0.1:1" in capsys.readouterr().err
-    with mock_bootloader(chip="esp32") as mock:  # b1's boot loader is away: nobody asks for it
-        assert main(["chip", "write", str(image), board_args[0], f"b2={mock.url()}", *options]) == 0
+        assert main(["chip", "write", str(image), f"b1={tmp_path}/unplugged", *options]) == 4
+        assert "has it already" not in capsys.readouterr().out
+        with mock_bootloader(chip="esp32") as second:
+            assert main(["chip", "write", str(image), board_args[0], f"b2={second.url()}", *options]) == 0
     output = capsys.readouterr().out
     assert "b1           has it already" in output
     assert "b2           written and verified" in output
-    image.write_bytes(b"\xe9" + random.Random(2).randbytes(4095))  # another image: everybody gets it
+    image.write_bytes(random_program_image("esp32", 2048))  # another image: everybody gets it
     assert main(["chip", "write", str(image), board_args[0], *options]) == 4
     assert list(json.loads(progress_file.read_text())) == ["b2 image"]  # b1 may hold half of one, and is not believed
 
@@ -68,8 +72,8 @@ def test_interrupted_write_resumes_with_remaining_boards(tmp_path: Path, capsys:
 def test_replaced_board_is_written_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    image, log = tmp_path / "firmware.bin", tmp_path / "log"
-    image.write_bytes(bytes(4096))
+    image, log = tmp_path / "firmware.uf2", tmp_path / "log"
+    image.write_bytes(PICO_IMAGE)
     (tmp_path / "picotool").write_text(f'#!/bin/sh\necho "$@" >> {log}\n')
     (tmp_path / "picotool").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
@@ -158,7 +162,7 @@ def test_pico_serial_number_is_parsed_from_port(
 ) -> None:
     """`rig discover` prints that name, and picotool takes the number alone."""
     image, log = tmp_path / "firmware.uf2", tmp_path / "log"
-    image.write_bytes(b"UF2\n")
+    image.write_bytes(PICO_IMAGE)
     (tmp_path / "picotool").write_text(f'#!/bin/sh\necho "$@" >> {log}\n')
     (tmp_path / "picotool").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
@@ -204,7 +208,7 @@ def test_board_of_a_locked_rig_is_not_written(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_boot_button_may_be_let_go_when_the_writing_begins(tmp_path: Path, chip: str) -> None:
     image = tmp_path / "micropython.bin"
-    image.write_bytes(stock_micropython_image(size=0x1000) if chip == "esp32" else bytes(8192))
+    image.write_bytes(stock_micropython_image(size=0x1000) if chip == "esp32" else random_program_image(chip, 8192))
     with board_with_boot_button(chip) as (board, url):
         command = ["chip", "write", "--chip", chip, str(image), f"b1={url}", "--done", str(tmp_path / "done")]
         with subprocess.Popen([*BROWNOUT_ARGV, *command], stderr=subprocess.PIPE, text=True) as process:

@@ -16,9 +16,9 @@ from brownout.config.rig.file import read_rig
 from brownout.hardware.flashing.flash import flash_boards
 from brownout.hardware.flashing.install_advice import describe_drives_awaiting_image, format_install_advice
 from brownout.labs.open_rig import OpenRig
+from esp32_images import random_program_image
 
 pytestmark = [pytest.mark.rest, pytest.mark.system]
-IMAGE_HEADER = b"\xe9" + bytes(11) + b"\x05" + bytes(3)  # of an image for this chip, by which esptool knows it
 RIG_TEMPLATE = """\
 [rig]
 name = "blank"
@@ -66,7 +66,7 @@ def test_blank_board_error_gives_working_write_command(
         )
         assert f"write it with `{command}{second_port}`" in stderr
         assert f"write it with `{command}{first_port}`" in error_future.result()
-        (tmp_path / "ESP32_GENERIC_C3.bin").write_bytes(IMAGE_HEADER + bytes(4080))
+        (tmp_path / "ESP32_GENERIC_C3.bin").write_bytes(random_program_image("esp32c3", 4096))
         assert main(f"{command}{first_port}".split()[1:]) == 0
     assert "written and verified" in capsys.readouterr().out
 

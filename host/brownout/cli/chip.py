@@ -38,7 +38,8 @@ def chip() -> None:
 @click.option(
     "--offset",
     help="Where to write: a flash offset on an ESP32, such as 0x200000, or a memory address on a Pico, whose flash "
-    "begins at 0x10000000. By default, where the chip's firmware starts; a .uf2 file has its own addresses.",
+    "begins at 0x10000000. By default, where the chip's firmware starts, and IMAGE has to be firmware for that "
+    "chip; a .uf2 file has its own addresses.",
 )
 @click.option(
     "--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Number of boards written in parallel."
@@ -71,6 +72,7 @@ def write(
     """
     from dataclasses import asdict
 
+    from ..hardware.flashing.boot_images import require_boot_image
     from ..hardware.flashing.chip_image import RP2_CHIPS, ImageTarget, WrittenImages, write_images
 
     flash_offset = None if offset is None else _parse_int_option("--offset", offset, "0x200000")
@@ -88,6 +90,8 @@ def write(
             port = serial_match[1]
         targets.append(ImageTarget(name, port, family, image, flash_offset, not no_reset))
     with _lock_rigs_with_ports([target.port for target in targets]), LiveProgress() as progress:
+        if flash_offset is None:
+            require_boot_image(image, family)
         results = write_images(targets, jobs=jobs, progress=progress, written=WrittenImages(record) if record else None)
     rows = (
         f"{result.board:12} {result.error or ('has it already' if result.skipped else 'written and verified')}"

@@ -183,11 +183,12 @@ def _write_image_if_changed(
     if target.chip in RP2_CHIPS:
         hardware_id = target.port.upper()
         is_same_board = written_images is not None and written_images.has_image(target, hardware_id)
+        # The serial number names the chip itself, so the record holds for it wherever it is now.
         result = ImageResult(target.board, skipped=True) if is_same_board else _write_rp2(target, ports_folder)
     else:
         result, hardware_id = _write_esp32(target, known_id or "", progress)
-        if known_id is not None and not hardware_id:  # it does not answer, so it is taken for the one that was written
-            return ImageResult(target.board, skipped=True)
+        if known_id is not None and not hardware_id:  # it does not answer; nothing was written, so its entry stays
+            return result
     if written_images is not None and result.error is None:
         written_images.record_image(target, hardware_id)
     elif written_images is not None:

@@ -36,6 +36,7 @@ MIN_FILE_SYSTEM_BYTES = 256 * 1024  # the minimum space for files, most of which
 SUPERBLOCK_COUNT = 2  # LittleFS superblocks; MicroPython creates a new file system only if they are erased
 FILE_SYSTEM_HEAD_BYTES = SUPERBLOCK_COUNT * BLOCK_BYTES
 STOCK_FILE_SYSTEM_OFFSET = 0x200000
+APPLICATION_MAGIC, APPLICATION_MAGIC_OFFSET = struct.pack("<I", 0xABCD5432), 32  # ESP-IDF's esp_app_desc_t
 
 
 @dataclass(frozen=True)
@@ -97,6 +98,22 @@ def add_journal_partition(image: bytes, source: str) -> PartitionedImage:
     erase_end = journal_offset + JOURNAL_BYTES + SUPERBLOCK_COUNT * BLOCK_BYTES - image_offset
     new_image = new_image[: journal_offset - image_offset].ljust(erase_end, b"\xff") + new_image[erase_end:]
     return PartitionedImage(new_image, chip, _list_partitions(table), changed=True)
+
+
+def validate_esp32_image(image: bytes, chip: str, source: str) -> None:
+    """Raises UsageError unless this is a whole image that belongs where the chip's boot loader begins."""
+    with _convert_library_errors(f"{source}: not an image for an {chip}"):
+        if (image_chip := ImageHeader.from_bytes(image).chip_id.chip_name) != chip:
+            raise ValueError(f"it is for {image_chip}")
+    if image.startswith(APPLICATION_MAGIC, APPLICATION_MAGIC_OFFSET):
+        raise UsageError(f"{source}: an application without its boot loader, such as an image for updates")
+    with _convert_library_errors(f"{source}: cut short or damaged"):
+        ImageMetadata.from_bytes(image)
+    table_bytes = image[PARTITION_TABLE_OFFSET - ESP32_IMAGE_OFFSETS[chip] :][:MAX_PARTITION_LENGTH]
+    if table_bytes.startswith(PartitionDefinition.MAGIC_BYTES):
+        with _convert_library_errors(f"{source}: its partition table"):
+            table = PartitionTable.from_binary(table_bytes)
+        _verify_checksums(image, ESP32_IMAGE_OFFSETS[chip], table, source)
 
 
 def find_file_system_offset(image: bytes, chip: str) -> int | None:
