@@ -4,7 +4,7 @@ The host appends a call of `with_hooks` to such a protocol's file. The node then
 and `has_started`. The `options` of config.json say what else is wanted:
 
     brownout_start    {protocol: 1} if its `on_start` is to be called, or 0 if it only reads `node.has_started`
-    brownout_observe  {protocol: 1} if the board is to report what its `observe` returns; see observations.py
+    brownout_observe  {protocol: 2} if the board is to report what its `observe` returns; see observations.py
 
 The start is a message from the host, and the expiry of timers is an entry of the flight recording, so a replay repeats
 both. Like the core, this must not wait, or touch a clock, a socket or flash.

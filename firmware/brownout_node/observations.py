@@ -2,6 +2,7 @@
 
 An event OBSERVED has the observation as the text of a Python dictionary, and the number of changes since the last
 report. A value that does not fit is written as `...`. If `observe` is at fault, the text is "!" and the complaint.
+A report that had to wait ends with "#" and a hexadecimal mask of the values that changed meanwhile, by sorted name.
 The text is the same on every Python, so that a replay gives the same events.
 """
 
@@ -12,6 +13,9 @@ MAX_VALUE_BYTES = const(100)
 MAX_TEXT_BYTES = const(380)
 REPORT_INTERVAL_MS = const(50)  # on average
 BURST_REPORTS = const(10)  # so many may follow each other at once
+LAST_MASK_BIT = const(29)  # it also stands for all later names
+ALL_NAMES = const(0x3FFFFFFF)
+WITH_MASKS = const(2)  # in the option `brownout_observe`; recordings of earlier releases have 1, and no masks
 _ESCAPES = (("\\", "\\\\"), ("'", "\\'"), ("\n", "\\n"), ("\r", "\\r"), ("\0", "\\x00"))
 
 
@@ -63,6 +67,9 @@ class Reporter:
         self.protocols = []
         self._node = node
         self._text = None
+        self._parts = self._reported_parts = ()  # of the text: one for each name
+        self._waiting_mask = 0
+        self._sends_masks = WITH_MASKS in node.config.options["brownout_observe"].values()
         self._change_count = 0  # since the last report
         self._spent_until_ms = 0  # each report uses up REPORT_INTERVAL_MS, and may borrow them from the future
 
@@ -75,8 +82,22 @@ class Reporter:
         now_ms = self._node.now_ms
         if self._change_count and self._spent_until_ms < now_ms + BURST_REPORTS * REPORT_INTERVAL_MS:
             self._spent_until_ms = max(self._spent_until_ms, now_ms) + REPORT_INTERVAL_MS
+            if self._waiting_mask:
+                text += ("#%x" % self._waiting_mask).encode()
             self._node.emit(OBSERVED, (self._change_count, text))
-            self._change_count = 0
+            self._change_count = self._waiting_mask = 0
+            self._reported_parts = self._parts
+        elif self._change_count and self._sends_masks:
+            self._waiting_mask |= self._find_changed_values()
+
+    def _find_changed_values(self):
+        if len(self._parts) != len(self._reported_parts):
+            return ALL_NAMES
+        mask = 0
+        for index, part in enumerate(self._parts):
+            if part != self._reported_parts[index]:
+                mask |= 1 << min(index, LAST_MASK_BIT)
+        return mask
 
     def _count_effects(self):
         node = self._node
@@ -84,6 +105,7 @@ class Reporter:
 
     def _read_text(self):
         values = {}
+        parts = self._parts = []
         effect_count = self._count_effects()
         for protocol in self.protocols:
             observation = protocol.observe()
@@ -97,7 +119,6 @@ class Reporter:
         room = MAX_TEXT_BYTES - sum([len(name.encode()) + 7 for name in names])
         if room < 0:
             return b"..."
-        parts = []
         for name in names:
             try:
                 text = describe(values[name], min(room + 3, MAX_VALUE_BYTES)) or b"..."

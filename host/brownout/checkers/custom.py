@@ -7,11 +7,11 @@ module must not hide an error in the check: it reports the error with its line.
 from __future__ import annotations
 
 from dataclasses import replace
-from types import ModuleType
 
 from ..errors import UsageError
 from ..history.types import Check, Verdict
-from ..protocols.registry import error_location, execute_source
+from ..protocols.check_file import CHECK, execute_check_file
+from ..protocols.registry import error_location
 from .analysis.own_metrics import is_number
 from .analysis.run import Run
 
@@ -21,9 +21,7 @@ def check(run: Run, file: str, source: str) -> Check:
 
     A result whose verdict is none of the three is `unknown`, since the word may mean a failure.
     """
-    module = ModuleType(f"brownout_own_{file.removesuffix('.py')}")
-    execute_source(file, source, module)
-    check_function = getattr(module, "check", None)
+    check_function = execute_check_file(file, source).get(CHECK)
     if not callable(check_function):
         raise UsageError(f"{file}: not a check; it has to define check(run)")
     try:

@@ -1,28 +1,34 @@
 """Judges the boards' observations by the `always` of the user's check file, and hands on its metrics.
 
 The simulator has applied the rules at every step (labs/simulated/observer.py). On other rigs there are only the boards'
-reports, which are late and may skip changes. What needs one instant on all boards is then not tested.
+reports, whose times have errors; certain_violations.py judges those.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
-
-from brownout_node.core import schema
+from typing import Any
 
 from ..errors import UsageError
 from ..history.manifest import ObservedRun
 from ..history.observation_reports import SETTLED_NS, LeftOutError, ReportedObservation
 from ..history.types import Check
+from ..protocols.check_file import CHECK, list_check_parts
 from ..protocols.hooks import OBSERVED_EVENT, find_hook_use
-from ..protocols.observation_rules import Invariant, ObservationRules
+from ..protocols.observation_rules import ALLOWED_RESULTS, ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
+from .analysis.reported_states import ReportedStates, read_reported_states
 from .analysis.run import Run
+from .certain_violations import Failure, ViolationSearch
 from .evidence import Findings
 
 WRONG = "the function `always` of your own check failed on the observations of the boards"
 UNTIL_METRIC = "until_s"
+LEFT_OUT_KEY = "too_large"  # among the metrics: the values that `always` asked for in vain
+MAX_OTHER_BOARDS = 3  # a violation also shows the last change of so many boards that the author's words name
+USE_SIMULATOR = "judge this rule with --rig sim, which sees every step and values of any size"
 
 
 def check(run: Run) -> Check:
@@ -51,6 +57,8 @@ def _judge_steps(run: Run, rules: ObservationRules, findings: Findings, observed
             for change in violation["changes"]
         ]
         findings.wrong(violation["words"], *steps)
+    for sentence in observed.get("unclear", {}).values():
+        findings.open(sentence, remedy=ALLOWED_RESULTS)
     for name, value in observed["values"].items():
         findings.measure(name, value, rules.metrics[name].unit, rules.metrics[name].better)
     for name, curve in observed["series"].items():
@@ -79,51 +87,66 @@ def _judge_reports(run: Run, rules: ObservationRules, findings: Findings) -> Che
             lines = {file: find_hook_use(text).observe_line for file, text in run.plan.sources.items()}
             places = " or ".join(f"{file}:{line}" for file, line in lines.items() if line)
             raise UsageError(f"{places}: observe {report.complaint}, on {event.board}")
-    invariants, needs_instant = rules.split_always() if rules.always else ([], False)
-    untested = ["what `always` says of several boards at one instant"] if needs_instant else []
-    tested_count = 0
-    for invariant in invariants:
-        try:
-            tested_count = max(tested_count, _check_each_board(run, rules, findings, invariant, reports))
-        except LeftOutError as error:
-            untested.append(f"what it says of {error}, which is too large to be reported")
+    held, untested = _judge_always(run, rules, findings) if rules.always and any(reports.values()) else ("", [])
     is_timed = _measure_settled_boards(run, rules, findings, reports)
+    for sentence in rules.unclear_results.values():
+        findings.open(sentence, remedy=ALLOWED_RESULTS)
     untested += [f"the metric {name}" for name in rules.metrics if name not in findings.metrics]
     untested += ["the time of `until`"] if rules.until and not is_timed else []
-    note = f"not tested on this rig: {'; '.join(dict.fromkeys(untested))}" if untested else ""
-    if tested_count:
-        held = f"`always` held for each board by itself in {format_count(tested_count, 'report')}"
+    note = f"not tested on this rig: {'; '.join(untested)}" if untested else ""
+    if held:
         result = findings.check("; ".join(filter(None, (held, note))))
     else:
         result = findings.not_tested(note or "there is no `always`, or no observation")
     return _mark_until(result, "at_most") if is_timed else result
 
 
-def _check_each_board(
-    run: Run, rules: ObservationRules, findings: Findings, invariant: Invariant,
-    reports: dict[str, list[ReportedObservation]],
-) -> int:  # fmt: skip
-    """Reports each board's first violation. Returns the number of reports that were tested."""
-    boot_events = [event for event in run.of("boot") if event.fields["journal"] != schema.JOURNAL_VALID]
-    blank_boots = {(event.board, event.boot) for event in boot_events}
-    for board, board_reports in reports.items():
-        for index, report in enumerate(board_reports):
-            event, before = report.event, board_reports[max(0, index - 1)]
-            is_new_boot = before.event.boot != event.boot
-            if is_new_boot and (board, event.boot) in blank_boots:
-                before = report
-            if (words := rules.find_violation(invariant, {board: report}, {board: before})) is None:
-                continue
-            change = describe_value_changes(before.known or {}, report.known or {})
-            step = {**event.reference(), "step": "observed", "note": f"{'after its boot: ' * is_new_boot}{change}"}
-            # A rule about one step, such as "it counts up by one", may fail on two reports that have others between.
-            may_have_skipped = not is_new_boot and (event.fields["changes"] > 1 or (board, event.boot) in run.gapped)
-            if may_have_skipped and rules.find_violation(invariant, {board: report}, {board: report}) is None:
-                findings.open(f"{words}, but changes in between were not reported", step)
-            else:
-                findings.wrong(words, step)
-                break
-    return sum(map(len, reports.values()))
+def _judge_always(run: Run, rules: ObservationRules, findings: Findings) -> tuple[str, list[str]]:
+    """Returns a sentence on what held, which is empty if nothing was tested, and what could not be tested."""
+    states = read_reported_states(run)
+    outcome = ViolationSearch(rules, states, lambda at_ns: run.was_late(at_ns, at_ns)).run()
+    if failure := outcome.violation:
+        if failure.error is not None:
+            raise failure.error
+        findings.wrong(failure.words, *_list_steps(failure, states))
+    elif failure := outcome.suspicion:
+        findings.open(f"{failure.words}, but {failure.doubt}", *_list_steps(failure, states), remedy=USE_SIMULATOR)
+    untested = [
+        f"what `always` says of {name}, which was too large to be reported at {format_count(count, 'change')}"
+        for name, count in outcome.left_out.items()
+    ]
+    if outcome.left_out:
+        findings.metrics[LEFT_OUT_KEY] = sorted(outcome.left_out)
+    held_count = outcome.call_count - outcome.left_out.total() - outcome.close_count
+    # Beside check(run), which is how a file judges large states on boards, any whole call of the rule will do.
+    has_check = CHECK in list_check_parts(rules.file, run.plan.sources)
+    if not held_count or (held_count < outcome.left_out.total() and not has_check):
+        return "", untested or ["`always`, since its boards changed too close together"]
+    share = states.measure_unsure_share(run.zero_ns, run.ended_ns)
+    held = (
+        f"`always` held at {format_count(held_count, 'reported change')}; {share:.0%} of the run was too close to tell"
+    )
+    if outcome.close_count:
+        held += f", including {format_count(outcome.close_count, 'change')} at which it may have failed"
+    return held, untested
+
+
+def _list_steps(failure: Failure, states: ReportedStates) -> list[dict[str, Any]]:
+    """The last change of each board that the author's words name, and then the change at which the rule failed."""
+    spoken = set(re.findall(r"[\w-]+", failure.words)) - {failure.change.board}
+    others = [
+        next(change for change in states.changes[board] if change.shown is shown)
+        for board, shown in failure.boards.items()
+        if board in spoken
+    ]
+    steps = []
+    for change in (*others[:MAX_OTHER_BOARDS], failure.change):
+        assert change.shown is not None and change.before is not None
+        event = change.shown.event
+        text = describe_value_changes(change.before.known or {}, change.shown.known or {})
+        note = f"after its boot: {text}" if change.before.event.boot != event.boot else text
+        steps.append({**event.reference(), "step": "observed", "note": note})
+    return steps
 
 
 def _measure_settled_boards(

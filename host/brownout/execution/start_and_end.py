@@ -11,8 +11,9 @@ from typing import Protocol
 from ..config.campaign.planner import Plan
 from ..history.observation_reports import SETTLED_NS, ReportedObservation
 from ..history.types import BoardEvent
+from ..protocols.check_file import UNTIL, list_check_parts
 from ..protocols.hooks import OBSERVED_EVENT, START_KEY, STARTED_EVENT
-from ..protocols.observation_rules import UNTIL, ObservationRules, list_check_parts
+from ..protocols.observation_rules import ObservationRules
 from .equipment_log import EquipmentLog
 from .faults.testbed import FaultTestbed
 
@@ -38,7 +39,7 @@ class StartAndEnd:
         self._started_boots: dict[str, int] = {}  # board -> its latest boot that knows of the start
         self._last_reports: dict[str, BoardEvent] = {}
         self._rules = None
-        if plan.checker and plan.rung != "sim" and UNTIL in list_check_parts(plan.sources[plan.checker]):
+        if plan.checker and plan.rung != "sim" and UNTIL in list_check_parts(plan.checker, plan.sources):
             self._rules = ObservationRules(plan.checker, plan.sources[plan.checker])
         if self._needs_start or self._rules:
             testbed.telemetry.subscribe(self._on_events)

@@ -6,8 +6,12 @@ firmware/brownout_node/observations.py writes them. Must not guess what a board 
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator, Mapping
+from copy import copy
 from typing import Any
+
+from brownout_node.observations import ALL_NAMES, LAST_MASK_BIT
 
 from .types import BoardEvent
 
@@ -19,7 +23,11 @@ class LeftOutError(Exception):
 
 
 class ReportedObservation(Mapping[str, Any]):
-    """One report. `complaint`: what is wrong with the protocol's `observe`, if anything."""
+    """One report. `complaint`: what is wrong with the protocol's `observe`, if anything.
+
+    waiting_mask: the values that had changed before the board could send it; see observations.py of the firmware.
+    read_names: collects the names whose values have been looked at.
+    """
 
     def __init__(self, event: BoardEvent) -> None:
         self.event = event
@@ -30,6 +38,37 @@ class ReportedObservation(Mapping[str, Any]):
         except (SyntaxError, ValueError, TypeError):  # a complaint, or a number such as `inf`
             values = None
         self.known: dict[str, Any] | None = values if isinstance(values, dict) else None
+        self.read_names: set[str] = set()
+        mask = re.search(r"#([0-9a-f]+)$", text)
+        self.waiting_mask = int(mask[1], 16) if mask else ALL_NAMES * (event.fields["changes"] > 1)
+
+    def without_values(self, mask: int) -> ReportedObservation:
+        """The same observation, in which the values of this mask are unknown."""
+        blurred = copy(self)
+        blurred.known = self.known and {
+            name: ... if mask >> min(index, LAST_MASK_BIT) & 1 else value
+            for index, (name, value) in enumerate(self.known.items())
+        }
+        return blurred
+
+    def copy(self) -> dict[str, Any]:
+        return dict(self)
+
+    def __eq__(self, other: object) -> bool:
+        """One known value that differs settles it, even if others are left out."""
+        if self is other:
+            return True
+        if isinstance(other, ReportedObservation):
+            for name, value in self._require_values().items():
+                other_value = other._require_values().get(name, ...)
+                if value is not ... and other_value is not ... and value != other_value:
+                    return bool(self[name] == other[name])  # so that both count as read
+        return super().__eq__(other)
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def __repr__(self) -> str:
+        return repr(self.known)
 
     def _require_values(self) -> dict[str, Any]:
         if self.known is None:
@@ -37,6 +76,7 @@ class ReportedObservation(Mapping[str, Any]):
         return self.known
 
     def __getitem__(self, name: str) -> Any:
+        self.read_names.add(name)
         value = self._require_values()[name]
         if value is ...:
             raise LeftOutError(name)

@@ -194,6 +194,26 @@ class EventTimeBounds:
                 yield at_ns - window.bound_ns, min(at_ns + window.bound_ns, event.received_ns)
 
 
+def bound_event_times(
+    events: Sequence[BoardEvent], send_times: Mapping[tuple[Any, Any], int], max_transit_ns: int
+) -> list[tuple[int, int]]:
+    """(earliest, latest) for all events of one boot, also if no client's request gives a lower bound.
+
+    max_transit_ns: how long the quickest of the events is assumed to have travelled, at most.
+    """
+    rows = _compute_window_bounds(events, send_times, WINDOW_MS)
+    bounds_by_window = dict(zip((row[0] for row in rows), _propagate_bounds(rows, WINDOW_MS), strict=True))
+    slack_ns = NS_PER_MS + MAX_DRIFT_PPM * WINDOW_MS // 2
+    bounds = []
+    for event in events:
+        lower, upper = bounds_by_window[event.now_ms // WINDOW_MS]
+        if not upper - max_transit_ns <= lower <= upper:
+            lower = upper - max_transit_ns
+        since_boot_ns = event.now_ms * NS_PER_MS
+        bounds.append((int(lower) + since_boot_ns - slack_ns, int(upper) + since_boot_ns + slack_ns))
+    return bounds
+
+
 def _compute_window_bounds(
     events: Sequence[BoardEvent], send_times: Mapping[tuple[Any, Any], int], window_ms: int
 ) -> BoundRows:

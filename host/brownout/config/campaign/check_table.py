@@ -6,7 +6,6 @@ The checks themselves are in checkers/ and in the protocols' folders. Must not k
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -15,13 +14,11 @@ from typing import Any
 
 from ...history.stored_plan import StoredPlan
 from ...history.types import CONVERGING_KEY, EXAMINATION_KEY
-from ...protocols.observation_rules import CHECK, list_check_parts
+from ...protocols.check_file import CHECK, read_check_file
 from ...protocols.operations import LOG_OPERATIONS
 from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from ...subject_table import SubjectPart, find_subject
 from ...util import resources
-
-AT_ONCE_PATTERN = re.compile(r"^HOLDS_AT_ONCE\s*(:\s*bool\s*)?=\s*True\b", re.MULTILINE)  # in a user's check
 
 
 class Needs(Enum):
@@ -172,8 +169,8 @@ def select_rows(
     if "crashes" not in manifest and not subject.crashes_show_on_console:
         rows.remove(_CRASHES)  # they were not watched for, so nobody can claim that there were none
     if (file := plan.get("checker")) is not None:
-        holds = Holds.IF_COMPLETE if AT_ONCE_PATTERN.search(plan["sources"][file]) else Holds.AT_END
-        parts = list_check_parts(plan["sources"][file])
+        contents = read_check_file(file, plan["sources"][file])
+        parts, holds = contents.parts, Holds.IF_COMPLETE if contents.holds_at_once else Holds.AT_END
         if parts - {CHECK}:
             rows.append(CheckRow("invariants", ALWAYS, Holds.AT_ONCE, Needs.FOLDER))
         if CHECK in parts or not parts:  # for a file that has nothing, this check says what it lacks

@@ -13,6 +13,7 @@ from itertools import combinations
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ...protocols.check_file import read_check_file
 from ...protocols.digest_reports import MAX_NAME_LENGTH
 from ...protocols.hooks import find_hook_use
 from ...protocols.registry import PROTOCOLS, protocols_reporting_digests, single_board_config
@@ -59,6 +60,11 @@ def list_ineffective_settings(
     warnings += _describe_own_protocols(campaign.protocols)
     if lacks_observations(campaign):
         warnings.append(f"{campaign.checker} gets no observations, since no protocol has the method observe(self)")
+    if (file := campaign.checker) is not None:
+        warnings += [
+            f"{file}: `{name}` counts as a helper of check(run), not as a rule; a rule begins `def {name}(boards`"
+            for name in read_check_file(file, campaign.sources[file]).helpers
+        ]
     is_flashed = rig is not None and not rig.place.imports_firmware  # then a fatal problem is refused instead
     problems = list_portability_problems(campaign) if asks_micropython else []
     warnings += [str(problem) for problem in problems if not (problem.is_fatal and is_flashed)]

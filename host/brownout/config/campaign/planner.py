@@ -14,10 +14,12 @@ from functools import cached_property
 from random import Random
 from typing import Any
 
+from brownout_node.observations import WITH_MASKS
+
 from ...contracts import Support
 from ...errors import UsageError
+from ...protocols.check_file import CHECK, list_check_parts, wants_observations
 from ...protocols.hooks import OBSERVE_KEY
-from ...protocols.observation_rules import CHECK, list_check_parts, wants_observations
 from ...protocols.programs.command import Program
 from ...protocols.registry import (
     PROTOCOLS,
@@ -99,7 +101,7 @@ class Plan:
         extra_options = PlanPart.of(self.subject).board_options({fault.kind for fault in self.faults})
         options = {**self.options, **extra_options}
         if self.rung != "sim" and self.observed_protocols:  # the simulator looks into its boards by itself
-            options[OBSERVE_KEY] = dict.fromkeys(self.observed_protocols, 1)
+            options[OBSERVE_KEY] = dict.fromkeys(self.observed_protocols, WITH_MASKS)
         return {**self.timing, **protocol_config_entries(self.protocols, options)}
 
     @property
@@ -134,7 +136,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     load_code_of(campaign)
     noise = dict(campaign.chance) if rig.place.imports_firmware else {}
     seed = noise.pop("seed", seed)
-    if lacks_observations(campaign) and CHECK not in list_check_parts(campaign.sources[campaign.checker or ""]):
+    if lacks_observations(campaign) and CHECK not in list_check_parts(campaign.checker, campaign.sources):
         raise UsageError(f"{campaign.checker}: it asks for observations, but no protocol has the method observe(self)")
     if campaign.sites is not None and not rig.place.creates_boards:
         raise UsageError(

@@ -223,6 +223,8 @@ class SimBoard(PoweredBoard, Replica):
             self._read_waiting_messages(self.generation)
         elif self.is_paused and not was_paused:
             self._paused_ns = self.engine.now_ns
+            if self.observer is not None:
+                self.observer.freeze(self.name)
             self.engine.call_at(self._paused_ns + MAX_SILENCE_NS, self._expire_keep_alive, self._paused_ns)
 
     def _expire_keep_alive(self, paused_ns: int) -> None:

@@ -19,7 +19,7 @@ from ...checkers.analysis.observed_series import SeriesRecorder
 from ...errors import UsageError
 from ...history.manifest import ObservedChangeEntry, ObservedRun
 from ...protocols.hooks import find_hook_use
-from ...protocols.observation_rules import ObservationRules
+from ...protocols.observation_rules import Invariant, ObservationRules
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
 from ...util.value_changes import describe_value_changes
 from .engine import SimEngine
@@ -78,6 +78,8 @@ class Observer:
         self._last_changes: dict[str, Change] = {}
         self._booted: set[str] = set()
         self._unstarted: set[str] = set()  # running boards whose `on_start` is still to come
+        self._frozen: set[str] = set()  # boards that have taken no step since they were paused
+        self._is_violation_pending = False  # `always` has failed, but only with what a frozen board had shown
         self._read_count, self._next_thorough_count = 0, 16
         self._began_ns: int | None = None
         self._is_measuring = self._has_ended = False
@@ -85,7 +87,7 @@ class Observer:
         self._series: dict[str, SeriesRecorder] = {}
         # Called with a board and the names of the values that a step of it has changed.
         self.change_listener: Callable[[str, list[str]], None] | None = None
-        self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}}
+        self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}, "unclear": rules.unclear_results}
 
     @property
     def is_over(self) -> bool:
@@ -104,7 +106,12 @@ class Observer:
             old = self._running.get(name)
             is_new_boot = old is None
             has_started = bool(self._unstarted) and name in self._unstarted and not node.hooks.waiting
+            has_woken = name in self._frozen
+            if has_woken:
+                self._frozen.remove(name)
             if observation == old and not has_started and name in self._booted:
+                if has_woken and self._is_violation_pending and old is not None:
+                    self._check_change(board, Change(self._engine.now_ns, node.boot, old, old, inputs))
                 return
             self._booted.add(name)
             self._unstarted.discard(name)
@@ -126,8 +133,13 @@ class Observer:
         except Exception as error:
             self.outcome["error"] = self._rules.describe_error(error)
 
+    def freeze(self, name: str) -> None:
+        """Called when a board is paused. It cannot notice that time passes, so its observation may be out of date."""
+        self._frozen.add(name)
+
     def drop(self, name: str) -> None:
         """Called when a board stops. Nothing is known of it until it has booted again."""
+        self._frozen.discard(name)
         self._unstarted.discard(name)
         if self._running.pop(name, None) is not None:
             self._run_rules(self._measure)
@@ -209,14 +221,25 @@ class Observer:
         if len(self._booted) < self._board_count:
             return
         self.outcome["changes"] += 1
-        if self._always is not None and (
-            words := self._rules.find_violation(self._always, self._running, self._before)
-        ):
+        if self._always is not None and (words := self._find_violation(self._always)):
             self._always = None  # later violations would follow from this one
             spoken = {word.strip(".,:;()'\"") for word in words.split()}
             named = [name for name in self._last_changes if name in spoken and name != board.name][:MAX_NAMED_BOARDS]
             changes = [self._describe_change(name, board.config.names) for name in (*named, board.name)]
             self.outcome["violation"] = {"words": words, "changes": changes}
+
+    def _find_violation(self, always: Invariant) -> str | None:
+        """One that needs the observation of a frozen board counts only if it is still there when that board wakes."""
+        words = self._rules.find_violation(always, self._running, self._before)
+        self._is_violation_pending = False
+        if words and self._frozen:
+            awake = {name: values for name, values in self._running.items() if name not in self._frozen}
+            with suppress(Exception):  # the rule cannot do without those boards
+                holds_without = self._rules.find_violation(always, awake, self._before) is None
+                # A rule with variables of its own may pass any second call, so it has to fail a third.
+                fails_again = self._rules.find_violation(always, self._running, self._before) is not None
+                self._is_violation_pending = holds_without and fails_again
+        return None if self._is_violation_pending else words
 
     def _describe_change(self, name: str, board_names: Mapping[int, str]) -> ObservedChangeEntry:
         at_ns, boot, old, new, inputs = self._last_changes[name]

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 from brownout import UsageError, load_rig, read_campaign, run
 from brownout.output.report.study_chart import ChartLine, ChartPoint, draw_study_chart
+from brownout.protocols.check_file import read_check_file
 from brownout.protocols.hooks import find_hook_use
-from brownout.protocols.observation_rules import ObservationRules, list_check_parts
 from brownout_node.observations import describe
 from cli_runner import run_brownout, run_brownout_json
 from sim_runner import find_check, run_on_sim
@@ -167,23 +167,59 @@ PROTOCOL = Old
     check = "from brownout import Findings\ndef always(run):\n    return 'fine'\n"
     check += "def check(run):\n    return Findings('old').check(always(run))\n"
     simulated = run_on_sim(write_campaign(tmp_path, check, protocol=protocol))
-    assert simulated.verdict == "valid" and list_check_parts(check) == {"check"}
+    assert simulated.verdict == "valid" and read_check_file("c.py", check).parts == {"check"}
     assert [event.kind for event in simulated.history.events].count("own_start") == 3
     assert not find_hook_use("class A:\n    def on_start(self, source): ...").needs_start
 
 
+FELL = "[name for name in boards if boards[name]['beats'] < before[name]['beats']]"
+PLAIN_CHECK = "from brownout import *\ndef check(run):\n    return Findings('mine').check('fine')\n"
+
+
 @pytest.mark.parametrize(
-    ("body", "expected"),
+    ("check", "with_cut", "without"),
     [
-        ("for n, b in boards.items():\n        assert b['x'] >= before[n]['x']", (1, False)),
-        ("assert sum(b['x'] for b in boards.values()) == 1", (0, True)),
-        ("for n, b in boards.items():\n        assert b['x'] == boards['b1']['x']", (0, True)),
-        ("seen = set()\n    for n, b in boards.items():\n        assert b['x'] not in seen", (0, True)),
+        (f"def always(boards, before):\n    if {FELL}: return 'fell'", "invalid", "valid"),
+        (f"def always(boards, before):\n    yield from {FELL}", "invalid", "valid"),
+        (f"always = lambda boards, before: not {FELL}", "invalid", "valid"),
+        (GROWS.replace("boards", "nodes") + "always({}, {})", "invalid", "valid"),
+        (GROWS + "if __name__ == '__main__':\n    always({}, {})", "invalid", "valid"),
+        (f"def always(boards, before):\n    return {FELL}", "unknown", "unknown"),
+        (f"def always(boards, before):\n    return 'bad' if {FELL} else 'ok'", "unknown", "unknown"),
+        (f"async def always(boards, before):\n    assert not {FELL}", "unknown", "unknown"),
     ],
 )
-def test_only_rules_of_single_boards_are_tested_on_reports(body, expected):
-    loops, has_others = ObservationRules("c.py", f"def always(boards, before):\n    {body}\n").split_always()
-    assert (len(loops), has_others) == expected
+def test_rule_means_what_python_says(tmp_path, check, with_cut, without):
+    results = [judge(tmp_path, PLAIN_CHECK + check, faults) for faults in (CUT.format("cut", 0.5), "")]
+    assert [result["verdict"] for result in results] == [with_cut, without]
+    assert (with_cut == "unknown") == ("check_beats.py:4" in results[0]["detail"])
+
+
+def test_metric_is_found_however_it_is_imported(tmp_path):
+    assert judge(tmp_path, PLAIN_CHECK + "top = metric(lambda boards: 7)")["metrics"] == {"top": 7}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "def always(test): return test\n@always\ndef check(run): ...",
+        "def until(run): ...\nRULES = [until]\ndef check(run): return [rule(run) for rule in RULES]",
+        "def always(events): ...\nclass A:\n    def go(self): always(1)\ndef check(run): A().go()",
+        "def until(run, start, end): ...\nalways = True\ndef check(run): ...",
+    ],
+)
+def test_helpers_of_older_files_are_no_rules(text):
+    assert read_check_file("c.py", text).parts == {"check"}
+
+
+@pytest.mark.parametrize(("leads", "verdict"), [("self.node.now_ms // 400 == 0", "valid"), ("True", "invalid")])
+def test_paused_board_is_judged_when_it_wakes(tmp_path, leads, verdict):
+    """b2 leads at first, and b1 takes over while b2 is paused."""
+    shown = f'{{"leads": [0, self.node.now_ms > 900, {leads}, False][self.node.board]}}  #'
+    rule = "def always(boards):\n    assert sum(board['leads'] for board in boards.values()) < 2"
+    pause = CUT.format("pause", 0.01).replace("0.2", "1.5")
+    check = judge(tmp_path, rule, pause, PROTOCOL.replace('{"starts"', shown), duration_s=2)
+    assert check["verdict"] == verdict and check.get("first", {"at_s": 2})["at_s"] > 1.5
 
 
 def draw_value(random, depth):

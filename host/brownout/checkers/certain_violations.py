@@ -1,0 +1,260 @@
+"""Applies a user's `always` to states whose times have errors, and finds a violation that certainly happened.
+
+The rule is called for each report, in the order of their latest times. A failure there is only a suspicion, since the
+true order may have been another. It is certain if the rule fails for every combination of the states in which the
+boards may have been at one instant. Only the values that the rule reads make two states differ for this.
+
+A rule may also fail because of what its own variables remember. That counts if the same report is the first to fail
+when its board's changes are moved as early, and as late, as their times allow.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from itertools import islice, product
+from operator import attrgetter
+
+from ..history.observation_reports import LeftOutError, ReportedObservation
+from ..protocols.observation_rules import ObservationRules
+from .analysis.reported_states import ReportedStates, StateChange
+
+MAX_COMBINATIONS = 512  # of states, for one instant
+MAX_REORDERINGS = 10  # so many failures of a rule with a memory are tried in other orders
+MAX_DOUBT_NS = 1_000_000_000  # a failure that lasts longer is not dismissed as too close to tell
+Boards = dict[str, ReportedObservation]
+EARLIEST, LATEST = attrgetter("earliest_ns"), attrgetter("latest_ns")
+
+
+class Certainty(Enum):
+    MAY_HAVE_HELD = auto()
+    UNKNOWN = auto()  # it held for no combination, but not all could be tried
+    FAILED = auto()
+
+
+@dataclass(frozen=True)
+class Failure:
+    """error: what the rule raised, if that was no assertion. doubt: why this may not have happened."""
+
+    words: str
+    change: StateChange
+    boards: Boards
+    error: Exception | None = None
+    doubt: str = ""
+
+
+@dataclass
+class RuleOutcome:
+    """left_out: the name of a value that is too large to be reported -> how many calls ended at it."""
+
+    violation: Failure | None = None
+    suspicion: Failure | None = None
+    call_count: int = 0
+    close_count: int = 0  # failures that the errors of the times can explain
+    left_out: Counter[str] = field(default_factory=Counter)
+
+
+def _call_rule(rules: ObservationRules, change: StateChange, boards: Boards, before: Boards) -> Failure | None:
+    """Raises LeftOutError."""
+    assert rules.always is not None
+    try:
+        words = rules.find_violation(rules.always, dict(boards), dict(before))
+    except LeftOutError:
+        raise
+    except Exception as error:
+        return Failure(rules.describe_error(error), change, boards, error)
+    return None if words is None else Failure(words, change, boards)
+
+
+class ViolationSearch:
+    """was_late: whether the host may have held boards up around that time, so that their states were out of date."""
+
+    def __init__(self, rules: ObservationRules, states: ReportedStates, was_late: Callable[[int], bool]) -> None:
+        self._rules, self._states, self._was_late = rules, states, was_late
+        self._changes = {board: changes for board, changes in states.changes.items() if changes}
+        self._in_order = sorted((change for changes in self._changes.values() for change in changes), key=LATEST)
+        self._wake_times_ns = sorted(end_ns for spans in states.pauses.values() for _, end_ns in spans)
+        self._read_names: dict[str, set[str]] = {board: set() for board in self._changes}
+        for change in self._in_order:
+            if change.shown is not None:
+                change.shown.read_names = self._read_names[change.board]
+        self._reordering_count = 0
+        self._outcome = RuleOutcome()
+
+    def run(self) -> RuleOutcome:
+        outcome, failing_since_ns = self._outcome, None
+        report_times_ns = [change.latest_ns for change in self._in_order if change.before is not None]
+        for change, boards, before in self._iter_calls(self._in_order):
+            outcome.call_count += 1
+            try:
+                failure = _call_rule(self._rules, change, boards, before)
+            except LeftOutError as error:
+                outcome.left_out[str(error)] += 1
+                continue
+            if failure is None:
+                failing_since_ns = None
+                continue
+            next_index = bisect_right(report_times_ns, change.latest_ns)
+            until_ns = (
+                report_times_ns[next_index] if next_index < len(report_times_ns) else self._in_order[-1].latest_ns
+            )
+            certainty, doubt = self._examine(failure, before, until_ns)
+            if certainty is Certainty.FAILED and not doubt:
+                outcome.violation = failure
+                break
+            if certainty is not Certainty.UNKNOWN:
+                failing_since_ns = None
+            elif until_ns - (failing_since_ns := failing_since_ns or change.latest_ns) > MAX_DOUBT_NS:
+                doubt = doubt or "not every change of that time was reported"
+            if not doubt:
+                outcome.close_count += 1
+            elif outcome.suspicion is None:
+                outcome.suspicion = Failure(failure.words, change, boards, failure.error, doubt)
+        return outcome
+
+    def _iter_calls(self, changes: Iterable[StateChange]) -> Iterator[tuple[StateChange, Boards, Boards]]:
+        """Yields each report with the rule's two arguments, once all boards have shown something."""
+        running: Boards = {}
+        last_reports: Boards = {}
+        for change in changes:
+            if change.shown is None:
+                running.pop(change.board, None)
+            elif change.before is not None:
+                running[change.board] = last_reports[change.board] = change.shown
+                if len(last_reports) == len(self._changes):
+                    # The board that has changed comes first, so that a rule about single boards needs no other.
+                    yield change, {change.board: change.shown, **running}, {**last_reports, change.board: change.before}
+
+    def _examine(self, failure: Failure, before: Boards, until_ns: int) -> tuple[Certainty, str]:
+        """Returns how certain it is, and any reason not to rely on that. until_ns: the time of the next report."""
+        change = failure.change
+        assert change.shown is not None and change.before is not None
+        try:
+            needs_memory = _call_rule(self._rules.restart(), change, failure.boards, before) is None
+        except LeftOutError:
+            needs_memory = True
+        if needs_memory:
+            return self._try_other_orders(change)
+
+        # The rule may be broken by the step itself, whenever that was, or by the state that followed it.
+        of_step = self._try_combinations(failure, before, change.earliest_ns, change.latest_ns, is_step=True)
+        doubt = ""
+        if of_step is Certainty.FAILED and not (doubt := self._doubt_step(failure, before)):
+            return of_step, ""
+        if of_step is Certainty.UNKNOWN and self._fails_alone(change):
+            doubt = "not every change of the other boards was reported"
+        of_state = of_step
+        wake_times_ns = (at_ns for at_ns in self._wake_times_ns if change.latest_ns < at_ns < until_ns)
+        for at_ns in sorted({change.latest_ns, (change.latest_ns + until_ns) // 2, *wake_times_ns}):
+            of_state = self._try_combinations(failure, before, at_ns, at_ns, is_step=False)
+            if of_state is Certainty.FAILED and not (doubt := self._doubt_values(failure, at_ns)):
+                break
+        return of_state, doubt
+
+    def _fails_alone(self, change: StateChange) -> bool:
+        """Whether the step breaks the rule without any other board, although the state before it did not."""
+        assert change.shown is not None and change.before is not None
+        old, new = {change.board: change.before}, {change.board: change.shown}
+        try:
+            failures = [_call_rule(self._rules.restart(), change, boards, old) for boards in (old, new)]
+        except LeftOutError:
+            return False
+        return failures[0] is None and failures[1] is not None
+
+    def _doubt_step(self, failure: Failure, before: Boards) -> str:
+        """A rule about one step, such as "it counts up by one", may fail on two reports that have others between."""
+        change = failure.change
+        if change.skipped is not None:
+            unsure_before = {**before, change.board: change.skipped}
+            times_ns = change.earliest_ns, change.latest_ns
+            if self._try_combinations(failure, unsure_before, *times_ns, is_step=True) is not Certainty.FAILED:
+                return "changes in between were not reported"
+        return self._doubt_values(failure, change.latest_ns)
+
+    def _doubt_values(self, failure: Failure, at_ns: int) -> str:
+        """Looks at the values that the rule has just read, if they are of several boards."""
+        read = {board: names for board, names in self._read_names.items() if names and board in failure.boards}
+        if len(read) < 2:
+            return ""
+        values = ((failure.boards[board].known or {}).get(name) for board, names in read.items() for name in names)
+        if any(isinstance(value, float) and float(f"{value:.4g}") != value for value in values):
+            return "boards report only six digits of a fraction"
+        return "the host may have held a board up" if self._was_late(at_ns) else ""
+
+    def _list_possible_states(self, board: str, from_ns: int, until_ns: int) -> list[ReportedObservation | None]:
+        changes = self._changes[board]
+        first = bisect_right(changes, from_ns, key=LATEST) - 1
+        end = max(first + 1, bisect_left(changes, until_ns, key=EARLIEST))
+        states = [change.shown for change in changes[max(0, first) : end]]
+        # What a frozen board has shown may be out of date, so a violation has to hold without it too.
+        is_frozen = any(start <= until_ns and from_ns < stop for start, stop in self._states.pauses.get(board, ()))
+        return [*states, None] if first < 0 or is_frozen else states
+
+    def _try_combinations(
+        self, failure: Failure, before: Boards, from_ns: int, until_ns: int, *, is_step: bool
+    ) -> Certainty:
+        """Tries the states that are possible in that time. is_step: the failure's own board takes its step in all."""
+        change = failure.change
+        names = dict.fromkeys([change.board, *self._changes])
+        possible = {board: self._list_possible_states(board, from_ns, until_ns) for board in names}
+        own_before = {change.board: before[change.board]} if is_step else {}
+        if is_step:
+            possible[change.board] = [change.shown]
+        for read_names in self._read_names.values():
+            read_names.clear()
+        # Each round may make the rule read more values, which tell more states apart.
+        read_count, certainty = -1, Certainty.FAILED
+        while read_count < (read_count := sum(map(len, self._read_names.values()))):
+            combinations = product(*(self._drop_equal_states(board, states) for board, states in possible.items()))
+            for combination in islice(combinations, MAX_COMBINATIONS):
+                boards = {board: state for board, state in zip(names, combination, strict=True) if state is not None}
+                try:
+                    if _call_rule(self._rules.restart(), change, boards, {**before, **boards, **own_before}) is None:
+                        return Certainty.MAY_HAVE_HELD
+                except LeftOutError:
+                    certainty = Certainty.UNKNOWN
+            if next(combinations, None) is not None:
+                return Certainty.UNKNOWN
+        return certainty
+
+    def _drop_equal_states(
+        self, board: str, states: Sequence[ReportedObservation | None]
+    ) -> list[ReportedObservation | None]:
+        distinct: dict[str, ReportedObservation | None] = {}
+        for state in states:
+            values = {} if state is None else state.known or {}
+            seen = state is None, list(values), [values.get(name) for name in self._read_names[board]]
+            distinct.setdefault(repr(seen), state)
+        return list(distinct.values())
+
+    def _try_other_orders(self, change: StateChange) -> tuple[Certainty, str]:
+        doubt = "that rests on what the rule remembers, and the order of the changes is not certain"
+        self._reordering_count += 1
+        if self._reordering_count > MAX_REORDERINGS:
+            return Certainty.UNKNOWN, doubt
+        first_failures = [self._find_first_failure(change.board, is_early) for is_early in (True, False)]
+        if None in first_failures:
+            return Certainty.MAY_HAVE_HELD, ""
+        if any(failure is not change for failure in first_failures):
+            return Certainty.UNKNOWN, doubt
+        for earlier in self._in_order[: bisect_right(self._in_order, change.latest_ns, key=LATEST)]:
+            values = {} if earlier.skipped is None else earlier.skipped.known or {}
+            if any(values.get(name) is ... for name in self._read_names[earlier.board]):
+                return Certainty.UNKNOWN, "that rests on what the rule remembers, and not every change was reported"
+        return Certainty.FAILED, ""
+
+    def _find_first_failure(self, board: str, is_early: bool) -> StateChange | None:
+        """In the order in which this board's changes come as early, or as late, as they can."""
+        rules = self._rules.restart()
+        order = sorted(
+            self._in_order, key=lambda one: EARLIEST(one) if (one.board == board) == is_early else LATEST(one)
+        )
+        for change, boards, before in self._iter_calls(order):
+            with suppress(LeftOutError):
+                if _call_rule(rules, change, boards, before) is not None:
+                    return change
+        return None

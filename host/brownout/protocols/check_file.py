@@ -1,0 +1,162 @@
+"""Finds out what a user's check file offers, by executing it: `check`, rules about observations, and metrics.
+
+Files from before there were rules may have a helper that happens to be named like one. So beside `check(run)`, such a
+function is a helper if it cannot take a rule's arguments, or if the file uses it for something else. One whose first
+parameter is `boards` is always a rule. Must not search the file's text.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import lru_cache, partial
+from types import CodeType, FrameType, FunctionType, ModuleType
+from typing import Any
+
+from ..errors import UsageError
+from .registry import execute_source
+
+Observations = Mapping[str, Mapping[str, Any]]  # board -> what its `observe` returned
+ALWAYS, UNTIL, MEASURES, CHECK = "always", "until", "measures", "check"
+ARGUMENT_COUNTS_BY_RULE = {ALWAYS: (2, 1), UNTIL: (1,)}
+
+
+@dataclass(frozen=True)
+class ObservedMetric:
+    """A function of all boards' observations, as `metric` or `series` has marked it. It can still be called."""
+
+    function: Callable[[Observations], float | None]
+    unit: str
+    better: str | None
+    is_series: bool
+    every_s: float | None = None
+
+    def __post_init__(self) -> None:
+        if not callable(self.function):
+            raise TypeError('name the arguments, as in @metric(unit="ms")')
+        if self.better not in (None, "lower", "higher"):
+            raise ValueError(f'better = {self.better!r}; allowed: "lower", "higher" or None')
+        if self.every_s is not None and not self.every_s >= 0.001:
+            raise ValueError(f"every_s = {self.every_s!r}; allowed: 0.001 or more")
+
+    def __call__(self, boards: Observations) -> float | None:
+        return self.function(boards)
+
+
+@dataclass(frozen=True)
+class CheckFile:
+    """parts: the names of its rules, MEASURES and CHECK, as far as it has them.
+
+    helpers: its functions that only have a rule's name.
+    plain_rules: those of its rules that cannot be helpers, even if the boards turn out to have no observations.
+    """
+
+    parts: frozenset[str]
+    helpers: tuple[str, ...] = ()
+    plain_rules: frozenset[str] = frozenset()
+    holds_at_once: bool = False
+
+
+def execute_check_file(file: str, source: str) -> dict[str, Any]:
+    """Returns the names of a new module of that file. Raises UsageError."""
+    module = ModuleType(f"brownout_own_{file.removesuffix('.py')}")
+    execute_source(file, source, module)
+    return vars(module)
+
+
+def read_check_file(file: str, source: str) -> CheckFile:
+    """A file that cannot be executed counts as a plain check, which reports the error when it is run."""
+    try:
+        return _inspect_module(file, source)
+    except UsageError:
+        return CheckFile(frozenset((CHECK,)))
+
+
+def list_check_parts(checker: str | None, sources: Mapping[str, str]) -> frozenset[str]:
+    return frozenset() if checker is None else read_check_file(checker, sources.get(checker, "")).parts
+
+
+def wants_observations(checker: str | None, sources: Mapping[str, str]) -> bool:
+    return bool(list_check_parts(checker, sources) - {CHECK})
+
+
+def can_take(function: Callable[..., object], argument_count: int) -> bool:
+    try:
+        inspect.signature(function).bind(*range(argument_count))
+    except (TypeError, ValueError):
+        return False
+    return True
+
+
+@lru_cache(64)
+def _inspect_module(file: str, source: str) -> CheckFile:
+    with _watch_calls_without_observations() as used_names:
+        names = execute_check_file(file, source)
+    parts = {CHECK} if callable(names.get(CHECK)) else set()
+    if any(isinstance(value, ObservedMetric) for value in names.values()):
+        parts.add(MEASURES)
+    used_names |= _find_names_used_by(names.get(CHECK), names)
+    may_have_helpers = parts == {CHECK}
+    helpers, plain_rules = [], set()
+    for name, argument_counts in ARGUMENT_COUNTS_BY_RULE.items():
+        if not callable(function := names.get(name)):
+            continue
+        is_named_as_rule = _find_first_parameter(function) == "boards"
+        has_other_use = name in used_names or not any(can_take(function, count) for count in argument_counts)
+        if may_have_helpers and has_other_use and not is_named_as_rule:
+            helpers.append(name)
+            continue
+        parts.add(name)
+        if not may_have_helpers or (is_named_as_rule and not has_other_use):
+            plain_rules.add(name)
+    return CheckFile(frozenset(parts), tuple(helpers), frozenset(plain_rules), names.get("HOLDS_AT_ONCE") is True)
+
+
+def _find_first_parameter(function: Callable[..., object]) -> str:
+    with suppress(TypeError, ValueError):
+        return next(iter(inspect.signature(function).parameters), "")
+    return ""
+
+
+@contextmanager
+def _watch_calls_without_observations() -> Iterator[set[str]]:
+    """Collects the rules' names under which a function gets no dictionary: it is a decorator, say, and no self-test."""
+    names: set[str] = set()
+
+    def trace(frame: FrameType, _event: str, _argument: object) -> None:
+        name = frame.f_code.co_name
+        if name in ARGUMENT_COUNTS_BY_RULE and not any(isinstance(one, Mapping) for one in frame.f_locals.values()):
+            names.add(name)
+
+    earlier_trace = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        yield names
+    finally:
+        sys.settrace(earlier_trace)
+
+
+def _find_names_used_by(start: object, names: Mapping[str, Any]) -> set[str]:
+    """The module's names for everything that this object can reach through the module's functions and containers."""
+    reached: dict[int, object] = {}
+    pending = [start]
+    while pending:
+        if id(value := pending.pop()) in reached:
+            continue
+        reached[id(value)] = value
+        if isinstance(value, CodeType):
+            pending += [*value.co_consts, *(names[name] for name in value.co_names if name in names)]
+        elif isinstance(value, FunctionType) and value.__globals__ is names:
+            pending += [value.__code__, value.__defaults__]
+            with suppress(ValueError):  # a variable that is not set yet
+                pending += [cell.cell_contents for cell in value.__closure__ or ()]
+        elif isinstance(value, list | tuple | set | dict):
+            pending += value.values() if isinstance(value, dict) else value
+        elif isinstance(value, partial):
+            pending += [value.func, value.args, value.keywords]
+        elif getattr(value, "__module__", None) == names["__name__"]:  # a class, its instance, or a wrapped function
+            pending += [type(value), getattr(value, "__wrapped__", None), *getattr(value, "__dict__", {}).values()]
+    return {name for name, value in names.items() if id(value) in reached}
