@@ -115,7 +115,9 @@ def _check_commands_were_requested(run: Run, honest_boards: list[str], findings:
         )
         if not matches_request and origin in honest_boards:
             description = f"a command that no client sent to {origin}: client {request_id[0]}'s request {request_id[1]}"
-            findings.wrong(f"{event.board} applied at height {fields['height']} {description}", operation, event)
+            findings.wrong(
+                f"{event.board} applied at height {fields['height']} {description}", operation, event, board=event.board
+            )
         forged_count += not matches_request
         # Reads sent to several boards, and commands from malicious origins, may be applied once for each origin.
         distinct_origin = (
@@ -154,7 +156,7 @@ def _find_contradictions(run: Run, malicious: frozenset[str], findings: Findings
         description = f"said two things for {check_byzantine_steps.describe_step(*key[1:])}"
         contradictions += [{"contradiction": f"{key[0]} {description}", "told": conflicting}]
         if key[0] not in malicious:
-            findings.wrong(f"{key[0]} is honest, but {description}", *conflicting)
+            findings.wrong(f"{key[0]} is honest, but {description}", *conflicting, board=key[0])
     return contradictions
 
 

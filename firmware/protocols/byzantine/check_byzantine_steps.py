@@ -236,7 +236,9 @@ class TetraBftRules:
         height = event.fields["height"]
         if (event.kind, height) not in self._reported_violations:
             self._reported_violations.add((event.kind, height))
-            self._findings.wrong(f"{event.board} {detail}", event, *islice(others, MAX_EVIDENCE), causes=[event])
+            self._findings.wrong(
+                f"{event.board} {detail}", event, *islice(others, MAX_EVIDENCE), causes=[event], board=event.board
+            )
 
 
 def _step_key_and_value(event: BoardEvent) -> tuple[VoteSlot, Any]:

@@ -291,5 +291,7 @@ def _check_turns_are_proportional(run: Run, turns: dict[int, str], findings: Fin
             if abs(deviation) > MAX_TURN_DEVIATION + inherited_turns.get(board, 0.0):
                 turns_text = f"{turn_counts[board]} of {height_count} turns up to height {epoch_start + run.epoch - 1}"
                 stake_text = f"a stake of {stake} of {sum(stakes.values())}"
-                findings.wrong(f"{board} had {turns_text}, with {stake_text}", *_staked_evidence(run, epoch_start))
+                findings.wrong(
+                    f"{board} had {turns_text}, with {stake_text}", *_staked_evidence(run, epoch_start), board=board
+                )
     return worst_deviation

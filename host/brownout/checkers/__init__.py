@@ -13,15 +13,16 @@ from importlib import import_module
 from operator import or_
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, cast
 
 from ..config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Needs, select_protocol_rows, select_rows
+from ..history.evidence_types import with_types
 from ..history.finding_kinds import FindingKind, Remedy
 from ..history.folder import VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
 from ..history.integrity import read_verdict
 from ..history.types import Check, History, Verdict
-from ..history.verdict import CheckDocument, VerdictDocument
+from ..history.verdict import CheckDocument, FirstFinding, VerdictDocument
 from . import crashes, telemetry, workload
 from .analysis import compute_coverage, compute_metrics
 from .analysis.figures import RunFigures
@@ -30,6 +31,7 @@ from .analysis.mishaps import is_stall_of_host, suggest_remedy_for
 from .analysis.run import Run
 from .analysis.timebase import CAMPAIGN_CLOCK, TimeConverter
 from .analysis.verdict_part import VerdictPart
+from .evidence import summarise_check
 from .second_opinion import run_excusing_surroundings
 
 NOTHING_TESTED = (
@@ -174,17 +176,24 @@ def check_to_json(check: Check, *, include_findings: bool = False) -> CheckDocum
         "verdict": str(check.verdict),
         "tested": check.tested,
         "detail": check.detail,
-        "evidence": [dict(entry) for entry in check.evidence],
+        "evidence": with_types(check.evidence),
         "metrics": dict(check.metrics),
     }
     if check.measures:
         document["measures"] = dict(check.measures)
     if check.verdict is Verdict.INVALID:
         document["kind"] = str(check.kind or FindingKind.CONTRADICTION)
+        document["kinds"] = sorted({document["kind"], *check.kinds})
+        document["finding_count"] = max(1, check.finding_count)
+        document["earliest"] = summarise_check(check).to_fields()
     elif check.verdict is Verdict.UNKNOWN and check.remedy:
         document["remedy"] = str(check.remedy)
+    if check.rules_out_loss:
+        document["rules_out_loss"] = True
     if check.first is not None:
-        document["first"] = dict(check.first)
+        document["first"] = cast("FirstFinding", dict(check.first))
+        if "proof" in check.first:
+            document["first"]["proof"] = with_types(check.first["proof"])
     if include_findings and check.findings:
         document["findings"] = list(check.findings)
     return document

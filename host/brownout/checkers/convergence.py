@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import takewhile
 
-from ..history.finding_kinds import FindingKind
+from ..history.finding_kinds import FindingKind, Remedy
 from ..history.types import BoardEvent
 from .analysis.board_lives import NEVER_NS
 from .analysis.gossip_spread import SpreadMeter
@@ -70,7 +70,16 @@ def check_convergence(
             *(last_digests[board] for board in divergent_boards[:8]),
             *find_difference(run, reference_board, divergent_boards[0]),
         ]
-        findings.overdue(run, quiet_since_ns, run.converge_ns, detail, *evidence, setting="converge_within_s")
+        findings.overdue(
+            run,
+            quiet_since_ns,
+            run.converge_ns,
+            detail,
+            *evidence,
+            setting="converge_within_s",
+            board=divergent_boards[0],
+            peers=[reference_board],
+        )
         return None
     if meter is None:
         _check_digest_deadline(run, findings, digests_by_board, common_digest, quiet_since_ns)
@@ -109,6 +118,8 @@ def check_every_stretch(run: Run, findings: Findings, meter: SpreadMeter, *, nee
                         *_find_update_event(run, peer, update),
                         deadline(from_ns, limit_ns),
                         kind=FindingKind.LATE,
+                        board=board,
+                        peers=[peer],
                     )
                     return
 
@@ -192,7 +203,14 @@ def check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> N
                 findings.open(f"{detail}, but events are missing", last_merge)
             else:
                 findings.overdue(
-                    run, from_ns, run.converge_ns, detail, last_merge, until_ns=until_ns, setting="converge_within_s"
+                    run,
+                    from_ns,
+                    run.converge_ns,
+                    detail,
+                    last_merge,
+                    until_ns=until_ns,
+                    setting="converge_within_s",
+                    remedy="" if duration.is_unfinished else Remedy.RAISE_LIMIT,
                 )
             if findings.invalid:
                 return
@@ -234,6 +252,7 @@ def _check_digest_deadline(
             *late_digests,
             until_ns=converged_ns_by_board[slowest_board],
             setting="converge_within_s",
+            remedy=Remedy.RAISE_LIMIT,
         )
 
 

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import Any
 
 from ..config.faults.kinds import SUPPLY, TRAP, kinds_where
-from ..history.finding_kinds import FindingKind
+from ..history.finding_kinds import FindingKind, Rule
 from ..history.types import Check
 from .analysis.mishaps import MishapKind
 from .analysis.run import Run
@@ -72,7 +72,12 @@ def check(run: Run) -> Check:
         detail = f"{subject.describe_crash(crash)}, at {run.moment(at_ns)}"
         # The report of an outage run marks each crash in its timeline.
         repeat_evidence = [{**entry, "trace": ""}] if subject.lists_every_finding else []
-        findings.wrong(detail, *([entry] if is_new else repeat_evidence))
+        findings.wrong(
+            detail,
+            *([entry] if is_new else repeat_evidence),
+            board=board,
+            rule=Rule.HANG if crash.get("is_hang") else crash["error"],
+        )
     _report_unexplained_failures(run, findings)
     _report_watchdog_resets(run, findings)
     _report_repeated_boots(run, findings)
@@ -99,7 +104,7 @@ def _report_watchdog_resets(run: Run, findings: Findings) -> None:
     for incident in run.unplanned if run.watches_boards else ():
         if incident.watchdog and run.piece.has(incident.until_ns):
             detail = f"the watchdog of {incident.board} restarted it at {run.moment(incident.until_ns)}"
-            findings.wrong(f"{detail} ({incident.watchdog})", *incident.evidence)
+            findings.wrong(f"{detail} ({incident.watchdog})", *incident.evidence, board=incident.board, rule="watchdog")
 
 
 def _report_unexplained_failures(run: Run, findings: Findings) -> None:
@@ -116,6 +121,7 @@ def _report_unexplained_failures(run: Run, findings: Findings) -> None:
         findings.wrong(
             f"{event.board} {what} at {run.moment(run.times.happened_ns(event))}, and no fault explains that: {reason}",
             event,
+            rule=event.kind,
         )
 
 
@@ -131,6 +137,7 @@ def _report_repeated_boots(run: Run, findings: Findings) -> None:
                     "at_s": round(at_ns / 1e9, 6),
                     "note": f"started with boot number {repeat['boot']} again",
                 },
+                rule="repeated boot",
             )
 
 

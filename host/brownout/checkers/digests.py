@@ -57,7 +57,16 @@ def check(run: Run) -> Check:
                 {"board": board, "protocol": protocol, "digest": digests[board]}
                 for board in (reference_board, *divergent_boards)
             ]
-            findings.overdue(run, quiet_since_ns, run.converge_ns, detail, *evidence, setting="converge_within_s")
+            findings.overdue(
+                run,
+                quiet_since_ns,
+                run.converge_ns,
+                detail,
+                *evidence,
+                setting="converge_within_s",
+                board=divergent_boards[0],
+                peers=[reference_board],
+            )
         summaries.append(f"{detail}, which the protocol allows")
     converging = {
         *run.manifest.converging,

@@ -53,6 +53,8 @@ def check(run: Run) -> Check:
     gossip_count = findings.count("acknowledged_by_gossip", len(gossip_writes))
     if not (log_count or gossip_count):
         return findings.not_tested("no write was acknowledged")
+    # Nothing here knows what a user's own protocol stores, or what a later write has covered up where there is no log.
+    findings.can_rule_out_loss = (run.has_log or not log_count) and not (lost_count or run.plan.sources)
     summaries = [format_count(log_count, "acknowledged log write")] if run.has_log else []
     summaries += [format_count(gossip_count, "gossip write")] if gossip_count or run.has_log else []
     # Without a log, only a key's last value can be read back. An earlier write may have been lost before it.
@@ -309,7 +311,7 @@ def _report_unmatched_writes(
             f" and lost events can explain only {unreported_count}"
         )
         end = {"board": board, "at_s": run.ended_ns / 1e9, "note": "until the end, no board reported that write"}
-        findings.wrong(detail, write, last_boot.start, context=[end])
+        findings.wrong(detail, write, last_boot.start, context=[end], board=board)
 
 
 def _check_update_survives(
@@ -342,7 +344,7 @@ def _check_update_survives(
     elif is_only_missing and has_had_its_time:
         detail = f"{board} did not get the write of {key!r} at {writer} in time; {', '.join(holders)} kept it"
         missed = deadline(since_ns, run.converge_ns, "converge_within_s")
-        findings.wrong(detail, event, kept, causes=[missed], kind=FindingKind.LATE)
+        findings.wrong(detail, event, kept, causes=[missed], kind=FindingKind.LATE, board=board, peers=holders)
     else:
         holding = "no value" if item is None else f"only the update with stamp {item[0]} of board {item[1]}"
         end = {"board": board, "at_s": run.ended_ns / 1e9, "note": f"at the end, {key!r} has {holding}"}

@@ -6,26 +6,26 @@ the run's files.
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any, cast
 
+from ..history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_time_s, evidence_type, find_offending_board
 from ..history.finding_kinds import FindingKind
 from ..history.piece import Piece
 from ..history.types import BoardEvent, Check, FaultRecord, Operation, Verdict
+from ..history.verdict import FindingDocument
 from ..util.plurals import format_count
 from .analysis.own_metrics import Measure, make_measure, make_series
 from .analysis.run import Run
+from .finding import Diagnosis, count_findings, format_others
+from .finding import Finding as Finding
 
 MAX_EVIDENCE_ENTRIES = 40  # entries per check; the first counter-examples are enough
 MAX_LISTED_FINDINGS = 1000  # findings per check that are listed individually
-# Notes that mark the offending step, where that need not be the last one.
-UNEXPLAINED_NOTE, ODD_ONE_NOTE = OFFENCE_NOTES = ("no order explains this one", "no other board agrees")
 MAX_WITNESSES = 16  # boards that are shown beside two that disagree
-_DETAIL_WITH_OTHERS = re.compile(r"(.*) \(and (\d+) more\)", re.DOTALL)
 
 
 def step(event: BoardEvent, note: str | None = None) -> dict[str, Any]:
@@ -75,13 +75,9 @@ def deadline(since_ns: int, limit_ns: int, setting: str = "") -> dict[str, Any]:
 EvidenceSource = BoardEvent | Operation | FaultRecord | Mapping[str, Any] | None
 
 
-class Finding(NamedTuple):
-    """A violation, which has a kind, or an open question, which may have a remedy."""
-
-    detail: str
-    evidence: Sequence[Mapping[str, Any]] = ()
-    remedy: str = ""
-    kind: str = ""
+def as_offence(entry: Mapping[str, Any]) -> dict[str, Any]:
+    """Marks the step that breaks the rule, where that need not be the last one."""
+    return {**entry, OFFENCE_KEY: True}
 
 
 def evidence_to_json(source: EvidenceSource) -> Mapping[str, Any] | None:
@@ -107,6 +103,8 @@ class Findings:
         self._piece = piece or Piece()
         self._is_dated = False
         self.metrics: dict[str, Any] = {}
+        self.can_rule_out_loss = False  # a check sets this if any lost data would be among its findings
+        self._added_kinds: set[str] = set()
         self._measures: dict[str, Measure] = {}
         self._findings_by_verdict: dict[Verdict, list[Finding]] = {Verdict.INVALID: [], Verdict.UNKNOWN: []}
         # (verdict, index among its findings) -> its cause, or the earliest finding of the check that was added there
@@ -134,7 +132,7 @@ class Findings:
 
     def _is_elsewhere(self, evidence: Iterable[EvidenceSource]) -> bool:
         entries = filter(None, map(evidence_to_json, evidence))
-        return self._is_dated and not self._piece.has(max(map(_evidence_time_s, entries), default=0) * 1e9 or None)
+        return self._is_dated and not self._piece.has(max(map(evidence_time_s, entries), default=0) * 1e9 or None)
 
     def count(self, metric: str, share: int) -> int:
         """Adds the piece's share to a metric, and returns the total of the run so far."""
@@ -158,17 +156,24 @@ class Findings:
 
     def wrong(
         self,
-        detail: str,
+        detail: str | Diagnosis,
         *evidence: EvidenceSource,
         causes: Iterable[EvidenceSource] = (),
         context: Iterable[EvidenceSource] = (),
         kind: str = "",
+        board: str = "",
+        peers: Sequence[str] = (),
+        rule: str = "",
+        remedy: str = "",
+        fault: str = "",
     ) -> None:
         """Reports a violation, which makes the check invalid. Evidence that is None is skipped.
 
         causes: if given, the last of these dates the violation, instead of the last piece of evidence.
         context: more for the story of the violation, such as a board that was ahead. It dates nothing.
         kind: one of FindingKind.
+        board: the one that broke the rule; by default that of the last piece of evidence.
+        peers, rule, remedy, fault: see FindingFields in history/verdict.py.
         """
         if self._is_elsewhere(evidence):
             return
@@ -176,18 +181,27 @@ class Findings:
         entries, cause_entries, context_entries = map(_list_as_json, (evidence, causes, context))
         if cause_entries or context_entries:
             others = [entry for entry in (*cause_entries, *context_entries) if entry not in entries]
-            first = _locate_finding(detail, cause_entries or entries, [*others, *entries])
+            first = _locate_finding(str(detail), cause_entries or entries, [*others, *entries])
             # A deadline dates the violation, but is no step of a board. The last piece of evidence then says where.
             if first is not None and entries and "sequence" not in first:
-                first |= _locate_step(max(entries, key=_evidence_time_s))
+                first |= _locate_step(max(entries, key=evidence_time_s))
             self._added_firsts[Verdict.INVALID, len(findings)] = first
-        findings.append(Finding(detail, entries, kind=FindingKind(kind or self._kind)))
+        board = board or find_offending_board(cause_entries) or find_offending_board(entries)
+        kind = FindingKind(kind or self._kind)
+        finding = Finding(str(detail), entries, remedy, kind, board, peers, rule, fault=fault)
+        if isinstance(detail, Diagnosis):
+            finding = finding._replace(
+                happened=detail.text, cause=detail.cause, remedy=detail.remedy or remedy, rule=detail.rule or rule
+            )
+        findings.append(finding)
 
     def open(self, detail: str, *evidence: EvidenceSource, remedy: str = "") -> None:
         """Reports something that the record cannot settle, which makes the check unknown. remedy: what to do."""
         if self._is_elsewhere(evidence):
             return
-        self._findings_by_verdict[Verdict.UNKNOWN].append(Finding(detail, _list_as_json(evidence), remedy))
+        entries = _list_as_json(evidence)
+        question = Finding(detail, entries, remedy, board=find_offending_board(entries))
+        self._findings_by_verdict[Verdict.UNKNOWN].append(question)
 
     def overdue(
         self,
@@ -200,11 +214,14 @@ class Findings:
         context: Iterable[EvidenceSource] = (),
         kind: str = FindingKind.LATE,
         setting: str = "",
+        board: str = "",
+        peers: Sequence[str] = (),
+        remedy: str = "",
     ) -> None:
         """Reports a missed deadline: invalid if the boards had the whole time undisturbed, otherwise unknown.
 
         until_ns: when it finally happened; None if it had not by the end of the run. If it happened in time after a
-            mishap, the deadline is not judged. context, kind: as for `wrong`. setting: as for `deadline`.
+            mishap, the deadline is not judged. setting: as for `deadline`. The others are as for `wrong`.
         """
         if until_ns is None:  # only the end of the run shows it, so the boards need the whole time before that end
             stretches = [(run.ended_ns - run.seen_ns(since_ns, run.ended_ns), run.ended_ns)] if run.finished else []
@@ -212,7 +229,9 @@ class Findings:
             stretches = run.timeline.clear_stretches(since_ns, until_ns)
         if starts_ns := [start_ns for start_ns, end_ns in stretches if end_ns - start_ns >= bound_ns]:
             missed = deadline(starts_ns[0], bound_ns, setting)
-            self.wrong(detail, *evidence, causes=[missed], context=context, kind=kind)
+            self.wrong(
+                detail, *evidence, causes=[missed], context=context, kind=kind, board=board, peers=peers, remedy=remedy
+            )
         elif until_ns is None or not run.timeline.is_deadline_void(since_ns, until_ns, bound_ns):
             self.open(f"{detail}; {run.reserve}", *evidence)
 
@@ -251,16 +270,20 @@ class Findings:
             if check.verdict is not Verdict.VALID:
                 findings = self._findings_by_verdict[check.verdict]
                 self._added_firsts[check.verdict, len(findings)] = check.first
-                findings.append(Finding(check.detail, list(check.evidence), check.remedy, check.kind))
+                self._added_kinds.update(check.kinds)
+                findings.append(summarise_check(check))
 
     def check(self, fine: str) -> Check:
         """Returns the finished check. `fine` is its detail if nothing was found."""
         questions = self._piece.add_up(f"{self.name}.open", self._findings_by_verdict[Verdict.UNKNOWN], _join_findings)
+        violations = self._findings_by_verdict[Verdict.INVALID]
+        kinds = sorted({str(finding.kind) for finding in violations} | self._added_kinds)
+        rules_out_loss = self.can_rule_out_loss and not questions and FindingKind.LOST not in kinds
         for verdict, findings in {**self._findings_by_verdict, Verdict.UNKNOWN: questions}.items():
             if findings:
                 evidence = [entry for finding in findings for entry in finding.evidence]
-                detail = summarise_details([finding.detail for finding in findings])
-                listed_findings = [_finding_to_json(finding) for finding in findings[:MAX_LISTED_FINDINGS]]
+                detail = findings[0].detail + format_others(count_findings(findings))
+                listed_findings = [finding_to_json(finding) for finding in findings[:MAX_LISTED_FINDINGS]]
                 earliest, first = self._find_earliest(verdict, findings)
                 return Check(
                     self.name,
@@ -272,9 +295,15 @@ class Findings:
                     listed_findings,
                     measures=self._measures,
                     kind=earliest.kind,
-                    remedy=findings[0].remedy,
+                    remedy=findings[0].remedy if verdict is Verdict.UNKNOWN else "",
+                    earliest=earliest.to_fields() if violations else None,
+                    kinds=kinds,
+                    finding_count=count_findings(findings),
+                    rules_out_loss=rules_out_loss,
                 )
-        return Check(self.name, Verdict.VALID, fine, [], self.metrics, measures=self._measures)
+        return Check(
+            self.name, Verdict.VALID, fine, [], self.metrics, measures=self._measures, rules_out_loss=rules_out_loss
+        )
 
     def _find_earliest(self, verdict: Verdict, findings: Sequence[Finding]) -> tuple[Finding, Mapping[str, Any] | None]:
         """The finding whose last piece of evidence is the earliest, and its location; None if none has a time."""
@@ -283,33 +312,36 @@ class Findings:
             for index, finding in enumerate(findings)
             if (location := self._added_firsts.get((verdict, index)) or _locate_finding(*finding[:2]))
         ]
-        return min(located, key=lambda pair: _evidence_time_s(pair[1])) if located else (findings[0], None)
+        return min(located, key=lambda pair: evidence_time_s(pair[1])) if located else (findings[0], None)
 
     def not_tested(self, reason: str) -> Check:
         """Like `check`, for a run that gave this check nothing to test."""
         result = self.check(reason)
-        return replace(result, tested=result.verdict is not Verdict.VALID)
+        return replace(result, tested=result.verdict is not Verdict.VALID, rules_out_loss=False)
 
 
 def _join_findings(earlier: list[Finding], later: list[Finding]) -> list[Finding]:
     """The first few stay whole, and one entry stands for all others."""
     findings = earlier + later
-    other_details = [finding.detail for finding in findings[MAX_EVIDENCE_ENTRIES:]]
-    return [*findings[:MAX_EVIDENCE_ENTRIES], Finding(summarise_details(other_details))] if other_details else findings
+    kept, others = findings[:MAX_EVIDENCE_ENTRIES], findings[MAX_EVIDENCE_ENTRIES:]
+    return [*kept, Finding(others[0].detail, other_count=count_findings(others) - 1)] if others else kept
 
 
-def summarise_details(details: Sequence[str]) -> str:
-    """Returns the first detail and the number of the others. A check that was added stands for all of its findings."""
-    matches = [_DETAIL_WITH_OTHERS.fullmatch(detail) for detail in details]
-    other_count = len(details) - 1 + sum(int(match[2]) for match in matches if match)
-    first_detail = matches[0][1] if matches[0] else details[0]
-    return f"{first_detail} (and {other_count} more)" if other_count else first_detail
+def summarise_check(check: Check) -> Finding:
+    """One finding that stands for all of a check that is not valid. A user's code may have made the check itself."""
+    kind = (check.kind or FindingKind.CONTRADICTION) if check.verdict is Verdict.INVALID else ""
+    detail = str(check.detail).removesuffix(format_others(check.finding_count))
+    finding = Finding(detail, list(check.evidence), check.remedy, kind, other_count=max(0, check.finding_count - 1))
+    if check.earliest is None:
+        return finding._replace(board=find_offending_board(map(dict, check.evidence)))
+    return finding._replace(**check.earliest)
 
 
-def _finding_to_json(finding: Finding) -> dict[str, Any]:
+def finding_to_json(finding: Finding) -> FindingDocument:
     entries = finding.evidence[:MAX_EVIDENCE_ENTRIES]
     locations = [{name: entry[name] for name in ("board", "at_s") if name in entry} for entry in entries]
-    return {"detail": finding.detail, "evidence": locations}
+    document = {"detail": finding.detail, "evidence": locations, **finding.to_fields()}
+    return cast("FindingDocument", document | ({"happened": finding.happened} if finding.happened else {}))
 
 
 def _locate_finding(
@@ -319,23 +351,19 @@ def _locate_finding(
 
     proof: what the story of this finding shows, if that is more than `evidence`.
     """
-    if not any(map(_evidence_time_s, evidence)):
+    if not any(map(evidence_time_s, evidence)):
         return None
-    last_entry = max(evidence, key=_evidence_time_s)
+    last_entry = max(evidence, key=evidence_time_s)
     kept_proof = [dict(entry) for entry in (proof or evidence)[:MAX_EVIDENCE_ENTRIES]]
     if last_entry not in kept_proof:
         kept_proof[-1] = dict(last_entry)
-    return {"detail": detail, "at_s": _evidence_time_s(last_entry), **_locate_step(last_entry), "proof": kept_proof}
+    return {"detail": detail, "at_s": evidence_time_s(last_entry), **_locate_step(last_entry), "proof": kept_proof}
 
 
 def _locate_step(entry: Mapping[str, Any]) -> dict[str, Any]:
     """The board, boot and sequence of a piece of evidence; empty unless it is an event of a board."""
-    return {name: entry[name] for name in ("board", "boot", "sequence") if name in entry and "step" in entry}
-
-
-def _evidence_time_s(entry: Mapping[str, Any]) -> float:
-    """The time of a piece of evidence; 0 if it has none."""
-    return float(entry.get("at_s") or entry.get("finished_s") or entry.get("invoked_s") or 0.0)
+    is_event = evidence_type(entry) is EvidenceType.EVENT
+    return {name: entry[name] for name in ("board", "boot", "sequence") if name in entry and is_event}
 
 
 def check_field_agreement(
@@ -357,11 +385,13 @@ def check_field_agreement(
             sides = [[*events_by_height[height][value].values()] for value in sorted(events_by_height[height], key=str)]
             values_text = ", ".join(f"{side[0].board} {side[0].fields[field]}" for side in sides)
             # If one board stands alone against several, it is the one to look at.
-            sizes = [len(side) for side in sides]
-            notes = [ODD_ONE_NOTE if size == 1 and sizes.count(1) == 1 else None for size in sizes]
+            loners = [side for side in sides if len(side) == 1]
             findings.wrong(
                 f"{message_template.format(height)}: {values_text}",
-                *(step(side[0], note) for side, note in zip(sides, notes, strict=True)),
+                *(
+                    as_offence(step(side[0], "no other board agrees")) if loners == [side] else side[0]
+                    for side in sides
+                ),
                 *extra_evidence(height),
                 context=[event for side in sides for event in side[1:]][:MAX_WITNESSES],
             )

@@ -49,6 +49,7 @@ def check(run: Run) -> Check:
                 *evidence,
                 *events,
                 kind=FindingKind.REFUSAL if evidence else FindingKind.LATE,
+                board=board,
             )
     served = {(one.board, one.operation) for one in operations.values() if one.status in ("ok", "mismatch")}
     board_count, kind_count = len({board for board, _ in served}), len({name for _, name in served})

@@ -80,6 +80,8 @@ def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> No
                         f" although {peer} was within its reach, and wrote {len(missed)} that it lacked",
                         deadline(from_ns, limit_ns),
                         kind=FindingKind.REFUSAL,
+                        board=board,
+                        peers=[peer],
                     )
                     return
 

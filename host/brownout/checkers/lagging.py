@@ -64,5 +64,7 @@ def _report_lag(run: Run, quorums: QuorumTimeline, findings: Findings, board: st
         causes=[deadline(from_ns, until_ns - from_ns)],
         context=[event for event in find_events(peer) if implied_next_height(event) == peer_height][:1],
         kind=FindingKind.LATE,
+        board=board,
+        peers=[peer],
     )
     return True

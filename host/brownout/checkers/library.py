@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check
 from ..util.plurals import format_count
 from . import durability, register
@@ -61,7 +62,12 @@ def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
         highest_report = highest_by_group.setdefault(group_key, report)
         if _field_value(report, field) < _field_value(highest_report, field):
             values_text = f"{_field_value(highest_report, field)} to {_field_value(report, field)}"
-            findings.wrong(f"{report.board} went back from {field} {values_text} in {event}", highest_report, report)
+            findings.wrong(
+                f"{report.board} went back from {field} {values_text} in {event}",
+                highest_report,
+                report,
+                kind=FindingKind.CONTRADICTION if report.boot == highest_report.boot else FindingKind.LOST,
+            )
         else:
             highest_by_group[group_key] = report
     if not highest_by_group:

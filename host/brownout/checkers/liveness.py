@@ -135,6 +135,7 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
             first_decided,
             until_ns=first_decided.finished_ns,
             setting="progress_within_s",
+            remedy=Remedy.RAISE_LIMIT,
         )
 
 
@@ -191,4 +192,6 @@ def _check_voters_caught_up(run: Run, findings: Findings) -> None:
             last_event,
             context=ahead,
             setting="progress_within_s",
+            board=board,
+            peers=[event.board for event in ahead],
         )

@@ -357,7 +357,9 @@ def _check_outages_detected(run: Run, views: dict[tuple[str, str], list[BoardEve
                 f"{observer} never declared {absent_board} dead,"
                 f" which was gone for {(until_ns - outage.from_ns) / 1e9:.1f} s"
             )
-            findings.wrong(detail, outage.applied, *changes[-2:], kind=FindingKind.LATE)
+            findings.wrong(
+                detail, outage.applied, *changes[-2:], kind=FindingKind.LATE, board=observer, peers=[absent_board]
+            )
     delays = gather_durations(run.piece, "membership.delays", (Duration(delay_s * 1e3) for delay_s in delays_s))
     if delays_s := sorted(delay.ms / 1e3 for delay in delays):
         findings.metrics["detection_median_s"] = round(delays_s[len(delays_s) // 2], 3)

@@ -31,7 +31,7 @@ from .evidence import Findings, step
 from .judged_share import unjudged_percent
 
 DEFAULT_MIN_OPERATIONS = CheckLimits.operations_at_least
-NON_SAFETY_MARKER = "none of them a safety event"  # marks a gap that can hide only membership and metrics
+NON_SAFETY_MARKER = "none of them a safety event"  # only for programs that import it
 BOOT_SLACK_NS = 15_000_000_000  # a boot that sent nothing may end this long after the fault that ended it
 LOST_FRAME_PLACES = {
     "on_the_way_to_board": "damaged on the way to the board",
@@ -192,7 +192,7 @@ def _report_event_gaps(run: Run, findings: Findings) -> int:
                     asdict(gap),
                     remedy=Remedy.CONNECT_CABLES,
                 )
-        elif NON_SAFETY_MARKER in gap.reason and _was_lost_in_disturbance(run, gap):
+        elif not gap.has_safety_events and _was_lost_in_disturbance(run, gap):
             non_safety_count += gap.last - gap.first + 1
         elif _may_stay_unjudged(run, gap.board, gap.boot, gap.first, gap.last):
             unjudged_count += gap.last - gap.first + 1

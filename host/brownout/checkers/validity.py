@@ -78,7 +78,7 @@ def _check_commands_were_requested(run: Run, requests: dict[tuple[int, int], Ope
                 f"{event.board} applied client {operation.client}'s request"
                 f" {operation.request} at height {fields['height']}"
             )
-            findings.wrong(f"{detail} with content that differs from the request", operation, event)
+            findings.wrong(f"{detail} with content that differs from the request", operation, event, board=event.board)
     return applied_count
 
 

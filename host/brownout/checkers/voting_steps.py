@@ -347,7 +347,7 @@ class QuorumRuleChecker:
         if not self._is_reported(event):
             self._reported_steps.add((event.kind, event.fields["height"]))
             offence = step(event, note)
-            self._findings.wrong(f"{event.board} {detail}", offence, *others, causes=[offence])
+            self._findings.wrong(f"{event.board} {detail}", offence, *others, causes=[offence], board=event.board)
 
 
 def _describe_majority(total_weight: int) -> str:

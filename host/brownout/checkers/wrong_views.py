@@ -81,6 +81,8 @@ def report_live_boards_kept_dead(run: Run, views: ViewChanges, limit_ns: int, fi
                         belief.event,
                         causes=[deadline(from_ns, limit_ns)],
                         kind=FindingKind.LATE,
+                        board=observer,
+                        peers=[subject],
                     )
                     return
 
@@ -148,7 +150,9 @@ def report_absent_boards_kept_alive(run: Run, views: ViewChanges, detection_ns: 
                 beliefs = list(_iter_beliefs(run, observer, views.get((observer, subject), ())))
                 for from_ns, until_ns in overlaps_of(run.stretches.of_boards(observer), *absence):
                     if revival := _find_groundless_revival(run, beliefs, from_ns, until_ns):
-                        findings.wrong(f"{observer} took {subject} for alive again while it was off", *revival)
+                        findings.wrong(
+                            f"{observer} took {subject} for alive again while it was off", *revival, board=observer
+                        )
                         return
                     for start_ns, belief in _iter_long_doubts(beliefs, from_ns, until_ns, limit_ns):
                         if _is_due_here(run, observer, start_ns, limit_ns):
@@ -159,6 +163,8 @@ def report_absent_boards_kept_alive(run: Run, views: ViewChanges, detection_ns: 
                                 *(outage.applied for outage in run.outages_in(start_ns, start_ns)),
                                 causes=[deadline(start_ns, limit_ns)],
                                 kind=FindingKind.LATE,
+                                board=observer,
+                                peers=[subject],
                             )
                             return
 

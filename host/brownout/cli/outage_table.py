@@ -1,25 +1,31 @@
-"""Prints the result for each kind of outage."""
+"""Prints the result for each kind of outage. The kinds that were not tried share a line."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ..history.verdict import OutageRow
+from ..history.verdict import NOT_TRIED, OutageRow
 from ..output.report.time_format import format_back_after
+from ..util.plurals import join_names
 from .printing import rich_console, styled_text
 from .runs import VERDICT_COLOURS
 
 DETAIL_INDENT = 4
+MAX_NAMED_KINDS = 3
 
 
 def print_outage_table(rows: Sequence[OutageRow]) -> None:
     console = rich_console()
     lines = [("outage", "result", "back after", "")]
-    lines += [(row["outage"], row["result"], format_back_after(row), row["detail"]) for row in rows]
+    lines += [
+        (row["outage"], row["result"], format_back_after(row), row["detail"])
+        for row in rows
+        if row["result"] != NOT_TRIED
+    ]
     widths = [max(len(line[column]) for line in lines) + 1 for column in range(2)]
     indent = sum(widths) + 2
     console.print("")
-    for outage, result, back_after, detail in lines:
+    for outage, result, back_after, detail in lines if lines[1:] else ():
         text = f"{back_after:12}  {detail}".strip()
         head = outage.ljust(widths[0]), styled_text(result.ljust(widths[1]), VERDICT_COLOURS.get(result, "dim"))
         # Where the last column is too narrow to wrap a text in, a long detail goes below its row.
@@ -28,4 +34,11 @@ def print_outage_table(rows: Sequence[OutageRow]) -> None:
             console.print(" " * DETAIL_INDENT + console.wrap_with_hanging_indent(detail, DETAIL_INDENT, DETAIL_INDENT))
         else:
             console.print(*head, console.wrap_with_hanging_indent(text, indent, indent + 2))
+    untried: dict[str, list[str]] = {}  # by the reason
+    for row in rows:
+        if row["result"] == NOT_TRIED:
+            untried.setdefault(row["detail"], []).append(row["outage"])
+    for reason, names in untried.items():
+        kinds = join_names(names) if len(names) <= MAX_NAMED_KINDS else f"{len(names)} kinds, listed in the report"
+        console.print(console.wrap_with_hanging_indent(f"{NOT_TRIED}: {kinds} ({reason})", 0, DETAIL_INDENT))
     console.print("")

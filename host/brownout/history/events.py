@@ -242,7 +242,7 @@ class EventArrivalTracker:
                 index += 1
             by_mqtt = index == len(lost_safety) or lost_safety[index][0] > last
             reason = "lost on the way by mqtt, none of them a safety event" if by_mqtt else "lost on the way"
-            gaps.append(Gap(board, boot, first, last, reason))
+            gaps.append(Gap(board, boot, first, last, reason, has_safety_events=not by_mqtt))
         if len(gaps) > MAX_GAPS:
             gaps, excess_gaps = gaps[:MAX_GAPS], gaps[MAX_GAPS:]
             first, last = min(gap.first for gap in excess_gaps), max(gap.last for gap in excess_gaps)

@@ -14,7 +14,16 @@ class FindingKind(StrEnum):
     LATE = "late"  # a time limit ran out
 
 
+class Rule(StrEnum):
+    """The rules for which other code asks. A check may name further ones, to keep its findings in separate groups."""
+
+    HANG = "hang"  # a program did not finish a step
+    LEAK = "leak"  # free memory falls with each reconnect
+    IDLE_AFTER_LOGIN = "idle after login"  # a board is connected again, but does not work
+
+
 class Remedy(StrEnum):
+    RAISE_LIMIT = "it happened in the end, so raise the limit if that time is acceptable"
     WAIT = "wait for its end; `brownout watch` follows it"
     RUN_TO_END = "run it again, to its end"
     COPY_FOLDER = "copy the run's folder again"

@@ -31,6 +31,7 @@ class CrashEntry(TypedDict):
     error: str
     trace: str
     is_native: NotRequired[bool]
+    is_hang: NotRequired[bool]
 
 
 class FinalDigests(TypedDict):

@@ -4,19 +4,67 @@ from __future__ import annotations
 
 from typing import Any, NotRequired, TypedDict
 
+from .evidence_types import Evidence, NoteEvidence
+
+NOT_TRIED = "not tried"  # a result in an OutageRow
+
+
+class FindingFields(TypedDict, total=False):
+    """What code may ask of a finding. What is not known is empty; earlier releases stored none of these."""
+
+    kind: str  # of a violation: a FindingKind
+    board: str  # the one that broke the rule
+    peers: list[str]  # those with which it is compared, such as a board that was ahead
+    rule: str  # tells the findings of one check apart; see Rule
+    cause: str  # the usual one, in words
+    remedy: str
+    fault: str  # the id of the fault from which its sentence counts the time
+
+
+class FindingDocument(FindingFields):
+    detail: str
+    evidence: list[NoteEvidence]  # only boards and times
+    happened: NotRequired[str]  # the detail without cause and remedy, if it has those
+    outage: NotRequired[str]  # the kind of outage in whose trial it was found
+
+
+class FirstFinding(TypedDict, total=False):
+    """When and where a check first failed. `board`, `boot` and `sequence` locate its last event."""
+
+    detail: str
+    at_s: float
+    board: str
+    boot: int
+    sequence: int
+    proof: list[Evidence]
+
+
+class FirstViolation(TypedDict):
+    check: str
+    kind: NotRequired[str]
+    at_s: float | None
+    detail: str
+    when: str  # its relation to `faults`, in words
+    faults: list[str]
+    outage: NotRequired[str]
+
 
 class CheckDocument(TypedDict):
     name: str
     verdict: str
     tested: bool
     detail: str
-    evidence: list[dict[str, Any]]
+    evidence: list[Evidence]
     metrics: dict[str, Any]
     measures: NotRequired[dict[str, Any]]
     kind: NotRequired[str]  # of its earliest violation
     remedy: NotRequired[str]  # what to do, if it is unknown
-    first: NotRequired[dict[str, Any]]  # its earliest finding
-    findings: NotRequired[list[Any]]  # all of them, if each is an incident of its own
+    kinds: NotRequired[list[str]]  # of all its violations
+    finding_count: NotRequired[int]
+    rules_out_loss: NotRequired[bool]  # it would have seen lost data, and saw none
+    earliest: NotRequired[FindingFields]  # its earliest violation
+    first: NotRequired[FirstFinding]  # the time and the proof of its earliest finding, if that has a time
+    findings: NotRequired[list[FindingDocument]]  # all of them, if each is an incident of its own
 
 
 class OutageRow(TypedDict):
@@ -38,7 +86,7 @@ class VerdictDocument(TypedDict):
     seed: int | None
     rung: str | None  # the kind of rig: sim, chip, virtual or bench
     checks: list[CheckDocument]
-    first: dict[str, Any] | None  # the earliest violation
+    first: FirstViolation | None  # the earliest violation
     metrics: dict[str, Any]
     coverage: dict[str, Any]
     clock: str  # what its times count from; in earlier releases this key is missing, and times are as recorded

@@ -25,13 +25,13 @@ from ..config.campaign.planner import Plan, load_code_of, plan, require_fault_su
 from ..config.faults.kinds import BYZANTINE_KINDS
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
+from ..history.finding_kinds import Rule
 from ..history.gc_tuning import raise_gc_threshold
 from ..history.types import FaultStage
 from ..labs.emulated import ChipSpec
 from ..labs.simulated import require_sim_spec
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
-from ..protocols.programs.lines import HANG_MESSAGE
 from ..protocols.registry import single_board_config, user_code_location
 from .adversary.attack import Attack
 from .coverage import coverage_states
@@ -67,6 +67,7 @@ class SeedResult:
     acted: tuple[str, ...] = ()  # kinds of faults that were proven; byzantine ones only if a board tampered
     met: frozenset[int] = field(default=frozenset(), repr=False)  # states (coverage.py)
     limits: Mapping[str, bool | None] = field(default_factory=dict, repr=False)  # whether each was reached (limits.py)
+    has_hang: bool = False  # of a program, for which each further run would wait many seconds
 
     @property
     def is_violation(self) -> bool:
@@ -220,6 +221,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         _effective_fault_kinds(simulated),
         reached_states,
         limits if campaign.subject.runs_in_this_process and rig.rung != "chip" else {},
+        has_hang=_has_hang(simulated),
     )
 
 
@@ -228,10 +230,13 @@ def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simula
         return simulate(plan(drawn.campaign, rig, seed), rig, weather=drawn.noise, traced=False)
     simulated = drawn.run()
     # A violation counts only if the record shows it too, since that is what the user can run again and shrink.
-    has_hang = any(HANG_MESSAGE in check.detail for check in simulated.found)  # a second wait would take seconds
-    if simulated.verdict == "invalid" and not has_hang:
+    if simulated.verdict == "invalid" and not _has_hang(simulated):
         return simulate(plan(drawn.campaign, rig, seed), rig, traced=False)
     return simulated
+
+
+def _has_hang(simulated: Simulated) -> bool:
+    return any(finding.get("rule") == Rule.HANG for check in simulated.found for finding in check.findings)
 
 
 def _effective_fault_kinds(simulated: Simulated) -> tuple[str, ...]:
@@ -304,8 +309,7 @@ def explore_seeds(
                 if stop_at_first and (exploration.violations or exploration.errors):
                     exploration.ended = "first violation" if exploration.violations else "error"
                     break
-        # each rerun would wait many seconds
-        has_hang = any(HANG_MESSAGE in result.detail for result in exploration.violations)
+        has_hang = any(result.has_hang for result in exploration.violations)
         if check_repeatability and not campaign.subject.runs_in_this_process and completed_seeds and not has_hang:
             seed = exploration.violations[0].seed if exploration.violations else completed_seeds[0]
             exploration.unrepeatable = None if _is_repeatable(campaign, rig, seed) else seed

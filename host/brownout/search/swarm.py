@@ -420,6 +420,7 @@ class _RunGenerator:
             full_s=0.0 if max_workload.operations else self.faulty_s,
             spare_clients=0,  # they would cost time and find nothing more
             is_brief=True,
+            until_served=bool(max_workload.operations),  # the drawn faults may end after the last listed operation
         )
 
     def _draw_noise(self) -> NetworkNoise:

@@ -7,9 +7,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, cast
 
 from ...history.finding_kinds import FindingKind
+from ...history.verdict import FirstViolation
 from .run import Run
 
 MAX_LISTED_BOARDS = 8  # longer lists of boards are shown as a count
@@ -17,7 +18,7 @@ MAX_LISTED_BOARDS = 8  # longer lists of boards are shown as a count
 
 def describe_first_violation(
     build_index: Callable[[], Run], checks: Iterable[Mapping[str, Any]]
-) -> dict[str, Any] | None:
+) -> FirstViolation | None:
     """Describes the earliest failure, or returns None if no check is invalid.
 
     build_index: builds the run's index. That is slow, so it is called only if a check failed.
@@ -31,7 +32,9 @@ def describe_first_violation(
     at_s = first_finding.get("at_s")
     violation = {"check": check["name"], "at_s": at_s, "detail": first_finding["detail"], "when": "", "faults": []}
     violation["kind"] = check.get("kind", "")
-    return violation if at_s is None else violation | _describe_fault_context(build_index(), at_s)
+    if at_s is not None:
+        violation |= _describe_fault_context(build_index(), at_s)
+    return cast("FirstViolation", violation)
 
 
 def rank_violation(check: Mapping[str, Any]) -> tuple[float, int]:

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from ...execution.recording import transcript
 from ...execution.recording.transcript import NOTE, READ, TranscriptLine
+from ...history.evidence_types import EvidenceType, evidence_type
 from ...history.manifest import Manifest
 from ...history.types import FaultStage, History
 
@@ -123,7 +124,11 @@ class EvidenceMatcher:
         first_violation = verdict.get("first") or {}
         invalid_checks = [check for check in verdict["checks"] if check["verdict"] == "invalid"]
         entries = [entry for check in invalid_checks for entry in check["evidence"]]
-        self._requests = {(entry["client"], str(entry["request"])) for entry in entries if "invoked_s" in entry}
+        self._requests = {
+            (entry["client"], str(entry["request"]))
+            for entry in entries
+            if evidence_type(entry) is EvidenceType.OPERATION
+        }
         self._clients = {str(client) for client, _ in self._requests}
         self._errors = {entry["error"] for entry in entries if "error" in entry}
         self.first_violation_ns = (

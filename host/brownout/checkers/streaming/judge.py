@@ -20,11 +20,13 @@ from ...history.gc_tuning import disable_gc
 from ...history.piece import FOREVER_NS, Piece
 from ...history.stored_plan import StoredPlan
 from ...history.types import EXAMINATION_KEY, IN_PROGRESS_KEY, Gap, History, Verdict
+from ...history.verdict import FirstViolation
 from .. import build_verdict, run_checks
 from ..analysis.run import Run
 from ..analysis.unplanned import SELF_RECOVERY_GRACE_NS
 from ..convergence import pair_bound_ns
-from ..evidence import MAX_EVIDENCE_ENTRIES, summarise_details
+from ..evidence import MAX_EVIDENCE_ENTRIES
+from ..finding import format_others
 from ..lagging import catch_up_bound_ns
 from ..membership import detection_bound_ns, revival_bound_ns
 from .window import RunWindow
@@ -163,16 +165,24 @@ def join_verdicts(earlier: Mapping[str, Any], later: Mapping[str, Any]) -> dict[
     return {**later, "verdict": verdict, "checks": checks, "first": choose_first(earlier["first"], later["first"])}
 
 
-def choose_first(*violations: dict[str, Any] | None) -> dict[str, Any] | None:
+def choose_first(*violations: FirstViolation | None) -> FirstViolation | None:
     dated = filter(None, violations)
     return min(dated, key=lambda first: float("inf") if first["at_s"] is None else first["at_s"], default=None)
 
 
 def _join_checks(earlier: dict[str, Any], later: dict[str, Any]) -> dict[str, Any]:
+    if not later.get("rules_out_loss"):
+        earlier.pop("rules_out_loss", None)
     if VERDICTS_BY_RANK.index(earlier["verdict"]) > VERDICTS_BY_RANK.index(later["verdict"]):
         return {**earlier, "metrics": later["metrics"]}
     if earlier is later or earlier["verdict"] != Verdict.INVALID:
         return later
     evidence = [*earlier["evidence"], *later["evidence"]][:MAX_EVIDENCE_ENTRIES]
-    detail = summarise_details([earlier["detail"], later["detail"]])
-    return {**earlier, "detail": detail, "evidence": evidence, "metrics": later["metrics"]}
+    count = earlier["finding_count"] + later["finding_count"]
+    return earlier | {
+        "detail": earlier["detail"].removesuffix(format_others(earlier["finding_count"])) + format_others(count),
+        "evidence": evidence,
+        "metrics": later["metrics"],
+        "finding_count": count,
+        "kinds": sorted({*earlier["kinds"], *later["kinds"]}),
+    }

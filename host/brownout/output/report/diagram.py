@@ -15,6 +15,7 @@ from typing import Any
 
 from ...checkers.analysis.causality import cause_key, event_key
 from ...checkers.analysis.run_database import RunDatabase
+from ...history.evidence_types import EvidenceType, evidence_type
 from ...protocols.registry import PROTOCOLS, client_request_event_names, filter_protocols
 from ...protocols.votes import DECISION
 from .time_format import chart_time_range_ns
@@ -108,7 +109,9 @@ def build_diagram_data(
 
 
 def _identify_events(entries: Sequence[Mapping[str, Any]]) -> set[tuple[Any, ...]]:
-    events = (entry for entry in entries if "step" in entry and entry["sequence"] is not None)
+    events = (
+        entry for entry in entries if evidence_type(entry) is EvidenceType.EVENT and entry["sequence"] is not None
+    )
     return {(entry["board"], entry["boot"], entry["sequence"]) for entry in events}
 
 

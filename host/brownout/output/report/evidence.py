@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from ...history.evidence_types import MARK_KEYS, EvidenceType, evidence_type
 from ..story.clock import RunClock
 from ..story.words import format_fields, name_codes
 from .proof_text import describe_fault_proof
@@ -15,22 +16,24 @@ def evidence_table_row(
 ) -> dict[str, Any]:
     """Splits an entry (a step, an operation or a fault) into who, what, when, where, and the rest."""
     format_time = (clock or RunClock()).format
-    remaining_fields = name_codes(entry, board_names) if "step" in entry else dict(entry)
+    entry_type = evidence_type(entry)
+    entry = {key: value for key, value in entry.items() if key not in MARK_KEYS}
+    remaining_fields = name_codes(entry, board_names) if entry_type is EvidenceType.EVENT else dict(entry)
     note = remaining_fields.pop("note", None)
     cells = {"who": remaining_fields.pop("board", ""), "what": "", "at": "", "where": ""}
     if isinstance(remaining_fields.get("at_s"), int | float):  # a user's own check may give an int or a float
         cells["at"] = format_time(remaining_fields.pop("at_s"))
-    if "step" in entry:
+    if entry_type is EvidenceType.EVENT:
         boot, sequence = remaining_fields.pop("boot"), remaining_fields.pop("sequence")
         cells |= {"event": f"{entry['board']} {boot} {sequence}", "where": f"boot {boot}, event {sequence}"}
         cells["what"] = remaining_fields.pop("step")
-    elif "request" in entry:
+    elif entry_type is EvidenceType.OPERATION:
         invoked_s, finished_s = remaining_fields.pop("invoked_s"), remaining_fields.pop("finished_s")
         cells["what"] = remaining_fields.pop("operation")
         cells["at"] = f"{format_time(invoked_s)} to {'no answer' if finished_s is None else format_time(finished_s)}"
         cells["request"] = f"{remaining_fields['client']} {remaining_fields['request']}"
         cells["where"] = f"client {remaining_fields.pop('client')}, request {remaining_fields.pop('request')}"
-    elif "fault" in entry:
+    elif entry_type is EvidenceType.FAULT:
         cells |= {"who": ", ".join(entry["boards"]) or "broker", "what": f"{entry['kind']}, {entry['stage']}"}
         proof = describe_fault_proof(entry["evidence"], {}, {}, entry["boards"])
         return {**cells, "where": entry["fault"], "rest": proof, "note": note}

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from ...checkers.evidence import MAX_LISTED_FINDINGS
+from ...history.stored_sentences import read_finding
 from ...history.types import NOT_TESTED, check_status
 from .convergence import format_time
 
 NUMBER_PATTERN = re.compile(r"0x[0-9a-f]+|\d+(?:\.\d+)?", re.IGNORECASE)
-CIRCUMSTANCE_PATTERN = re.compile(r"(?:within|, at) \d.*|: power went.*|\([a-z_]+\)")  # when, and under which fault
 
 # (check, metric) -> its words, for boards that share a state or have a leader
 TIME_LABELS = {
@@ -61,7 +61,7 @@ def format_finding_count(count: int) -> str:
 
 
 def list_findings(check: CheckJson) -> list[dict[str, Any]]:
-    """Returns a check's findings, earliest first: `detail`, and the `board` and `times_s` of the evidence.
+    """Returns a check's findings, earliest first: their fields, and the `times_s` of their board's evidence.
 
     Verdicts from earlier releases have no list of findings, only the first one.
     """
@@ -69,28 +69,31 @@ def list_findings(check: CheckJson) -> list[dict[str, Any]]:
         return []
     findings = []
     for finding in check.get("findings") or [{"detail": check["detail"], "evidence": check.get("evidence", ())[:1]}]:
-        board = next((entry["board"] for entry in finding["evidence"] if "board" in entry), None)
+        board = finding.get("board") or next(
+            (entry["board"] for entry in finding["evidence"] if "board" in entry), None
+        )
         board_times_s = [entry.get("at_s") for entry in finding["evidence"] if entry.get("board") == board]
         times_s = sorted(at_s for at_s in board_times_s if isinstance(at_s, int | float))
-        findings.append({"detail": finding["detail"], "board": board, "times_s": times_s})
+        findings.append({**finding, "board": board, "times_s": times_s})
     return sorted(findings, key=lambda finding: finding["times_s"][-1:] or [float("inf")])
 
 
 def group_similar_findings(findings: Iterable[Mapping[str, Any]], boards: Sequence[str]) -> list[dict[str, Any]]:
-    """Groups findings that differ only in board, time and numbers, and have the same `last_words` if any.
+    """Groups findings with the same rule, kind, cause and remedy, and the same `last_words` if any, numbers aside.
 
     Returns the `findings` and the `boards` of each group.
     """
+    # A board's own last words, or its error, may have its name.
     board_pattern = re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, sorted(boards, key=len, reverse=True)))})(?!\w)")
     groups: dict[str, list[Mapping[str, Any]]] = {}
+    involved: dict[str, set[str]] = {}
     for finding in findings:
-        text = f"{CIRCUMSTANCE_PATTERN.sub('', finding['detail'])} {finding.get('last_words', '')}"
-        groups.setdefault(NUMBER_PATTERN.sub("", board_pattern.sub("", text)), []).append(finding)
-    return [{"findings": group, "boards": _mentioned_boards(group, board_pattern, boards)} for group in groups.values()]
-
-
-def _mentioned_boards(
-    group: Iterable[Mapping[str, Any]], board_pattern: re.Pattern[str], boards: Sequence[str]
-) -> list[str]:
-    mentioned = {name for finding in group for name in board_pattern.findall(finding["detail"])}
-    return [board for board in boards if board in mentioned]
+        fields = finding if "rule" in finding else {**finding, **read_finding(finding["detail"], (), boards)}
+        text = "|".join(fields.get(name, "") for name in ("rule", "kind", "cause", "remedy", "last_words"))
+        key = NUMBER_PATTERN.sub("", board_pattern.sub("", text))
+        groups.setdefault(key, []).append(finding)
+        involved.setdefault(key, set()).update((fields["board"], *fields["peers"]))
+    return [
+        {"findings": group, "boards": [board for board in boards if board in involved[key]]}
+        for key, group in groups.items()
+    ]

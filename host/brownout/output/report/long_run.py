@@ -99,7 +99,7 @@ def _describe_marks(trend: Sequence[Mapping[str, Any]], name: str) -> str:
 
 
 def _list_faults_before_violation(run: Run, verdict: VerdictDocument) -> list[dict[str, Any]]:
-    at_s = (verdict.get("first") or {}).get("at_s")
+    at_s = first["at_s"] if (first := verdict.get("first")) else None
     if at_s is None or len(run.outages) <= convergence.MAX_FAULTS_IN_ORDER:  # the timeline shows so few
         return []
     figures = {row["fault"]: row for row in verdict["metrics"]["faults"]}

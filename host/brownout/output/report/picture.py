@@ -169,7 +169,7 @@ class StoryPicture:
                 self._row_y[i, False]
                 for i, later in enumerate(self._steps[index + 1 :], start=index + 1)
                 if (later.role is Role.FAULT_END and later.fault and later.fault.id == fault.id)
-                or (fault.takes_power and name in later.boards and "step" in later.entry)
+                or (fault.takes_power and name in later.boards and later.is_event)
             )
             width = min(self._lane_width - 6, 64)
             style = f"shade {fault_css_class(fault.kind)}"

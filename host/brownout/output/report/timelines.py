@@ -20,6 +20,7 @@ from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
 from ...config.faults.kinds import CABLE_KINDS, FLICKER_KINDS
+from ...history.evidence_types import EvidenceType, evidence_type
 from ...history.types import FaultRecord, FaultStage, Operation, Outcome
 from ...protocols.votes import DECISION, PROPOSAL, ordered_vote_names
 from ..story.clock import RunClock
@@ -300,7 +301,7 @@ def board_lanes_chart(database: RunDatabase, evidence: Sequence[Mapping[str, Any
         shades.append(draw_lane_shading(run, board, scale, y, row_height))
         marks.append(_draw_board_lane(run, board, vote_names, mark_positions[board], scale, y, row_height))
         for entry in evidence:
-            if entry.get("board") == board and "step" in entry:
+            if entry.get("board") == board and evidence_type(entry) is EvidenceType.EVENT:
                 x = scale(float(entry["at_s"]) + run.zero_ns / 1e9)
                 title = f"{board} {entry['step']}, boot {entry['boot']}, event {entry['sequence']}"
                 ring_template = '<circle cx="{}" cy="{}" r="{}" class="ring"><title>{}</title></circle>'

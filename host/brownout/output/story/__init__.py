@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.first_violation import rank_violation
-from ...checkers.evidence import OFFENCE_NOTES
+from ...history import stored_sentences
+from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind
 from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
 from ...history.types import History
-from ...history.verdict import VerdictDocument
+from ...history.verdict import FindingFields, VerdictDocument
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
@@ -32,7 +33,6 @@ KIND_TITLES = {
     FindingKind.REFUSAL: "no service",
     FindingKind.LATE: "missed deadline",
 }
-FAULT_ID_PATTERN = re.compile(r" s (?:after|into) [\w ,-]+ \(f\d+\)")
 MAX_CITED_FAULTS = 2  # besides the one before the violation
 
 
@@ -43,7 +43,7 @@ class Story:
     when: str  # its relation to the faults; empty if the violation has no time
     at_s: float | None
     board: str  # the one that took the offending step; empty if no board did
-    named_boards: Sequence[str]  # those in the sentence
+    named_boards: Sequence[str]  # the offending one, and those with which the finding compares it
     fault: FaultSpan | None
     steps: Sequence[Step]
     proof: Sequence[Mapping[str, Any]]  # the evidence from which the steps are made
@@ -53,20 +53,23 @@ class Story:
     kind: FindingKind | None = None  # None for a verdict of an earlier release
     losing_checks: Sequence[str] = ()  # the failed checks, this one included, that have found lost data
     outage: str = ""  # in an outage test with a trial for each kind: the one that failed
+    rules_out_loss: bool = False  # a check that would have seen lost data has seen none
+    finding: FindingFields = field(default_factory=FindingFields)
 
     @property
     def title(self) -> str:
-        """`lost data`, or `missed deadline, but no lost data was found`."""
+        """`lost data`, `contradiction`, or `missed deadline, but no lost data was found`."""
         if self.kind is None:
             return ""
         if self.kind is FindingKind.LOST:
             return KIND_TITLES[self.kind]
-        loss = f"and {self.losing_checks[0]} found lost data" if self.losing_checks else "but no lost data was found"
-        return f"{KIND_TITLES[self.kind]}, {loss}"
+        if self.losing_checks:
+            return f"{KIND_TITLES[self.kind]}, and {self.losing_checks[0]} found lost data"
+        return KIND_TITLES[self.kind] + (", but no lost data was found" if self.rules_out_loss else "")
 
     @property
     def headline(self) -> str:
-        names_fault = FAULT_ID_PATTERN.search(self.sentence)  # then the sentence says when itself
+        names_fault = self.finding.get("fault")  # then the sentence says when itself
         return f"{self.sentence}; {self.when}" if self.when and not names_fault else self.sentence
 
 
@@ -85,17 +88,21 @@ def tell_story(verdict: VerdictDocument, history: History) -> Story | None:
     failed = sorted((check for check in verdict["checks"] if check["verdict"] == "invalid"), key=rank_violation)
     if not failed:
         return None
-    summary = verdict.get("first") or {}
+    summary: Mapping[str, Any] = verdict.get("first") or {}
     check = next((check for check in failed if check["name"] == summary.get("check")), failed[0])
     first = check.get("first") or {}
     sentence = str(summary.get("detail") or first.get("detail") or check["detail"])
     board_names, clock = history.board_names(), RunClock.for_run(history.manifest, history.plan)
 
-    proof = first.get("proof") or _guess_proof(check)
-    cited_faults = [entry["fault"] for entry in proof if "fault" in entry and "stage" in entry]
-    steps = [build_step(entry, board_names) for entry in proof if not ("fault" in entry and "stage" in entry)]
-    named_boards = [word for word in re.findall(r"[\w-]+", sentence) if word in board_names.values()]
-    steps, board = _mark_offence(steps, sentence, named_boards)
+    proof: Sequence[Mapping[str, Any]] = first.get("proof") or _guess_proof(check)
+    if (finding := check.get("earliest")) is None:
+        proof = stored_sentences.mark_offences(proof)
+        finding = stored_sentences.read_finding(sentence, proof, board_names.values())
+    board = finding["board"]
+    named_boards = [name for name in (board, *finding["peers"]) if name]
+    cited_faults = [entry["fault"] for entry in proof if evidence_type(entry) is EvidenceType.FAULT]
+    steps = [build_step(entry, board_names) for entry in proof if evidence_type(entry) is not EvidenceType.FAULT]
+    steps = _mark_offence(steps, board, finding["peers"])
 
     at_s = first.get("at_s")
     spans = list_cited_spans(proof) if TRIALS_KEY in history.manifest else list_fault_spans(history)
@@ -127,8 +134,10 @@ def tell_story(verdict: VerdictDocument, history: History) -> Story | None:
         names,
         clock,
         FindingKind(check["kind"]) if "kind" in check else None,
-        [other["name"] for other in failed if other.get("kind") == FindingKind.LOST],
+        [other["name"] for other in failed if FindingKind.LOST in other.get("kinds", [other.get("kind")])],
         summary.get("outage", ""),
+        any(other.get("rules_out_loss") for other in verdict["checks"]),
+        finding,
     )
 
 
@@ -153,40 +162,24 @@ def _guess_proof(check: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     ]
 
 
-def _mark_offence(steps: Sequence[Step], sentence: str, named_boards: Sequence[str]) -> tuple[list[Step], str]:
-    """Marks the step that breaks the rule, and those of a board that was ahead. Also returns the offending board."""
-    # "b2 forgot ..." accuses b2, while "b1 and b2 differ ..." leaves it to the steps who was wrong.
-    is_accusation = bool(named_boards) and re.match(rf"{re.escape(named_boards[0])}(?![\w,]| and )", sentence)
-    accused = named_boards[0] if is_accusation else ""
+def _mark_offence(steps: Sequence[Step], board: str, peers: Sequence[str]) -> list[Step]:
+    """Marks the step that breaks the rule, and those of a board that was ahead."""
 
     def rank(step: Step) -> tuple[bool, bool, bool, float]:
-        return step.role is Role.DEADLINE, step.entry.get("note") in OFFENCE_NOTES, accused in step.boards, step.last_s
+        return step.role is Role.DEADLINE, bool(step.entry.get(OFFENCE_KEY)), board in step.boards, step.last_s
 
     # Of steps at the same time, the first in the proof is the one that the check was looking at.
-    offence = max(steps, key=rank, default=None)
-    if accused and (offence is None or (offence.boards and accused not in offence.boards)):
-        offence = Step(Role.EVENT, None, (accused,), "the check fails here", "the check fails here")
-        steps = [*steps, offence]
-    board = accused or next(iter((offence.boards if offence else ()) or named_boards), "")
-    # A deadline belongs to no board, but the story has to show who missed it.
-    if offence is not None and offence.role is Role.DEADLINE and board:
-        missed = replace(offence, boards=(board,), text=f"missed {describe_limit(offence.entry)}")
-        steps, offence = [missed if step is offence else step for step in steps], missed
+    candidates = (step for step in steps if board in step.boards or not (board and step.boards))
+    offence = max(candidates, key=rank, default=None)
+    if offence is None or offence.role is not Role.DEADLINE or not board:
+        return [replace(step, is_offence=step is offence) for step in steps]
 
-    # A sentence such as "b2, b3 hold something else than b1" names the board that was ahead last.
-    is_lagging = offence is not None and offence.role is Role.DEADLINE and bool(board) and sentence.startswith(board)
-    others = [name for name in named_boards if name != board][-1:]
+    # A deadline belongs to no board, but the story has to show who missed it.
+    missed = replace(offence, boards=(board,), text=f"missed {describe_limit(offence.entry)}", is_offence=True)
     return [
-        replace(
-            step,
-            is_offence=step is offence,
-            is_ahead=is_lagging
-            and "step" in step.entry
-            and board not in step.boards
-            and others in ([], [*step.boards]),
-        )
+        missed if step is offence else replace(step, is_ahead=step.is_event and not set(peers).isdisjoint(step.boards))
         for step in steps
-    ], board
+    ]
 
 
 def _relate_to_fault(
@@ -211,13 +204,13 @@ def _find_start_of_delay(steps: Sequence[Step], board: str) -> float | None:
     if deadline is None:
         return None
     since_s = deadline.first_s - float(deadline.entry["limit_s"])
-    own_steps = (step for step in steps if board in step.boards and "step" in step.entry)
+    own_steps = (step for step in steps if board in step.boards and step.is_event)
     return max((step.first_s for step in own_steps if step.first_s <= since_s), default=since_s)
 
 
 def _has_rebooted(steps: Sequence[Step], board: str) -> bool:
     """Whether the proof shows the board in two boots, or at the start of a later one."""
-    events = [step.entry for step in steps if board in step.boards and "step" in step.entry]
+    events = [step.entry for step in steps if board in step.boards and step.is_event]
     is_later_boot = any(event["step"] == "boot" and event.get("boot") != 1 for event in events)
     return is_later_boot or len({event.get("boot") for event in events}) > 1
 

@@ -18,10 +18,7 @@ from . import Story
 ADVICE_BY_KIND = {
     FindingKind.CRASH: "read the last lines that {board} printed before it stopped",
     FindingKind.LOST: "look at what is stored, and on how many boards, before it is acknowledged",
-    FindingKind.CONTRADICTION: "compare the marked step with those before it; they cannot all be right",
     FindingKind.STALE: "look at how {board} makes sure that its copy is current before it answers",
-    FindingKind.REFUSAL: "look at what {board} is waiting for",
-    FindingKind.LATE: "look at what holds {board} back, or raise the limit if it is too strict",
 }
 
 
@@ -31,8 +28,11 @@ def suggest_remedy(check: Mapping[str, Any]) -> str:
 
 
 def advise_on_violation(story: Story) -> str:
-    """Empty for a verdict of an earlier release, whose findings have no kind."""
-    return ADVICE_BY_KIND[story.kind].format(board=story.board or "the board") if story.kind else ""
+    """Empty unless the finding, or its kind, says where to look."""
+    if story.finding.get("cause"):
+        return ""  # its sentence ends with the remedy
+    advice = ADVICE_BY_KIND.get(story.kind, "") if story.kind else ""
+    return story.finding.get("remedy") or advice.format(board=story.board or "the board")
 
 
 def list_next_commands(story: Story, folder: Path) -> dict[str, str]:

@@ -8,6 +8,7 @@ from typing import Any
 
 from ...checkers.analysis.first_violation import describe_affected_boards
 from ...config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED, POWERS_OFF
+from ...history.evidence_types import EvidenceType, evidence_type
 from ...history.manifest import Manifest
 from ...history.types import UNDONE_NS, FaultStage, History
 
@@ -73,7 +74,7 @@ def list_fault_spans(history: History) -> list[FaultSpan]:
 
 def list_cited_spans(proof: Sequence[Mapping[str, Any]]) -> list[FaultSpan]:
     """For a run that consists of trials, and so has no faults of its own: those whose start and end a proof has."""
-    entries = {(entry["fault"], entry["stage"]): entry for entry in proof if "fault" in entry and "stage" in entry}
+    entries = {(entry["fault"], entry["stage"]): entry for entry in proof if evidence_type(entry) is EvidenceType.FAULT}
     return [
         FaultSpan(fault_id, start["kind"], tuple(start["boards"]), "", start["at_s"], end["at_s"])
         for (fault_id, stage), start in entries.items()

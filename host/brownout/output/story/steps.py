@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any
 
+from ...history.evidence_types import EvidenceType, evidence_type
 from . import words
 from .faults import FaultSpan
 
@@ -39,6 +40,11 @@ class Step:
     is_ahead: bool = False  # it shows a board that had what the offender lacked when a deadline passed
 
     @property
+    def is_event(self) -> bool:
+        """Whether a board has reported it."""
+        return evidence_type(self.entry) is EvidenceType.EVENT
+
+    @property
     def first_s(self) -> float:
         """For sorting. Without a time, an offence comes last and any other step first."""
         if self.at_s is None:
@@ -60,12 +66,13 @@ def build_step(entry: Mapping[str, Any], board_names: Mapping[int, str]) -> Step
     at_s = entry["at_s"] if isinstance(entry.get("at_s"), int | float) else None
     boards = (str(entry["board"]),) if entry.get("board") else ()
     note = str(entry.get("note") or "")
-    if "step" in entry:
+    entry_type = evidence_type(entry)
+    if entry_type is EvidenceType.EVENT:
         text = "; ".join(filter(None, (words.describe_event(entry, board_names), note))).replace("; with ", ", with ")
         return Step(Role.EVENT, at_s, boards, text, words.label_event(entry), entry=entry)
-    if "request" in entry and "invoked_s" in entry:
+    if entry_type is EvidenceType.OPERATION:
         return _build_operation_step(entry)
-    if entry.keys() - {"setting"} == {"limit_s", "at_s"}:
+    if entry_type is EvidenceType.DEADLINE:
         return Step(Role.DEADLINE, at_s, (), f"{describe_limit(entry)} ran out", "deadline", entry=entry)
     text = "; ".join(filter(None, (words.describe_other(entry), note))) or "the check fails here"
     return Step(Role.EVENT, at_s, boards, text, text, entry=entry)

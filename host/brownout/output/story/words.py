@@ -14,11 +14,12 @@ from typing import Any
 from brownout_node.core import schema
 
 from ...checkers.analysis.run import STATUS_NAMES
+from ...history.evidence_types import MARK_KEYS
 from ...protocols.registry import OPERATIONS
 
 Entry = Mapping[str, Any]
 
-LOCATION_KEYS = ("board", "boot", "sequence", "step", "at_s", "note")
+LOCATION_KEYS = ("board", "boot", "sequence", "step", "at_s", "note", *MARK_KEYS)
 # Fields of events that hold the number of a board.
 BOARD_FIELDS = ("of_board", "writer", "proposer", "coordinator", "source", "origin", "miner", "leader", "successor")
 MEMBER_STATES = {schema.ALIVE: "alive", schema.SUSPECT: "suspect", schema.DEAD: "dead"}

@@ -133,7 +133,8 @@ def _draw_workload(campaign: Campaign, mix: RequestMix, timeout_ms: int, random:
     """Lists one operation for each client. A client's id depends on how many there are, so none can be added later."""
     original = campaign.workload
     if not mix.names:
-        return replace(original, is_brief=True)
+        # Listed operations may all come before the last fault. Only further ones show that the boards still work.
+        return replace(original, is_brief=True, until_served=bool(original.operations))
     boards = [f"b{number}" for number in range(1, campaign.boards + 1)]
     times_ms = sorted(random.sample(range(1, max(CLIENT_COUNT + 1, 3 * timeout_ms)), CLIENT_COUNT))
     operations = []

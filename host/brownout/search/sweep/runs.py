@@ -32,6 +32,7 @@ from ...config.campaign.portability import require_portable_protocols
 from ...config.rig.file import Rig
 from ...errors import HealError, RigError, UsageError
 from ...execution.session import EXAMINING
+from ...history.finding_kinds import Remedy
 from ...history.folder import MANIFEST, read_json_object
 from ...history.gc_tuning import raise_gc_threshold
 from ...history.study_folder import FAILED, RUNS, SLOWDOWN, ResultStore, RunRow
@@ -267,7 +268,7 @@ def _make_row(
     expects = run.cell.campaign.expects
     surprises = list_surprises(expects, verdict, checks)
     findings = surprises or list_surprises((), verdict, checks)
-    if not expects and [finding["detail"] for finding in findings] == [checkers.NOTHING_TESTED]:
+    if not expects and [finding.get("remedy") for finding in findings] == [Remedy.ADD_A_CHECK]:
         surprises = findings = []  # the study only measures; its summary says so once
     found = f"{findings[0]['name']}: {findings[0]['detail']}" if findings else ""
     own_values, own_details = read_own_metrics(checks)

@@ -13,6 +13,7 @@ from typing import Any
 from markupsafe import Markup
 
 from ...checkers.analysis.run import Run
+from ...history.evidence_types import with_types
 from ...history.folder import TRIALS_KEY, load_history
 from ...history.stored_plan import StoredPlan
 from ...history.verdict import CheckDocument, VerdictDocument
@@ -126,7 +127,12 @@ def _describe_early_stop(run: Run) -> str:
 def _strip_crash_traces(verdict: VerdictDocument) -> VerdictDocument:
     """Returns the verdict without the console output around crashes, which the page shows below each finding."""
     checks: list[CheckDocument] = [
-        {**check, "evidence": [{key: entry[key] for key in entry if key != "trace"} for entry in check["evidence"]]}
+        {
+            **check,
+            "evidence": with_types(
+                {key: value for key, value in entry.items() if key != "trace"} for entry in check["evidence"]
+            ),
+        }
         for check in verdict["checks"]
     ]
     return {**verdict, "checks": checks}

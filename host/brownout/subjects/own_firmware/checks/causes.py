@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 from ....checkers.analysis.run import Run
+from ....checkers.finding import Diagnosis
 from ....config.faults.outage_kinds import OUTAGE_KINDS, PING_REMEDY, OutageKind, name_outage
 from ....config.faults.planned import PlannedFault
 from ....history.consoles.tracebacks import LAB_FRAME, TRACEBACK_HEADER
@@ -15,10 +16,8 @@ from ....util.plurals import format_times
 from .uptime import event_time_ns, sorted_board_events
 from .work_timeline import WorkTimeline
 
-CAUSE, REMEDY = "; usual cause: ", "; to fix: "  # how a finding ends
 GUIDE = "docs/guides/own-firmware.md"
 MIN_FUTILE_ATTEMPTS = 3
-STARTS_ONCE = "it subscribes or starts its work only once, at startup"
 FRAME = re.compile(r'  File "([^"]+)", line (\d+), in (\S+)')
 LIBRARY_FILE = re.compile(
     r"(?:^|/)(?:lib/|u?asyncio/|u?requests|umqtt|mqtt_as|(?:ntptime|ssl|simple\d?|robust\d?)\.py)"
@@ -26,8 +25,8 @@ LIBRARY_FILE = re.compile(
 MAX_TRACEBACK_NS = 2_000_000_000  # all lines of a traceback arrive within this time
 
 
-def advise(cause: str, remedy: str) -> str:
-    return f"{CAUSE}{cause}{REMEDY}{remedy}"
+def advise(cause: str, remedy: str) -> Diagnosis:
+    return Diagnosis(cause=cause, remedy=remedy)
 
 
 def list_planned_faults(run: Run) -> list[PlannedFault]:
@@ -51,17 +50,17 @@ def join_fault_names(faults: Sequence[PlannedFault]) -> str:
     return " and ".join(dict.fromkeys(fault.kind.replace("_", " ") for fault in faults))
 
 
-def explain_outage(faults: Sequence[PlannedFault]) -> str:
+def explain_outage(faults: Sequence[PlannedFault]) -> Diagnosis | str:
     """Returns a clause to append to a finding; empty if these faults are no known kind of outage."""
     kind = OUTAGE_KINDS.get(name_outage(faults))
     return "" if kind is None else explain_kind(kind)
 
 
-def explain_kind(kind: OutageKind) -> str:
+def explain_kind(kind: OutageKind) -> Diagnosis:
     return (f": {kind.happened}" if kind.happened else "") + advise(kind.cause, kind.remedy)
 
 
-def describe_unnoticed_dead_connection(run: Run, board: str, from_ns: int, deadline_ns: int) -> str:
+def describe_unnoticed_dead_connection(run: Run, board: str, from_ns: int, deadline_ns: int) -> Diagnosis | str:
     """Returns the finding if the board held a dead connection from `from_ns` to the deadline; else an empty string."""
     ending_kinds = (MqttEventKind.ATTEMPT, MqttEventKind.RESUMED, MqttEventKind.RESET, "boot", "crash")
     events = sorted_board_events(run, board, MqttEventKind.CUT, *ending_kinds)
@@ -77,7 +76,7 @@ def describe_unnoticed_dead_connection(run: Run, board: str, from_ns: int, deadl
     return detail + _advise_on_dead_connection(run, board, cut.received_ns, deadline_ns)
 
 
-def _advise_on_dead_connection(run: Run, board: str, cut_ns: int, deadline_ns: int) -> str:
+def _advise_on_dead_connection(run: Run, board: str, cut_ns: int, deadline_ns: int) -> Diagnosis:
     """A program that pings already is told what is still missing."""
     sends = sorted_board_events(run, board, MqttEventKind.UNANSWERED, MqttEventKind.STILL_SENDING)
     send_times_ns = [event.received_ns for event in sends if cut_ns <= event.received_ns <= deadline_ns]
@@ -104,7 +103,7 @@ def _advise_on_dead_connection(run: Run, board: str, cut_ns: int, deadline_ns: i
     )
 
 
-def advise_on_futile_attempts(run: Run, board: str, from_ns: int, until_ns: int) -> str:
+def advise_on_futile_attempts(run: Run, board: str, from_ns: int, until_ns: int) -> Diagnosis | str:
     """For a board that tried the broker again after an outage, and so needs no advice to do that. Else empty."""
     events = sorted_board_events(run, board, MqttEventKind.ATTEMPT, MqttEventKind.LOGIN)
     kinds = [event.kind for event in events if from_ns <= event_time_ns(event) <= until_ns]

@@ -17,15 +17,13 @@ from ....checkers.analysis.interval_index import duration_excluding_ns
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.unplanned import SILENCE
 from ....checkers.evidence import EvidenceSource, Findings
+from ....checkers.finding import Diagnosis
 from ....config.campaign.under_test import LINE
 from ....config.faults.kinds import FLICKER_KINDS, kind_named
-from ....history.finding_kinds import FindingKind, Remedy
+from ....history.finding_kinds import FindingKind, Remedy, Rule
 from ....history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ....util.plurals import format_count
 from .causes import (
-    REMEDY,
-    STARTS_ONCE,
-    advise,
     advise_on_futile_attempts,
     describe_unnoticed_dead_connection,
     explain_outage,
@@ -198,16 +196,19 @@ class SilenceReporter:
             self._findings.open(f"{detail}; {excuse}", *evidence)
         else:
             self._findings.wrong(
-                detail, *evidence, kind=FindingKind.LATE if silence.ends_with_work else FindingKind.REFUSAL
+                detail,
+                *evidence,
+                kind=FindingKind.LATE if silence.ends_with_work else FindingKind.REFUSAL,
+                rule="works again" if silence.follows_outage else "keeps working",
             )
 
-    def _describe_silence(self, silence: WorkSilence) -> str:
+    def _describe_silence(self, silence: WorkSilence) -> Diagnosis | str:
         run, board = self._run, self._board
         if not silence.follows_outage:
             times_text = f"from {run.moment(silence.from_ns)} to {run.moment(silence.until_ns)}"
             wrap_text = explain_by_wrap(run, board, silence.from_ns, silence.until_ns)
             return f"{board} did not work {times_text}" + (
-                f": {wrap_text}" if wrap_text else f", and no fault explains that{self._suggest_needs(silence)}"
+                f": {wrap_text}" if wrap_text else ", and no fault explains that" + self._suggest_needs(silence)
             )
         if detail := describe_unnoticed_dead_connection(
             run, board, silence.from_ns, silence.from_ns + silence.allowed_ns
@@ -223,21 +224,28 @@ class SilenceReporter:
             reference = reference if kinds_text else f"the return of {needed}"
         detail = f"{board} did not work again within {round(silence.allowed_ns / 1e9, 1):g} s of {reference}"
         late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
-        late_text += f"{REMEDY}retry sooner, or raise `back_within_s` if that time is acceptable"
+        lateness = Diagnosis(late_text, remedy="retry sooner, or raise `back_within_s` if that time is acceptable")
         advice = advise_on_futile_attempts(run, board, silence.from_ns, silence.until_ns) or explain_outage(faults)
-        ending = late_text if silence.ends_with_work else advice
+        ending = lateness if silence.ends_with_work else advice
         if not silence.ends_with_work and FLICKER_KINDS.isdisjoint(fault_kinds) and self._has_logged_in_during(silence):
-            ending = ", although it connected to the broker" + advise(STARTS_ONCE, "do that after every connect")
-        return f"{detail} at {run.moment(silence.from_ns)}{ending}"
+            ending = Diagnosis(
+                ", although it connected to the broker",
+                "it subscribes or starts its work only once, at startup",
+                "do that after every connect",
+                Rule.IDLE_AFTER_LOGIN,
+            )
+        return f"{detail} at {run.moment(silence.from_ns)}" + ending
 
-    def _suggest_needs(self, silence: WorkSilence) -> str:
+    def _suggest_needs(self, silence: WorkSilence) -> Diagnosis | str:
         """For a silence that began just when a fault took other boards away."""
         due_ns = silence.from_ns + silence.allowed_ns
         for fault in self._run.stretches.excuses(None, silence.from_ns, due_ns, FAULTS):
             parted_boards = {one for link in fault.links if self._board in link for one in link} or fault.boards
             if fault.in_place[0] >= silence.from_ns - silence.allowed_ns and (others := parted_boards - {self._board}):
                 other = min(others)
-                return f'{REMEDY}if it cannot work without {other}, set `needs = {{ {self._board} = ["{other}"] }}`'
+                return Diagnosis(
+                    remedy=f'if it cannot work without {other}, set `needs = {{ {self._board} = ["{other}"] }}`'
+                )
         return ""
 
     def _has_logged_in_during(self, silence: WorkSilence) -> bool:

@@ -11,6 +11,8 @@ from dataclasses import asdict, dataclass, replace
 from typing import cast
 
 from ....checkers.analysis.run import Run
+from ....checkers.evidence import finding_to_json
+from ....checkers.finding import Finding
 from ....config.campaign.under_test import UnderTest
 from ....config.faults.outage_kinds import (
     MANY_RECONNECTS,
@@ -22,19 +24,20 @@ from ....config.faults.outage_kinds import (
     name_outage,
 )
 from ....history.consoles.notices import is_end_of_program
+from ....history.finding_kinds import Rule
 from ....history.types import DEAD_CONNECTION, Check, MqttEventKind, Verdict
-from ....history.verdict import OutageRow
-from .causes import CAUSE, REMEDY, STARTS_ONCE, describe_uncaught_exception, list_planned_faults
+from ....history.verdict import NOT_TRIED as NOT_TRIED
+from ....history.verdict import FindingDocument, OutageRow
+from .causes import describe_uncaught_exception, list_planned_faults
 from .expectations import CONNECT, BoardExpectations
 from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
 from .uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
 
-NOT_TRIED, NOT_APPLICABLE = "not tried", "not applicable"
+NOT_APPLICABLE = "not applicable"
 RESULTS = (NOT_APPLICABLE, "valid", NOT_TRIED, "unknown", "invalid")  # the worst last
 EVENT_SKEW_NS = 500_000_000  # events of the proxy are dated a little late
 ROUNDING_NS = 1_000_000  # the times of findings are rounded, so the last may lie after the end of the run
-# For findings that do not bring their own.
 # Catching these would only hide a mistake. A TypeError is left out, since libraries raise it for a closed connection.
 PROGRAMMING_ERRORS = (
     "NameError",
@@ -44,6 +47,7 @@ PROGRAMMING_ERRORS = (
     "SyntaxError",
     "IndentationError",
 )
+# For findings that do not bring their own.
 REMEDIES_BY_CHECK = {
     "comes back": "give every wait a timeout, and start a watchdog",
     "crashes": "fix the crash, whose console lines are in the report",
@@ -85,11 +89,11 @@ def summarise_outages(run: Run, checks: Sequence[Check]) -> list[OutageRow]:
 def build_outage_rows(results: Iterable[KindResult], under_test: UnderTest) -> list[OutageRow]:
     """The worst result of each kind, and a row for each kind that has none."""
     worst = {result.outage: result for result in sorted(results, key=lambda result: result.severity)}
-    for name, kind in OUTAGE_KINDS.items():
+    for name in OUTAGE_KINDS:
         if reason := under_test.not_applicable.get(name):
             worst.setdefault(name, KindResult(name, NOT_APPLICABLE, reason))
-        reason = "not in the campaign" + (f"; it needs {kind.needs}" if kind.needs else "")
-        worst.setdefault(name, KindResult(name, NOT_TRIED, "this run tries one kind" if under_test.only else reason))
+        reason = "this run tries one kind" if under_test.only else "not in the campaign"
+        worst.setdefault(name, KindResult(name, NOT_TRIED, reason))
     return [
         cast("OutageRow", asdict(worst[name])) for name in (*OUTAGE_KINDS, *sorted(worst.keys() - OUTAGE_KINDS.keys()))
     ]
@@ -111,17 +115,18 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
         result = max((board.measure(kind, from_ns, until_ns) for board in boards), key=lambda result: result.severity)
         since_ns = 0 if is_trial and not index else from_ns
         if violations := _find_findings(checks, Verdict.INVALID, since_ns, until_ns, with_undated=is_trial):
-            if "still listens" in violations and STARTS_ONCE in violations.get("comes back", ""):
+            rules = {finding.get("rule") for finding in violations.values()}
+            if "still listens" in violations and Rule.IDLE_AFTER_LOGIN in rules:
                 del violations["comes back"]  # it only guesses what the other has seen
             crash_text = _explain_crash(run, kind, since_ns, until_ns) if "crashes" in violations else ""
-            if LEAK_CAUSE in violations.get("reconnects", ""):  # a crash or a silence only follows from that
+            if Rule.LEAK in rules:  # a crash or a silence only follows from that
                 crash_text = _shorten_finding(("reconnects", violations["reconnects"]))
             detail = crash_text or ". Also: ".join(dict.fromkeys(map(_shorten_finding, violations.items())))
             if result.has_ended and "crashes" not in violations and not crash_text:
                 detail = "the program ended by itself; keep trying to connect instead of giving up"
             yield replace(result, result="invalid", detail=detail)
         elif doubts := _find_findings(checks, Verdict.UNKNOWN, since_ns, until_ns, with_undated=is_trial):
-            yield replace(result, result="unknown", detail=next(iter(doubts.values())))
+            yield replace(result, result="unknown", detail=next(iter(doubts.values()))["detail"])
         elif not is_proven or result.waited_s is not None:
             reason = "the run did not see a recovery" if is_proven else "its faults were not proven"
             yield replace(result, result="unknown", detail=reason)
@@ -131,24 +136,23 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
 
 def _find_findings(
     checks: Sequence[Check], verdict: Verdict, from_ns: int, until_ns: int, *, with_undated: bool
-) -> dict[str, str]:
+) -> dict[str, FindingDocument]:
     """Check -> its first finding in that time."""
-    details: dict[str, str] = {}
+    findings: dict[str, FindingDocument] = {}
     for check in (check for check in checks if check.verdict is verdict):
-        for finding in check.findings or [{"detail": check.detail, "evidence": check.evidence}]:
+        for finding in check.findings or [finding_to_json(Finding(check.detail, check.evidence))]:
             at_s = max((entry["at_s"] for entry in finding["evidence"] if entry.get("at_s")), default=None)
             if with_undated if at_s is None else from_ns <= at_s * 1e9 < until_ns:
-                details.setdefault(check.name, finding["detail"])
-    return details
+                findings.setdefault(check.name, finding)
+    return findings
 
 
-def _shorten_finding(check_and_detail: tuple[str, str]) -> str:
-    check, detail = check_and_detail
-    if CAUSE in detail:
-        detail = f"probably {detail.partition(CAUSE)[2]}"
-    if REMEDY not in detail and check in REMEDIES_BY_CHECK:
-        detail += REMEDY + REMEDIES_BY_CHECK[check]
-    return detail.replace(REMEDY, "; ")
+def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> str:
+    """Its cause, or else what happened, and its remedy."""
+    check, finding = check_and_finding
+    text = f"probably {finding['cause']}" if finding.get("cause") else finding.get("happened", finding["detail"])
+    remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check)
+    return f"{text}; {remedy}" if remedy else text
 
 
 def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> str:

@@ -13,6 +13,7 @@ from typing import Any
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
 from ....config.faults.kinds import kinds_where
+from ....history.finding_kinds import Rule
 from .causes import advise
 
 LEAK_CAUSE = "it keeps an old client, socket, task or buffer after each reconnect"
@@ -36,6 +37,7 @@ def report_leak(run: Run, board: str, findings: Findings) -> None:
         f" KB in {len(logins) - 1}"
         + advise(f"{LEAK_CAUSE}, and loses about {round(leak_bytes, -1):.0f} bytes each time", LEAK_REMEDY),
         {"board": board, **({"at_s": round(run.undone_ns(drops[0]) / 1e9, 6)} if drops else {})},
+        rule=Rule.LEAK,
     )
 
 

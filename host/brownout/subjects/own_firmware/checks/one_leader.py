@@ -163,4 +163,11 @@ class LeaderJudge:
         if doubt:
             self._findings.open(f"{sentence}; {doubt}", offence)
         else:
-            self._findings.wrong(sentence, offence, context=[*(fault.records if fault else ()), *steps], kind=kind)
+            self._findings.wrong(
+                sentence,
+                offence,
+                context=[*(fault.records if fault else ()), *steps],
+                kind=kind,
+                peers=boards[1:],
+                fault=fault.fault if fault else "",
+            )

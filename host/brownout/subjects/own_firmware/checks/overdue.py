@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from ....checkers.analysis.interval_index import duration_excluding_ns
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
+from ....checkers.finding import Diagnosis
 from ....history.finding_kinds import FindingKind
 from .expectations import BoardExpectations, Expectation
 
@@ -15,7 +16,7 @@ def report_if_overdue(
     run: Run,
     expectations: BoardExpectations,
     expectation: Expectation,
-    describe: Callable[[int], str],
+    describe: Callable[[int], Diagnosis | str],
     findings: Findings,
     console_gaps: Sequence[tuple[int, int]] = (),
 ) -> bool:

@@ -10,6 +10,7 @@ from functools import partial
 
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
+from ....checkers.finding import Diagnosis
 from ....history.types import Check
 from ....util.plurals import format_count, format_times
 from .causes import advise
@@ -44,14 +45,14 @@ def check(run: Run) -> Check:
     return findings.check("; ".join([wills_text] * bool(met_count) + [configuration_text] * bool(republished_causes)))
 
 
-def _describe_lost_configuration(run: Run, expectation: Expectation, from_ns: int) -> str:
+def _describe_lost_configuration(run: Run, expectation: Expectation, from_ns: int) -> Diagnosis:
     return (
         f"{expectation.cause.board} did not publish its retained {expectation.topic} again for"
         f" {expectation.timeout_ns / 1e9:g} s after the broker had lost it, from {run.moment(from_ns)}"
     ) + advise("it publishes its configuration once at startup", "publish it after every connect")
 
 
-def _describe_absence(run: Run, expectation: Expectation, from_ns: int) -> str:
+def _describe_absence(run: Run, expectation: Expectation, from_ns: int) -> Diagnosis:
     will = expectation.cause
     is_late_will = from_ns == expectation.since_ns
     cause = (

@@ -11,6 +11,7 @@ from functools import partial
 
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
+from ....checkers.finding import Diagnosis
 from ....config.campaign.under_test import TOPIC
 from ....config.faults.kinds import kind_named, kinds_where
 from ....history.types import Check, MqttEventKind
@@ -63,6 +64,7 @@ def check(run: Run) -> Check:
                 f"{board} tried the broker {attempt_count} times in the second from {run.moment(from_ns)};"
                 f" limit: {max_attempts}",
                 {"board": board, "at_s": round(from_ns / 1e9, 6), "attempts": attempt_count},
+                rule="too many attempts",
             )
         _report_missing_connections(run, board, findings)
         report_restless_connections(run, board, findings)
@@ -94,7 +96,7 @@ def _report_missing_connections(run: Run, board: str, findings: Findings) -> Non
             report_if_overdue(run, expectations, expectation, describe, findings)
 
 
-def _describe_missing_second_connection(run: Run, expectation: Expectation, from_ns: int) -> str:
+def _describe_missing_second_connection(run: Run, expectation: Expectation, from_ns: int) -> Diagnosis | str:
     return (
         f"{expectation.cause.board} had {expectation.cause.fields['connections']} connections to its broker, and not"
         f" all were back within {expectation.timeout_ns / 1e9:g} s of the first, from {run.moment(from_ns)}"
@@ -103,7 +105,7 @@ def _describe_missing_second_connection(run: Run, expectation: Expectation, from
 
 def _describe_missing_connection(
     run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int
-) -> str:
+) -> Diagnosis | str:
     board, timeout_ns = expectation.cause.board, expectation.timeout_ns
     advice = advise_on_futile_attempts(run, board, from_ns, from_ns + timeout_ns) or explain_outage(
         find_last_faults(run, expectations.timeline, from_ns)
@@ -128,7 +130,7 @@ def _report_lockstep(run: Run, attempts_by_board: Mapping[str, Sequence[int]], f
     ) + advise("the delay between attempts has no random part", "add one")
     if under_test_config(run).staggered:
         findings.wrong(detail, {"at_s": round(counts.first_ns / 1e9, 6)})
-    return detail
+    return str(detail)
 
 
 def _report_uncounted_attempts(run: Run, findings: Findings) -> str:

@@ -46,6 +46,7 @@ class CutDelayBucket:
 
 def check(run: Run) -> Check:
     findings = Findings("remembers", kind=FindingKind.LOST)
+    findings.can_rule_out_loss = True
     under_test = under_test_config(run)
     if under_test.only and len([*run.of("boot")]) <= len(run.boards):
         return findings.not_tested("no board restarted in this outage")
@@ -209,11 +210,12 @@ def _report_comparison(
             description = f"it had {expected_value!r} and says {comparison.report_event.fields['text']!r}"
         span = comparison.power_off_ns, comparison.report_event.received_ns
         has_flickered = run.stretches.is_excused(board, *span, FLICKER_KINDS)
-        cause_text = explain_kind(OUTAGE_KINDS[FLICKER]) if has_flickered else ""
+        diagnosis = explain_kind(OUTAGE_KINDS[FLICKER]) if has_flickered else ""
         findings.wrong(
-            f"{board} lost `{key}`{saved_text}, at {time_text}; {description}{cause_text}",
+            f"{board} lost `{key}`{saved_text}, at {time_text}; {description}" + diagnosis,
             comparison.expected_event,
             comparison.report_event,
+            rule=f"keeps {key}",
         )
 
 

@@ -9,6 +9,7 @@ from functools import partial
 
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
+from ....checkers.finding import Diagnosis
 from ....config.faults.kinds import kinds_where
 from ....history.types import Check
 from ....util.plurals import format_count
@@ -55,7 +56,7 @@ def _check_answers(run: Run, board: str, findings: Findings) -> int:
     return len(answered_outages)
 
 
-def _describe_deafness(run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int) -> str:
+def _describe_deafness(run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int) -> Diagnosis:
     board, channel = expectation.cause.board, expectation.channel
     assert channel is not None
     faults = find_last_faults(run, expectations.timeline, from_ns)

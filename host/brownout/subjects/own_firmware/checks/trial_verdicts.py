@@ -12,7 +12,7 @@ from ....config.campaign.under_test import UnderTest
 from ....history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_history
 from ....history.stored_plan import StoredPlan
 from ....history.types import NOT_TESTED, Check, History, Verdict, check_status
-from ....history.verdict import VerdictDocument
+from ....history.verdict import FirstViolation, VerdictDocument
 from ....util.plurals import format_count
 from .kind_results import NOT_TRIED, KindResult, build_outage_rows
 
@@ -26,7 +26,7 @@ class TrialVerdicts:
 
     def __init__(self, history: History, judge: Callable[[History], VerdictDocument]) -> None:
         self._checks_by_name: dict[str, list[tuple[str, Mapping[str, Any]]]] = {}
-        self.first: Document | None = None
+        self.first: FirstViolation | None = None
         results = []
         for trial in history.manifest[TRIALS_KEY]:
             kind, folder = trial["outage"], Path(history.manifest[RUN_FOLDER_KEY], trial["folder"])
@@ -64,11 +64,19 @@ def _combine_checks(name: str, checks: Sequence[tuple[str, Mapping[str, Any]]]) 
     if status in ("invalid", "unknown") or (other_count and any(check["detail"] != detail for _, check in worst)):
         others_text = f"; {status} in {format_count(other_count, 'more kind')} of outage" * bool(other_count)
         detail = detail if status == NOT_TESTED else f"{kind}: {detail}{others_text}"
-    findings = [{**finding, "outage": kind} for kind, check in worst for finding in check.get("findings", ())]
+    findings = [finding | {"outage": kind} for kind, check in worst for finding in check.get("findings", ())]
     metrics = _combine_metrics([check["metrics"] for _kind, check in checks])
     verdict = Verdict(first["verdict"])
     check = Check(name, verdict, detail, first["evidence"], metrics, first.get("first"), findings, first["tested"])
-    return replace(check, kind=first.get("kind", ""), remedy=first.get("remedy", ""))
+    return replace(
+        check,
+        kind=first.get("kind", ""),
+        remedy=first.get("remedy", ""),
+        earliest=first.get("earliest"),
+        kinds=sorted({name for _kind, one in worst for name in one.get("kinds", ())}),
+        finding_count=sum(one.get("finding_count", 0) for _kind, one in worst),
+        rules_out_loss=all(one.get("rules_out_loss") for _kind, one in checks),
+    )
 
 
 def _combine_metrics(all_metrics: Sequence[Mapping[str, Any]]) -> Document:
