@@ -162,10 +162,17 @@ def test_finding_of_an_outage_test_is_told_once(capsys) -> None:
 @pytest.mark.parametrize("columns", [60, 80, 120])
 def test_only_outages_begin_a_line_of_their_table(monkeypatch, capsys, columns):
     detail = "b2 still shows red after the partition healed; " * 3
-    rows = [{"outage": "Wi-Fi without internet at boot", "result": "not tried", "back_after_s": None, "detail": detail}]
+    rows = [{"outage": "Wi-Fi without internet at boot", "result": "invalid", "back_after_s": None, "detail": detail}]
     monkeypatch.setenv("COLUMNS", str(columns))
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     print_outage_table(rows)
     text = re.sub(r"\x1b\[[\d;]*m", "", capsys.readouterr().out)
     assert re.findall(r"^\S+", text, re.MULTILINE) == ["outage", "Wi-Fi"]
     assert detail.strip() in " ".join(text.split())
+
+
+def test_untried_outages_share_a_line(capsys):
+    rows = [{"outage": f"kind {n}", "result": "not tried", "detail": "not in the campaign"} for n in range(18)]
+    print_outage_table([*rows, {"outage": "split", "result": "valid", "back_after_s": 1.0, "detail": ""}])
+    _header, result, untried = capsys.readouterr().out.strip().splitlines()
+    assert result.startswith("split") and untried == "not tried: 18 kinds, listed in the report (not in the campaign)"

@@ -144,7 +144,9 @@ class DifferenceReporter:
         if doubt := self._find_doubt(difference, shown, at_ns) if is_late else too_short:
             self._findings.open(f"{sentence}; {doubt}", offence, remedy=SHOW_STATE if doubt == NOT_SHOWN else "")
         else:
-            self._findings.wrong(sentence, offence, context=self._tell_steps(difference, board, other, shown, at_ns))
+            fault = self._company.find_last_fault(difference.boards, difference.from_ns)
+            steps = self._tell_steps(difference, board, other, shown, at_ns)
+            self._findings.wrong(sentence, offence, context=steps, peers=[other], fault=fault.fault if fault else "")
 
     def _find_shown_values(self, difference: Difference, at_ns: int) -> dict[str, Report | None]:
         """What the two boards showed then, and all that were connected to one of them."""
