@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from brownout.cli.outage_table import print_outage_table
 from brownout.cli.progress import fit_line
 from brownout.output.report.convergence import explain_marks
 from brownout.output.story import read_story
+from brownout.subjects.own_firmware.checks.kind_results import KindResult
 from cli_runner import run_brownout
 from terminal_screen import closing_lines, run_on_terminal
 
@@ -162,7 +164,7 @@ def test_finding_of_an_outage_test_is_told_once(capsys) -> None:
 @pytest.mark.parametrize("columns", [60, 80, 120])
 def test_only_outages_begin_a_line_of_their_table(monkeypatch, capsys, columns):
     detail = "b2 still shows red after the partition healed; " * 3
-    rows = [{"outage": "Wi-Fi without internet at boot", "result": "invalid", "back_after_s": None, "detail": detail}]
+    rows = [asdict(KindResult("Wi-Fi without internet at boot", "invalid", detail))]
     monkeypatch.setenv("COLUMNS", str(columns))
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     print_outage_table(rows)
@@ -173,6 +175,6 @@ def test_only_outages_begin_a_line_of_their_table(monkeypatch, capsys, columns):
 
 def test_untried_outages_share_a_line(capsys):
     rows = [{"outage": f"kind {n}", "result": "not tried", "detail": "not in the campaign"} for n in range(18)]
-    print_outage_table([*rows, {"outage": "split", "result": "valid", "back_after_s": 1.0, "detail": ""}])
+    print_outage_table([*rows, asdict(KindResult("split", "valid", back_after_s=1.0))])
     _header, result, untried = capsys.readouterr().out.strip().splitlines()
     assert result.startswith("split") and untried == "not tried: 18 kinds, listed in the report (not in the campaign)"
