@@ -180,6 +180,10 @@ class Broker:
     def pid(self) -> int | None:
         return None if self._process is None else self._process.pid
 
+    @property
+    def is_alive(self) -> bool:
+        return self._process is not None
+
     async def stall(self) -> None:
         """Suspends the broker with SIGSTOP: connections stay open, but no messages move."""
         if self._process is None:

@@ -261,7 +261,7 @@ class Commands:
         state = await self._switch_brokers(action, args[:1])
         if action == "start":
             await asyncio.sleep(HOST_HEAD_START_S if self._lab.broker.start_count > start_count else 0)
-            if self._lab.broker.pid is not None:  # another command may have killed it meanwhile
+            if self._lab.broker.is_alive:  # another command may have killed it meanwhile
                 proxy.set_broker_mode(ACCEPTS)
         return state | await proxy.probe_broker_ports()
 
@@ -419,7 +419,7 @@ def _inject_flash_failures(values: Sequence[str], boards: Sequence[Chip]) -> Non
 async def _read_clock(chip: Chip) -> dict[str, int]:
     """Waits for the board to read its clock, as it does at every tick. Empty if it does not, or restarts first."""
     if isinstance(chip, ProgramBoard):  # its wall clock is kept here, whether or not the program looks at it
-        now_us = time.monotonic_ns() // 1000
+        now_us = int(asyncio.get_running_loop().time() * 1e6)
         reading = {
             "start": chip.starts,
             "monotonic_us": now_us,

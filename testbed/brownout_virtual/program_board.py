@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import re
 import struct
-import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -114,7 +113,7 @@ class ProgramBoard(Chip):
             file.seek(16)
             file.write(bytes([not has_uplink]))
         if is_there == bool(self._wifi_gone_ms):
-            now_ms = time.monotonic_ns() // 1_000_000  # the interpreter's ticks
+            now_ms = self._now_us() // 1000
             with self._wifi_file.open("r+b") as file:
                 file.write(struct.pack("<QQ", *((self._wifi_gone_ms, now_ms) if is_there else (now_ms, 0))))
             self._wifi_gone_ms = 0 if is_there else now_ms

@@ -7,6 +7,7 @@ import json
 import shutil
 import subprocess
 import sys
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -110,17 +111,18 @@ def require_right_verdict(folder, program, is_sound, *options):
 
 
 @pytest.mark.parametrize(
-    ("program", "link", "is_sound"),
+    ("program", "link", "is_sound", "rig"),
     [
-        pytest.param(*case, marks=pytest.mark.rest if case in SAMPLE else pytest.mark.long)
-        for program in CASES
-        for link in ("mqtt", "udp", "espnow")
-        for case in ((program, link, False), (program, link, True))
+        *(
+            pytest.param(*case, "sim", marks=() if case in SAMPLE else pytest.mark.rest)
+            for case in product(CASES, ("mqtt", "udp", "espnow"), (False, True))
+        ),
+        *(pytest.param(*case, "virtual", marks=pytest.mark.rest) for case in SAMPLE),
     ],
 )
-def test_bug_is_found_and_its_twin_passes(tmp_path, program, link, is_sound):
+def test_bug_is_found_and_its_twin_passes(tmp_path, program, link, is_sound, rig):
     write_virtual_campaign(tmp_path, program, link, is_sound)
-    require_right_verdict(tmp_path, program, is_sound, "--rig", "virtual")
+    require_right_verdict(tmp_path, program, is_sound, "--rig", rig)
 
 
 @pytest.mark.long

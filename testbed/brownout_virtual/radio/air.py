@@ -106,6 +106,8 @@ class Air:
         self.router_channel = DEFAULT_CHANNEL
         self.own_names: set[str] = set()  # of the networks that boards offer, or will
         self.on_change: Callable[[], None] = lambda: None
+        self.draw_latency_s: Callable[[str], float] = lambda _sender: 0.0  # in real time, the machine makes enough
+        self._last_due_s: dict[tuple[str, str], float] = {}  # by pair
         self._last_addresses: dict[str, list[str]] = {}  # by board; they stay known while it is off
         self._ever_used: set[str] = set()  # the boards' MACs and addresses
         self._isolated_by_action: dict[str, set[str]] = {}
@@ -278,6 +280,10 @@ class Air:
             return False
         if verdict is not None and verdict.delay_s:
             loop.call_later(verdict.delay_s, arrive)
+        elif latency_s := self.draw_latency_s(source):  # only a rule lets packets overtake
+            due_s = max(loop.time() + latency_s, self._last_due_s.get((source, target), 0.0))
+            self._last_due_s[source, target] = due_s
+            loop.call_at(due_s, arrive)
         else:
             arrive()
         return True

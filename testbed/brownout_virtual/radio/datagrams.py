@@ -20,10 +20,12 @@ import asyncio
 import socket
 import struct
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import cycle
+from pathlib import Path
 
 from brownout.subjects.own_firmware.projects.imitated_links import ESP_NOW, UDP
 
@@ -40,7 +42,7 @@ DNS_PORT, NTP_PORT, NTP_EPOCH_S = 53, 123, 2_208_988_800
 class Endpoint:
     """The lab's end of a board's socket."""
 
-    connection: socket.socket
+    pass_to_board: Callable[[bytes], object]
     radio: Radio | None = None
     kind: str = ""
     port: int = 0
@@ -48,7 +50,48 @@ class Endpoint:
 
     def send(self, line: str, data: bytes = b"") -> None:
         with suppress(OSError):  # its queue is full, or its board has gone
-            self.connection.send(line.encode() + b"\n" + data)
+            self.pass_to_board(line.encode() + b"\n" + data)
+
+
+class DatagramServer:
+    """Connects the boards of a lab that runs in real time to its switch."""
+
+    def __init__(self, switch: DatagramSwitch) -> None:
+        self._switch = switch
+        self._loop = asyncio.get_running_loop()
+        self._connections: set[socket.socket] = set()
+        Path(SOCKET_NAME).unlink(missing_ok=True)
+        self._server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._server.bind(SOCKET_NAME)
+        self._server.listen(socket.SOMAXCONN)
+        self._loop.add_reader(self._server, self._accept)
+
+    def close(self) -> None:
+        for connection in (self._server, *self._connections):
+            self._loop.remove_reader(connection)
+            connection.close()
+        Path(SOCKET_NAME).unlink(missing_ok=True)
+
+    def _accept(self) -> None:
+        connection = self._server.accept()[0]
+        connection.setblocking(False)
+        self._connections.add(connection)
+        self._loop.add_reader(connection, self._read, connection, self._switch.add_endpoint(connection.send))
+
+    def _read(self, connection: socket.socket, endpoint: Endpoint) -> None:
+        try:
+            message = connection.recv(MAX_MESSAGE_BYTES)
+        except ConnectionResetError:  # it was closed with unread messages; what it had sent is still to come
+            return
+        if message.startswith(b"udp "):
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UDP_QUEUE_BYTES)
+        if message:
+            self._switch.handle_message(endpoint, message)
+            return
+        self._switch.remove_endpoint(endpoint)
+        self._connections.remove(connection)
+        self._loop.remove_reader(connection)
+        connection.close()
 
 
 class DatagramSwitch:
@@ -57,32 +100,16 @@ class DatagramSwitch:
         self._loop = asyncio.get_running_loop()
         self._endpoints: list[Endpoint] = []
         self._ephemeral_ports = cycle(EPHEMERAL_PORTS)
-        self._server = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._server.bind(SOCKET_NAME)
-        self._server.listen(socket.SOMAXCONN)
-        self._loop.add_reader(self._server, self._accept)
+        self.read_date_s: Callable[[], float] = time.time
 
-    def close(self) -> None:
-        for connection in (self._server, *(endpoint.connection for endpoint in self._endpoints)):
-            self._loop.remove_reader(connection)
-            connection.close()
+    def add_endpoint(self, pass_to_board: Callable[[bytes], object]) -> Endpoint:
+        self._endpoints.append(Endpoint(pass_to_board))
+        return self._endpoints[-1]
 
-    def _accept(self) -> None:
-        endpoint = Endpoint(self._server.accept()[0])
-        endpoint.connection.setblocking(False)
-        self._endpoints.append(endpoint)
-        self._loop.add_reader(endpoint.connection, self._read, endpoint)
+    def remove_endpoint(self, endpoint: Endpoint) -> None:
+        self._endpoints.remove(endpoint)
 
-    def _read(self, endpoint: Endpoint) -> None:
-        try:
-            message = endpoint.connection.recv(MAX_MESSAGE_BYTES)
-        except ConnectionResetError:  # it was closed with unread messages; what it had sent is still to come
-            return
-        if not message:
-            self._endpoints.remove(endpoint)
-            self._loop.remove_reader(endpoint.connection)
-            endpoint.connection.close()
-            return
+    def handle_message(self, endpoint: Endpoint, message: bytes) -> None:
         line, _, data = message.partition(b"\n")
         request, *words = line.decode().split()
         if endpoint.radio is None:
@@ -100,7 +127,6 @@ class DatagramSwitch:
         endpoint.radio, endpoint.kind = self._air.radios[board], kind
         if kind == "udp":
             endpoint.port = port or next(self._ephemeral_ports)
-            endpoint.connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UDP_QUEUE_BYTES)
         endpoint.send("open")
 
     def _find_endpoint(self, radio: Radio, kind: str, port: int = 0) -> Endpoint | None:
@@ -130,7 +156,7 @@ class DatagramSwitch:
 
     def _send_to_stranger(self, source: Radio, sender: Endpoint, address: str, port: int) -> None:
         if port == NTP_PORT and source.network == ROUTER and source.has_uplink:
-            now = struct.pack("!II", (int(time.time()) + NTP_EPOCH_S) & 0xFFFFFFFF, 0)
+            now = struct.pack("!II", (int(self.read_date_s()) + NTP_EPOCH_S) & 0xFFFFFFFF, 0)
             sender.send(f"{address} {port}", b"\x24\x01" + bytes(14) + now + bytes(8) + now + now)
         elif port not in (NTP_PORT, DNS_PORT):
             self._air.note_unknown_peer(address)
@@ -162,4 +188,4 @@ class DatagramSwitch:
         return is_acknowledged
 
     def _deliver_frame(self, target: Radio, from_mac: str, key: str, data: bytes) -> None:
-        self._deliver(target, "espnow-in", 0, f"{from_mac} {key} {time.monotonic_ns() // 1_000_000}", data)
+        self._deliver(target, "espnow-in", 0, f"{from_mac} {key} {int(1000 * self._loop.time())}", data)

@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from brownout.on_gateway.links.rules import RuleBook
 
 from ..program_board import ProgramBoard
 from .air import DEFAULT_SUBNET, Air, Radio, subnet_of
-from .datagrams import SOCKET_NAME, DatagramSwitch
+from .datagrams import SOCKET_NAME, DatagramServer, DatagramSwitch
 from .streams import StreamSwitch
 
 CHANNEL = re.compile(r"\b\w*channel\s*=\s*(?:const\()?(1[0-3]|[1-9])\b", re.IGNORECASE)
@@ -46,19 +45,21 @@ class DirectLinks:
         self._identities = identities
         chosen = {board: identity["address"] for board, identity in identities.items() if identity.get("address")}
         self._addresses = assign_addresses(rules.boards, chosen)
-        Path(SOCKET_NAME).unlink(missing_ok=True)
-        self._datagrams = DatagramSwitch(self.air)
-        self._streams = StreamSwitch(self.air)
+        self.datagrams = DatagramSwitch(self.air)
+        self.streams = StreamSwitch(self.air)
+        self._datagram_server: DatagramServer | None = None
         self.stream_port = 0
         self._uses_mqtt = False
 
     async def start(self) -> None:
-        self.stream_port = await self._streams.start()
+        """Opens the switches to boards that run in real time."""
+        self._datagram_server = DatagramServer(self.datagrams)
+        self.stream_port = await self.streams.start()
 
     def close(self) -> None:
-        self._datagrams.close()
-        self._streams.close()
-        Path(SOCKET_NAME).unlink(missing_ok=True)
+        if self._datagram_server is not None:
+            self._datagram_server.close()
+        self.streams.close()
 
     def complete_settings(self, board: str, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Adds to a board's `settings` what it needs to reach the others. An ESP32's unique id is its MAC."""

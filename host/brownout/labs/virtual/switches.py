@@ -53,8 +53,12 @@ def open_lab_switches(description: dict[str, Any]) -> Switches:
     control = LabControlClient(gateway, str(description["labctl"]))
     if description["gateway"]["transport"] == "local" and description["mqtt"].get("serves_devices"):
         control.socket_path = Path(description["control"])
+    return build_lab_switches(control)
+
+
+def build_lab_switches(control: LabControlClient) -> Switches:
     return Switches(
-        gateway=gateway,
+        gateway=control.gateway,
         power=VirtualPowerSwitch(control),
         link=VirtualLinkSwitch(control),
         broker=VirtualBrokerSwitch(control),

@@ -12,7 +12,6 @@ Other rules are left to stream.py, since TCP carries these messages. Must not do
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -20,6 +19,7 @@ from typing import NamedTuple
 
 from brownout.on_gateway.links.rules import RuleBook
 from brownout.on_gateway.links.session import MAX_HELD_MESSAGES
+from brownout.on_gateway.links.stream import loop_time_s
 from brownout.on_gateway.mqtt_packets import PUBACK, PUBLISH, PUBREC, PacketError, build_acknowledgement, build_packet
 
 from .packets import FieldReader, parse_publish
@@ -52,7 +52,7 @@ class Publications:
 
     def add(self, board: str, topic: bytes, payload: bytes, *, is_retained: bool) -> None:
         payload = payload[:COMPARED_BYTES]
-        publication = Publication(board, time.monotonic(), is_retained)
+        publication = Publication(board, loop_time_s(), is_retained)
         repeats = self._by_content.pop((topic, payload), None) or deque(maxlen=MAX_REPEATS)
         repeats.append(publication)
         self._by_content[topic, payload] = repeats
@@ -75,7 +75,7 @@ class Publications:
         unclaimed = [publication for publication in repeats or () if client not in publication.receivers]
         # Equal messages arrive in the order in which they were sent. One from before the client subscribed arrives only
         # if it was in transit, or if the broker has stored it.
-        earliest_s = 0.0 if qos else time.monotonic() - MAX_TRANSIT_S
+        earliest_s = 0.0 if qos else loop_time_s() - MAX_TRANSIT_S
         candidates = [publication for publication in unclaimed if publication.at_s >= subscribed_s]
         candidates += [publication for publication in unclaimed[-1:] if publication.at_s >= earliest_s]
         if not candidates:
@@ -110,12 +110,12 @@ class DeliveryFilter:
         self._level = level
         self._answer_broker = answer_broker
         self._buffer = bytearray()
-        self._subscribed_s = time.monotonic()
+        self._subscribed_s = loop_time_s()
         self._withheld: deque[WithheldMessage] = deque(maxlen=MAX_HELD_MESSAGES)
         self._unreleased_ids: set[int] = set()  # of messages at QoS 2 that were acknowledged here
 
     def note_subscription(self) -> None:
-        self._subscribed_s = time.monotonic()
+        self._subscribed_s = loop_time_s()
 
     def feed(self, data: bytes) -> bytes:
         """Takes bytes from the broker, and returns the whole packets that the client gets."""

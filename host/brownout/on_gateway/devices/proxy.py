@@ -23,7 +23,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -33,6 +32,7 @@ from typing import Any, cast
 from brownout.on_gateway.links.proxy import LOOPBACK, LinkProxy
 from brownout.on_gateway.links.rules import HOST, MUTING_ACTIONS
 from brownout.on_gateway.links.session import RelaySession
+from brownout.on_gateway.links.stream import loop_time_s
 
 from .deliveries import Publications
 from .events import MqttEventKind
@@ -55,6 +55,8 @@ class DeviceProxy(LinkProxy):
     imitates_lwip: the boards use this machine's TCP in place of lwIP.
     """
 
+    port_class = SwitchablePort
+
     def __init__(
         self,
         *arguments: Any,
@@ -71,6 +73,7 @@ class DeviceProxy(LinkProxy):
         self._user_suffix = user_suffix
         self._on_wifi = on_wifi
         self.imitates_lwip = imitates_lwip
+        self.on_event: Callable[[], None] = lambda: None  # called when there is something for `pop_events`
         self.publications = Publications()
         self._sessions[NO_BOARD] = []
         self._ports: list[tuple[SwitchablePort, str]] = []  # each with its board, or NO_BOARD if it is shared
@@ -90,7 +93,7 @@ class DeviceProxy(LinkProxy):
             is_shared = number and (len(boards) > 1 or board in self._board_by_client_key.values())
             owner, host = NO_BOARD if is_shared else board, self._listen_addresses[board]
             hosts = [host, LOOPBACK] if number and host not in (LOOPBACK, "0.0.0.0") else [host]  # for local tools
-            port = SwitchablePort(hosts, number, partial(self._accept, owner), partial(self._count_unaccepted, owner))
+            port = self.port_class(hosts, number, partial(self._accept, owner), partial(self._count_unaccepted, owner))
             self._ports.append((port, owner))
             for name in boards:
                 self.ports[name] = self.route_ports[name][""] = port.number
@@ -133,7 +136,7 @@ class DeviceProxy(LinkProxy):
         """On a shared port, only an address that a single board has used tells whose attempt this is."""
         boards = [board for board, last_address in self._address_by_board.items() if last_address == address]
         if board := owner or (boards[0] if len(boards) == 1 and address != LOOPBACK else NO_BOARD):
-            self._events.append((time.monotonic(), {"board": board, "kind": MqttEventKind.ATTEMPT, "fields": {}}))
+            self._events.append((loop_time_s(), {"board": board, "kind": MqttEventKind.ATTEMPT, "fields": {}}))
 
     def identify_board(self, session: DeviceSession) -> None:
         """Called once a session's login is known, whose client identifier may name its board."""
@@ -162,9 +165,8 @@ class DeviceProxy(LinkProxy):
 
     def record_event(self, session: DeviceSession, kind: MqttEventKind, **fields: Any) -> None:
         client = {"address": session.address, "id": _client_id_of(session)}
-        self._events.append(
-            (time.monotonic(), {"board": session.board, "kind": kind, "fields": fields, "client": client})
-        )
+        self._events.append((loop_time_s(), {"board": session.board, "kind": kind, "fields": fields, "client": client}))
+        self.on_event()
 
     def record_feature(self, session: DeviceSession, feature: str) -> None:
         """Called when a client uses a part of MQTT 5 that iotcore gets wrong."""
@@ -176,12 +178,12 @@ class DeviceProxy(LinkProxy):
 
     def count_connections(self, board: str, min_age_s: float = 0.0) -> int:
         """How many clients this board has at the broker. A login that takes over from another adds none."""
-        until_s, sessions = time.monotonic() - min_age_s, self._list_established_sessions(board)
+        until_s, sessions = loop_time_s() - min_age_s, self._list_established_sessions(board)
         return len({_client_id_of(session) for session in sessions if session.established_s <= until_s})
 
     def pop_events(self) -> list[dict[str, Any]]:
         """Returns what the clients have done since the last call, each event with its age."""
-        now_s, events = time.monotonic(), list(self._events)
+        now_s, events = loop_time_s(), list(self._events)
         self._events.clear()
         return [{**event, "ago_ms": round(1000 * (now_s - at_s))} for at_s, event in events]
 

@@ -7,14 +7,13 @@ not decide when a fault applies: proxy.py does.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from brownout.on_gateway.links.rules import HOST
 from brownout.on_gateway.links.session import HIGH_WATER_BYTES, RelaySession, SessionOwner, SessionSide
-from brownout.on_gateway.links.stream import ImpairedStream
+from brownout.on_gateway.links.stream import ImpairedStream, loop_time_s
 from brownout.on_gateway.mqtt_packets import (
     CONNACK,
     CONNECT,
@@ -258,7 +257,7 @@ class DeviceSession(RelaySession):
             self.proxy.record_event(self, MqttEventKind.DELIVERY, topic=_decode(topic), retained=is_retained)
         elif first_byte >> 4 == CONNACK and len(body) > 1:
             self.is_established, self.is_login_under_way = body[1] == 0, False
-            self.established_s = time.monotonic()
+            self.established_s = loop_time_s()
             self.proxy.record_event(
                 self,
                 MqttEventKind.LOGIN,
@@ -311,7 +310,7 @@ class DeviceSession(RelaySession):
             self._record_unanswered_data(data)
 
     def _record_unanswered_data(self, data: bytes) -> None:
-        now_s = time.monotonic()
+        now_s = loop_time_s()
         if data.startswith(PING_PACKET) or data.endswith(PING_PACKET):
             self._record_first_ping()
         if self._unanswered_since_s is None:
@@ -330,7 +329,7 @@ class DeviceSession(RelaySession):
         self._has_path = True
         self._set_filter(resume_acknowledging)
         if self._unanswered_since_s is not None:
-            unanswered_s = time.monotonic() - self._unanswered_since_s
+            unanswered_s = loop_time_s() - self._unanswered_since_s
             self.can_resume &= unanswered_s < lwip.GIVES_UP_AFTER_S
             delay_s = lwip.time_to_retransmission_s(unanswered_s)
             self._retransmission = asyncio.get_running_loop().call_later(delay_s, self._end_silence)
@@ -355,7 +354,7 @@ class DeviceSession(RelaySession):
     def expire(self) -> None:
         """Ends a dead connection now, if the board has sent on it, so that lwIP would give it up in the end."""
         if self.is_dead and self._unanswered_since_s is not None:
-            early_s = self._unanswered_since_s + lwip.GIVES_UP_AFTER_S - time.monotonic()
+            early_s = self._unanswered_since_s + lwip.GIVES_UP_AFTER_S - loop_time_s()
             self.proxy.record_event(self, MqttEventKind.EXPIRED, early_s=round(early_s, 1))
             self.close()
 
@@ -377,7 +376,7 @@ class DeviceSession(RelaySession):
 
     def close(self) -> None:
         if self.is_established:
-            self.proxy.record_event(self, MqttEventKind.CLOSED, age_s=round(time.monotonic() - self.established_s, 3))
+            self.proxy.record_event(self, MqttEventKind.CLOSED, age_s=round(loop_time_s() - self.established_s, 3))
         self._cancel_timers()
         super().close()
 

@@ -21,6 +21,14 @@ MAX_SEGMENT_LOSSES = 5  # losses of one segment that end the connection, 6.2 s a
 WINDOW_BYTES = 256 * 1024  # bytes in flight before the sender has to wait
 
 
+def loop_time_s() -> float:
+    """The running event loop's clock, which is the monotonic one except in the simulator."""
+    try:
+        return asyncio.get_running_loop().time()
+    except RuntimeError:
+        return time.monotonic()
+
+
 class StreamEndpoint(Protocol):
     """One of the two ends of a session."""
 
@@ -56,7 +64,7 @@ class ImpairedStream:
         if not self._in_flight and not self._rules.covers_pair(*self._pair):
             self._receiver.write(data)
             return
-        now_s = time.monotonic()
+        now_s = loop_time_s()
         for offset in range(0, len(data), SEGMENT_BYTES):
             segment = data[offset : offset + SEGMENT_BYTES]
             delay_s, arrives = self._simulate_transmission(len(segment), now_s)
@@ -81,7 +89,7 @@ class ImpairedStream:
         """Delivers the segments that are due, or all of them if no rule covers this direction any more."""
         self.cancel_timer()
         is_unimpaired = not self._rules.covers_pair(*self._pair)
-        while self._in_flight and (is_unimpaired or self._in_flight[0][0] <= time.monotonic()):
+        while self._in_flight and (is_unimpaired or self._in_flight[0][0] <= loop_time_s()):
             _due_s, segment, arrives = self._in_flight.popleft()
             if not arrives and not is_unimpaired:
                 self._close_connection()

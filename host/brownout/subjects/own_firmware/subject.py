@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
@@ -29,11 +30,20 @@ CHECK_NAMES = (
     *("reset_reasons", "still_listens", "presence", "retained_commands"),
 )
 KEY_BY_OPTIONAL_CHECK = {"agreement": "state", "one_leader": "leads", "power_cuts": "search_s"}
+SIMULATED_ONLY_FOR_PROJECTS = ("broker_off", "broker_refuse", "broker_drop", "retained_command", "uptime")
+IMAGE_SUFFIXES = (".uf2", ".bin", ".elf", ".hex")
+
+
+def _explain_need_for_real_time(values: Mapping[str, Any]) -> str:
+    """values: those of [under_test]. Returns an empty text if the simulator can run it."""
+    program = str(values.get("program") or "")
+    if not program or program.lower().endswith(IMAGE_SUFFIXES):
+        return "its firmware cannot be simulated, since it is no MicroPython project in `program`"
+    return "its boards use TLS, which cannot be simulated" if values.get("certificate") else ""
 
 
 class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
     keys = UNDER_TEST_KEYS
-    why_not_simulated = "its boards ran third-party firmware, which cannot be simulated"
     has_device_proxy = True
     has_clients = False
     has_wall_clocks = True
@@ -45,6 +55,7 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
         self._values = vars(settings) if isinstance(settings, UnderTest) else settings
         self.needs_virtual_boards = bool(self._values.get("program"))
         self.firmware_name = Path(self._values.get("program") or "").name or PREINSTALLED_FIRMWARE
+        self.why_not_simulated = _explain_need_for_real_time(self._values)
 
     @cached_property
     def under_test(self) -> UnderTest:
@@ -81,14 +92,20 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
             return {**rig.support, **dict.fromkeys(absent_kinds, Support.ABSENT)}
         if rig.place.is_serial_only:
             return {kind: support if kind in WIRED_FAULTS else Support.ABSENT for kind, support in rig.support.items()}
+        if rig.place.imports_firmware:
+            return {**rig.support, **dict.fromkeys(SIMULATED_ONLY_FOR_PROJECTS, Support.INJECTED)}
         return rig.support
 
     def require_rig(self, campaign: Campaign, rig: Rig) -> None:
-        if rig.place.imports_firmware:
+        if not rig.place.imports_firmware:
+            return
+        if self.why_not_simulated:
             raise UsageError(
-                f"{rig.source}: simulated boards run only Brownout's own firmware; for campaign {campaign.name!r},"
-                " --rig virtual runs programs for MicroPython, and --rig chip any image for the RP2040"
+                f"campaign {campaign.name!r}: {self.why_not_simulated}; use --rig virtual, a rig file, or --rig chip"
+                " for an image for the RP2040"
             )
+        if sys.platform != "linux":
+            raise UsageError("simulated boards that run a MicroPython project need Linux, or WSL on Windows")
 
     def list_missing_software(self, rig: Rig) -> list[str]:
         if self.under_test.program and not rig.place.creates_boards:

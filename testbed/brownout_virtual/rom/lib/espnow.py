@@ -7,8 +7,7 @@ import binascii
 import io
 import select
 
-import micropython
-from stock import clock, host_time, radio, rest, sockets, surroundings, timers, use, wifi
+from stock import clock, host_time, radio, rest, schedule, sockets, surroundings, timers, use, wifi
 
 MAX_DATA_LEN, ADDR_LEN, KEY_LEN, MAX_TOTAL_PEER_NUM, MAX_ENCRYPT_PEER_NUM = 250, 6, 16, 20, 6
 RATE_1M, RATE_2M, RATE_5M, RATE_11M, RATE_24M, RATE_12M, RATE_6M, RATE_54M = 0, 1, 2, 3, 9, 10, 11, 12
@@ -109,7 +108,7 @@ class _Driver:
             self._is_receiving = False
         try:
             for _ in range(self.received - count if self.callback else 0):
-                micropython.schedule(self.callback, self.callback_argument)
+                schedule(self.callback, self.callback_argument)
         except RuntimeError:  # the queue is full, and the callback is missed, as on a board
             return
 

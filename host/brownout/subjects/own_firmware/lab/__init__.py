@@ -39,8 +39,6 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
         if plan.under_test.works[0] in NETWORK_KINDS:
             raise UsageError("emulated chips have no network: `works` in [under_test] must be a console line")
         return
-    if rig.place.creates_boards and not isinstance(rig.place, VirtualSpec):
-        raise UsageError("simulated boards cannot run the firmware of [under_test]; use --rig virtual")
     runs_project = runs_projects(rig)
     _require_possible_faults(plan, runs_project=runs_project)
     if plan.under_test.certificate and isinstance(rig.place, BenchSpec):
@@ -101,6 +99,10 @@ def create_testbed(plan: Plan, rig: Rig, directory: Path, progress: Progress) ->
         from .chips import BlackBoxChipTestbed
 
         return BlackBoxChipTestbed(rig, plan, progress)
+    if rig.place.imports_firmware:
+        from .simulated import SimulatedProjectTestbed
+
+        return SimulatedProjectTestbed(rig, plan, directory, progress)
     from .testbed import BlackBoxTestbed
 
     return BlackBoxTestbed(rig, plan, directory, progress)

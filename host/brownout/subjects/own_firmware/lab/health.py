@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,7 @@ from ....util.clock import Clock
 from ..projects.imitated_links import describe_unknown_peers
 from ..projects.missing import explain_missing_part
 from .observer import BoardObserver
-from .requests import PeriodicRequester
+from .requests import PeriodicRequester, fill_placeholders
 
 USAGE_EXIT_WINDOW_NS = 5_000_000_000  # a command that exits this soon, and never works, was given a wrong command line
 
@@ -37,6 +37,14 @@ def require_capable_broker(lacking_features: Collection[str]) -> None:
             f"the firmware uses {' and '.join(lacking_features)} of MQTT 5, which the broker iotcore gets wrong;"
             " install mosquitto (apt install mosquitto), and it is used instead if `brownout rig doctor` can start it"
         )
+
+
+def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+    """Entries for the manifest, from the states that a lab reports for its boards."""
+    return {
+        "stand_ins": sorted({name for state in states.values() for name in state.get("stand_ins", ())}),
+        "memory": {board: state["memory"] for board, state in states.items() if "memory" in state},
+    }
 
 
 class HealthCheckMixin:
@@ -162,6 +170,13 @@ class HealthCheckMixin:
             yield lambda: True
         finally:
             self.observer.message_listeners.remove(forward_if_selected)
+
+    def record_retained_command(self, board: str, topic: str, text: str) -> tuple[str, str]:
+        """Records a command that is about to be published. Returns its topic and its text for this board."""
+        topic, text = self.under_test.topic_for_board(board, topic), fill_placeholders(text, {"board": board})
+        self.observer.sessions.add_command_topic(board, topic)
+        self.observer.record_sent_request(board, text)
+        return topic, text
 
     def collect_link_events(self) -> None:
         """Records what the boards have done at the broker since the last call, if this testbed can see that."""

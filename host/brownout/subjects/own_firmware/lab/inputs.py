@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 from ....config.campaign.shared_state import BoardInput
 from ....config.faults.outage_kinds import TimedFault, fault_end_s, group_into_outages
 from ....errors import RigError
-from ....labs.virtual.switches import drive_pin
 from .requests import Publish, fill_placeholders
 
 POLL_INTERVAL_S = 0.02
@@ -74,14 +73,14 @@ class InputGiver:
             if self._testbed.now_ns() >= at_ns:
                 del self._releases_ns[board, pin]
                 with suppress(RigError):  # the run notices a lab that has gone
-                    drive_pin(self._testbed.lab.description, board, pin, None)
+                    self._testbed.drive_pin(board, pin, None)
         return not (self._testbed.requester.stop_signal.wait(POLL_INTERVAL_S) or self._is_cancelled)
 
     def _give(self, entry: BoardInput, board: str, number: int, given_count: int) -> None:
         testbed = self._testbed
         if entry.pin is not None:
             testbed.observer.record_input(board, f"level {entry.level:g} at pin {entry.pin}")
-            drive_pin(testbed.lab.description, board, entry.pin, entry.level)
+            testbed.drive_pin(board, entry.pin, entry.level)
             if entry.for_s:
                 self._releases_ns[board, entry.pin] = testbed.now_ns() + int(entry.for_s * 1e9)
             return

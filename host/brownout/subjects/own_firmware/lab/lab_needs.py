@@ -23,8 +23,8 @@ PROXY_KINDS = frozenset(
 
 
 def runs_projects(rig: Rig) -> bool:
-    """Whether its boards are virtual MicroPython boards, whose radios and clocks belong to the lab."""
-    return isinstance(rig.place, VirtualSpec) and rig.place.command is None
+    """Whether its boards are virtual or simulated MicroPython boards, whose radios and clocks belong to the lab."""
+    return rig.place.imports_firmware or (isinstance(rig.place, VirtualSpec) and rig.place.command is None)
 
 
 def needs_device_proxy(plan: Plan, bed: str, kinds_by_tc: Collection[str]) -> bool:
@@ -44,7 +44,7 @@ def list_quiet_boards(under_test: UnderTest, boards: Sequence[str]) -> list[str]
     return [board for board in boards if under_test.health_checks(board)["works"] == RUNNING_SIGN]
 
 
-def _describe_project(under_test: UnderTest, boards: Sequence[str]) -> dict[str, Any]:
+def describe_project(under_test: UnderTest, boards: Sequence[str]) -> dict[str, Any]:
     """What virtual boards run, as fields of LabOptions."""
     project = {name: getattr(under_test, name) for name in ("program", "library", "board", "files")}
     if under_test.programs or under_test.board_files:
@@ -82,7 +82,7 @@ def build_lab_setup(
         broker_users,
         certificate=under_test.certificate,
         key=under_test.key,
-        project=_describe_project(under_test, [*identities]),
+        project=describe_project(under_test, [*identities]),
         is_short_lived=bool(under_test.only),
     )
     return LabSetup(directory, boards, seed, {}, None, progress, foreign)

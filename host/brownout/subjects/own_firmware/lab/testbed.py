@@ -36,9 +36,9 @@ from ....history.types import BoardEvent
 from ....labs.bench.lab import BenchLab
 from ....labs.bench.power import BenchPower
 from ....labs.lab import Lab
-from ....labs.virtual.switches import fetch_link_events
+from ....labs.virtual.switches import drive_pin, fetch_link_events
 from ....labs.watched_rig import WatchedRig
-from .health import HealthCheckMixin
+from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import PARTITION_KINDS, build_lab_setup, needs_device_proxy, runs_projects
 from .observer import BoardObserver
 from .requests import Publish, fill_placeholders
@@ -255,12 +255,10 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
 
     def last_facts(self) -> dict[str, Any]:
         state = self._query_lab_state()
-        boards = state.get("boards", {})
         return super().last_facts() | {
             **state.get("radio", {}),
             "sign_errors": dict(self.observer.probe_errors),
-            "stand_ins": sorted({name for board in boards.values() for name in board.get("stand_ins", ())}),
-            "memory": {name: board["memory"] for name, board in boards.items() if "memory" in board},
+            **describe_project_boards(state.get("boards", {})),
         }
 
     def facts(self) -> dict[str, Any]:
@@ -298,12 +296,8 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
 
     def publish_retained_command(self, board: str, topic: str, text: str) -> bool:
         """See execution/faults/devices.py."""
-        topic, payload = (
-            self.under_test.topic_for_board(board, topic),
-            fill_placeholders(text, {"board": board}).encode(),
-        )
-        self.observer.sessions.add_command_topic(board, topic)
-        self.observer.record_sent_request(board, payload.decode())
+        topic, text = self.record_retained_command(board, topic, text)
+        payload = text.encode()
         returned = self.clock.signal()
         connection = MqttConnection(
             "command",
@@ -315,6 +309,9 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             connection.start()
             return connection.publish(topic, payload, retain=True) and returned.wait(PROOF_TIMEOUT_S)
         return False
+
+    def drive_pin(self, board: str, pin: int, level: float | None) -> None:
+        drive_pin(self.lab.description, board, pin, level)
 
     def send_console_line(self, board: str, text: str) -> None:
         """Sends a line to a board over its cable."""

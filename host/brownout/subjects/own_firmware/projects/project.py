@@ -7,6 +7,7 @@ micropython-lib that it imports. Must not change the project's files, or run the
 from __future__ import annotations
 
 import ast
+import os
 import re
 import warnings
 from collections.abc import Iterator, Mapping, MutableMapping
@@ -15,6 +16,7 @@ from pathlib import Path, PurePosixPath
 
 from ....config.campaign.under_test import ESP32, PICO_W, is_index_url
 from ....errors import RigError, UsageError
+from ....history.folder import MANIFEST, PLAN
 from . import library
 from .settings import SETTINGS_MODULE, make_up_settings
 
@@ -157,12 +159,13 @@ def _keep_what_fits(project: Project, sizes: Mapping[str, int]) -> None:
 
 
 def _list_files(folder: Path) -> list[Path]:
-    return [
-        file
-        for file in sorted(folder.rglob("*"))
-        if not any(part.startswith(".") or part == "__pycache__" for part in file.relative_to(folder).parent.parts)
-        and file.is_file()
-    ]
+    """Leaves out hidden folders and Brownout's own runs, so that one run does not change the flash of the next."""
+    files: list[Path] = []
+    for parent, folders, names in os.walk(folder):
+        is_run = {PLAN, MANIFEST} <= set(names) and parent != str(folder)
+        folders[:] = [name for name in folders if not (is_run or name.startswith(".") or name == "__pycache__")]
+        files += () if is_run else (Path(parent, name) for name in names)
+    return sorted(filter(Path.is_file, files))
 
 
 def _copy_example(project: Project, example: str, name: str) -> None:

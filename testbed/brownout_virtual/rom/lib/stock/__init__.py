@@ -10,6 +10,7 @@ import json
 import sys
 
 import brownout_rom
+import micropython
 import uos as host_os
 import utime as host_time
 
@@ -17,6 +18,9 @@ settings = json.loads(host_os.getenv("BOARD"))
 IS_PICO = settings["platform"] == "rp2"
 MACHINE = "Raspberry Pi Pico W with RP2040" if IS_PICO else "Generic ESP32 module with ESP32"
 host_files = host_os.VfsPosix()
+stepped = sys.modules.get("stepped")  # loaded only in the simulator
+schedule = stepped.turns.schedule if stepped else micropython.schedule
+_REST_MS = 5
 _BUSY_CALLS = 20  # in one millisecond
 _used = set()
 _busy = [0, 0]  # a millisecond, and the calls of `rest` in it
@@ -43,11 +47,14 @@ def keep(name, value):
 
 def rest():
     """For what programs call in a loop without a pause, which would otherwise take a whole processor."""
+    if stepped:
+        stepped.turns.compute(1000 * _REST_MS // _BUSY_CALLS)
+        return
     now_ms = host_time.ticks_ms()
     _busy[1] = _busy[1] + 1 if now_ms == _busy[0] else 0
     _busy[0] = now_ms
     if _busy[1] >= _BUSY_CALLS:
-        host_time.sleep_ms(5)
+        host_time.sleep_ms(_REST_MS)
 
 
 class Inert:

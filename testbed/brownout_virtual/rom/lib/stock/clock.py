@@ -9,7 +9,7 @@ import sys
 
 from utime import sleep_us, ticks_add, ticks_cpu, ticks_diff  # noqa: F401
 
-from . import IS_PICO, host_files, host_time, keep, rest, settings, timers
+from . import IS_PICO, host_files, host_time, keep, rest, settings, stepped, timers
 
 EPOCH_S = 0 if IS_PICO else 946684800  # the board's second 0, as Unix time
 _FIRST_DATE_S = 1609459200 if IS_PICO else EPOCH_S
@@ -68,7 +68,7 @@ def ticks_us():
 def sleep_ms(duration_ms):
     """The interpreter's own wakes up all the time to look for callbacks, which adds up with many boards."""
     end_ms = host_time.ticks_add(host_time.ticks_ms(), duration_ms)
-    while duration_ms > _NAP_MS and not timers.are_running():
+    while duration_ms > _NAP_MS and not (stepped or timers.are_running()):
         host_time.sleep(_NAP_S)
         duration_ms = host_time.ticks_diff(end_ms, host_time.ticks_ms())
     host_time.sleep_ms(max(duration_ms, 0))

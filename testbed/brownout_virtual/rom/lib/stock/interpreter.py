@@ -2,6 +2,8 @@
 
 import micropython
 
+from . import schedule  # noqa: F401
+
 
 def alloc_emergency_exception_buf(size):
     """Does nothing: timers here may allocate."""

@@ -17,7 +17,7 @@ import select
 
 import usocket as host_socket
 
-from . import IS_PICO, host_files, host_time, radio, report_free_memory, rest, settings, surroundings, use
+from . import IS_PICO, host_files, host_time, radio, report_free_memory, rest, settings, stepped, surroundings, use
 from .wifi import access_point, has_uplink, station
 
 AF_INET, AF_INET6, SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 2, 10, 1, 2, 3
@@ -348,6 +348,8 @@ class socket(io.IOBase):
         return -1 if self._raw is None else self._closer.fileno()
 
     def close(self):
+        if stepped and self._raw is not None:
+            stepped.sockets.forget(self._closer.fileno())
         self._raw = None
         self._closer.close()
 

@@ -3,8 +3,9 @@
 import sys
 from collections import namedtuple
 
-from . import MACHINE, host_os, settings
+from . import MACHINE, host_os, settings, stepped
 
+urandom = (stepped or host_os).urandom
 _RELEASE = "%d.%d.%d" % sys.implementation.version[:3]
 _Name = namedtuple("uname_result", "sysname nodename release version machine")
 

@@ -1,13 +1,15 @@
-"""Timers and the watchdog. One thread stands for their hardware; callbacks run in the main thread, as on a board."""
+"""Timers and the watchdog. One thread stands for their hardware; callbacks run in the main thread, as on a board.
+
+The simulator needs no thread, since it checks the timers whenever time passes.
+"""
 
 import _thread
 import gc
 import select
 
 import brownout_rom
-import micropython
 
-from . import host_time, use
+from . import host_time, schedule, stepped, use
 
 _TICK_MS = 5
 _timers = ()  # those that are running; replaced whole, since the thread reads it
@@ -30,7 +32,9 @@ def watch(stream, callback):
 
 def _start_thread():
     global _has_thread
-    if not _has_thread:
+    if stepped:
+        stepped.turns.check_timers = _check_timers
+    elif not _has_thread:
         _has_thread = True
         _thread.start_new_thread(_tick_forever, ())
 
@@ -38,19 +42,29 @@ def _start_thread():
 def _tick_forever():
     while True:
         host_time.sleep_ms(_TICK_MS)
-        now_ms = host_time.ticks_ms()
-        if _watchdog[0] and now_ms - _watchdog[1] > _watchdog[0]:
-            brownout_rom.reset("watchdog")
-        interrupt = _interrupt
-        for timer in _timers + (interrupt,) if interrupt else _timers:
-            if timer._is_scheduled:
+        _check_timers()
+
+
+def _check_timers():
+    """Schedules the callbacks that are due. Returns when the next timer or the watchdog will be; None if never."""
+    now_ms = host_time.ticks_ms()
+    next_ms = _watchdog[1] + _watchdog[0] + 1 if _watchdog[0] else None
+    if next_ms and now_ms >= next_ms:
+        brownout_rom.reset("watchdog")
+    interrupt = _interrupt
+    for timer in _timers + (interrupt,) if interrupt else _timers:
+        if timer._is_scheduled:
+            if not stepped:
                 gc.collect()  # the only way to signal the main thread, which may be waiting in the kernel
-            elif timer._is_due(now_ms):
-                timer._is_scheduled = True
-                try:
-                    micropython.schedule(type(timer)._fire, timer)
-                except RuntimeError:  # the queue is full
-                    timer._is_scheduled = False
+        elif timer._is_due(now_ms):
+            timer._is_scheduled = True
+            try:
+                schedule(type(timer)._fire, timer)
+            except RuntimeError:  # the queue is full
+                timer._is_scheduled = False
+        elif timer is not interrupt:
+            next_ms = min(timer._due_ms, next_ms or timer._due_ms)
+    return next_ms
 
 
 class _Interrupt:

@@ -1,0 +1,193 @@
+"""The testbed for a user's MicroPython project in the simulator: the virtual lab's switches, in simulated time."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Self, TextIO, cast
+
+from brownout_virtual.simulated.lab import SimulatedLab
+
+from ....config.campaign.planner import Plan
+from ....config.rig.file import Rig
+from ....contracts import Progress, Support
+from ....execution.faults.testbed import FaultGroups
+from ....history.types import BoardEvent
+from ....labs.healing import RigHealer
+from ....labs.simulated import SimSpec
+from ....labs.simulated.engine import SimEngine
+from ....labs.simulated.testbed import VirtualTimeTestbed
+from ....labs.virtual.switches import LabControlClient, build_lab_switches
+from .health import HealthCheckMixin, describe_project_boards
+from .lab_needs import describe_project
+from .observer import BoardObserver
+from .requests import Publish
+from .switches import ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
+
+BOOT_POLL_INTERVAL_S = 1.0
+SWITCH_POLL_INTERVAL_S = 0.02
+
+
+class _DirectControl(LabControlClient):
+    """Gives commands to a lab in this process, which has no gateway."""
+
+    def __init__(self, lab: SimulatedLab) -> None:
+        super().__init__(cast("Any", None), "labctl")
+        self._lab = lab
+
+    def request(self, *args: str) -> Any:
+        return self._lab.request(*args)
+
+
+class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
+    """directory: the run's folder, for the consoles' logs; None in a search."""
+
+    sites = None
+    connect: Any = None  # there are no clients
+
+    def __init__(self, rig: Rig, plan: Plan, directory: Path | None, progress: Progress) -> None:
+        assert isinstance(rig.place, SimSpec)
+        assert plan.under_test is not None
+        super().__init__(plan, rig, SimEngine())
+        self._directory, self.progress, self.under_test = directory, progress, plan.under_test
+        observer = self.observer = self.telemetry = BoardObserver(self.names, plan.under_test, self.now_ns)
+        observer.stale_output_ns = 0  # output from before a reset has already arrived
+        observer.subscribe(self.cluster_state.on_events)
+        self._trace = hashlib.sha256()
+        observer.subscribe(self._add_to_trace)
+        self.lab = SimulatedLab(self.engine, self.clock, replace(rig.place, **plan.sim), self.names, plan.seed)
+        self.world, self.boards = self, self.lab.chips
+        self._stack = ExitStack()
+        switches = build_lab_switches(_DirectControl(self.lab))
+        assert switches.supply is not None
+        self.power = ObservedPower(switches.power, observer)
+        self.link = ObservedLink(
+            switches.link,
+            observer,
+            self.names,
+            by_address=False,
+            collect_events=self.collect_link_events,
+            has_direct_links=True,
+        )
+        self.broker = ObservedBroker(switches.broker, observer, self.names)
+        self.supply = ObservedSupply(switches.supply, self.power, self.names)
+        self.cable, self.conditions = switches.cable, switches.conditions
+        self._switches = replace(switches, power=self.power, link=self.link, broker=self.broker, supply=self.supply)
+
+    @property
+    def groups(self) -> FaultGroups:
+        conditions = self.conditions
+        return FaultGroups(
+            brokers=cast("Any", self),  # without the methods for sites
+            hardware=self,
+            devices=self,
+            supply=self.supply,
+            pauses=conditions,
+            uptimes=conditions,
+            conditions=conditions,
+        )
+
+    def support(self, kind: str) -> Support:
+        return Support.INJECTED
+
+    def __enter__(self) -> Self:
+        logs = {name: self._open_console_log(name) for name in self.names}
+        self._stack.callback(self.lab.close)
+        overrides = {name: self.under_test.board_overrides(name) for name in self.names}
+        self.lab.start(
+            describe_project(self.under_test, self.names),
+            {name: {"mac": chosen.mac, "address": chosen.address} for name, chosen in overrides.items()},
+            self.observer.on_mqtt_message,
+            lambda warning: self.progress(warning, 1, 1),
+        )
+        self.lab.proxy.on_event = partial(self.engine.call_at, 0, self.collect_link_events)
+        for name, board in self.boards.items():
+            board.cable.on_line = partial(self._on_console_line, name, logs[name])
+        self.power.on(self.names)
+        self._poll_boards()
+        self.require_working_board()
+        return self
+
+    def _release_resources(self) -> None:
+        self._stack.close()
+
+    def _open_console_log(self, board: str) -> TextIO | None:
+        if self._directory is None:
+            return None
+        path = self._directory / "serial" / f"{board}.log"
+        path.parent.mkdir(exist_ok=True)
+        return self._stack.enter_context(path.open("w", encoding="utf-8"))
+
+    def _on_console_line(self, board: str, log: TextIO | None, line: str) -> None:
+        if log is not None:
+            log.write(f"{self.now_ns() / 1e9:.6f} {line}\n")
+        self.observer.on_console_line(board, line)
+
+    def _poll_boards(self) -> None:
+        self.observer.begin_silent_boots()
+        self.collect_link_events()  # also without new ones, since the time to notice a dead connection runs out
+        self.engine.call_at(self.now_ns() + int(BOOT_POLL_INTERVAL_S * 1e9), self._poll_boards)
+
+    def _add_to_trace(self, events: list[BoardEvent]) -> None:
+        for event in events:
+            self._trace.update(f"{event.received_ns} {event.board} {event.kind} {event.fields}\n".encode())
+
+    def collect_link_events(self) -> None:
+        self.observer.on_link_events(self.lab.proxy.pop_events())
+
+    # What faults and inputs need.
+
+    def _wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+        deadline_ns = self.now_ns() + timeout_s * 1e9
+        while not condition() and self.now_ns() < deadline_ns:
+            self.clock.sleep(SWITCH_POLL_INTERVAL_S)
+        return condition()
+
+    def wait_for_power(self, board: str, *, on: bool, within_s: float) -> bool:
+        self._wait_until(lambda: self.boards[board].on == on, within_s)
+        return self.power.state([board])[board].on == on  # which records the change
+
+    def wait_for_broker(self, *, answers: bool, within_s: float) -> bool:
+        return self._wait_until(lambda: self.lab.broker.is_answering == answers, within_s)
+
+    def heal(self) -> list[str]:
+        return RigHealer(self._switches, [self.names], lambda _boards: None, is_remote=False).run(None, "")
+
+    def open_publisher(self) -> Publish:
+        return self.lab.publish
+
+    def publish_retained_command(self, board: str, topic: str, text: str) -> bool:
+        topic, text = self.record_retained_command(board, topic, text)
+        if self.lab.broker.is_answering:
+            self.lab.publish(topic, text, retain=True, qos=1)
+        return self.lab.broker.is_answering
+
+    def send_console_line(self, board: str, text: str) -> None:
+        self.boards[board].write_console(text.encode() + b"\n")
+
+    def drive_pin(self, board: str, pin: int, level: float | None) -> None:
+        self.boards[board].drive_pin(pin, level)
+
+    # For the manifest.
+
+    def list_unknown_peers(self) -> list[str]:
+        return sorted(self.lab.direct_links.air.unknown_peers)
+
+    def facts(self) -> dict[str, Any]:
+        broker = {"kind": self.lab.broker.kind, "version": self.lab.broker.version}
+        return {"broker": broker, "cut_writes": "torn cells", "counts_connections": True, "counts_syns": True}
+
+    def describe_surroundings(self) -> dict[str, Any]:
+        return {}
+
+    def last_facts(self) -> dict[str, Any]:
+        return {
+            **self.lab.direct_links.describe(),
+            **describe_project_boards({name: board.state() for name, board in self.boards.items()}),
+            "sign_errors": dict(self.observer.probe_errors),
+            "trace_hash": self._trace.hexdigest(),
+        }

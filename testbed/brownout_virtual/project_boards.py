@@ -1,0 +1,85 @@
+"""Makes the boards of a lab that run a user's MicroPython projects: their flash, their settings and their radios."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, TypeVar
+
+from brownout.errors import RigError, UsageError
+from brownout.subjects.own_firmware.projects.project import load_project
+
+from . import flash_image
+from .broker import HOST
+from .chip import ChipModel
+from .process import LabError
+from .program_board import ProgramBoard, describe_board
+from .radio.links import DirectLinks
+
+Board = TypeVar("Board", bound=ProgramBoard)
+
+
+def fill_template(text: str, values: Mapping[str, Any]) -> str:
+    """Replaces each {name} that has a value, and leaves the others."""
+    return re.sub(r"\{(\w+)\}", lambda match: str(values.get(match[1], match[0])), text)
+
+
+def list_template_values(board: str, number: int, port: int) -> dict[str, Any]:
+    return {"board": board, "number": number, "host": HOST, "port": port}
+
+
+@lru_cache(maxsize=8)  # boards often have the same files, and a search makes the same boards for each seed
+def _build_image(geometry: flash_image.Geometry, files: tuple[tuple[str, bytes], ...]) -> bytes:
+    with TemporaryDirectory() as folder:
+        path = Path(folder) / "flash.bin"
+        flash_image.create(path, geometry, dict(files))
+        return path.read_bytes()
+
+
+@dataclass(frozen=True)
+class ProjectBoards:
+    """The fields are those of the daemon's Settings."""
+
+    program: Path | str
+    library: str = ""
+    board: str = ""
+    files: Mapping[str, str] = field(default_factory=dict)
+    roles: Mapping[str, Any] = field(default_factory=dict)
+    watched: Mapping[str, Any] = field(default_factory=dict)
+    certificate: str = ""
+
+    def create(
+        self,
+        create_board: Callable[[str, ChipModel, Path, Path, dict[str, Any]], Board],
+        model: ChipModel,
+        flash_folder: Path,
+        serial_folder: Path,
+        ports: Mapping[str, int],
+        links: DirectLinks,
+        warn: Callable[[str], None],
+    ) -> Iterator[Board]:
+        """Yields the boards, switched off. ports: board -> its port at the proxy."""
+        paths = {name: self.roles.get(name, {}).get("program") or self.program for name in ports}
+        try:
+            projects = {path: load_project(Path(path), self.library) for path in dict.fromkeys(paths.values())}
+        except (RigError, UsageError) as error:
+            raise LabError(str(error)) from None
+        for note in sorted({project.left_out_note for project in projects.values()} - {""}):
+            warn(f"warning: {note}")
+        for number, (name, port) in enumerate(ports.items(), 1):
+            project, values = projects[paths[name]], list_template_values(name, number, port)
+            templates = {**self.files, **self.roles.get(name, {}).get("files", {})}
+            texts = {path: fill_template(text, values) for path, text in templates.items()}
+            files = {**project.files, **{path: text.encode() for path, text in texts.items()}}
+            image = flash_folder / f"{name}.bin"
+            image.write_bytes(_build_image(model.geometry, tuple(files.items())))
+            kind = self.board or project.guess_board()
+            settings = describe_board(project, kind, number, port, has_tls=bool(self.certificate))
+            settings = links.complete_settings(name, settings | {"watched": self.watched})
+            board = create_board(name, model, image, serial_folder / name, settings)
+            links.add_board(board, "\n".join([project.source, *texts.values()]))
+            yield board

@@ -1,0 +1,174 @@
+"""The time of a simulated board, and its turns with the lab. simulated/board.py describes the messages.
+
+Time passes when the program waits, and by a fixed amount at each branch of its code, so that even `while True: pass`
+lets timers and other boards run. Branches can be counted because the interpreter runs one scheduled callback at each.
+"""
+
+import os
+import select
+import sys
+from array import array
+
+import micropython
+from micropython import const
+
+FOREVER = const(1 << 60)
+_BRANCH_US = const(10)  # about what an ESP32 needs from one branch to the next
+_TURN_US = const(5000)  # the longest time that a board computes before the others get their turn
+_CALLBACK_US = const(50)
+_MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
+_WAIT, _HALT, READ, PEEK, READ_LINE = range(5)
+
+_to_lab, _from_lab, requests, now_us, SEED = (int(number) for number in os.getenv("STEPPED").split())
+_to_lab, _from_lab, requests, _console = open(_to_lab, "wb"), open(_from_lab, "rb"), open(requests, "wb"), open(1, "wb")
+_message, _answer = array("q", (0, 0, 0, 0)), array("q", (0, 0, 0, 0, 0))
+_fetched = memoryview(bytearray(4096))  # allocated once, so that a MemoryError leaves nothing in the pipe
+_schedule = micropython.schedule
+_turn_us = now_us  # when this turn began
+_turn_end_us = now_us + _TURN_US
+_horizon_us = 0  # before this time, nothing happens outside the board
+readable = writable = failed = 0  # with a bit for each file descriptor
+descriptors = select.poll()  # those of the sockets; it reports the ones that have been closed
+_callbacks = []
+_is_held, _is_counting, _is_in_callback = True, False, False
+check_timers = None  # schedules the callbacks that are due, and returns the millisecond of the next, or None
+
+
+def _count_branch(_argument):
+    global now_us, _is_counting
+    if _is_held:
+        _is_counting = False
+        return
+    now_us += _BRANCH_US
+    _schedule(_count_branch, None)
+    if now_us >= _turn_end_us:
+        pause()
+
+
+def hold():
+    """Stops the clock while the simulator's own code runs. Returns the argument for `release`."""
+    global _is_held
+    was_held, _is_held = _is_held, True
+    return was_held
+
+
+def release(was_held):
+    global _is_held, _is_counting
+    _is_held = was_held
+    if not (was_held or _is_counting):
+        _is_counting = True
+        _schedule(_count_branch, None)
+
+
+def spend(duration_us):
+    """Adds to the time that this turn has taken."""
+    global now_us
+    if not _is_held:
+        now_us += duration_us
+
+
+def compute(duration_us):
+    """Like `spend`, but also ends a turn that is over. No branch is counted in a callback that has interrupted one."""
+    global now_us
+    if not _is_held:
+        now_us += duration_us
+        if now_us >= _turn_end_us:
+            pause()
+
+
+def schedule(function, argument):
+    """Stands for micropython.schedule. The callback runs at the next branch or wait."""
+    global _turn_end_us
+    if len(_callbacks) >= _MAX_CALLBACKS:
+        raise RuntimeError("schedule queue full")
+    _callbacks.append((function, argument))
+    _turn_end_us = 0
+
+
+def pause():
+    """Ends this turn, and goes on as soon as the lab has caught up."""
+    wait(now_us)
+
+
+def wait(until_us, is_ready=None):
+    """Lets time pass, and runs callbacks meanwhile. Returns what `is_ready` gives as soon as that is true, or None."""
+    was_held, has_waited = hold(), False
+    try:
+        while True:
+            due_ms = check_timers and check_timers()
+            if _callbacks and not (_is_in_callback or was_held):
+                _run_callbacks()
+                due_ms = check_timers and check_timers()
+            if is_ready and (result := is_ready()):
+                return result
+            if has_waited and now_us >= until_us:
+                return None
+            if _callbacks and not (_is_in_callback or was_held):
+                due_ms = 0
+            _end_turn(max(now_us, until_us if due_ms is None else min(until_us, 1000 * due_ms)))
+            has_waited = True
+    finally:
+        release(was_held)
+
+
+def _run_callbacks():
+    global _is_in_callback, _turn_end_us
+    _is_in_callback, _turn_end_us = True, _turn_us + _TURN_US
+    for _ in range(len(_callbacks)):
+        function, argument = _callbacks.pop(0)
+        release(False)
+        spend(_CALLBACK_US)
+        try:
+            function(argument)
+        except BaseException as error:  # as on a board, the program goes on
+            sys.print_exception(error)
+        hold()
+    _is_in_callback = False
+
+
+def report_closed_sockets():
+    """The garbage collector closes sockets too, so this asks the kernel."""
+    for descriptor, _events in descriptors.ipoll(0):
+        descriptors.unregister(descriptor)
+        requests.write("close %d\n" % descriptor)
+
+
+def _end_turn(until_us):
+    global now_us, _turn_us, _turn_end_us, _horizon_us, readable, writable, failed
+    report_closed_sockets()
+    # The lab empties both files after each turn. If there is nothing in them, it need not know of a short wait.
+    if until_us < _horizon_us and not requests.tell() and not _console.tell():
+        now_us = until_us
+    else:
+        _ask_lab(_WAIT, now_us, until_us)
+        now_us, _horizon_us, readable, writable, failed = _answer
+    _turn_us, _turn_end_us = now_us, now_us + _TURN_US
+
+
+def _ask_lab(kind, first, second):
+    _message[0], _message[1] = kind, _turn_us
+    _message[2], _message[3] = first, second
+    _to_lab.write(_message)
+    _from_lab.readinto(_answer)
+
+
+def fetch(kind, descriptor, size):
+    """Returns up to `size` bytes that have arrived at a readable descriptor. It takes no time."""
+    global readable
+    was_held = hold()
+    try:
+        _ask_lab(kind, descriptor, min(size, len(_fetched)))
+        _from_lab.readinto(_fetched, _answer[0])
+        if not _answer[1]:
+            readable &= ~(1 << descriptor)
+        return bytes(_fetched[: _answer[0]])
+    finally:
+        release(was_held)
+
+
+def request_and_halt(request):
+    """Stands for the boot ROM's function. It allocates nothing, since a cut may come inside the garbage collector."""
+    hold()
+    requests.write(request)
+    while True:
+        _ask_lab(_HALT, 0, 0)

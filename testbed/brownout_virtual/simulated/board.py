@@ -1,0 +1,248 @@
+"""A virtual board whose interpreter takes turns with the simulator. rom/stepped/turns.py is the other side.
+
+All that a board does in a turn happens at the time at which the turn began. Messages and answers are integers:
+
+    from the board                                answer
+    WAIT, turn's time, busy until, wait until     time, horizon, and bit masks of readable, writable, failed descriptors
+    HALT, turn's time                             none; its last request says why
+    READ or PEEK or READ_LINE, -, descriptor, size    length, whether there is more; then the data
+
+The horizon is the time of the simulator's next event. A board that has nothing to tell sleeps up to it without asking.
+Besides the boot ROM's requests, a board writes `connect DESCRIPTOR PORT`, `send DESCRIPTOR HEX`, `close DESCRIPTOR`
+and `unsupported WHAT`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from ..chip import RESTART_AFTER_S, ChipModel
+from ..flash_image import ROM
+from ..process import LabError, spawn
+from ..program_board import PROGRAM_BOOT, ProgramBoard
+from ..radio.datagrams import DatagramSwitch
+from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
+from .interpreter import EndlessTurnError, InterpreterFiles, fixed_addresses
+from .loop import ORIGIN_US, SimulatedLoop
+
+WAIT, HALT = 0, 1
+FOREVER_US = 1 << 60
+CONSOLE, RADIO_PORT = 0, 0
+STEPPED_HEAP_BYTES = 40 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
+
+
+@dataclass(frozen=True)
+class Simulation:
+    """What a board needs of its lab. draw_latency_s(board): of one hop. refuse_run(what): ends the run."""
+
+    seed: int
+    boot_s: float
+    datagrams: DatagramSwitch
+    draw_latency_s: Callable[[str], float]
+    refuse_run: Callable[[str], None]
+
+
+class SimulatedBoard(ProgramBoard):
+    boot_code = PROGRAM_BOOT.replace(
+        '__import__("stock").run(globals())', '__import__("stepped").run(__import__("stock").run, globals())'
+    )
+    cable: Any
+    _loop: SimulatedLoop
+
+    def __init__(
+        self, simulation: Simulation, name: str, model: ChipModel, image: Path, port: Path, settings: dict[str, Any]
+    ) -> None:
+        super().__init__(name, model, image, port, settings)
+        self._simulation, self._engine = simulation, self._loop.engine
+        self._random = Random(f"{simulation.seed}:boots:{name}")
+        # The lab's path must not reach the board's heap, where its length would move the garbage collections.
+        self._settings |= {key: Path(path).name for key, path in self._settings.items() if key.endswith("_file")}
+        self._files: InterpreterFiles | None = None
+        self._sockets: dict[int, StreamSocket | DatagramSocket] = {}
+        self._masks = 0, 0, 0  # as the board knows them
+        self._turn = 0  # grows with each turn and each stop, which voids the calls that were scheduled before
+        self._busy_until_us: int | None = None  # set while it waits, and no change has woken it yet
+        self._after_pause: Callable[[], None] | None = None
+
+    # What the host sees and does.
+
+    @property
+    def plugged(self) -> bool:
+        return bool(self.cable.plugged)
+
+    @property
+    def last_output_ns(self) -> int:
+        return int(self.cable.last_output_ns)
+
+    @property
+    def pid(self) -> None:
+        """It is left out of the evidence, which must be the same in every run."""
+
+    def write_console(self, data: bytes) -> None:
+        console = self._sockets.get(CONSOLE)
+        if self.plugged and isinstance(console, StreamSocket):
+            console.data_received(data)
+
+    def set_paused(self, is_paused: bool) -> None:
+        self.is_paused = is_paused and bool(self._sockets)
+        if self._after_pause is not None and not is_paused:
+            self._loop.call_soon(self._after_pause)
+            self._after_pause = None
+
+    def is_suspended(self) -> bool:
+        return self.is_paused
+
+    # Starts and stops.
+
+    def _create_cable(self, port: Path) -> Any:
+        return SimulatedCable(self._loop, port)
+
+    def _heap_bytes(self) -> tuple[int, int]:
+        heap_bytes = super()._heap_bytes()[0] + STEPPED_HEAP_BYTES
+        return heap_bytes, heap_bytes
+
+    def _boot_code_with_clock(self) -> str:
+        return '__import__("stepped")\n' + super()._boot_code_with_clock()
+
+    def _spawn_interpreter(self, cause: str) -> None:
+        """Boots take different times, so boards that get power together start in any order."""
+        self._sockets[CONSOLE] = StreamSocket(self._wake)
+        self._loop.call_soon(self.cable.carry, self._banner(cause))
+        boot_s = self._simulation.boot_s * self._random.uniform(1, 2)
+        self._loop.call_later(boot_s, self._boot, self._turn, cause)
+
+    def _boot(self, turn: int, cause: str) -> None:
+        if turn != self._turn:
+            return
+        if self.is_paused:
+            self._after_pause = partial(self._boot, turn, cause)
+            return
+        files = self._files = InterpreterFiles()
+        flash_fd, control_fd = (os.open(path, os.O_RDWR | os.O_CLOEXEC) for path in (self.image, self.control.path))
+        child_fds = (flash_fd, control_fd, *files.child_fds)
+        numbers = (*files.child_fds, files.requests_fd, self._now_us(), self._random.getrandbits(30))
+        variables = {"STEPPED": " ".join(f"{number:016}" for number in numbers), "MICROPYPATH": f".frozen:{ROM}"}
+        argv = [word for word in self._interpreter_argv(flash_fd, control_fd, files.requests_fd, cause) if word != "-i"]
+        argv[-2] = ",".join(number.zfill(8) for number in argv[-2].split(","))  # of one length, like the paths
+        try:
+            with fixed_addresses():
+                self._process = spawn(
+                    argv,
+                    stdout=files.console_fd,
+                    stderr=files.console_fd,
+                    env=self._environment() | variables | {"PYTHONHASHSEED": "0"},
+                    folder=self.image.parent,
+                    pass_fds=(*child_fds, files.requests_fd),
+                )
+        except OSError as error:
+            raise LabError(f"{self.name} does not start: {self.model.micropython}: {error.strerror}") from error
+        finally:
+            for fd in child_fds:
+                os.close(fd)
+        self._masks = 0, 0, 0
+        self._serve_turn(files)
+
+    def _reap_process(self, *, powered: bool) -> None:
+        super()._reap_process(powered=powered)
+        self._turn, self._busy_until_us, self._after_pause = self._turn + 1, None, None
+        if self._files is not None:
+            self._files.close()
+            self._files = None
+        while self._sockets:
+            self._sockets.popitem()[1].close()
+
+    # Turns.
+
+    def _now_us(self) -> int:
+        return ORIGIN_US + self._engine.now_ns // 1000
+
+    def _read_masks(self) -> tuple[int, int, int]:
+        readable = writable = failed = 0
+        for descriptor, socket in self._sockets.items():
+            readable |= socket.is_readable << descriptor
+            writable |= socket.is_writable << descriptor
+            failed |= socket.has_failed << descriptor
+        return readable, writable, failed
+
+    def _wake(self) -> None:
+        if self._busy_until_us is not None and self._read_masks() != self._masks:
+            self._engine.call_at(1000 * (self._busy_until_us - ORIGIN_US), self._begin_turn, self._turn)
+            self._busy_until_us = None
+
+    def _begin_turn(self, turn: int) -> None:
+        if turn != self._turn or self._files is None:
+            return
+        if self.is_paused:
+            self._after_pause = partial(self._begin_turn, turn)
+            return
+        self._turn, self._busy_until_us, self._masks = turn + 1, None, self._read_masks()
+        horizon_us = ORIGIN_US + self._engine.heap[0][0] // 1000 if self._engine.heap else 0
+        self._files.answer(self._now_us(), horizon_us, *self._masks)
+        self._serve_turn(self._files)
+
+    def _serve_turn(self, files: InterpreterFiles) -> None:
+        assert self._process is not None
+        try:
+            while (message := files.receive(self._process.pid)) is not None and message[0] >= READ:
+                kind, _turn_us, descriptor, size = message
+                socket = self._sockets[descriptor]
+                data = socket.read(kind, size) if socket.is_readable else b""
+                files.answer(len(data), socket.is_readable, 0, 0, 0, data=data)
+                self._masks = self._read_masks()
+        except EndlessTurnError as error:
+            self._simulation.refuse_run(f"the program of {self.name} {error}")
+            return
+        if message is None:
+            self._restart_after_crash(files)
+        else:
+            # The board may have slept up to the horizon, before which nothing else was due.
+            self._engine.now_ns = max(self._engine.now_ns, 1000 * (message[1] - ORIGIN_US))
+            self._end_turn(files, message[0], *message[2:])
+
+    def _end_turn(self, files: InterpreterFiles, kind: int, busy_until_us: int, until_us: int) -> None:
+        if output := files.take_contents(files.console_fd):
+            self.cable.carry(output)
+        requests = files.take_contents(files.requests_fd)
+        for line in requests.splitlines():
+            request, _, argument = line.decode(errors="replace").partition(" ")
+            self._handle_rom_request(request, argument)
+        if kind == WAIT:
+            self._busy_until_us = busy_until_us
+            if until_us < FOREVER_US:
+                self._engine.call_at(1000 * (until_us - ORIGIN_US), self._begin_turn, self._turn)
+            if requests:
+                self._wake()
+
+    def _restart_after_crash(self, files: InterpreterFiles) -> None:
+        self.cable.carry(files.take_contents(files.console_fd))
+        self._reap_process(powered=True)
+        self._restart_timer = self._loop.call_later(RESTART_AFTER_S, self._start_process, "reset")
+
+    def _handle_rom_request(self, request: str, argument: str) -> None:
+        number, _, rest = argument.partition(" ")
+        if request == "send":
+            self._sockets[int(number)].write(bytes.fromhex(rest))
+        elif request == "connect":
+            self._sockets[int(number)] = self._connect(int(rest))
+        elif request == "close":
+            if (socket := self._sockets.pop(int(number), None)) is not None:
+                socket.close()
+                readable, writable, failed = (mask & ~(1 << int(number)) for mask in self._masks)
+                self._masks = readable, writable, failed
+        elif request == "unsupported":
+            self._simulation.refuse_run(f"the program of {self.name} {argument}")
+        else:
+            super()._handle_rom_request(request, argument)
+
+    def _connect(self, port: int) -> StreamSocket | DatagramSocket:
+        if port == RADIO_PORT:
+            return DatagramSocket(self._simulation.datagrams, self._wake)
+        socket = StreamSocket(self._wake)
+        socket.transport = self._loop.dial(port, socket, partial(self._simulation.draw_latency_s, self.name))
+        return socket
