@@ -23,7 +23,6 @@ from random import Random
 from typing import Any
 
 from ..chip import RESTART_AFTER_S, ChipModel
-from ..flash_image import ROM
 from ..process import LabError, spawn
 from ..program_board import PROGRAM_BOOT, ProgramBoard
 from ..radio.datagrams import DatagramSwitch
@@ -31,6 +30,7 @@ from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
 from .interpreter import EndlessTurnError, InterpreterFiles, fixed_addresses
 from .loop import ORIGIN_US, SimulatedLoop
 
+ROM_LINK = ".rom"  # in the folder of the flash files; tracebacks show the simulator's frames under this name
 WAIT, HALT = 0, 1
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
@@ -127,7 +127,7 @@ class SimulatedBoard(ProgramBoard):
         flash_fd, control_fd = (os.open(path, os.O_RDWR | os.O_CLOEXEC) for path in (self.image, self.control.path))
         child_fds = (flash_fd, control_fd, *files.child_fds)
         numbers = (*files.child_fds, files.requests_fd, self._now_us(), self._random.getrandbits(30))
-        variables = {"STEPPED": " ".join(f"{number:016}" for number in numbers), "MICROPYPATH": f".frozen:{ROM}"}
+        variables = {"STEPPED": " ".join(f"{number:016}" for number in numbers), "MICROPYPATH": f".frozen:{ROM_LINK}"}
         argv = [word for word in self._interpreter_argv(flash_fd, control_fd, files.requests_fd, cause) if word != "-i"]
         argv[-2] = ",".join(number.zfill(8) for number in argv[-2].split(","))  # of one length, like the paths
         try:

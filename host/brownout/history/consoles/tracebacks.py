@@ -17,7 +17,7 @@ FRAME_LOCATION = re.compile(r'  File "(?:.*/)?([^"]+)", line (\d+)')
 # Modules that were stripped to save heap (NAME.mpy) have meaningless function names; see
 # hardware/flashing/short_names.py. Their line numbers still match the sources.
 STRIPPED_FRAME = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy", line \d+), in \S+')
-LAB_FRAME = re.compile(r'  File "(?:/rom/|rom\.mpy")')  # of a virtual board's boot ROM and stand-ins
+LAB_FRAME = re.compile(r'  File "(?:[/.]rom/|rom\.mpy")')  # of a virtual board's boot ROM and stand-ins
 
 
 def without_lab_frames(lines: list[str]) -> list[str]:
