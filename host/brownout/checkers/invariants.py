@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from ..errors import UsageError
+from ..history.evidence_types import CHANGE_KEY
 from ..history.manifest import ObservedRun
 from ..history.observation_reports import SETTLED_NS, LeftOutError, ReportedObservation
 from ..history.types import Check
@@ -53,7 +54,12 @@ def _judge_steps(run: Run, rules: ObservationRules, findings: Findings, observed
         raise UsageError(observed["error"])
     if violation := observed.get("violation"):
         steps = [
-            {"board": change["board"], "at_s": round(change["at_ns"] / 1e9, 6), "note": change["text"]}
+            {
+                "board": change["board"],
+                "at_s": round(change["at_ns"] / 1e9, 6),
+                "note": change["text"],
+                CHANGE_KEY: True,
+            }
             for change in violation["changes"]
         ]
         findings.wrong(violation["words"], *steps)

@@ -30,7 +30,7 @@ Line = tuple[str, str]  # text, style
 
 SCREEN_LINES = 23  # of 24; the shell's prompt takes the last
 LABEL_WIDTH = 10
-MAX_HEADLINE_LINES, MAX_STEP_LINES = 5, 3
+MAX_HEADLINE_LINES, MAX_STEP_LINES, MAX_OMISSION_LINES = 5, 3, 2
 MAX_EVIDENCE_LINES = 5  # of a check that is listed in full; the report has all of them
 MAX_FAULTS_SHOWN, MAX_FOLDED_FAULTS_SHOWN = 10, 5
 MAX_ANOMALIES_SHOWN = 5
@@ -124,12 +124,24 @@ def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
     headline = layout.wrap("", story.title.capitalize(), "bold red", 1) if story.title else []
     headline += layout.wrap("", f"{story.check}: {story.headline}", "bold", MAX_HEADLINE_LINES)
     for count in range(min(len(story.steps), max_lines), 0, -1):
-        lines = [*headline, *_list_steps(story, select_steps(story.steps, count), layout)]
-        if count < len(story.steps):
-            lines.append((f"  and {format_count(len(story.steps) - count, 'more step')}, in the report", "dim"))
+        steps = select_steps(story.steps, count)
+        lines = [*headline, *_list_steps(story, steps, layout)]
+        if omitted := [step for step in story.steps if step not in steps]:
+            lines += layout.wrap("  ", _describe_omitted_steps(omitted, steps), "dim", MAX_OMISSION_LINES)
         if len(lines) <= max_lines or count <= 2:
             return lines
     return headline
+
+
+def _describe_omitted_steps(omitted: Sequence[Step], shown: Sequence[Step]) -> str:
+    """`and 5 more steps, in the report: split f01 f04, reset f02`."""
+    shown_faults = [step.fault for step in shown]
+    ids_by_kind: dict[str, list[str]] = {}
+    for fault in dict.fromkeys(step.fault for step in omitted if step.fault and step.fault not in shown_faults):
+        ids_by_kind.setdefault(fault.kind.replace("_", " "), []).append(fault.id)
+    fewest_first = sorted(ids_by_kind.items(), key=lambda pair: len(pair[1]))
+    faults_text = ", ".join(" ".join((kind, *ids)) for kind, ids in fewest_first)
+    return ": ".join(filter(None, (f"and {format_count(len(omitted), 'more step')}, in the report", faults_text)))
 
 
 def _list_steps(story: Story, steps: Sequence[Step], layout: Layout) -> list[Line]:

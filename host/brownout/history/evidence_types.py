@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import Any, NotRequired, TypedDict, cast
 
-TYPE_KEY, OFFENCE_KEY = MARK_KEYS = ("evidence_type", "is_offence")  # these say nothing about the run itself
+# These say nothing about the run itself.
+TYPE_KEY, OFFENCE_KEY, CHANGE_KEY = MARK_KEYS = ("evidence_type", "is_offence", "is_change")
 
 
 class EvidenceType(StrEnum):
@@ -76,6 +77,7 @@ class NoteEvidence(_Marks, total=False):
 
     board: str
     at_s: float
+    is_change: bool  # the note only says how a step has changed the board's observation
 
 
 Evidence = EventEvidence | OperationEvidence | FaultEvidence | DeadlineEvidence | NoteEvidence

@@ -307,7 +307,7 @@ class SimBoard(PoweredBoard, Replica):
             frame = traceback.extract_tb(error.__traceback__)[-2 if is_hung else -1]  # the last is the watchdog's
             message = f"{type(error).__name__}: {error} ({frame.filename.rpartition('/')[2]}:{frame.lineno})"
             trace = "".join(traceback.format_exception(error))
-        is_hang = isinstance(error, ProgramError) and error.is_hung
+        is_hang = is_hung or (isinstance(error, ProgramError) and error.is_hung)
         self.crashes.append(Crash(self.name, self.engine.now_ns, message, trace, is_hang=is_hang))
         never_booted = self.power_on_count == 1 and self.node is None
         self._drop_volatile_state()

@@ -50,7 +50,7 @@ def write_report(folder: Path) -> Path:
 def _render_run_report(database: RunDatabase, verdict: VerdictDocument, folder: Path) -> str:
     run, figures = database.run, database.figures
     verdict = {**verdict, "metrics": build_metrics(figures)}  # those of an earlier release may be wrong
-    checks, story = page.check_table_rows(verdict, run.history), tell_story(verdict, run.history)
+    checks, story = page.check_table_rows(verdict, run.history), tell_story(verdict, run.history, folder)
     evidence = page.failed_check_evidence(checks)
     metric_samples, analysis = compute_samples_and_analysis(database)
     write_fault_csv(folder, run, analysis["faults"])

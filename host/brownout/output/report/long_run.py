@@ -54,7 +54,7 @@ def render_long_run_report(folder: Path, verdict: VerdictDocument) -> str:
         marks_note=convergence.MARKS_NOTE,
         latencies=page.latency_rows(verdict),
         anomalies=metrics["anomalies"],
-        **build_long_run_context(folder, run, verdict, tell_story(verdict, run.history)),
+        **build_long_run_context(folder, run, verdict, tell_story(verdict, run.history, folder)),
     )
 
 
@@ -77,7 +77,7 @@ def build_long_run_context(folder: Path, run: Run, verdict: VerdictDocument, sto
     return {
         "bug": page.build_story_context(story, folder),
         "minute": draw_minute(folder, run, story) if story and run.since_s(run.ended_ns) > MIN_ZOOMED_RUN_S else None,
-        "faults_before": _list_faults_before_violation(run, verdict),
+        "faults_before": _list_faults_before_violation(run, verdict, story),
         "trend_charts": [
             {
                 "title": title,
@@ -98,7 +98,8 @@ def _describe_marks(trend: Sequence[Mapping[str, Any]], name: str) -> str:
     return "; ".join([period_text, *(f"{word}: {count}" for word, count in counts.items() if count)]) + "."
 
 
-def _list_faults_before_violation(run: Run, verdict: VerdictDocument) -> list[dict[str, Any]]:
+def _list_faults_before_violation(run: Run, verdict: VerdictDocument, story: Story | None) -> list[dict[str, Any]]:
+    """Those of the story and, unless it has all that matter, the latest."""
     at_s = first["at_s"] if (first := verdict.get("first")) else None
     if at_s is None or len(run.outages) <= convergence.MAX_FAULTS_IN_ORDER:  # the timeline shows so few
         return []
@@ -106,9 +107,12 @@ def _list_faults_before_violation(run: Run, verdict: VerdictDocument) -> list[di
     earlier = [
         row for row in timelines.fault_rows(run) if row["id"] in figures and run.since_s(row["applied_ns"]) <= at_s
     ]
+    latest = [] if story and story.has_all_faults else earlier[-FAULTS_BEFORE_VIOLATION:]
+    shown_ids = {row["id"] for row in latest} | (story.fault_ids if story else set())
     return [
         {**row, "figures": convergence.describe_headline_figures(pick_headline_figures(figures[row["id"]]))}
-        for row in earlier[-FAULTS_BEFORE_VIOLATION:]
+        for row in earlier
+        if row["id"] in shown_ids
     ]
 
 

@@ -98,7 +98,7 @@ def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | N
     """For the macro `first_violation` of story.html."""
     if story is None:
         return None
-    steps = select_steps(story.steps, picture.MAX_STEPS)
+    steps = select_steps(story.steps, picture.MAX_CAUSAL_STEPS if story.has_all_faults else picture.MAX_STEPS)
     legend = [f"{format_count(len(story.steps) - len(steps), 'more step is', 'more steps are')} in the evidence"] * (
         len(steps) < len(story.steps)
     )

@@ -20,6 +20,7 @@ from .timelines import fault_css_class
 WIDTH, LEFT, RIGHT = 460, 30, 8
 TOP, ROW_HEIGHT = 52, 36
 MAX_STEPS, MAX_BOARDS = 10, 7
+MAX_CAUSAL_STEPS = 24  # of a story that has every fault that matters
 LETTER_WIDTH = 6.9
 CLIENTS = "clients"
 BAR_WIDTH = 7
@@ -58,7 +59,7 @@ class StoryPicture:
 
     def _choose_boards(self) -> list[str]:
         """The offender, the others in the proof, and then those that the sentence or a small fault names."""
-        proof = [name for step in reversed(self._steps) if step.fault is None for name in step.boards]
+        proof = [name for step in reversed(self._steps) if step.cause or not step.fault for name in step.boards]
         hit = [name for step in self._steps if step.fault and len(step.fault.boards) <= 2 for name in step.fault.boards]
         boards = list(dict.fromkeys(filter(None, (self._story.board, *proof, *self._story.named_boards, *hit))))
         return sorted(boards[:MAX_BOARDS], key=lambda name: (len(name), name))
@@ -100,7 +101,11 @@ class StoryPicture:
         if step.is_offence and positions:  # arrows come from above
             yield _label_centred(positions[0], y + 21, step.label, style)
         else:
-            yield _label_beside(positions or [LEFT], y, step.label, style)
+            yield _label_beside(positions or [LEFT], y, step.label, "fault" if step.fault else style)
+        if step.cause is not None:
+            if positions and step.cause["source"] in self.lane_x:
+                yield _arrow(self.lane_x[step.cause["source"]], self._sending_y(index), positions[0], y, "message")
+            return
         sources = [(earlier, self._row_y[i, False]) for i, earlier in enumerate(self._steps[:index])]
         arrows = [(earlier, from_y, name) for earlier, from_y in sources if (name := _name_message(earlier, step))]
         kind = "message"
@@ -108,7 +113,9 @@ class StoryPicture:
             step.is_offence and step.at_s is not None and not arrows
         ):  # then it is at odds with an earlier step, which the arrow points out
             earlier_events = [
-                (one, from_y) for one, from_y in sources if one.role is Role.EVENT and one.at_s is not None
+                (one, from_y)
+                for one, from_y in sources
+                if one.role is Role.EVENT and one.at_s is not None and not one.cause
             ]
             arrows = [(one, from_y, _name_difference(one, step)) for one, from_y in earlier_events[-1:]]
             kind = "earlier"
@@ -124,6 +131,13 @@ class StoryPicture:
                     label_x = from_x + (positions[0] - from_x) * (label_y - from_y) / (y - from_y)
                     yield _label_beside([label_x], label_y, name, "arrow")
                     is_labelled = True
+
+    def _sending_y(self, index: int) -> float:
+        """Where the message of this step was sent: on the row of that step if it is shown, or else between two rows."""
+        cause = self._steps[index].cause
+        assert cause is not None and cause["sent_s"] is not None
+        row = next((i for i, one in enumerate(self._steps[:index]) if one.first_s >= cause["sent_s"]), index)
+        return self._row_y[row, False] - (0 if self._steps[row].at_s == cause["sent_s"] else ROW_HEIGHT / 2)
 
     def _draw_operation(self, index: int, step: Step, y: float) -> Iterator[Markup]:
         """A bar for as long as the client waited. Operations that overlap on one board stand side by side."""
@@ -170,6 +184,7 @@ class StoryPicture:
                 for i, later in enumerate(self._steps[index + 1 :], start=index + 1)
                 if (later.role is Role.FAULT_END and later.fault and later.fault.id == fault.id)
                 or (fault.takes_power and name in later.boards and later.is_event)
+                or (fault.until_s is not None and later.first_s >= fault.until_s)
             )
             width = min(self._lane_width - 6, 64)
             style = f"shade {fault_css_class(fault.kind)}"

@@ -1,7 +1,8 @@
-"""Tells a run's first violation as a story: one sentence, the fault before it, and the steps that prove it.
+"""Tells a run's first violation as a story: one sentence, the faults that led to it, and the steps that prove it.
 
-The terminal, the report's picture and Markdown all show this one story. It is made from the verdict and the fault
-records alone, so it works for every check, a user's too, and costs the same for a night. Must not judge.
+The terminal, the report's picture and Markdown all show this one story. It is made from the verdict, the fault records
+and, if the run has them, its causes. So it works for every check, a user's too, and costs the same for a night.
+Must not judge.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from ...history.finding_kinds import FindingKind
 from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
 from ...history.types import History
 from ...history.verdict import FindingFields, VerdictDocument
+from .causes import add_path, read_causes, tell_fault
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
@@ -33,6 +35,7 @@ KIND_TITLES = {
     FindingKind.REFUSAL: "no service",
     FindingKind.LATE: "missed deadline",
 }
+SHRUNK_PREFIX = "shrunk-"  # of the name that `brownout shrink` gives to its result, in which every fault matters
 MAX_CITED_FAULTS = 2  # besides the one before the violation
 
 
@@ -55,6 +58,7 @@ class Story:
     outage: str = ""  # in an outage test with a trial for each kind: the one that failed
     rules_out_loss: bool = False  # a check that would have seen lost data has seen none
     finding: FindingFields = field(default_factory=FindingFields)
+    has_all_faults: bool = False  # its steps have every fault that led to the violation
 
     @property
     def title(self) -> str:
@@ -66,6 +70,10 @@ class Story:
         if self.losing_checks:
             return f"{KIND_TITLES[self.kind]}, and {self.losing_checks[0]} found lost data"
         return KIND_TITLES[self.kind] + (", but no lost data was found" if self.rules_out_loss else "")
+
+    @property
+    def fault_ids(self) -> set[str]:
+        return {step.fault.id for step in self.steps if step.fault}
 
     @property
     def headline(self) -> str:
@@ -80,11 +88,12 @@ def read_story(verdict: VerdictDocument, folder: Path | None) -> Story | None:
     if folder is None:
         return tell_story(verdict, History([], [], [], [], {}, {}))
     plan = read_json_object(folder, PLAN) if (folder / PLAN).exists() else {}
-    return tell_story(verdict, History([], [], read_faults(folder), [], read_json_object(folder, MANIFEST), plan))
+    manifest = read_json_object(folder, MANIFEST)
+    return tell_story(verdict, History([], [], read_faults(folder), [], manifest, plan), folder)
 
 
-def tell_story(verdict: VerdictDocument, history: History) -> Story | None:
-    """None if no check failed. history: needs no events and no operations."""
+def tell_story(verdict: VerdictDocument, history: History, folder: Path | None = None) -> Story | None:
+    """None if no check failed. history: needs no events and no operations. folder: the run's, for its causes."""
     failed = sorted((check for check in verdict["checks"] if check["verdict"] == "invalid"), key=rank_violation)
     if not failed:
         return None
@@ -107,9 +116,24 @@ def tell_story(verdict: VerdictDocument, history: History) -> Story | None:
     at_s = first.get("at_s")
     spans = list_cited_spans(proof) if TRIALS_KEY in history.manifest else list_fault_spans(history)
     fault, when = None, str(summary.get("when") or "")
+    causes = read_causes(folder)
+    if causes is not None and (causes["check"], causes["at_s"]) != (check["name"], at_s):
+        causes = None  # the run has been judged again since, with another result
+    is_shrunk = str(verdict.get("campaign")).startswith(SHRUNK_PREFIX)
+    has_all_faults = is_shrunk or causes is not None
     if at_s is not None and spans:
         fault, when = _relate_to_fault(spans, steps, at_s, board, named_boards)
-        steps += _tell_faults(spans, fault, cited_faults, steps, at_s)
+        if has_all_faults:
+            spans = [span for span in spans if is_shrunk or (causes and span.id in causes["faults"])]
+            effects = causes["effects"] if causes else []
+            steps += [tell_fault(span, effects, board, at_s) for span in spans if span.from_s <= at_s]
+            # The steps say more than the last fault would, which may not even be among them.
+            if fault is not None and spans != [fault]:
+                fault, when = None, ""
+        else:
+            steps += _tell_faults(spans, fault, [*cited_faults, *_list_restarts(spans, steps)], steps, at_s)
+    if causes is not None:
+        steps = add_path(steps, causes)
 
     steps = order_steps(steps)
     names = ShortNames([sentence, *(step.text for step in steps)], board_names)
@@ -138,6 +162,7 @@ def tell_story(verdict: VerdictDocument, history: History) -> Story | None:
         summary.get("outage", ""),
         any(other.get("rules_out_loss") for other in verdict["checks"]),
         finding,
+        has_all_faults,
     )
 
 
@@ -213,6 +238,17 @@ def _has_rebooted(steps: Sequence[Step], board: str) -> bool:
     events = [step.entry for step in steps if board in step.boards and step.is_event]
     is_later_boot = any(event["step"] == "boot" and event.get("boot") != 1 for event in events)
     return is_later_boot or len({event.get("boot") for event in events}) > 1
+
+
+def _list_restarts(spans: Sequence[FaultSpan], steps: Sequence[Step]) -> list[str]:
+    """The ids of the faults that restarted a board between two of its steps in the proof."""
+    ids = []
+    for span in (span for span in spans if span.restarts_boards):
+        for board in span.boards:
+            times_s = [step.at_s for step in steps if board in step.boards and step.is_event and step.at_s is not None]
+            if times_s and min(times_s) < span.from_s < max(times_s):
+                ids.append(span.id)
+    return ids
 
 
 def _end_at_boot(span: FaultSpan, steps: Sequence[Step]) -> FaultSpan:

@@ -33,6 +33,10 @@ class FaultSpan:
         return self.kind in KINDS and KINDS[self.kind].power_effect in (POWERS_OFF, OFF_WHEN_TRIGGERED)
 
     @property
+    def restarts_boards(self) -> bool:
+        return self.kind in KINDS and bool(KINDS[self.kind].power_effect)
+
+    @property
     def name(self) -> str:
         return f"{self.id} {self.kind.replace('_', ' ')}"
 
@@ -68,6 +72,8 @@ def list_fault_spans(history: History) -> list[FaultSpan]:
             until_s = (max(start.at_ns, heal.evidence.get(UNDONE_NS) or heal.at_ns) - zero_ns) / 1e9
         board_count = len(Manifest.of(history).roster)
         targets = describe_affected_boards(planned_faults.get(fault_id, {}), start.boards, board_count)
+        if kinds := planned_faults.get(fault_id, {}).get("parameters", {}).get("kinds"):
+            targets = f"{' '.join(kinds)}, {targets}".removesuffix(", ")
         spans.append(FaultSpan(fault_id, start.kind, start.boards, targets, (start.at_ns - zero_ns) / 1e9, until_s))
     return sorted(spans, key=lambda span: span.from_s)
 
@@ -97,9 +103,8 @@ def find_fault_before(
         is_recent = at_s - last_s < MAX_CAUSE_AGE_S
         # A board needs about as long to get over its own fault as that lasted. This outweighs a later fault on all.
         is_own = board in span.boards and len(span.boards) < board_count and last_s - span.from_s >= MIN_LINGERING_S
-        is_restart = span.kind in KINDS and bool(KINDS[span.kind].power_effect)
         return (
-            has_rebooted and is_restart and board in span.boards,
+            has_rebooted and span.restarts_boards and board in span.boards,
             is_recent and (board in span.boards or not span.boards),
             is_recent and not set(boards).isdisjoint(span.boards),
             last_s + (last_s - span.from_s) * is_own,

@@ -8,11 +8,13 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Any
 
+from ...history.causes import CauseStep
 from ...history.evidence_types import EvidenceType, evidence_type
 from . import words
 from .faults import FaultSpan
 
 MAX_MERGED_SPAN_S = 0.5  # boards that did the same within this time share a step
+MAX_LEADING_EFFECTS = 3  # so many restarts and copies come before other faults
 
 
 class Role(Enum):
@@ -21,6 +23,9 @@ class Role(Enum):
     FAULT_START = auto()
     FAULT_END = auto()
     DEADLINE = auto()
+
+
+FAULT_ROLES = (Role.FAULT_START, Role.FAULT_END)
 
 
 @dataclass(frozen=True)
@@ -38,11 +43,17 @@ class Step:
     entry: Mapping[str, Any] = field(default_factory=dict)  # the evidence; that of the first board if there are several
     is_offence: bool = False
     is_ahead: bool = False  # it shows a board that had what the offender lacked when a deadline passed
+    cause: CauseStep | None = None  # if it comes from the trace of the run
+    distance: int = 0  # above 0 for a step that is only on the way to the offence; the farthest is left out first
 
     @property
     def is_event(self) -> bool:
         """Whether a board has reported it."""
         return evidence_type(self.entry) is EvidenceType.EVENT
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self.cause and self.cause["changes"])
 
     @property
     def first_s(self) -> float:
@@ -136,14 +147,29 @@ def _are_twins(earlier: Step, later: Step) -> bool:
 
 
 def select_steps(steps: Sequence[Step], count: int) -> list[Step]:
-    """At most so many of the steps, in their order: the offence, the step it contradicts, a fault, then the latest."""
-    is_proof = [step.role not in (Role.FAULT_START, Role.FAULT_END) for step in steps]
+    """At most so many of the steps, in their order."""
     latest_first = list(reversed(range(len(steps))))
+    proof = [index for index in latest_first if steps[index].role not in FAULT_ROLES and not steps[index].distance]
+    # One request without an answer says as much as several.
+    unanswered = [index for index in proof if steps[index].role is Role.OPERATION and steps[index].until_s is None]
+    on_the_way = sorted((index for index in latest_first if steps[index].distance), key=lambda i: steps[i].distance)
+    effects = [index for index in on_the_way if steps[index].fault and steps[index].has_changes]
+    path = [index for index in on_the_way if not steps[index].fault]
+    starts = [index for index in latest_first if steps[index].role is Role.FAULT_START]
     by_importance = [
         *(index for index in latest_first if steps[index].is_offence),
         *find_contradicted_step(steps),
-        *[index for index in latest_first if steps[index].role is Role.FAULT_START][:1],
-        *(index for index in latest_first if is_proof[index]),
+        *(index for index in proof if steps[index].cause),
+        *effects[:1],
+        *starts[:1],
+        *(index for index in proof if index not in unanswered[:-1]),
+        *path[:1],
+        *effects[:MAX_LEADING_EFFECTS],
+        *starts,
+        *effects,
+        *(index for index in on_the_way if steps[index].fault),
+        *path,
+        *proof,
         *latest_first,
     ]
     return [steps[index] for index in sorted(list(dict.fromkeys(by_importance))[:count])]
@@ -151,7 +177,7 @@ def select_steps(steps: Sequence[Step], count: int) -> list[Step]:
 
 def find_contradicted_step(steps: Sequence[Step]) -> list[int]:
     """Its index: the last answer before an offending request was sent, or else the first step of the proof."""
-    indexes = [index for index, step in enumerate(steps) if step.fault is None and not step.is_offence]
+    indexes = [index for index, step in enumerate(steps) if not (step.fault or step.cause or step.is_offence)]
     request = next((step for step in steps if step.is_offence and step.role is Role.OPERATION), None)
     answered = [index for index in indexes if request and (steps[index].until_s or math.inf) <= request.first_s]
     return answered[-1:] or indexes[:1]

@@ -248,6 +248,8 @@ def describe_other(entry: Entry) -> str:
     if "error" not in fields:
         return format_fields(fields)
     # The end of a traceback says where the firmware or program crashed.
-    trace = " ".join(str(entry.get("trace") or "").replace(str(fields["error"]), "").split())
+    lines = str(entry.get("trace") or "").replace(str(fields["error"]), "").splitlines()
+    telling_lines = (line for line in lines if line.strip(" ~^") and not str(fields["error"]).startswith(line))
+    trace = " ".join(" ".join(telling_lines).split())
     where = f"; {'…' * (len(trace) > MAX_TRACE_LENGTH)}{trace[-MAX_TRACE_LENGTH:]}" if trace else ""
     return f"crashed: {fields['error']}{where}"
