@@ -10,7 +10,7 @@ from collections import Counter
 
 from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads.model import end_time_ns
-from ..history.finding_kinds import FindingKind
+from ..history.finding_kinds import FindingKind, Remedy
 from ..history.types import Check
 from ..protocols.programs.protocol import PROGRAM
 from ..util.plurals import format_count, inflect
@@ -128,4 +128,7 @@ def _check_deadline(run: Run, findings: Findings, protocol: str, state_label: st
     if agreed_ns - quiet_since_ns > run.converge_ns and not divergence.is_blind(quiet_since_ns, agreed_ns):
         detail = f"the boards reached the same {state_label} {elapsed_s:.2f} s after the last change or heal"
         detail += f"; the limit is {run.converge_ns / 1e9:g} s"
-        findings.overdue(run, quiet_since_ns, run.converge_ns, detail, until_ns=agreed_ns, setting="converge_within_s")
+        remedy = Remedy.RAISE_LIMIT if agreed_ns < run.ended_ns else ""
+        findings.overdue(
+            run, quiet_since_ns, run.converge_ns, detail, until_ns=agreed_ns, setting="converge_within_s", remedy=remedy
+        )

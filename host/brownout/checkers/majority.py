@@ -23,7 +23,7 @@ from ..history.piece import STATE_PREFIX
 from ..history.types import Check, Operation, Outcome, Verdict
 from ..protocols.operations import LOG_OPERATIONS
 from ..protocols.registry import HUB, MAJORITY
-from ..util.plurals import format_count
+from ..util.plurals import format_count, join_names
 from .analysis.mishaps import STALL_KINDS
 from .analysis.run import Run
 from .analysis.waiting import LOG, REFUSALS
@@ -210,9 +210,22 @@ class ProgressChecker:
                     *list(operations)[:MAX_EVIDENCE_OPERATIONS],
                     causes=[deadline(start_ns, run.progress_ns)],
                     kind=FindingKind.REFUSAL,
+                    remedy=self._suggest_weaker_promise(members, until_ns),
                 )
                 return False
         return is_unseen
+
+    def _suggest_weaker_promise(self, members: frozenset[str], until_ns: int) -> str:
+        """For a stall of a user's code that ended once the absent voters were back."""
+        run = self._run
+        absent = [board for board in run.voters if board not in members]
+        has_resumed = any(at_ns >= until_ns for at_ns in self._find_progress_times_ns())
+        if run.has_log or not (absent and has_resumed):
+            return ""
+        return (
+            f"the boards worked again with {join_names(absent)} back; if they do not promise to work without a board,"
+            ' set progress_needs = "all" in [checks]'
+        )
 
     def _find_waiting(
         self, requests: Sequence[Request], members: frozenset[str], start_ns: int, until_ns: int

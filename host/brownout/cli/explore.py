@@ -13,6 +13,7 @@ from click.core import ParameterSource
 
 from ..errors import UsageError
 from ..util.plurals import format_count
+from .closing import print_verdict
 from .common import (
     NEW_FILE,
     all_checks_option,
@@ -28,7 +29,7 @@ from .common import (
 from .firmware import firmware_option, import_firmware
 from .printing import print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
-from .run import EXIT_CODES, EXIT_INTERRUPTED, out_option, print_run_result
+from .run import EXIT_CODES, EXIT_INTERRUPTED, out_option
 
 if TYPE_CHECKING:
     from .. import Campaign, Rig
@@ -181,11 +182,10 @@ def format_progress_note(result: ExplorationResult) -> str:
     seeds_per_s = result.tried / result.seconds if result.seconds else 0.0
     novelty = result.novelty
     since_new_state_s = result.seconds - novelty.last_new_seconds
-    note = (
+    return (
         f"{result.tried} seeds, {seeds_per_s:.1f}/s; {novelty.state_count} states,"
         f" none new for {since_new_state_s:.0f} s"
     )
-    return f"{note}: not worth continuing" if novelty.should_continue is False else note
 
 
 def print_exploration_result(result: ExplorationResult, campaign: str, rig: str, image: Path | None = None) -> None:
@@ -193,6 +193,8 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
     for trial in result.violations:
         console.print(styled_text("invalid", "red"), f" seed {trial.seed}: {', '.join(trial.violated)}: {trial.detail}")
         console.print(f"         {format_replay_command(campaign, rig, trial.seed, image)}")
+        for note in filter(None, (describe_settings(trial.settings), trial.remedy)):
+            console.print(f"         {note}")
     for trial in result.errors:
         console.print(styled_text("error", "red"), f"   seed {trial.seed}: {trial.detail}")
         console.print("         this is a bug in brownout, not a verdict; to see the traceback:")
@@ -203,6 +205,8 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
             styled_text("unknown", "yellow"), f" {count} by {name}, such as seed {example.seed}: {example.detail}"
         )
     warn_if_nondeterministic(result)
+    for warning in list_warnings(result):
+        console.print(styled_text("warning", "yellow"), f" {warning}")
     if result.unproven:
         console.print(f"in {result.unproven} of {result.tried} seeds a fault had no effect, e.g. no message to hold")
     if result.acted:
@@ -225,6 +229,25 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
         console.print(result.novelty.format_advice())
 
 
+def describe_settings(settings: Sequence[str]) -> str:
+    return f"changed by the search: {', '.join(settings)}" if settings else ""
+
+
+def list_warnings(result: ExplorationResult) -> list[str]:
+    warnings = []
+    if 2 * result.faultless > result.tried and not result.violations:
+        warnings.append(
+            f"{result.faultless} of {result.tried} seeds made no fault that had an effect, so they tested little;"
+            " give the campaign more time or load"
+        )
+    if result.redrawn:
+        warnings.append(
+            f"{format_count(result.redrawn, 'seed')} ran again with your own settings, because the drawn ones were too"
+            " slow or failed without any fault"
+        )
+    return warnings
+
+
 def warn_if_nondeterministic(result: ExplorationResult) -> None:
     if result.unrepeatable is not None:
         rich_console().print(
@@ -238,6 +261,7 @@ def warn_if_nondeterministic(result: ExplorationResult) -> None:
 def rerun_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: bool) -> int:
     """Reruns the variation that `explore` generates for this seed, stores it as a run, and prints the result."""
     from .. import runner as runner
+    from ..search.assumptions import list_changed_settings
     from ..search.explore import draw_run_for_rig
 
     variation = draw_run_for_rig(rig, campaign, seed)
@@ -245,7 +269,9 @@ def rerun_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: b
         result = runner.run(
             variation.campaign, rig, seed, folder, progress=progress, weather=variation.noise, drawn=True
         )
-    print_result(as_json, result.document, lambda: print_run_result(result))
+    settings = list_changed_settings(campaign, variation.campaign) if result.verdict == "invalid" else ()
+    notes = [describe_settings(settings)] if settings else []
+    print_result(as_json, result.document, lambda: print_verdict(result.document, result.folder, notes))
     return EXIT_CODES[result.verdict]
 
 

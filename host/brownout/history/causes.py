@@ -18,6 +18,7 @@ class CauseStep(TypedDict):
     sent_s: float | None
     is_copy: bool
     changes: str  # of the board's values
+    is_setback: bool  # an observed number fell, or an observed collection shrank
     fault: str  # the id of the fault that made this boot or this copy; empty if none did
 
 

@@ -15,21 +15,27 @@ from brownout_node.core.node import Node
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import plan
+from ..config.faults.kinds import KINDS, STEPS_AND_WAITS, STEPS_FOR_GOOD
 from ..config.rig.file import load_rig
 from ..labs.simulated.runs import simulate
 from ..output.replay.engine import MemoryJournal
 from ..protocols.own_modules import own_modules
 from ..protocols.registry import PROTOCOLS, protocol_config_entries, single_board_config
+from .pace import ProtocolOptions as ProtocolOptions
+from .pace import is_time_option, make_calm_trial, observe_waits_ms
 
-# one factor for all of a protocol's times, since they often depend on each other
-TIME_FACTORS = (0.2, 0.5, 1.0, 1.0, 2.0)
+# One factor applies to all of a protocol's times, since they depend on each other. None is above 1, since the
+# campaign's deadlines were chosen for its own times.
+TIME_FACTORS = (0.2, 0.5, 1.0, 1.0, 1.0)
+SLOW_TIMEOUT_MS = 1000  # the factors apply to this instead of a longer timeout, which would only cost ticks
+MIN_DELAYS_PER_TIMEOUT = 25  # times are shortened only as long as the links' delay stays so small beside them
 NUMBER_FACTORS = (0.5, 1.0, 1.0, 1.0, 2.0)  # factors for each other option
+MIN_TIME_MS = 10  # the shortest tick
 USUAL_TIMEOUT_MS = 400  # the longest timeout in the bundled protocols, which the length of runs is tuned for
 
 LOW_LIMIT_PROBABILITY = 0.7  # for each option, in a run with low limits
-TRIAL_S, TRIAL_OPERATIONS_PER_S, TRIAL_VOTERS = 2.0, 40.0, 3  # of the run that shows whether an option is a capacity
+TRIAL_S, TRIAL_OPERATIONS = 2.0, 80  # of the run that shows whether an option is a capacity
 
-ProtocolOptions = Mapping[str, Mapping[str, int]]
 _is_capacity_by_trial: dict[str, bool] = {}
 
 
@@ -53,20 +59,62 @@ def option_ranges(protocol: str) -> list[tuple[str, int, int, int]]:
     return [(fields[0], int(fields[1]), int(fields[2]), int(fields[3])) for fields in declarations if fields[1]]
 
 
-def longest_time_ms(campaign: Campaign, options: ProtocolOptions) -> int:
-    """The largest of the `_ms` options of the user's protocols; 0 if they have none."""
-    effective_options = [
-        {option: default for option, default, *_ in option_ranges(name)} | dict(options.get(name, {}))
-        for name in custom_protocol_names(campaign)
-    ]
-    return max(
-        (value for values in effective_options for option, value in values.items() if option.endswith("_ms")), default=0
-    )
+def list_option_values(campaign: Campaign, protocol: str) -> dict[str, int]:
+    """The values with which the campaign itself runs the protocol."""
+    defaults = {option: default for option, default, *_ in option_ranges(protocol)}
+    return defaults | dict(campaign.options.get(protocol, {}))
+
+
+def list_time_options(campaign: Campaign, protocol: str) -> list[str]:
+    """Those that are seen to set a wait, and those that declare the unit `_ms`: a trial may miss a rare timer."""
+    names, values = [], list_option_values(campaign, protocol)
+    for option, _default, minimum, maximum in option_ranges(protocol):
+        value = values[option]
+        other_value = min(maximum, 2 * value) if value < maximum else max(minimum, value // 2)
+        may_be_time = value >= MIN_TIME_MS and other_value != value
+        if option.endswith("_ms") or (may_be_time and is_time_option(campaign, protocol, option, value, other_value)):
+            names.append(option)
+    return names
+
+
+def list_waits_ms(campaign: Campaign, options: ProtocolOptions) -> list[int]:
+    """How long the protocols wait with the times among these options, the longest first."""
+    timed = {name: dict(values) for name, values in campaign.options.items()}
+    for name in custom_protocol_names(campaign):
+        own_values, drawn = list_option_values(campaign, name), options.get(name, {})
+        for option in list_time_options(campaign, name):
+            if drawn.get(option, own_values[option]) != own_values[option]:
+                timed.setdefault(name, {})[option] = drawn[option]
+    return observe_waits_ms(campaign, timed)
 
 
 def slowdown_factor(campaign: Campaign, options: ProtocolOptions) -> float:
-    """Returns how many times slower than usual these options are, judged by their longest time; at least 1."""
-    return max(1.0, longest_time_ms(campaign, options) / USUAL_TIMEOUT_MS)
+    """Returns how many times slower than usual these options are, judged by the longest wait; at least 1."""
+    return max([USUAL_TIMEOUT_MS, *list_waits_ms(campaign, options)]) / USUAL_TIMEOUT_MS
+
+
+def link_delay_ms(campaign: Campaign) -> float:
+    """What the campaign's network and its [sim] add to the way of a message, at the worst."""
+    network_ms = campaign.network.worst_conditions[0] if campaign.network else 0.0
+    return network_ms + 2 * float(campaign.sim.get("latency_ms", (0, 0))[1])
+
+
+def _limit_time_factor(campaign: Campaign, factor: float) -> float:
+    """The nearest factor with which the times keep their ratios, to each other and to what the campaign fixes."""
+    if factor == 1 or any(KINDS[kind].clock_effect in (STEPS_AND_WAITS, STEPS_FOR_GOOD) for kind in campaign.kinds):
+        return 1.0
+    timeout_ms = max(observe_waits_ms(campaign, campaign.options), default=USUAL_TIMEOUT_MS) or 1
+    factor *= min(1.0, SLOW_TIMEOUT_MS / timeout_ms)
+    delays_ms = [fault.parameters["ms"] for fault in campaign.faults if fault.kind == "delay"]
+    factor = max(factor, MIN_DELAYS_PER_TIMEOUT * (link_delay_ms(campaign) + max(delays_ms, default=0)) / timeout_ms)
+    for name in custom_protocol_names(campaign):
+        times = list_time_options(campaign, name)
+        if not campaign.options.get(name, {}).keys().isdisjoint(times):
+            return 1.0
+        for option, default, minimum, _maximum in option_ranges(name):
+            if option in times and default:
+                factor = max(factor, max(minimum, MIN_TIME_MS) / default)
+    return min(1.0, factor)
 
 
 def draw_protocol_options(
@@ -74,8 +122,9 @@ def draw_protocol_options(
 ) -> ProtocolOptions:
     """Keeps the campaign's options, and draws the others: near their defaults, or (has_low_limits) at their minimum."""
     configured = {name: dict(campaign.options.get(name, {})) for name in campaign.protocols}
+    time_factor = _limit_time_factor(campaign, time_factor)
     with_times = {
-        name: values | _scaled_time_options(name, values, time_factor)
+        name: values | _scale_time_options(campaign, name, time_factor)
         for name, values in configured.items()
         if name in custom_protocol_names(campaign)
     }
@@ -91,11 +140,12 @@ def draw_protocol_options(
 
 
 def _draw_low_limits(campaign: Campaign, protocol: str, random: Random) -> dict[str, int]:
+    times = list_time_options(campaign, protocol)
     return {
         option: min(maximum, minimum + random.choice((0, 0, 0, 1, 3)))
         for option, _default, minimum, maximum in option_ranges(protocol)
         if maximum - minimum > 1
-        and not option.endswith("_ms")
+        and option not in times
         and option not in campaign.options.get(protocol, {})
         and not _is_capacity(campaign, protocol, option, minimum)
         and random.random() < LOW_LIMIT_PROBABILITY
@@ -108,13 +158,7 @@ def _is_capacity(campaign: Campaign, protocol: str, option: str, minimum: int) -
     Such a store soon serves nobody, by design. The checks of progress would take that for a stall.
     """
     options = {**campaign.options, protocol: {**campaign.options.get(protocol, {}), option: minimum}}
-    workload = replace(
-        campaign.workload, operations=(), operations_per_s=TRIAL_OPERATIONS_PER_S, full_s=TRIAL_S, is_brief=True
-    )
-    checks = replace(campaign.checks, progress_within_s=TRIAL_S, converge_within_s=TRIAL_S)
-    trial = replace(campaign, options=options, workload=workload, checks=checks, duration_s=TRIAL_S)
-    trial = replace(trial, voters=min(TRIAL_VOTERS, campaign.voters), learners=0, serial_only=0, names=())
-    trial = replace(trial, faults=(), nemesis=None, churn=None, network=None, sites=None, as_written=None)
+    trial = make_calm_trial(campaign, options, TRIAL_S, TRIAL_OPERATIONS)
     key = repr(trial)
     if key not in _is_capacity_by_trial:
         rig, operations = load_rig("sim"), []
@@ -126,12 +170,9 @@ def _is_capacity(campaign: Campaign, protocol: str, option: str, minimum: int) -
     return _is_capacity_by_trial[key]
 
 
-def _scaled_time_options(protocol: str, configured: Mapping[str, int], factor: float) -> dict[str, int]:
-    return {
-        option: min(maximum, max(minimum, round(default * factor)))
-        for option, default, minimum, maximum in option_ranges(protocol)
-        if option.endswith("_ms") and option not in configured
-    }
+def _scale_time_options(campaign: Campaign, protocol: str, factor: float) -> dict[str, int]:
+    values = list_option_values(campaign, protocol)
+    return {option: round(values[option] * factor) for option in list_time_options(campaign, protocol)}
 
 
 def _draw_number_options(protocol: str, configured: Mapping[str, int], random: Random) -> dict[str, int]:

@@ -18,6 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
+from typing import NamedTuple
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import slow_down_campaign, substitute_unsupported_faults
@@ -25,17 +26,18 @@ from ..config.campaign.planner import Plan, load_code_of, plan, require_fault_su
 from ..config.faults.kinds import BYZANTINE_KINDS
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
-from ..history.finding_kinds import Rule
+from ..history.finding_kinds import FindingKind, Remedy, Rule
 from ..history.gc_tuning import raise_gc_threshold
-from ..history.types import FaultStage
+from ..history.types import Check, FaultStage, Verdict
 from ..labs.emulated import ChipSpec
 from ..labs.simulated import require_sim_spec
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
 from ..protocols.registry import single_board_config, user_code_location
 from .adversary.attack import Attack
+from .assumptions import list_changed_settings, pin_settings
 from .coverage import coverage_states
-from .custom_protocols import has_own_code
+from .custom_protocols import ProtocolOptions, custom_protocol_names, has_own_code, list_time_options
 from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .swarm import SwarmRun, draw_swarm_run
@@ -43,6 +45,7 @@ from .themes import ADVERSARY_THEME, choose_theme
 from .workers import start_workers
 
 SEEDS_PER_TASK = 1  # seeds per task: sending a task is cheap, and small ones let a search stop soon
+UNREPEATED = "repetition"  # in place of a check's name, for a violation that its record did not repeat
 POLL_S = 0.5
 THEME_PERIOD = 5  # with a user's code, one seed in so many has a theme in place of the adversary
 
@@ -68,6 +71,10 @@ class SeedResult:
     met: frozenset[int] = field(default=frozenset(), repr=False)  # states (coverage.py)
     limits: Mapping[str, bool | None] = field(default_factory=dict, repr=False)  # whether each was reached (limits.py)
     has_hang: bool = False  # of a program, for which each further run would wait many seconds
+    settings: tuple[str, ...] = ()  # of a violation: those that differ from the user's
+    remedy: str = ""
+    is_redrawn: bool = False  # the drawn settings did not work, so it ran with the user's
+    is_faultless: bool = False
 
     @property
     def is_violation(self) -> bool:
@@ -93,6 +100,8 @@ class ExplorationResult:
     unrepeatable: int | None = None  # a seed with which a program gave two different runs
     novelty: CoverageGrowth = field(default_factory=CoverageGrowth)
     limits: dict[str, int | None] = field(default_factory=dict)  # a limit of the firmware -> the seeds that reached it
+    faultless: int = 0  # seeds in which no fault had an effect, and the network had no noise
+    redrawn: int = 0
 
     @property
     def verdict(self) -> str:
@@ -105,6 +114,8 @@ class ExplorationResult:
         self.processor_seconds += result.seconds
         self.calls += result.calls
         self.unproven += result.unproven
+        self.faultless += result.is_faultless
+        self.redrawn += result.is_redrawn
         self.acted.update(result.acted)
         for name, is_reached in result.limits.items():
             self.limits[name] = None if is_reached is None else (self.limits.get(name) or 0) + is_reached
@@ -139,11 +150,10 @@ def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
 def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     """Returns this seed's run as a campaign. What an adversary does is known only once it has been simulated."""
     drawn = draw_seed(campaign, rig, seed)
-    if isinstance(drawn, SwarmRun):
-        return drawn
-    with suppress(RigError):  # boards that do not start fail in the same way when the campaign is run
-        drawn.run()
-    return SwarmRun(drawn.campaign, NetworkNoise(), drawn.campaign.duration_s)
+    if isinstance(drawn, Attack) or _draws_own_options(campaign, rig):
+        with suppress(RigError):  # boards that do not start fail in the same way when the campaign is run
+            drawn = _simulate_seed(campaign, drawn, rig, seed).drawn
+    return drawn if isinstance(drawn, SwarmRun) else SwarmRun(drawn.campaign, NetworkNoise(), drawn.campaign.duration_s)
 
 
 def _draw_themed_run(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
@@ -192,7 +202,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     try:
         drawn = draw_seed(campaign, rig, seed)
         with watch_limits(campaign.protocols) as limits:
-            simulated = _simulate_drawn_run(drawn, rig, seed)
+            drawn, simulated, is_redrawn = _simulate_seed(campaign, drawn, rig, seed)
         reached_states = coverage_states(simulated.history)
     except UsageError:
         raise
@@ -209,6 +219,8 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     inconclusive_checks = [check["name"] for check in checks if check["verdict"] == "unknown"]
     unknown_checks = tuple(name for name in inconclusive_checks if name != "faults")
     deciding_check = next((check for check in checks if check["name"] in (violated_checks or unknown_checks)), None)
+    acted = _effective_fault_kinds(simulated)
+    remedies = (check["earliest"]["remedy"] for check in checks if "earliest" in check)
     return SeedResult(
         seed,
         "invalid" if violated_checks else "unknown" if unknown_checks else "valid",
@@ -218,11 +230,56 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         time.process_time() - started_s,
         simulated.calls,
         "faults" in inconclusive_checks,
-        _effective_fault_kinds(simulated),
+        acted,
         reached_states,
         limits if campaign.subject.runs_in_this_process and rig.rung != "chip" else {},
         has_hang=_has_hang(simulated),
+        settings=list_changed_settings(campaign, drawn.campaign) if violated_checks else (),
+        remedy=next(filter(None, remedies), ""),
+        is_redrawn=is_redrawn,
+        is_faultless=not acted and (isinstance(drawn, Attack) or drawn.noise.is_disabled),
     )
+
+
+class SeedRun(NamedTuple):
+    drawn: Attack | SwarmRun
+    simulated: Simulated
+    is_redrawn: bool
+
+
+def _draws_own_options(campaign: Campaign, rig: Rig) -> bool:
+    return bool(custom_protocol_names(campaign)) and rig.place.imports_firmware
+
+
+def _simulate_seed(campaign: Campaign, drawn: Attack | SwarmRun, rig: Rig, seed: int) -> SeedRun:
+    """If the drawn settings are to blame for a violation, the seed is drawn again with the user's own."""
+    simulated = _simulate_drawn_run(drawn, rig, seed)
+    if simulated.verdict == "invalid" and _draws_own_options(campaign, rig) and not _has_hang(simulated):
+        pinned = pin_settings(campaign, drawn.campaign)
+        if _are_settings_to_blame(pinned, drawn.campaign, simulated, rig, seed):
+            drawn = draw_seed(pinned, rig, seed)
+            return SeedRun(drawn, _simulate_drawn_run(drawn, rig, seed), True)
+    return SeedRun(drawn, simulated, False)
+
+
+def _are_settings_to_blame(pinned: Campaign, drawn: Campaign, simulated: Simulated, rig: Rig, seed: int) -> bool:
+    """Whether the boards were merely slow, or fail without any fault unless they have the user's settings."""
+    failed = {check.name: check for check in simulated.found if check.verdict is Verdict.INVALID}
+
+    def fails_when_calm(options: ProtocolOptions, timing: Mapping[str, int]) -> bool:
+        calm = replace(drawn, faults=(), churn=None, options=options, timing=timing)
+        checks = simulate(plan(calm, rig, seed), rig, traced=False).found
+        return any(check.name in failed and check.verdict is Verdict.INVALID for check in checks)
+
+    if all((check.earliest or {}).get("remedy") == Remedy.RAISE_LIMIT for check in failed.values()):
+        return True
+    # A low limit within its declared range may hold boards up, but it never excuses a crash or a wrong result.
+    options = dict(pinned.options)
+    if any(check.kind not in (FindingKind.LATE, FindingKind.REFUSAL) for check in failed.values()):
+        for name in custom_protocol_names(pinned):
+            times = {option: options[name][option] for option in list_time_options(pinned, name)}
+            options[name] = {**drawn.options.get(name, {}), **times}
+    return fails_when_calm(drawn.options, drawn.timing) and not fails_when_calm(options, pinned.timing)
 
 
 def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simulated:
@@ -231,7 +288,12 @@ def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simula
     simulated = drawn.run()
     # A violation counts only if the record shows it too, since that is what the user can run again and shrink.
     if simulated.verdict == "invalid" and not _has_hang(simulated):
-        return simulate(plan(drawn.campaign, rig, seed), rig, traced=False)
+        repeated = simulate(plan(drawn.campaign, rig, seed), rig, traced=False)
+        if repeated.verdict == "invalid":
+            return repeated
+        lost = next(check for check in simulated.found if check.verdict is Verdict.INVALID)
+        detail = f"{lost.name} failed, but not when the same faults were run again: {lost.detail}"
+        return replace(repeated, found=[Check(UNREPEATED, Verdict.UNKNOWN, detail), *repeated.found])
     return simulated
 
 

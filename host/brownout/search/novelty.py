@@ -1,8 +1,8 @@
-"""Estimates how many new states a search would still find, and whether it is worth continuing.
+"""Estimates how many new states a search would still find.
 
 Seeds are treated as samples, and their states (coverage.py) as species. The number of states that only one seed reached
 predicts the number not yet reached (Good, Biometrika 40, 1953; for software testing: Boehme, STADS, TOSEM 27, 2018).
-Must not know what a state is.
+States are coarse, so a bug may need no new one: their end is no reason to stop. Must not know what a state is.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class CoverageGrowth:
 
     @property
     def should_continue(self) -> bool | None:
-        """Whether to continue; None with fewer than MIN_SEEDS seeds."""
+        """Whether further seeds are expected to reach new states; None with fewer than MIN_SEEDS seeds."""
         return None if self.seeds < MIN_SEEDS else self.expected_new_states() >= MIN_EXPECTED_STATES
 
     def format_advice(self) -> str:
@@ -86,8 +86,10 @@ class CoverageGrowth:
         if self.should_continue is None:
             return f"Too early to say whether it is worth continuing: that takes {MIN_SEEDS} seeds."
         if not self.should_continue:
-            expected_gain = f"doubling the seeds would hardly add one new state to the {self.state_count} seen"
-            return f"It is not worth continuing: {expected_gain}; try another campaign."
+            return (
+                f"Doubling the seeds would hardly add a state to the {self.state_count} seen."
+                " A bug may need no new state, so further seeds can still find one."
+            )
         count = round(self.expected_new_states())
         expected_gain = f"{format_count(count, 'new state')} to the {self.state_count} seen"
         return f"It is worth continuing: doubling the seeds would add about {expected_gain}."

@@ -21,6 +21,7 @@ from ..config.rig.file import PlannedBoard
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import PROTOCOLS, filter_protocols, single_board_config
 from . import custom_protocols, endings, extremes, rare_conditions, themes
+from .assumptions import drop_excluded_noise, list_excluded_kinds
 
 # How long the faults go on. Two short runs find more than one twice as long; themes that fill nothing need even less.
 MIN_FAULTY_S, MAX_FAULTY_S = 1.6, 3.6
@@ -91,7 +92,9 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     drawn = extremes.with_extremes(original, run.campaign, run.faulty_s, chosen_extremes, extremes_random)
     if custom_protocols.custom_protocol_names(campaign):
         drawn = custom_protocols.restore_campaign_settings(original, drawn)
-    return replace(run, campaign=endings.with_ending(original, drawn, run.faulty_s, seed))
+    drawn, excluded = endings.with_ending(original, drawn, run.faulty_s, seed), list_excluded_kinds(original)
+    drawn = replace(drawn, faults=tuple(fault for fault in drawn.faults if fault.kind not in excluded))
+    return replace(run, campaign=drawn, noise=drop_excluded_noise(run.noise, excluded))
 
 
 def _shorten_to_burst(run: SwarmRun) -> SwarmRun:
@@ -258,6 +261,10 @@ class _RunGenerator:
         probability = random.choice((0.25, 0.5, 0.5, 0.75, 1.0))
         chosen = [fault for fault in self.campaign.faults if random.random() < probability]
         varied = [fault for original in chosen if (fault := self._vary_fault(original)) is not None]
+        if custom_protocols.has_own_code(self.campaign):
+            # Faults of clocks add up where they overlap, which could be more than the protocol allows for.
+            further = [fault for fault in varied if fault.kind in kinds.CLOCK_KINDS][1:]
+            varied = [fault for fault in varied if fault not in further]
         return self._add_cuts_after_wipes(self._drop_excess_wipes(varied))
 
     def _add_cuts_after_wipes(self, faults: list[FaultSpec]) -> list[FaultSpec]:

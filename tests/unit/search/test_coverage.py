@@ -136,8 +136,8 @@ def test_saturated_search_advises_stopping() -> None:
     assert search.novelty.seeds == MIN_SEEDS
     assert search.novelty.last_new_seeds == 1
     assert search.novelty.should_continue is False
-    assert search.novelty.format_advice().startswith("It is not worth continuing")
-    assert format_progress_note(search).endswith("not worth continuing")
+    assert search.novelty.format_advice().endswith("further seeds can still find one.")
+    assert "worth" not in format_progress_note(search)
     report = json.loads(json.dumps(exploration_to_json(search, "commit", "sim")))
     assert report["coverage"]["worth_it"] is False
     assert report["coverage"]["seeds_since_new"] == MIN_SEEDS - 1

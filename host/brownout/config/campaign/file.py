@@ -48,6 +48,7 @@ from ...util.toml_keys import (
 )
 from ...util.toml_reader import MAX_DOCUMENT_BYTES, TomlTable, short_repr, spelling_hint
 from ..faults import kinds
+from ..faults.kinds import KINDS
 from ..rig.boards import MAX_SIMULATED_BOARDS
 from ..rig.sim_timing import SIM_KEYS, read_sim_timing
 from ..rig.sites import SITE_KEYS, Sites, read_sites
@@ -182,6 +183,7 @@ class Campaign:
     as_written: Campaign | None = field(default=None, compare=False, repr=False)
     subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
     chance: Mapping[str, Any] = field(default_factory=dict)  # fixes the seed and the noise of a simulated run
+    explore_without: tuple[str, ...] = ()  # kinds of fault that the search must not make
 
     @property
     def subject(self) -> Subject:
@@ -267,6 +269,9 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
                      registry.DEFAULT_PROTOCOLS),
     "expects": Key(texts_of('a list of names of checks, such as ["agreement"]'),
         "for a campaign that is meant to fail: the names of the checks that should find a violation", None),
+    "explore_without": Key(texts_of(choices=tuple(KINDS)),
+        "kinds of fault that the protocol does not claim to survive, and that `explore` therefore"
+        " [leaves out](search.md#your-own-protocol)", None),
     "boards": Key(integer_in(1, MAX_SIMULATED_BOARDS),
         "all boards, in place of `learners`: up to 1,000 in the simulator. In a test of your own firmware it is 3 by"
         " default; such a campaign has an `[under_test]` table, and no `voters`, `learners`, `serial_only` or"

@@ -44,7 +44,9 @@ def add_path(steps: Sequence[Step], causes: Causes) -> list[Step]:
         told = [step for step in told if step.is_event or "digest" not in step.entry]
         told += [Step(Role.EVENT, causes["at_s"], (board,), f"had {text}", text) for board, text in values.items()]
     # The network's random noise makes copies too, and those belong to no fault.
-    noise = [effect for effect in causes["effects"] if not effect["fault"] and effect["changes"]][:1]
+    noise = [effect for effect in causes["effects"] if effect["is_copy"] and effect["changes"] and not effect["fault"]][
+        :1
+    ]
     for distance, cause in enumerate((causes["offence"], *noise, *causes["path"])):
         is_needless = distance and cause and cause["fault"] and cause["fault"] not in causes["faults"]
         if cause is not None and not is_needless and all(step.cause != cause for step in told):

@@ -160,6 +160,7 @@ def select_steps(steps: Sequence[Step], count: int) -> list[Step]:
         *(index for index in latest_first if steps[index].is_offence),
         *find_contradicted_step(steps),
         *(index for index in proof if steps[index].cause),
+        *(index for index in (*effects[:1], *path[:1]) if (cause := steps[index].cause) and cause.get("is_setback")),
         *effects[:1],
         *starts[:1],
         *(index for index in proof if index not in unanswered[:-1]),

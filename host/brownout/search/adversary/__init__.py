@@ -2,6 +2,7 @@
 
     tactics.py    which means one seed uses, and how eagerly
     setting.py    the boards, options and first requests with which that seed begins
+    clocks.py     which of the campaign's faults of clocks it has
     cues.py       what boards do, and how rare each thing is
     strategy.py   when to strike, and at which board
     chase.py      one way to decide that: count the steps of whichever board takes the lead

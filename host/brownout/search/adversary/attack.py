@@ -68,7 +68,9 @@ class Attack:
     # What its session calls.
 
     def begin(self, session: RunSession, testbed: SimTestbed) -> None:
-        self._moves = Moves(self.campaign, session, testbed)
+        self._moves = Moves(self.campaign, session, testbed, self.setting.excluded_kinds)
+        for fault in self.setting.clock_faults:
+            self._moves.disturb_clock(fault)
         self._adversary = Adversary(self.setting, self.tactics, self._moves, self._random)
         if testbed.state_observer is not None:
             testbed.state_observer.change_listener = self._on_observed_change

@@ -27,7 +27,10 @@ Boards = tuple[str, ...]
 
 
 class Blows:
-    """habit, in several methods: draws the choices that strikes at the same sort of cue may have in common."""
+    """Chooses the faults and requests of each strike.
+
+    habit, in several methods: draws the choices that strikes at the same sort of cue may have in common.
+    """
 
     def __init__(self, setting: Setting, moves: Moves, past: Past, random: Random) -> None:
         self._setting, self._moves, self._past, self._random = setting, moves, past, random

@@ -67,7 +67,10 @@ def make_fault(kind: str, sort: MessageSort | None = None, **fields: Any) -> Fau
 class Moves:
     """Create it when the campaign begins. All times are milliseconds since then."""
 
-    def __init__(self, campaign: Campaign, session: RunSession, testbed: SimTestbed) -> None:
+    def __init__(
+        self, campaign: Campaign, session: RunSession, testbed: SimTestbed, excluded_kinds: frozenset[str]
+    ) -> None:
+        self._excluded_kinds = excluded_kinds
         self.boards = testbed.names
         self.active_cuts: list[Move] = []
         self.arrivals: dict[str, dict[MessageSort, list[Arrival]]] = {board: {} for board in self.boards}
@@ -110,6 +113,8 @@ class Moves:
 
     def cut(self, spec: FaultSpec, for_ms: int, after_ms: int = 0) -> None:
         """Applies a fault of links. Without `after_ms`, it meets what a board is sending in this step."""
+        if spec.kind in self._excluded_kinds:
+            return
         from_ms = self.next_ms + after_ms
         move = self._add_move(spec, from_ms, from_ms + max(MIN_FAULT_MS, for_ms))
         move.rules = link_rules(move.planned, move.planned.boards, self.boards)
@@ -184,6 +189,15 @@ class Moves:
         for_ms = MIN_FAULT_MS if KINDS[kind].has_duration else 0
         move = self._add_move(make_fault(kind, select=tuple(boards)), self.next_ms, self.next_ms + for_ms)
         self._session.injector.schedule_fault(move.planned)
+
+    # Clocks.
+
+    def disturb_clock(self, spec: FaultSpec) -> None:
+        """spec: has its times, which may lie ahead."""
+        from_ms = max(self.next_ms, round(1000 * spec.at_s))
+        for_ms = max(MIN_FAULT_MS, round(1000 * spec.for_s)) if KINDS[spec.kind].has_duration else 0
+        if spec.kind not in self._excluded_kinds:
+            self._session.injector.schedule_fault(self._add_move(spec, from_ms, from_ms + for_ms).planned)
 
     # Clients.
 

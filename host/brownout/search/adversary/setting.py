@@ -5,24 +5,33 @@ It has no faults. Whatever the user's campaign sets stays as it is. Must not kno
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
-from ...config.campaign.file import Campaign
+from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.planner import progress_needs
 from ...config.campaign.workload import PlannedOperation, WorkloadPlan
 from ...config.faults.kinds import LINK_KINDS, POWER_FAULTS
 from ...protocols.registry import HUB, MAJORITY, PROTOCOLS, filter_protocols
 from .. import custom_protocols, rare_conditions
+from ..assumptions import list_excluded_kinds
+from ..pace import observe_period_ms
 from ..swarm import ANSWER_TIMEOUT_S, PROBABILISTIC_TIMEOUT_S, fewest_voters, names_boards, short_check_limits
 from ..themes import can_restart_boards
+from .clocks import draw_clock_faults
 from .requests import RequestMix
 from .tactics import Means, Tactics
 
 BOARD_COUNTS = (3, 3, 3, 3, 4, 5, 5, 5)
 CLIENT_COUNT = 9
 TICKS_PER_TIMEOUT = 2.5  # more would cost time, as heartbeats mostly come with ticks
-UNKNOWN_TIMEOUTS_MS = (100, 200, 400)  # guesses, for code that does not declare its times
+UNKNOWN_TIMEOUTS_MS = (100, 200, 400)  # guesses, for code that shows no waits
+USUAL_PERIOD_MS = 200  # those suit code that sends something by itself at least so often
+HOUSEKEEPING_FACTOR = 8  # a wait that is so much longer than the next may be no timeout, so seeds take either
+MIN_TRANSITS_PER_TIMEOUT = 4
+MIN_LENGTH_TIMEOUTS = 15  # a short campaign does not cut an attack down to less
+HASTY_SHARE = 0.5  # of the seeds, if a user's protocol declares such options
 BUILT_IN_TIMEOUT_MS = 150  # about one failed round of voting, with the timing that it gets here
 MIN_TIMEOUT_MS = 60  # a boot takes about half as long
 MIN_TICK_MS, MAX_TICK_MS = 10, 50
@@ -33,6 +42,17 @@ QUICK_BOARDS = {"latency_ms": (0.501, 0.501), "boot_ms": 5.0, "connect_ms": 10.2
 MAX_SIEGE_S = 20.0  # a longer one would cost as much as many seeds
 SIEGE_MARGIN_S = 2.0
 MAX_LONG_CUT_S = 8.0
+# A means is forbidden if the campaign excludes one of these. A late copy also overtakes, as a held message does.
+KINDS_BY_MEANS = {
+    Means.RESTARTS: ("reset", "cut"),
+    Means.WIPE: ("wipe",),
+    Means.DOUBLES: ("duplicate",),
+    Means.LATE_COPIES: ("duplicate", "hold"),
+    Means.ECHOES: ("duplicate", "hold"),
+    Means.CUTS_BY_KIND: ("drop",),
+    Means.BROADCAST_CUTS: ("one_way",),
+    Means.SIEGES: ("split",),
+}
 
 
 @dataclass(frozen=True)
@@ -50,6 +70,8 @@ class Setting:
     longest_cut_ms: int
     transit_ms: int  # by then, what a board has sent in one step has arrived
     mix: RequestMix
+    clock_faults: Sequence[FaultSpec]
+    excluded_kinds: frozenset[str]
 
     @property
     def strikes_at_cues(self) -> bool:
@@ -60,7 +82,10 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
     drawn = _with_few_boards(campaign, random)
     drawn, timeout_ms = _with_short_times(drawn, Means.LOW_LIMITS in tactics.means, random)
 
-    length_s = min(campaign.duration_s, tactics.length * timeout_ms / 1e3)
+    delay_ms = campaign.network.worst_conditions[0] if campaign.network else 0.0
+    timeout_ms = max(timeout_ms, round(MIN_TRANSITS_PER_TIMEOUT * delay_ms))
+    longest_s = max(campaign.duration_s, MIN_LENGTH_TIMEOUTS * timeout_ms / 1e3)
+    length_s = min(longest_s, tactics.length * timeout_ms / 1e3)
     length_s = campaign.duration_s if campaign.workload.operations else length_s
     siege_s = min(drawn.checks.progress_within_s, MAX_SIEGE_S) + SIEGE_MARGIN_S
     longest_cut_s = min(campaign.duration_s, MAX_LONG_CUT_S)
@@ -76,8 +101,10 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         workload=_draw_workload(drawn, mix, timeout_ms, random),
         checks=replace(drawn.checks, operations_at_least=min(1, campaign.checks.operations_at_least)),
     )
-    transit_ms = round(2 * drawn.sim["latency_ms"][1]) + 1
-    means = tactics.means - _find_forbidden_means(campaign, drawn, mix)
+    transit_ms = round(2 * drawn.sim["latency_ms"][1] + delay_ms) + 1
+    # Without splits, most seeds would have nothing to strike with.
+    means = tactics.means | ({Means.RESTARTS} if "split" in list_excluded_kinds(campaign) else set())
+    means -= _find_forbidden_means(campaign, drawn, mix)
     # Beside a user's protocol, the built-in ones are only its surroundings.
     protocols = custom_protocols.own_protocol_names(campaign) or campaign.protocols
     return Setting(
@@ -92,6 +119,8 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         siege_ms=round(1000 * siege_s),
         longest_cut_ms=round(1000 * longest_cut_s),
         transit_ms=transit_ms,
+        clock_faults=draw_clock_faults(campaign, [f"b{n}" for n in range(1, drawn.boards + 1)], length_s, random),
+        excluded_kinds=list_excluded_kinds(campaign),
     )
 
 
@@ -122,11 +151,26 @@ def _with_short_times(campaign: Campaign, has_low_limits: bool, random: Random) 
     options = custom_protocols.draw_protocol_options(
         campaign, random, time_factor=min(custom_protocols.TIME_FACTORS), has_low_limits=has_low_limits
     )
-    timeout_ms = custom_protocols.longest_time_ms(campaign, options) or random.choice(UNKNOWN_TIMEOUTS_MS)
+    for name in custom_protocols.custom_protocol_names(campaign):
+        # Hasty values suit only each other, and quick links.
+        values = {} if custom_protocols.link_delay_ms(campaign) else PROTOCOLS[name].hasty
+        if values and values.keys().isdisjoint(campaign.options.get(name, {})) and random.random() < HASTY_SHARE:
+            options = {**options, name: {**campaign.options.get(name, {}), **values}}
+    timeout_ms = _draw_timeout_ms(campaign, custom_protocols.list_waits_ms(campaign, options), random)
     tick_ms = min(MAX_TICK_MS, max(MIN_TICK_MS, round(timeout_ms / TICKS_PER_TIMEOUT)))
     timing = {"tick_ms": tick_ms, "resend_ms": 2 * tick_ms, **campaign.timing}
     options = {name: values for name, values in options.items() if values}
     return replace(campaign, options=options, timing=timing), max(MIN_TIMEOUT_MS, timeout_ms, 2 * timing["tick_ms"])
+
+
+def _draw_timeout_ms(campaign: Campaign, waits_ms: Sequence[int], random: Random) -> int:
+    """waits_ms: those that were observed, the longest first."""
+    if not waits_ms:
+        return round(random.choice(UNKNOWN_TIMEOUTS_MS) * max(1.0, observe_period_ms(campaign) / USUAL_PERIOD_MS))
+    longest_ms, *shorter_ms = waits_ms
+    if shorter_ms and longest_ms >= HOUSEKEEPING_FACTOR * max(MIN_TIMEOUT_MS, shorter_ms[0]):
+        return random.choice(waits_ms[:2])
+    return longest_ms
 
 
 def _draw_workload(campaign: Campaign, mix: RequestMix, timeout_ms: int, random: Random) -> WorkloadPlan:
@@ -159,7 +203,8 @@ def _draw_workload(campaign: Campaign, mix: RequestMix, timeout_ms: int, random:
 
 
 def _find_forbidden_means(campaign: Campaign, drawn: Campaign, mix: RequestMix) -> set[Means]:
-    forbidden = set()
+    excluded = list_excluded_kinds(campaign)
+    forbidden = {means for means, kinds in KINDS_BY_MEANS.items() if excluded.intersection(kinds)}
     if not can_restart_boards(campaign):
         forbidden.add(Means.RESTARTS)
     if "wipe" not in campaign.kinds or drawn.voters < 3:

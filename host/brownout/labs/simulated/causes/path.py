@@ -183,6 +183,7 @@ class CausalPath:
             "sent_s": self._to_s(step.sender.at_ns) if step.sender else None,
             "is_copy": step.sender is not None and (step.is_repeat or bool(fault)),
             "changes": describe_value_changes(old, new),
+            "is_setback": self._is_setback(step),
             "fault": fault,
         }
 

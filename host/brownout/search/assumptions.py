@@ -1,0 +1,54 @@
+"""Keeps the search within what a campaign assumes, and names the settings in which a seed differs from it. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ..config.campaign.file import Campaign
+from ..config.faults.kinds import JOURNAL_LOSS_KINDS, kinds_where
+from ..labs.simulated.network import NetworkNoise
+from ..protocols.registry import single_board_config
+from .custom_protocols import has_own_code, list_option_values
+
+RESTARTS = frozenset(kinds_where(lambda kind: bool(kind.power_effect))) - JOURNAL_LOSS_KINDS
+LOSSES, DELAYS = frozenset(("drop", "loss")), frozenset(("hold", "delay"))
+# To a protocol, the kinds of one family look alike.
+FAMILIES = (RESTARTS, LOSSES, DELAYS, frozenset(("split", "isolate", "link_flap", "one_way")))
+
+
+def list_excluded_kinds(campaign: Campaign) -> frozenset[str]:
+    """Those of `explore_without`, and the others of their families that the campaign does not use itself."""
+    named = frozenset(campaign.explore_without)
+    # A protocol that needs its links to work both ways may well survive a split.
+    relatives = {kind for family in FAMILIES if family & (named - {"one_way"}) for kind in family}
+    return named | (relatives - set(campaign.kinds))
+
+
+def drop_excluded_noise(noise: NetworkNoise, excluded: frozenset[str]) -> NetworkNoise:
+    if "duplicate" in excluded:
+        noise = replace(noise, duplicate_percent=0.0)
+    if excluded & DELAYS:
+        noise = replace(noise, late_percent=0.0)
+    return replace(noise, loss_percent=0.0, lasting={}, unheard_percent=0.0) if excluded & LOSSES else noise
+
+
+def list_changed_settings(campaign: Campaign, drawn: Campaign) -> tuple[str, ...]:
+    """Such as `lease.lease_ms 1000 → 200`. Only for a user's code, whose author has chosen the settings."""
+    if not has_own_code(campaign):
+        return ()
+    rows: list[tuple[str, object, object]] = [("boards", campaign.boards, drawn.boards)]
+    for protocol, values in drawn.options.items():
+        own_values = list_option_values(campaign, protocol)
+        rows += [(f"{protocol}.{name}", own_values.get(name), value) for name, value in values.items()]
+    config = single_board_config(campaign.timing)
+    rows += [(name, getattr(config, name, None), value) for name, value in drawn.timing.items()]
+    changes = [f"{name} {own} → {value}" for name, own, value in rows if own != value]
+    return (*changes, *(["quicker boots and links ([sim])"] if drawn.sim != campaign.sim else []))
+
+
+def pin_settings(campaign: Campaign, drawn: Campaign) -> Campaign:
+    """The campaign with its own value written out for all that was drawn, since the search keeps what is set."""
+    config = single_board_config(campaign.timing)
+    timing = {name: getattr(config, name) for name in drawn.timing}
+    options = {protocol: list_option_values(campaign, protocol) for protocol in drawn.options}
+    return replace(campaign, timing={**timing, **campaign.timing}, options={**campaign.options, **options})
