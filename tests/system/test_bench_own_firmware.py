@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import io
-import json
 import subprocess
 import sys
-from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 from brownout.config.campaign.file import load_campaign
 from cli_runner import run_brownout, run_brownout_json
 from namespace_bench import TIMEOUT_S, NamespaceBench
+from sensor_bench import bench_with_sensors
 from slow_host import findings_by_check
 
 pytestmark = pytest.mark.system
-SENSOR = Path(__file__).parent / "devices" / "bench" / "sensor.py"
 # The bug -> the check that finds it, and what that says.
 FINDINGS = {
     "keep-alive-0": ("comes back", "dead connection"),
@@ -39,21 +36,6 @@ ask = { every_s = 1, text = "{count}", topic = "dev/{board}/set" }
 every_s = 3
 back_within_s = 10
 """
-
-
-@contextmanager
-def bench_with_sensors(folder, bugs):
-    """bugs: board -> the bug of its sensor."""
-    with NamespaceBench(folder, {"east": list(bugs)}) as bench:
-        passwords = json.loads((folder / "secrets" / "passwords.json").read_text())
-        for name, bug in bugs.items():
-            board = bench.rig.board(name)
-            login = {"host": bench.rig.broker.host, "port": board.mqtt_port, "name": name, "password": passwords[name]}
-            (folder / "settings.json").write_text(json.dumps(login | {"bug": bug}))
-            copies = ["cp", "settings.json", ":settings.json", "+", "cp", SENSOR, ":main.py"]
-            mpremote = [sys.executable, "-m", "mpremote", "connect", board.port, "resume"]
-            subprocess.run([*mpremote, *copies], cwd=folder, check=True, timeout=TIMEOUT_S)
-        yield bench
 
 
 def run_campaign(folder, file):

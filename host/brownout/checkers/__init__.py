@@ -89,7 +89,8 @@ def run_checks(history: History, run: Run | None = None) -> list[Check]:
     run = run or Run(history)
     if run.never_began:
         return [*([crashes.check(run)] if run.manifest.crashes else []), telemetry.check(run)]
-    checks = [_add_remedy(run, check) for check in run_excusing_surroundings(run, _run_applicable_checks)]
+    review = partial(VerdictPart.of(run.subject).review_check, run)
+    checks = [_add_remedy(run, review(check)) for check in run_excusing_surroundings(run, _run_applicable_checks)]
     return downgrade_if_nothing_tested(checks) if run.piece.is_whole else checks
 
 

@@ -57,6 +57,7 @@ class MishapWatch:
         self._lock = testbed.clock.condition()
         self._stop = testbed.clock.signal()
         self._task: Task | None = None
+        self._watches_only_gateways = False
         self._patience_ns = self._started_ns = 0
         self._last_stall_ns = 0  # when Brownout was last unable to hear the boards
         self._pending_repairs: dict[str, int] = {}  # failed fault -> since when the run has tried to undo it
@@ -76,6 +77,11 @@ class MishapWatch:
         self._started_ns = self._boards.started_ns = self._testbed.now_ns()
         self._task = self._testbed.clock.start(self._keep_looking, "watches for mishaps")
 
+    def start_for_gateways(self, campaign_s: float) -> None:
+        """For boards that may be silent or without a port as they please. Nothing but the gateways is watched."""
+        self._watches_only_gateways = True
+        self.start(campaign_s, 0.0)
+
     def stop(self) -> None:
         self._stop.set()
 
@@ -86,6 +92,10 @@ class MishapWatch:
     def boot_limit_s(self, board: str) -> float:
         """The time that a board is allowed from power-on until its boot event, and again until it has joined."""
         return self.boot_limits_s.get(board) or self._testbed.rig.boots_within_s(board)
+
+    @property
+    def _watches_boards(self) -> bool:
+        return self._task is not None and not self._watches_only_gateways
 
     # What the run asks.
 
@@ -115,7 +125,7 @@ class MishapWatch:
 
     def survey_lab(self) -> None:
         """Also asks the lab about its own stalls. That takes a command on a gateway, so `look` does not."""
-        if self._task is None or self._gateways_away_ns:
+        if not self._watches_boards or self._gateways_away_ns:
             return
         facts = self._testbed.describe_surroundings()
         failures = [InfrastructureFailure(**entry) for entry in facts.get("surroundings", ())]
@@ -125,11 +135,11 @@ class MishapWatch:
             self._note_failures(InfrastructureFailure("broker", "late", *period) for period in lags)
 
     def is_any_boot_awaited(self) -> bool:
-        return self._task is not None and self._boards.is_any_boot_awaited()
+        return self._watches_boards and self._boards.is_any_boot_awaited()
 
     def look_after_failed_healing(self) -> None:
         """A run that does not watch its boards learns only now that some have no port."""
-        if self._task is None:
+        if not self._watches_boards:
             self._boards.note_missing_ports()
 
     def add_to_facts(self, facts: Mapping[str, Any]) -> dict[str, Any]:
@@ -168,7 +178,7 @@ class MishapWatch:
             since_ns = self._pending_repairs.pop(fault.id, self._testbed.now_ns())
             if can_be_freed:
                 self._pending_repairs[fault.id] = since_ns
-            if self._task is None:
+            if not self._watches_boards:
                 self._boards.take_back_freed_boards()
         if self.absent_boards != absent_before:
             self.on_absence_change()
@@ -181,6 +191,9 @@ class MishapWatch:
         if self._task is None:
             return
         with self._lock:
+            if self._watches_only_gateways:
+                self.obstacle = self._look_at_gateways()
+                return
             absent_before = self.absent_boards
             gateway_obstacle, broker_obstacle = self._look_at_gateways(), self._look_at_broker()
             # While either is away, a silent board proves nothing.

@@ -16,6 +16,7 @@ BOOT_LIMITS_KEY = "boots_within_s"  # in a manifest: board -> the time that it w
 BEGAN_AT_KEY = "began_at"  # in the manifest of a run in real time: when its campaign began, in local time
 LAB_FAILURE_KEY = "lab_failure"  # in a manifest: `from_ns` and `what` of a failure that changed what boards had stored
 POWERED_NS = "powered_ns"  # in a board's entry in a fault's evidence: when the fault had given its power back
+BOARD_GATEWAYS_KEY = "board_gateways"  # in the manifest: board -> the gateways of its port and of its switch
 GATEWAY_AWAY = "out of reach"  # the `how` of an InfrastructureFailure of a gateway
 
 # The causes of an absence. GONE has evidence from outside the firmware: the board's serial port has disappeared. With

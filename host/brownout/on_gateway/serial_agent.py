@@ -116,6 +116,7 @@ class GatewayPort:
     def __init__(self, path):
         self.path = self.device = path  # `device` differs while the port has come back under another name
         self.identity = None  # as `read_usb_identity` gave it when the port was first opened
+        self.usb_socket = None  # in which it was when it was last opened
         self.renamed_since_s = None
         self.descriptor = None
         self.refusal = ""
@@ -127,8 +128,10 @@ class GatewayPort:
             if os.path.exists(self.device):
                 return None
             return self.close()
-        self.device = self.path if os.path.exists(self.path) else self.find_renamed_device() or self.path
-        if not os.path.exists(self.device):
+        is_at_path = os.path.exists(self.path) and not self.is_path_taken()
+        device = self.path if is_at_path else self.find_renamed_device()
+        self.device = device or self.path
+        if not device or not os.path.exists(device):
             return self.set_refusal("")
         if holder := find_lock_holder(self.device):
             return self.set_refusal(describe_busy_port(holder))
@@ -153,7 +156,21 @@ class GatewayPort:
             return self.set_refusal(describe_busy_port(0) if isinstance(error, BlockingIOError) else "")
         self.descriptor, self.refusal, self.renamed_since_s = descriptor, "", None
         self.identity = self.identity or self.choose_identity()
+        self.usb_socket = self.identify(self.device)[1]
         return PORT_OPENED
+
+    def identify(self, path):
+        return self.list_usb_terminals().get(os.path.basename(os.path.realpath(path)), (None, None))
+
+    def is_path_taken(self):
+        """Whether another USB device has got this port's name, as when two boards come back in the other order.
+
+        A device in the same socket is the same board, even if its boot loader describes it differently.
+        """
+        if self.identity is None:
+            return False
+        description, usb_socket = self.identify(self.path)
+        return usb_socket not in (None, self.usb_socket) and self.identity != (description, None)
 
     def list_usb_terminals(self):
         """Name -> (what the USB device says that it is, the socket that it is plugged into)."""

@@ -30,8 +30,8 @@ WITHIN_S = 20.0
 DISK_BYTES = 256 * 1024
 LIBFAKETIME = ("usr/lib/*/faketime/libfaketime.so.1", "usr/lib*/faketime/libfaketime.so.1")
 WORDS = (
-    "sshd kill|start, reboot off|on, disk full|free, clock SECONDS, rename BOARD NAME, plug out|in BOARD, die BOARD,"
-    " gang, renumber"
+    "sshd kill|start, reboot off|on [hub], disk full|free, clock SECONDS, rename BOARD NAME, plug out|in BOARD,"
+    " die BOARD, gang, renumber"
 )
 
 
@@ -104,6 +104,12 @@ class Mishaps:
                 self._shut_down_gateway(gateway)
             case ["reboot", "on"]:
                 await self._boot_gateway(gateway)
+            case ["reboot", "off", "hub"]:
+                self._shut_down_gateway(gateway)
+                self._switch_all_outlets(gateway, on=False)
+            case ["reboot", "on", "hub"]:
+                self._switch_all_outlets(gateway, on=True)
+                await self._boot_gateway(gateway)
             case ["disk", "full" | "free" as disk_state]:
                 self._set_disk_full(gateway, disk_state == "full")
             case ["clock", seconds]:
@@ -111,6 +117,12 @@ class Mishaps:
             case _:
                 raise CommandError(f"allowed: {WORDS}")
         return 0, ""
+
+    def _switch_all_outlets(self, gateway: str, *, on: bool) -> None:
+        """Many hubs drop all ports when their host shuts down, and power them all when it boots."""
+        supply = self._bench.supplies[gateway]
+        for outlet in supply.outlets:
+            supply.switch(outlet.device, outlet.number, on)
 
     def _renumber_usb_buses(self, gateway: str) -> None:
         """As after a reboot in which another USB controller was found first."""

@@ -1,6 +1,7 @@
 """Each operation of the equipment fails in simulated runs: once, for a while and for good, before and after it acts."""
 
 import inspect
+from dataclasses import replace
 from functools import cache
 from importlib import import_module
 from itertools import product
@@ -10,14 +11,17 @@ from types import SimpleNamespace
 from typing import Protocol
 
 import pytest
+from broken_equipment import break_operation
+from brownout import plan
 from brownout.checkers import check_history
 from brownout.errors import RigError
 from brownout.execution.session import RunSession
 from brownout.labs.metering import CurrentRecorder
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
+from device_rig import DeviceRig, generate_firmware, judge_outage_run, load_virtual_rig
 from generated_faults import draw_fault, protocols_for, sites_for
-from sim_runner import SIM_RIG
+from sim_runner import SIM_RIG, parse_campaign_text
 from simulated_mishaps import SECOND, make_plan
 from thoroughness import IS_LONG_RUN
 
@@ -130,24 +134,6 @@ def write_starting_campaign(folder):
     return f'[campaign]\nname = "starting"\nduration_s = 4\nvoters = 3\nprotocols = {protocols}\n'
 
 
-def break_operation(testbed, operation, for_s, when, error):
-    """It fails from its first call on. Returns a list that gets the times of the failures."""
-    part, name = operation
-    owner = getattr(testbed, part) if part else testbed
-    sound_call, failed_ns = getattr(owner, name), []
-
-    def call(*arguments, **options):
-        if failed_ns and (not for_s or testbed.now_ns() > failed_ns[0] + for_s * SECOND):
-            return sound_call(*arguments, **options)
-        if when == "after":
-            sound_call(*arguments, **options)
-        failed_ns.append(testbed.now_ns())
-        raise error
-
-    setattr(owner, name, call)
-    return failed_ns
-
-
 def run_failing(run_plan, testbed, on_failure=lambda _failure: None):
     testbed.world.traced = False
     record = InMemoryRunRecorder(run_plan)
@@ -176,6 +162,48 @@ def test_any_error_is_named_and_the_run_gets_its_verdict(tmp_path, operation, fo
     if for_s != inf and operation != ("conditions", "clock"):  # a second step of a clock would add to the first
         assert document["judged"]["lost_boards"] == []
         assert not testbed.world.network.link_counts()
+
+
+DEVICE_CALLS = {
+    'kind = "cut"': "power.off power.on power.state .heal .wait_for_silence",
+    'kind = "isolate"': "link.apply link.clear link.counts",
+    'kind = "broker_kill"': "broker.kill broker.start broker.state .wait_for_broker",
+    'kind = "broker_stall"': "broker.stall",
+    'kind = "broker_off"': "broker.switch_off",
+    'kind = "broker_refuse"': "broker.refuse_logins",
+    'kind = "broker_drop", times = 2': "broker.drop_connections",
+    'kind = "unplug"': "cable.unplug cable.plug cable.state",
+}
+
+
+@pytest.mark.parametrize(("for_s", "when"), MODES)
+@pytest.mark.parametrize(
+    ("fault", "call"), [(one, call) for one, calls in DEVICE_CALLS.items() for call in calls.split()]
+)
+def test_no_error_convicts_sound_own_firmware(fault, call, for_s, when):
+    random = Random(f"{call} {for_s} {when}")
+    firmware = replace(generate_firmware(random), health_check="topic", backs_off=False, answer="")
+    campaign = parse_campaign_text(
+        f'fault = [{{ {fault}, at_s = 3, for_s = 4 }}, {{ kind = "cut", at_s = 12, for_s = 2 }}]\n'
+        '[campaign]\nname = "c"\nboards = 1\nduration_s = 15\n[under_test]\nworks.topic = "plant/{board}/degrees"\n'
+        f"every_s = {firmware.every_s}\nback_within_s = {firmware.back_within_s}\n"
+    )
+    rig = DeviceRig(plan(campaign, load_virtual_rig(), 1), [firmware], random, "")
+    part, name = call.split(".")
+    # The error comes from the equipment itself, below the layer that records what was switched.
+    equipment = SimpleNamespace(now_ns=rig.now_ns, part=getattr(rig, part) if part else rig)
+    equipment.part = getattr(equipment.part, "_inner", equipment.part)
+    error = RigError("no answer", definite=False)
+    failed_ns = break_operation(equipment, ("part", name), for_s, when, error, lambda: rig.now_ns() > SECOND)
+    try:
+        case = judge_outage_run(1, rig)
+    except RigError:
+        assert for_s == inf
+        return
+    assert failed_ns and case.verdict != "invalid", [check.detail for check in case.checks if check.verdict != "valid"]
+    if for_s != inf:
+        assert rig.power.state(["b1"])["b1"].on and rig.cable.state(["b1"])["b1"] and not rig.link.counts()
+        assert rig.broker_model.is_running and rig.broker_model.refused_logins is None
 
 
 def plan_cuts(*selections):

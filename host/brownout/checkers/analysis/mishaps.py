@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from ...history.absences import (
+    BOARD_GATEWAYS_KEY,
     GATEWAY_AWAY,
     GONE,
     NO_PORT,
@@ -22,6 +23,7 @@ from ...history.absences import (
 )
 from ...history.finding_kinds import Remedy
 from ...history.types import BoardEvent, InfrastructureFailure
+from ...util.plurals import join_names
 from .board_lives import NEVER_NS
 from .excuses import MAX_RECONNECT_NS
 from .run_index import RunIndex
@@ -107,6 +109,8 @@ def suggest_remedy_for(mishap: Mishap) -> Remedy:
 def find_mishaps(run: RunIndex, incidents: Sequence[UnplannedIncident]) -> list[Mishap]:
     """All mishaps since the campaign began, the earliest first."""
     stalls = _add_host_lag(run, [_convert_failure(run, failure) for failure in run.failures])
+    stalls = [_add_power_losses(run, stall, incidents) for stall in stalls]
+    incidents = [one for one in incidents if not any(has_lost_power_with(run, stall, one) for stall in stalls)]
     absences = [_convert_absence(run, one) for one in run.absences if not _was_own_restart(one, incidents)]
     mishaps = [*stalls, *absences, *map(_convert_incident, _drop_known_absences(run, incidents))]
     mishaps += (_convert_equipment_failure(run, one) for one in read_equipment_failures(run.history.manifest))
@@ -116,6 +120,31 @@ def find_mishaps(run: RunIndex, incidents: Sequence[UnplannedIncident]) -> list[
         detail = f"the lab failed at {run.moment(failure['from_ns'])} ({failure['what']})"
         mishaps.append(Mishap(MishapKind.LAB_FAULTY, "lab", failure["from_ns"], NEVER_NS, failure["what"], detail))
     return sorted(mishaps, key=lambda mishap: mishap.from_ns)
+
+
+def is_gateway_outage(mishap: Mishap) -> bool:
+    return mishap.kind is MishapKind.HOST_BLIND and not is_stall_of_host(mishap)
+
+
+def has_lost_power_with(run: RunIndex, outage: Mishap, incident: UnplannedIncident) -> bool:
+    """Whether a board lost its power while its gateway was away. Many hubs drop their ports when their host reboots."""
+    if incident.kind != POWER_LOSS or not is_gateway_outage(outage):
+        return False
+    gateways = run.history.manifest.get(BOARD_GATEWAYS_KEY, {}).get(incident.board, ())
+    is_own_gateway = outage.subject in [f"gateway {name}" for name in gateways]
+    return is_own_gateway and outage.overlaps(incident.from_ns, incident.until_ns)
+
+
+def _add_power_losses(run: RunIndex, outage: Mishap, incidents: Sequence[UnplannedIncident]) -> Mishap:
+    """The outage then lasts until those boards have booted and reached their broker."""
+    if not (losses := [incident for incident in incidents if has_lost_power_with(run, outage, incident)]):
+        return outage
+    ends_ns = [outage.until_ns]
+    for first in (loss.evidence[-1] for loss in losses):
+        joins = (one for one in run.by_kind.get("connected", ()) if (one.board, one.boot) == (first.board, first.boot))
+        ends_ns.append(min(next(joins, first).received_ns, first.received_ns + MAX_RECONNECT_NS))
+    ending = f", and {join_names(sorted({loss.board for loss in losses}))} lost power with it"
+    return replace(outage, until_ns=max(ends_ns), text=outage.text + ending, detail=outage.detail + ending)
 
 
 def _convert_failure(run: RunIndex, failure: InfrastructureFailure) -> Mishap:

@@ -34,6 +34,10 @@ class VerdictPart(SubjectPart):
         """The catch-up of a fault that ended then, if the boards do not report their state. None: it is unknown."""
         return None
 
+    def review_check(self, run: Run, check: Check) -> Check:
+        """The result, or a weaker one if the subject knows why it may mislead."""
+        return check
+
     def judge(self, run: Run) -> VerdictDocument | None:
         """The verdict, if it does not come from the subject's checks."""
         return None

@@ -17,7 +17,7 @@ from typing import IO
 
 import serial
 from brownout_node.core import codec, schema
-from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, encode_to_board, read_events
+from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, encode_to_board, read_events, read_sender
 
 from ...errors import RigError
 from ...history.consoles.lines import ConsoleLineReader
@@ -112,6 +112,9 @@ class Cable:
         self.bridge: BoardBridge | None = None
         self.on_sent: Callable[[bytes], None] | None = None
         self.opened_ns = 0
+        self.board_id: int | None = None  # if set, frames that name another board are refused
+        self.strangers: list[tuple[int, int, int]] = []  # (its id, when the port was opened, when that was noticed)
+        self._has_heard_own_board = self._has_stranger = False
         self.has_unexpected_frames = False  # not `framed`, yet its first bytes show Brownout's firmware
         self.last_byte_ns: int | None = None
         self.last_byte_s = 0.0
@@ -136,7 +139,8 @@ class Cable:
 
     @property
     def is_open(self) -> bool:
-        return self._port is not None
+        """A port that leads to another board counts as missing."""
+        return self._port is not None and not self._has_stranger
 
     def open(self) -> None:
         """Opens the port and keeps it open. Raises RigError on failure."""
@@ -196,7 +200,7 @@ class Cable:
         loop.remove_reader(self._port.fileno())
         loop.remove_writer(self._port.fileno())
         self._port.close()
-        self._port = None
+        self._port, self._has_stranger = None, False
         self._outbox.clear()
         self._pacer.forget_port()
         self.port_loss_count += 1
@@ -226,6 +230,8 @@ class Cable:
         if not data:
             self._close_port("port lost: nothing at the other end")
             return False
+        if self._has_stranger:
+            return True
         self.last_byte_ns = self.clock()
         self.last_byte_s = time.monotonic()
         if not self.framed and self.received_bytes < FRAME_SEARCH_BYTES:
@@ -239,7 +245,7 @@ class Cable:
         return True
 
     def _on_frame(self, payload: bytes) -> None:
-        if not payload:
+        if not payload or self._has_stranger or (payload[0] == EVENTS and not self._accept_sender(payload)):
             return
         self.received_frames += 1
         if payload[0] == RECEIPT:
@@ -278,6 +284,21 @@ class Cable:
                 self._acknowledge_timer = loop.call_later(ACKNOWLEDGE_AFTER_S, self._acknowledge_events)
         elif payload[0] in (MESH, CLIENT) and self.bridge is not None:
             self.bridge.relay_to_broker(payload)
+
+    def _accept_sender(self, payload: bytes) -> bool:
+        """Gives up the port until it is next opened, if these events come from another board than before."""
+        if self.board_id is None or (sender := read_sender(payload)) is None:
+            return True
+        if sender == self.board_id % 256:
+            self._has_heard_own_board = True
+        elif self._has_heard_own_board:  # until then, the board may still have the id of an earlier run
+            self._has_stranger = True
+            self.strangers.append((sender, self.opened_ns, self.clock()))
+            self._write_log(f"-- the port now leads to the board with the id {sender}")
+            if self.bridge is not None:
+                self.bridge.detach()
+            self.on_change()
+        return not self._has_stranger
 
     def _acknowledge_events(self) -> None:
         if self._acknowledge_timer is not None:
@@ -352,7 +373,7 @@ class Cable:
 
     def write(self, frame: bytes, *, droppable: bool = False) -> bool:
         """Like `send_frame`, but sends the bytes without framing them."""
-        if self._port is None:
+        if not self.is_open:
             self.dropped_frame_count += 1
             return False
         dropped_frames = self._outbox.put(frame, droppable=droppable)

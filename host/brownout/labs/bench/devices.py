@@ -60,8 +60,14 @@ class DeviceBroker:
     def __init__(self, broker: BenchBroker, control: LabControlClient) -> None:
         self._broker = broker
         self._control = control
+        self._mode = ACCEPTS
+
+    def restore_mode(self) -> None:
+        """For a proxy that has restarted."""
+        self._set_mode(self._mode)
 
     def _set_mode(self, mode: str) -> None:
+        self._mode = mode
         self._control.request("devices", "mode", mode)
 
     def kill(self) -> None:

@@ -18,7 +18,7 @@ from typing import Any
 from ...config.rig.file import Rig
 from ...config.rig.ledger import SafetySpec, WearLedger
 from ...contracts import CommandResult, Gateway, Power, Switches
-from ...errors import RigError, UsageError
+from ...errors import GatewayToolError, RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
 from ...hardware.flashing.build import FirmwareFile
 from ...hardware.flashing.restart import restart_board, restart_with_borrowed_ports
@@ -109,6 +109,7 @@ class BenchLab(Lab):
         self._tunnels: list[SerialTunnel] = []
         self._presence = GatewayPresence()
         self._proxy_log = ProxyFailureLog()
+        self._proxy_restorers: list[Callable[[], None]] = []
         self._broker_addresses: dict[str, tuple[str, int]] = {}  # MQTT user -> where this machine connects as that user
         self._emulated_cables: dict[str, Callable[[bool], None]] = {}  # plugs or unplugs each computer's "cable"
         self.computers = ComputerBoards(rig, self._gateways)
@@ -238,7 +239,26 @@ class BenchLab(Lab):
         self.device_events = DeviceEvents(gateway, self.spec.links.control)
 
     def fetch_device_events(self) -> list[dict[str, Any]]:
-        return [] if self.device_events is None else self.device_events.fetch()
+        """It is called several times a second, so it also notices a proxy that has restarted, and sets that up."""
+        if self.device_events is None:
+            return []
+        try:
+            events = self.device_events.fetch()
+        except GatewayToolError:
+            self._restore_device_proxy()
+            return []
+        self._proxy_log.note_answer()
+        return events
+
+    def _restore_device_proxy(self) -> None:
+        """A proxy starts in the mode for Brownout's firmware, in which it does not know the commands for devices."""
+        links = self.spec.links
+        argv = [links.control, DEVICES, "probe"]
+        if self._gateways[links.gateway].run(argv, timeout_s=PROXY_TIMEOUT_S, check=False).exit_code == UNKNOWN_COMMAND:
+            self.infrastructure_failures()  # records the death of the old one
+            self._choose_proxy(DEVICES)
+            for restore in self._proxy_restorers:
+                restore()
 
     @property
     def sees_devices(self) -> bool:
@@ -386,11 +406,13 @@ class BenchLab(Lab):
         self._exit_stack.callback(link.close)
         broker = BenchBroker(self._gateways[self.spec.broker.gateway], self.spec.broker.unit, prefers_own_unit=True)
         control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
+        device_broker = DeviceBroker(broker, control)
+        self._proxy_restorers = [device_broker.restore_mode, link.restore_rules]
         return Switches(
             gateway=GatewayGroup(self._gateways),
             power=power,
             link=link,
-            broker=broker if self.device_events is None else DeviceBroker(broker, control),
+            broker=broker if self.device_events is None else device_broker,
             cable=JigCable(jig, emulated_cables=self._emulated_cables),
             storage=JigStorage(
                 jig,

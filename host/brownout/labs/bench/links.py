@@ -11,7 +11,9 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import math
 import threading
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -351,6 +353,8 @@ class BenchLink:
         self._lease_holders = tuple(lease_holders)
         self._uncleared: dict[str, tuple[LinkMechanism, LinkRule]] = {}  # by id: the rules whose removal has failed
         self._proxy_rule_ids: frozenset[str] = frozenset()  # replaced, never mutated, because other threads read it
+        self._proxy_rules: dict[str, tuple[LinkRule, float]] = {}  # by id, with the time at which it was applied
+        self._interrupted_ids: frozenset[str] = frozenset()  # of those that a restart of the proxy has lifted meanwhile
         self._mechanism_by_rule_id: dict[str, LinkMechanism] = {}
         self._adopted_rule_ids: frozenset[str] = frozenset()
         self._lock = threading.Lock()  # guards the ownership of rules; never held while waiting for a gateway
@@ -374,6 +378,24 @@ class BenchLink:
             self._proxy.apply(proxy_rules)
             with self._lock:
                 self._proxy_rule_ids |= {rule.id for rule in proxy_rules}
+                self._interrupted_ids -= {rule.id for rule in proxy_rules}
+                known_rules = self._proxy_rules | {rule.id: (rule, time.monotonic()) for rule in proxy_rules}
+                self._proxy_rules = {rule_id: known_rules[rule_id] for rule_id in self._proxy_rule_ids}
+
+    def restore_rules(self) -> None:
+        """Gives a proxy that has restarted the rules that are still due. Their faults stay unproven."""
+        if not self._proxy_rule_ids:
+            return
+        state = self._control.request("link", "state")
+        started_s = time.monotonic() - state.get("up_s", math.inf)
+        with self._lock:
+            missing = [self._proxy_rules[rule_id] for rule_id in sorted(self._proxy_rule_ids - set(state["rules"]))]
+            rules = [rule for rule, applied_s in missing if applied_s < started_s]  # the others have expired
+            self._interrupted_ids |= {rule.id for rule in rules}
+        if rules:
+            self._proxy.apply(rules)
+        if ended_ids := [rule.id for rule in rules if rule.id not in self._proxy_rule_ids]:  # cleared meanwhile
+            self._proxy.clear(ended_ids)
 
     @property
     def rules_beside_proxy(self) -> list[LinkRule]:
@@ -491,7 +513,7 @@ class BenchLink:
         if ids is not None and not expected_ids:
             return []
         counts = self._proxy.counts(None if ids is None else expected_ids)
-        expired_ids = (expected_ids & self._proxy_rule_ids) - {count.rule for count in counts}
+        expired_ids = (expected_ids & self._proxy_rule_ids) - ({count.rule for count in counts} - self._interrupted_ids)
         if expired_ids:
             raise RigError(
                 f"gateway {self._gateway.name}: rules {', '.join(sorted(expired_ids))}: {_lease_expired_message()}",
@@ -508,7 +530,9 @@ class BenchLink:
 
     def _renew_proxy_lease(self) -> None:
         if rule_ids := self._proxy_rule_ids:
-            self._control.request("link", "renew", self._lease_argument, *sorted(rule_ids))
+            counts = self._control.request("link", "renew", self._lease_argument, *sorted(rule_ids))
+            if rule_ids - {count["rule"] for count in counts}:
+                self.restore_rules()
 
     @property
     def renewal_failure(self) -> str | None:

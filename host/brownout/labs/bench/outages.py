@@ -57,6 +57,10 @@ class ProxyFailureLog:
     def failures(self) -> list[InfrastructureFailure]:
         return [*self._earlier_failures, *self._standstills]
 
+    def note_answer(self) -> None:
+        """The same proxy as before has answered just now."""
+        self._answered_ns = time.monotonic_ns()
+
     def add_state(self, state: Mapping[str, Any]) -> None:
         """state: the proxy's answer to `link state`, just now."""
         if "up_s" not in state:  # installed by an earlier release

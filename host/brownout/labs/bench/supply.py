@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any, cast
 
 from ...config.rig.boards import BoardSpec
@@ -20,6 +21,7 @@ from .hub_discovery import open_wired_outlets
 from .power import BenchPower, PowerFeed, PowerSwitch
 
 TOLERANCE_V = 0.1  # the tolerance of a reading: the specified accuracy of 30 V supplies, plus the drop along a cable
+USB_DRIVERS = ("uhubctl", "usbrelay")
 COMMAND_TIMEOUT_S = 30.0
 SETTLE_TIMEOUT_S = 3.0  # without a load a supply's own capacitors keep its voltage up for a while
 
@@ -39,8 +41,16 @@ class AdjustablePower(BenchPower):
         boards: Sequence[BoardSpec] = (),
         **more: Any,
     ) -> None:
+        # Commands to one USB hub or relay card must not overlap, even if several tables name it.
+        locks = {
+            (spec.gateway, spec.device): threading.Lock() for spec in outlets.values() if spec.driver in USB_DRIVERS
+        }
         switches = {
-            name: PowerSwitch(gateway_of(spec.gateway), open_wired_outlets(spec, gateway_of(spec.gateway), boards))
+            name: PowerSwitch(
+                gateway_of(spec.gateway),
+                open_wired_outlets(spec, gateway_of(spec.gateway), boards),
+                locks.get((spec.gateway, spec.device)) or nullcontext(),
+            )
             if spec.volts is None
             # Tools that set a voltage take seconds, and use a serial port that only one can have open at a time.
             else PowerSwitch(gateway_of(spec.gateway), open_outlets(spec), threading.Lock(), COMMAND_TIMEOUT_S)

@@ -18,6 +18,7 @@ from ...history.manifest import CrashEntry
 from ...history.types import Check
 from ...history.verdict import VerdictDocument
 from .checks import agreement, kind_results, power_cuts, provisions, trial_verdicts
+from .checks.bench_outages import doubt_findings_after_outages
 from .checks.logged_tracebacks import describe_caveats, find_logged_tracebacks
 from .checks.shown_holdings import ShownStateMeter
 from .checks.shown_states import SHOWS, ShownStates
@@ -47,6 +48,9 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         logged_ids = {*map(id, find_logged_tracebacks(run))}
         crashes = [crash for crash in run.manifest.crashes if id(crash) not in logged_ids]
         return crashes, describe_caveats(run, len(logged_ids))
+
+    def review_check(self, run: Run, check: Check) -> Check:
+        return doubt_findings_after_outages(run, check)
 
     def judge(self, run: Run) -> VerdictDocument | None:
         """Combines the verdicts of its trials, if the kinds of outage were runs of their own."""

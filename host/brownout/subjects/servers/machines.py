@@ -98,3 +98,6 @@ class Machines(Protocol):
 
     def last_facts(self) -> dict[str, Any]:
         """Entries for the manifest that are known only at the end of the run."""
+
+    def unreachable_gateways(self) -> dict[str, int]:
+        """Gateway -> when it was last heard from, by the monotonic clock."""

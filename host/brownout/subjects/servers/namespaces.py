@@ -247,6 +247,9 @@ class Namespaces:
     def facts(self, start_s: float) -> dict[str, Any]:
         return {KEPT_CACHE_KEY: self.why_no_disks}
 
+    def unreachable_gateways(self) -> dict[str, int]:
+        return {}
+
     def last_facts(self) -> dict[str, Any]:
         writes = [entry for image in self.directory.glob("*.ext4") for entry in read_shared_writes(image).items()]
         # Of two entries for one file, the one that says that it was read back sorts last, and so stays.

@@ -32,6 +32,7 @@ from ...hardware.gateway.computers import (
 from ...hardware.gateway.connection import GatewayUnreachableError, SshGateway, open_gateway
 from ...hardware.gateway.service import START_TIMEOUT_S, SystemdService, find_python, find_unit_folder, start_service
 from ...hardware.gateway.setup import GatewayFile, install_files, sync_paths
+from ...history.absences import BOARD_GATEWAYS_KEY
 from ...labs import premises
 from ...labs.bench import BenchSpec
 from ...labs.bench.lab import BenchLab
@@ -187,6 +188,7 @@ class Pis:
         self._boards = boards
         guard = stack.enter_context(lab_kind_for(self._rig).lock_boards(self._holder))
         lab = stack.enter_context(closing(BenchLab(self._rig, guard, carried_boards=())))
+        self._lab = lab
         lab.undo_faults_if_host_dies(list(boards))
         power = lab.open_switches().power
         assert isinstance(power, BenchPower)
@@ -268,7 +270,11 @@ class Pis:
         return {"boot_s": round(boot_s + start_s, 1), "switch_times": switch_times}
 
     def last_facts(self) -> dict[str, Any]:
-        return {}
+        return {BOARD_GATEWAYS_KEY: {name: list(self._lab.gateways_for_board(name)) for name in self._boards}}
+
+    def unreachable_gateways(self) -> dict[str, int]:
+        needed = {gateway for name in self._boards for gateway in self._lab.gateways_for_board(name)}
+        return {name: since_ns for name, since_ns in self._lab.unreachable_gateways().items() if name in needed}
 
     def _remove_servers(self) -> None:
         self._has_ended.set()

@@ -321,7 +321,7 @@ class ServerTestbed:
         return self._boards[board].is_reachable
 
     def unreachable_gateways(self) -> dict[str, int]:
-        return {}
+        return {name: since_ns - self._started_ns for name, since_ns in self._machines.unreachable_gateways().items()}
 
     def host_failures(self) -> list[InfrastructureFailure]:
         return self._host_monitor.infrastructure_failures()

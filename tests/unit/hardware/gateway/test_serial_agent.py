@@ -162,18 +162,19 @@ def test_port_takes_any_baud_rate() -> None:
 @pytest.mark.parametrize(
     ("serial", "new_socket", "is_found"), [("A1", "1-2", True), ("0001", "1-1", True), ("0001", "1-2", False)]
 )
+@pytest.mark.parametrize("is_name_taken", [False, True])
 def test_renamed_port_is_found_by_its_usb_identity(
-    serial: str, new_socket: str, is_found: bool, tmp_path: Path
+    is_name_taken: bool, serial: str, new_socket: str, is_found: bool, tmp_path: Path
 ) -> None:
     class FakeSysfsPort(GatewayPort):
         sysfs_tty_folder, device_folder, udev_wait_s = str(tmp_path / "tty"), str(tmp_path), 0.0
 
-    def plug_in(name: str, usb_socket: str) -> None:
+    def plug_in(name: str, usb_socket: str, serial: str = serial) -> None:
         device = tmp_path / "usb" / usb_socket / f"{usb_socket}:1.0" / name
         device.mkdir(parents=True)
         for attribute, text in {"idVendor": "10c4", "idProduct": "ea60", "serial": serial}.items():
             (device.parent.parent / attribute).write_text(f"{text}\n")
-        (tmp_path / "tty" / name).mkdir(parents=True)
+        (tmp_path / "tty" / name).mkdir(parents=True, exist_ok=True)
         (tmp_path / "tty" / name / "device").symlink_to(device)
         (tmp_path / name).touch()
 
@@ -183,6 +184,8 @@ def test_renamed_port_is_found_by_its_usb_identity(
     (tmp_path / "ttyUSB0").unlink()
     (tmp_path / "tty" / "ttyUSB0" / "device").unlink()
     plug_in("ttyUSB1", new_socket)
+    if is_name_taken:
+        plug_in("ttyUSB0", "1-3", "0001")
     board_fd, terminal_fd = os.openpty()
     (tmp_path / "ttyUSB1").unlink()
     (tmp_path / "ttyUSB1").symlink_to(os.ttyname(terminal_fd))

@@ -14,6 +14,7 @@ from itertools import pairwise
 
 from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.interval_index import duration_excluding_ns
+from ....checkers.analysis.mishaps import has_lost_power_with
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.unplanned import SILENCE
 from ....checkers.evidence import EvidenceSource, Findings
@@ -309,6 +310,8 @@ def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], fin
     )
     for restart in run.unplanned:
         if restart.kind == SILENCE or (restart.board, restart.evidence[-1].boot) in expected_boots:
+            continue
+        if any(has_lost_power_with(run, mishap, restart) for mishap in run.timeline.mishaps):
             continue
         if wrap_text := explain_by_wrap(run, restart.board, restart.from_ns, restart.until_ns):
             findings.wrong(f"{restart.description}: {wrap_text}", *restart.evidence, kind=FindingKind.CRASH)

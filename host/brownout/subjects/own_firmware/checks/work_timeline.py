@@ -18,13 +18,14 @@ from functools import cached_property
 from itertools import pairwise
 
 from ....checkers.analysis.excuses import FAULTS, Excuse
-from ....checkers.analysis.mishaps import MishapKind
+from ....checkers.analysis.mishaps import MishapKind, is_gateway_outage
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.run_index import TRIGGERED_POWER_OFF_KINDS
 from ....config.campaign.under_test import LINE, TOPIC
 from ....config.faults.kinds import SLOWED, WRAPS, kind_named, kinds_where
 from ....config.faults.planned import AMOUNT_PARAMETERS
 from ....history.types import ANNOUNCED_RESTART, MqttEventKind
+from .bench_outages import list_bench_outages
 from .needed_boards import find_lacks
 from .uptime import (
     NETWORK,
@@ -188,6 +189,9 @@ class WorkTimeline:
 
         are_local: only those that may also stop or hide work that needs no network.
         """
+        for outage in list_bench_outages(self._run):
+            if is_gateway_outage(outage) or not are_local:
+                yield OutagePeriod(outage.from_ns, min(outage.until_ns, self._run.ended_ns))
         for excuse in self._run.stretches.excuses(self._board, causes=(*FAULTS, *EQUIPMENT_MISHAPS)):
             if are_local and _outage_cause(excuse) in (NETWORK, BAD_NETWORK):
                 continue

@@ -62,6 +62,12 @@ class OutageSession(BaseSession):
         super().start_watch()
         testbed, plan, injector = self.testbed, self.plan, self.injector
         assert isinstance(injector, RecoveryAwareInjector)
+        if self.rig.gateways and self.rig.rung == "bench":
+            # The boards get their time to recover from the reboot of a gateway, too.
+            self.watch.on_stall = lambda lost_ns: injector.recovery.expect_recovery(
+                testbed.names, testbed.now_ns() - lost_ns
+            )
+            self.watch.start_for_gateways(plan.duration_s)
         if testbed.under_test.state_signs:
             limit_s = plan.checks["converge_within_s"]
             self._agreement = AgreementMonitor(testbed.observer, testbed.names, testbed.under_test, limit_s)
