@@ -126,4 +126,12 @@ class Reporter:
                 return ("!%s" % error).encode()
             room -= len(text) - 3
             parts.append(describe(name, MAX_TEXT_BYTES) + b":" + text)
+        for index, name in enumerate(names if self._sends_masks else ()):  # larger values get the room that remains
+            if parts[index].endswith(b":..."):
+                try:
+                    text = describe(values[name], room + 3) or b"..."
+                except TypeError as error:
+                    return ("!%s" % error).encode()
+                room -= len(text) - 3
+                parts[index] = parts[index][:-3] + text
         return b"{" + b",".join(parts) + b"}"

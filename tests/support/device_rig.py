@@ -322,6 +322,9 @@ class DeviceRig(HealthCheckMixin, VirtualTimeTestbed):
             self.clock.sleep(for_s)
         return self.now_s < until_s
 
+    def has_port(self, board):
+        return self.devices[board].console.is_plugged
+
     def narrow_change(self, change):
         return None
 

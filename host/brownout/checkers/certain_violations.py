@@ -4,8 +4,8 @@ The rule is called for each report, in the order of their latest times. A failur
 true order may have been another. It is certain if the rule fails for every combination of the states in which the
 boards may have been at one instant. Only the values that the rule reads make two states differ for this.
 
-A rule may also fail because of what its own variables remember. That counts if the same report is the first to fail
-when its board's changes are moved as early, and as late, as their times allow.
+A rule may also fail because of what its own variables remember. That counts if it fails in every other order
+that is tried, always for the same few reports, and, if reports were skipped, is shown not to mind that.
 """
 
 from __future__ import annotations
@@ -16,15 +16,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import partial
 from itertools import islice, product
 from operator import attrgetter
+from random import Random
 
 from ..history.observation_reports import LeftOutError, ReportedObservation
 from ..protocols.observation_rules import ObservationRules
 from .analysis.reported_states import ReportedStates, StateChange
 
 MAX_COMBINATIONS = 512  # of states, for one instant
-MAX_REORDERINGS = 10  # so many failures of a rule with a memory are tried in other orders
+DRAWN_ORDER_COUNT = 100
+LIKELY_ERROR_SHARE = 0.1  # estimates are mostly far better than their bounds, so half of the orders stay this close
+THINNING_COUNT, KEPT_SHARE = 8, 0.7  # a rule is tried so often on a share of the reports, to see if it needs them all
 MAX_DOUBT_NS = 1_000_000_000  # a failure that lasts longer is not dismissed as too close to tell
 Boards = dict[str, ReportedObservation]
 EARLIEST, LATEST = attrgetter("earliest_ns"), attrgetter("latest_ns")
@@ -70,6 +74,10 @@ def _call_rule(rules: ObservationRules, change: StateChange, boards: Boards, bef
     return None if words is None else Failure(words, change, boards)
 
 
+def _shift_time(shares: dict[str, float], change: StateChange) -> float:
+    return change.latest_ns - shares[change.board] * (change.latest_ns - change.earliest_ns)
+
+
 class ViolationSearch:
     """was_late: whether the host may have held boards up around that time, so that their states were out of date."""
 
@@ -82,7 +90,7 @@ class ViolationSearch:
         for change in self._in_order:
             if change.shown is not None:
                 change.shown.read_names = self._read_names[change.board]
-        self._reordering_count = 0
+        self._memory_outcome: tuple[Certainty, str] | None = None
         self._outcome = RuleOutcome()
 
     def run(self) -> RuleOutcome:
@@ -232,27 +240,40 @@ class ViolationSearch:
         return list(distinct.values())
 
     def _try_other_orders(self, change: StateChange) -> tuple[Certainty, str]:
-        doubt = "that rests on what the rule remembers, and the order of the changes is not certain"
-        self._reordering_count += 1
-        if self._reordering_count > MAX_REORDERINGS:
-            return Certainty.UNKNOWN, doubt
-        first_failures = [self._find_first_failure(change.board, is_early) for is_early in (True, False)]
-        if None in first_failures:
-            return Certainty.MAY_HAVE_HELD, ""
-        if any(failure is not change for failure in first_failures):
-            return Certainty.UNKNOWN, doubt
-        for earlier in self._in_order[: bisect_right(self._in_order, change.latest_ns, key=LATEST)]:
-            values = {} if earlier.skipped is None else earlier.skipped.known or {}
-            if any(values.get(name) is ... for name in self._read_names[earlier.board]):
-                return Certainty.UNKNOWN, "that rests on what the rule remembers, and not every change was reported"
+        """The orders cover the whole run, so the answer is the same for every failure."""
+        if self._memory_outcome is None:
+            self._memory_outcome = self._judge_memory(change)
+        return self._memory_outcome
+
+    def _judge_memory(self, change: StateChange) -> tuple[Certainty, str]:
+        doubt, random, failing = "that rests on what the rule remembers, and ", Random(0), [change]
+        for shares in self._iter_clock_settings(change.board, random):
+            first = self._find_first_failure(sorted(self._in_order, key=partial(_shift_time, shares)))
+            if first is None:
+                return Certainty.MAY_HAVE_HELD, ""
+            failing.append(first)
+        # Of reports that contradict each other, the last one fails. A rule about their order fails here and there.
+        if len({*map(id, failing)}) > len({one.board for one in failing}) + 1:
+            return Certainty.UNKNOWN, doubt + "the order of the changes is not certain"
+        earlier = self._in_order[: bisect_left(self._in_order, min(map(LATEST, failing)), key=LATEST)]
+        if any(one.skipped is not None for one in (*earlier, *failing)):
+            for _ in range(THINNING_COUNT):
+                if self._find_first_failure(
+                    one for one in earlier if one.shown is None or random.random() < KEPT_SHARE
+                ):
+                    return Certainty.UNKNOWN, doubt + "not every change was reported"
         return Certainty.FAILED, ""
 
-    def _find_first_failure(self, board: str, is_early: bool) -> StateChange | None:
-        """In the order in which this board's changes come as early, or as late, as they can."""
+    def _iter_clock_settings(self, board: str, random: Random) -> Iterator[dict[str, float]]:
+        """Yields board -> by which share of their errors its changes come earlier. First both limits for this board."""
+        for share in (0.0, 1.0):
+            yield dict.fromkeys(self._changes, 1 - share) | {board: share}
+        for index in range(DRAWN_ORDER_COUNT):
+            scale = 1.0 if index % 2 else LIKELY_ERROR_SHARE
+            yield {name: scale * random.random() for name in self._changes}
+
+    def _find_first_failure(self, order: Iterable[StateChange]) -> StateChange | None:
         rules = self._rules.restart()
-        order = sorted(
-            self._in_order, key=lambda one: EARLIEST(one) if (one.board == board) == is_early else LATEST(one)
-        )
         for change, boards, before in self._iter_calls(order):
             with suppress(LeftOutError):
                 if _call_rule(rules, change, boards, before) is not None:

@@ -114,7 +114,7 @@ def _judge_always(run: Run, rules: ObservationRules, findings: Findings) -> tupl
     if failure := outcome.violation:
         if failure.error is not None:
             raise failure.error
-        findings.wrong(failure.words, *_list_steps(failure, states))
+        findings.wrong(failure.words, *_list_steps(failure, states), board=failure.change.board)
     elif failure := outcome.suspicion:
         findings.open(f"{failure.words}, but {failure.doubt}", *_list_steps(failure, states), remedy=USE_SIMULATOR)
     untested = [

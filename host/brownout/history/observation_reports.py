@@ -11,10 +11,10 @@ from collections.abc import Iterator, Mapping
 from copy import copy
 from typing import Any
 
-from brownout_node.observations import ALL_NAMES, LAST_MASK_BIT
-
 from .types import BoardEvent
 
+# These repeat the firmware's, since the simulator may have that of an earlier release on its path.
+WITH_MASKS, LAST_MASK_BIT, ALL_NAMES = 2, 29, 0x3FFFFFFF
 SETTLED_NS = 1_500_000_000  # if no board has reported a change for so long, their last reports held at one instant
 
 

@@ -8,8 +8,8 @@ import pytest
 from brownout import Run, plan, read_campaign, simulate
 from brownout.checkers import invariants
 from brownout.checkers.analysis.reported_states import MAX_TRANSIT_NS
+from brownout.history.observation_reports import WITH_MASKS
 from brownout.history.types import BOOT_TIMES_KEY
-from brownout_node.observations import WITH_MASKS
 from sim_runner import SIM_RIG
 
 # Each board leads in the periods that it is given, and reports the truth as an event. Its count may change so often
@@ -107,9 +107,28 @@ def test_blurred_clocks_invent_no_violation_and_hide_no_long_one(tmp_path, seed)
 
 
 @pytest.mark.parametrize(("second_term", "verdict"), [(1, "invalid"), (2, "valid")])
-def test_rule_keeps_its_memory(tmp_path, second_term, verdict):
-    turns = [(1, 1, 100, 500), (second_term, 2, 900, 1500)]
-    assert judge_as_on_boards(tmp_path, ONE_FOR_EACH_TERM, turns, 100)[1].verdict == verdict
+@pytest.mark.parametrize(("second_from_ms", "beat_ms"), [(1300, 100), (910, 100), (1300, 20)])
+def test_rule_keeps_its_memory(tmp_path, second_from_ms, beat_ms, second_term, verdict):
+    rule = ONE_FOR_EACH_TERM.replace("assert", "assert board['count'] >= 0\n        assert")
+    turns = [(1, 1, 900, 905), (second_term, 2, second_from_ms, 1500)]
+    if beat_ms < 50:  # so short a turn would not be reported
+        turns[0] = (1, 1, 900, 1100)
+    assert judge_as_on_boards(tmp_path, rule, turns, beat_ms)[1].verdict == verdict
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_rule_that_remembers_an_order_convicts_no_quick_turns(tmp_path, seed):
+    rule = """
+last = [0]
+def always(boards, before):
+    for name, board in boards.items():
+        if board["term"] != before[name]["term"]:
+            expected, last[0] = last[0] + 1, board["term"]
+            assert expected in (1, board["term"]), "out of turn"
+"""
+    turns = [(term, 1 + term % 3, 300 + 12 * term, 305 + 12 * term) for term in range(1, 13)]
+    run, check = judge_as_on_boards(tmp_path, rule, turns, 5000, seed)
+    assert "violation" not in run.manifest.observed and check.verdict != "invalid"
 
 
 @pytest.mark.parametrize(("kind", "verdict"), [("cut", "invalid"), ("pause", "valid")])

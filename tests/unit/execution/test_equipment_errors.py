@@ -192,7 +192,7 @@ def test_no_error_convicts_sound_own_firmware(fault, call, for_s, when):
     part, name = call.split(".")
     # The error comes from the equipment itself, below the layer that records what was switched.
     equipment = SimpleNamespace(now_ns=rig.now_ns, part=getattr(rig, part) if part else rig)
-    equipment.part = getattr(equipment.part, "_inner", equipment.part)
+    equipment.part = getattr(equipment.part, "_inner", getattr(equipment.part, "inner", equipment.part))
     error = RigError("no answer", definite=False)
     failed_ns = break_operation(equipment, ("part", name), for_s, when, error, lambda: rig.now_ns() > SECOND)
     try:
@@ -202,7 +202,7 @@ def test_no_error_convicts_sound_own_firmware(fault, call, for_s, when):
         return
     assert failed_ns and case.verdict != "invalid", [check.detail for check in case.checks if check.verdict != "valid"]
     if for_s != inf:
-        assert rig.power.state(["b1"])["b1"].on and rig.cable.state(["b1"])["b1"] and not rig.link.counts()
+        assert rig.power.state(["b1"])["b1"].on and rig.cable.state(["b1"])["b1"] and not rig.link.inner.rules
         assert rig.broker_model.is_running and rig.broker_model.refused_logins is None
 
 

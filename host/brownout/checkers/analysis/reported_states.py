@@ -13,9 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from brownout_node.observations import ALL_NAMES
-
-from ...history.observation_reports import ReportedObservation
+from ...history.observation_reports import ALL_NAMES, ReportedObservation
 from ...protocols.hooks import OBSERVED_EVENT
 from .board_lives import NEVER_NS, Uptime
 from .boots import Boot

@@ -14,10 +14,9 @@ from functools import cached_property
 from random import Random
 from typing import Any
 
-from brownout_node.observations import WITH_MASKS
-
 from ...contracts import Support
 from ...errors import UsageError
+from ...history.observation_reports import WITH_MASKS
 from ...protocols.check_file import CHECK, list_check_parts, wants_observations
 from ...protocols.hooks import OBSERVE_KEY
 from ...protocols.programs.command import Program

@@ -17,7 +17,8 @@ from typing import IO
 
 import serial
 from brownout_node.core import codec, schema
-from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, encode_to_board, read_events, read_sender
+from brownout_node.transport import serial as frames  # as a module, since earlier firmware lacks some of its names
+from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, encode_to_board, read_events
 
 from ...errors import RigError
 from ...history.consoles.lines import ConsoleLineReader
@@ -287,7 +288,7 @@ class Cable:
 
     def _accept_sender(self, payload: bytes) -> bool:
         """Gives up the port until it is next opened, if these events come from another board than before."""
-        if self.board_id is None or (sender := read_sender(payload)) is None:
+        if self.board_id is None or (sender := frames.read_sender(payload)) is None:
             return True
         if sender == self.board_id % 256:
             self._has_heard_own_board = True
