@@ -168,7 +168,7 @@ class BaseSession:
             self.on_boards_up()
             workload = self.create_workload()
             start_ns = self._begin_campaign()
-            injector = self.injector_class(testbed, self.plan.faults, self.record.append_fault, start_ns)
+            injector = self.create_injector(workload, start_ns)
             injector.network = self.plan.network or injector.network
             injector.is_brief = bool(self.plan.workload.get("is_brief"))
             injector.watch = self.watch
@@ -242,19 +242,27 @@ class BaseSession:
         """The load: an object with `start(connect)`, `stop()` and `close()`."""
         raise NotImplementedError
 
+    @property
+    def runs_step_by_step(self) -> bool:
+        """Whether each step of the plan waits for the one before it, so that the plan needs no pauses for boots."""
+        return False
+
+    def create_injector(self, workload: Any, start_ns: int) -> FaultInjector:
+        return self.injector_class(self.testbed, self.plan.faults, self.record.append_fault, start_ns)
+
     def start_watch(self) -> None:
         """Starts to look for mishaps, if the boards have ports that must stay."""
 
     def wait_for_campaign_duration(self, start_ns: int) -> None:
         """Waits for the campaign's duration, and reports progress."""
         duration_s = self.plan.duration_s
-        while (elapsed_s := self._measure_elapsed_s(start_ns)) < duration_s:
+        while (elapsed_s := self._measure_elapsed_s(start_ns)) < duration_s or self.injector.has_steps_left:
             self.progress(f"campaign {self.plan.campaign}", int(elapsed_s * 10), int(duration_s * 10))
             self._tick()
             self.on_campaign_tick()
             if self.should_end_early():
                 break
-            self.testbed.clock.sleep(min(TICK_S, duration_s - elapsed_s))
+            self.testbed.clock.sleep(TICK_S if self.injector.has_steps_left else min(TICK_S, duration_s - elapsed_s))
         self.progress(f"campaign {self.plan.campaign}", int(duration_s * 10), int(duration_s * 10))
 
     def on_campaign_tick(self) -> None:
@@ -279,7 +287,7 @@ class BaseSession:
         injector.end_repairs()
         self._wait_while(lambda: self.watch.is_any_boot_awaited() or injector.list_joining_boards())
         self._wait_while(lambda: not self.watch.is_calm)
-        if self.rig.place.is_wired:
+        if self.rig.place.is_wired or self.runs_step_by_step:
             self.manifest["waited_s"] = round(injector.campaign_clock.paused_ns / 1e9, 1)
         if not (injector.lasting or self.plan.network):  # it would undo those too
             self.outlast_mishaps(self._try_to_heal)
@@ -351,7 +359,7 @@ class BaseSession:
 
     def _add_boot_pauses(self) -> None:
         """If switches or boots are slow, adds a pause to the plan after each fault that restarts boards."""
-        if "boot_s" not in self.manifest:
+        if "boot_s" not in self.manifest or self.runs_step_by_step:
             return
         boot_s = self.manifest["boot_s"]
         paused_plan = with_boot_pauses(self.plan, boot_s, self.manifest.get("switch_times", {}))

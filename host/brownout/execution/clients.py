@@ -111,6 +111,7 @@ class PendingOperation:
     retry_number: int = 0  # of the one retry that is to come
     ignores_next_reply: bool = False
     has_ended: bool = False
+    names_one_board: bool = False  # in its script
     was_stuck: bool = False  # a spare client stepped in while it was pending
 
 
@@ -144,6 +145,8 @@ class Workload:
         self.operations: list[Operation] = []  # in order of invocation; owned by the task until `stop` returns
         self.final_read_purpose = ""
         self.on_scripted_start: Callable[[PlannedOperation, PendingOperation], None] = lambda _entry, _pending: None
+        self.times_own_script = True  # False: each scripted request waits for `queue_request`
+        self.defers_retries = False  # while it is true, a scripted request that names one board is not sent again
         self._cluster = cluster
         self._boards = sorted(boards)
         self._seed = seed
@@ -169,7 +172,8 @@ class Workload:
         self._patience = Patience(attempt_timeout_s)
         # finished requests that may be replayed
         self._replayable_operations: deque[PendingOperation] = deque(maxlen=edge_cases.MAX_REPLAYABLE_REQUESTS)
-        self._slots = [self._create_slot(f"client {number}") for number in self._client_numbers()]
+        self._slot_by_client = {number: self._create_slot(f"client {number}") for number in self._client_numbers()}
+        self._slots = list(self._slot_by_client.values())
         self._rumour_random = random.Random(f"{seed} rumours")
         self._witness_random = random.Random(f"{seed} witnesses")
         self._idle_witness_slots: list[ClientSlot] = []
@@ -325,7 +329,7 @@ class Workload:
                 return
         raise RigError("the clients have stopped before the closing examination was over")
 
-    # The interface for an adversary, which writes the script while it runs. Client n is the script's nth.
+    # The interface for those who write or time the script while it runs. For an adversary, client n is the nth.
 
     def list_idle_clients(self) -> list[int]:
         """The scripted clients that have finished all their operations."""
@@ -345,6 +349,18 @@ class Workload:
         """Does what `again` in its script would have done."""
         resend = partial(self._resend_request, pending, board)
         self._inbox.put(lambda: self._schedule_at(pending.sent_s + delay_s, resend))
+
+    def queue_request(self, entry: PlannedOperation) -> None:
+        """Has a scripted request sent as soon as its client is free."""
+
+        def append_to_script() -> None:
+            slot = self._slot_by_client[entry.client]
+            assert slot.script is not None, "a workload with a script gives one to each client"
+            slot.script.append(entry)
+            if slot.has_ended_script:
+                self._schedule_scripted_operation(slot)
+
+        self._inbox.put(append_to_script)
 
     # The task.
 
@@ -561,8 +577,9 @@ class Workload:
         return list(range(self.plan.clients))
 
     def _start_client_scripts(self, start_s: float) -> None:
-        for number, slot in zip(self._client_numbers(), self._slots, strict=True):
-            client_operations = [entry for entry in self.plan.operations if entry.client == number]
+        timed_operations = self.plan.operations if self.times_own_script else ()
+        for number, slot in self._slot_by_client.items():
+            client_operations = [entry for entry in timed_operations if entry.client == number]
             slot.script = deque(sorted(client_operations, key=lambda entry: entry.at_s))
             slot.due_s = start_s
             self._schedule_scripted_operation(slot)
@@ -572,10 +589,9 @@ class Workload:
         slot.has_ended_script = not slot.script
         if slot.script:
             planned_operation = slot.script.popleft()
-            self._schedule_at(
-                max(slot.due_s + planned_operation.at_s, self._now_s()),
-                lambda: self._start_scripted_operation(slot, planned_operation),
-            )
+            due_s = slot.due_s + planned_operation.at_s if self.times_own_script else 0.0
+            start = partial(self._start_scripted_operation, slot, planned_operation)
+            self._schedule_at(max(due_s, self._now_s()), start)
 
     def _start_scripted_operation(self, slot: ClientSlot, planned_operation: PlannedOperation) -> None:
         if self._is_draining:
@@ -594,7 +610,8 @@ class Workload:
             expected = spec.expected(context, planned_operation.key)
         request_fields = planned_operation.operation, planned_operation.key, value, expected
         pending = self._start_operation(slot, request_fields, boards, self.plan.operation_timeout_s)
-        for board, delay_s in planned_operation.again.items():
+        pending.names_one_board = len(planned_operation.boards) == 1
+        for board, delay_s in planned_operation.again.items() if self.times_own_script else ():
             self._schedule_at(self._now_s() + delay_s, partial(self._resend_request, pending, board))
         self.on_scripted_start(planned_operation, pending)
 
@@ -742,6 +759,9 @@ class Workload:
 
     def _on_attempt_timeout(self, pending: PendingOperation) -> None:
         """Records that the board did not answer in time, and retries."""
+        if self.defers_retries and pending.names_one_board and pending.send_count and not pending.has_ended:
+            self._schedule_retry(pending, self._attempt_timeout_s, self._on_attempt_timeout)
+            return
         operation = pending.operation
         if not pending.has_ended and operation.tried and not pending.slot.is_gossip:
             self._silent_boards.mark_awaiting_reply(

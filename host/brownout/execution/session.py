@@ -42,6 +42,8 @@ from .base_session import POLL_INTERVAL_S, BaseSession, RunRecorder, SessionTest
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
+from .faults.injector import FaultInjector
+from .script.injector import ScriptInjector
 from .start_and_end import StartAndEnd, StepObserver
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
 
@@ -230,6 +232,26 @@ class RunSession(BaseSession):
             on_invoke=self.record.append_operation_invoke,
             on_complete=self._on_operation_complete,
         )
+
+    @property
+    def has_slow_steps(self) -> bool:
+        """Whether a step may come later than planned. In simulated time, each comes at its very instant."""
+        return self.plan.rung in ("virtual", "bench")
+
+    @property
+    def runs_step_by_step(self) -> bool:
+        has_script = bool(self.plan.workload.get("operations") and self.plan.faults)
+        return bool(self.plan.waits) or (has_script and self.has_slow_steps)
+
+    def create_injector(self, workload: Workload, start_ns: int) -> FaultInjector:
+        if not self.runs_step_by_step:
+            return super().create_injector(workload, start_ns)
+        plan, record_fault = self.plan, self.record.append_fault
+        injector = ScriptInjector(
+            self.testbed, plan.faults, record_fault, start_ns, workload, plan.waits, plan.duration_s
+        )
+        self.manifest["script"] = injector.script_record
+        return injector
 
     def _on_operation_complete(self, operation: Operation) -> None:
         is_progress = not operation.purpose and (

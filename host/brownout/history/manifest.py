@@ -69,6 +69,24 @@ class ObservedRun(TypedDict):
     error: NotRequired[str]  # in the user's `observe` or check
 
 
+class LateStep(TypedDict):
+    step: str
+    reason: str
+
+
+class WaitRecord(TypedDict):
+    at_s: float  # on the campaign's clock
+    what: str
+    waited_s: float
+    is_met: bool
+
+
+class ScriptRecord(TypedDict):
+    steps: int  # the faults, requests and waits that were carried out
+    late: list[LateStep]
+    waits: list[WaitRecord]
+
+
 class MessageStorm(TypedDict):
     board: str
     from_ns: int
@@ -111,6 +129,7 @@ class Manifest:
     ended_ns: int | None = None
     paused_s: float = 0.0  # what was added to the plan for slow switches and boots
     waited_s: float = 0.0  # how long the campaign's clock stood still while faults waited for real boards
+    script: ScriptRecord | None = None  # only if its steps were carried out one by one
     finished: bool = False  # if not, it was stopped or is still going, and the boards may not have settled
     reason: str | None = None  # why it was stopped
     examination: Entries = field(default_factory=dict)  # what the closing examination asked of which cluster, and when

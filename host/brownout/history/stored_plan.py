@@ -38,6 +38,7 @@ class StoredPlan:
     checks: Entries = field(default_factory=dict)
     faults: Sequence[Entries] = ()
     left_out: Sequence[str] = ()
+    needs_chance: bool = False
     checker: str | None = None
     sources: Mapping[str, str] = field(default_factory=dict)
     sites: Entries = field(default_factory=dict)

@@ -19,6 +19,7 @@ from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..execution.faults.links import count_network_effects
 from ..execution.faults.testbed import FaultGroups
 from ..hardware.flashing import next_release
+from ..on_gateway.links.rule import LinkRule
 from ..protocols.registry import DEFAULT_PROTOCOLS, signing_keys_entry
 from . import readiness
 from .bench.qualify import saved_hardware_times
@@ -61,6 +62,7 @@ class Testbed(WatchedRig):
         own: Mapping[str, str] | None = None,
         network: Network | None = None,
         kills_boards: bool = False,
+        barrier_rules: Sequence[LinkRule] = (),
         **watched: Any,
     ) -> None:
         super().__init__(rig, boards, **watched)
@@ -69,6 +71,7 @@ class Testbed(WatchedRig):
         self.network = network
         self._kills_boards = kills_boards  # then a board that stays silent need not be broken
         self._network_rules = network.link_rules([board.name for board in boards]) if network else []
+        self._barrier_rules = barrier_rules  # the script lifts these when it begins
         self.flashed_hashes: dict[str, str] = {}
         self._must_restore_power = False
         self._powered_ns = 0
@@ -128,8 +131,8 @@ class Testbed(WatchedRig):
         self.power.off([name for name in chips if not has_outlets or self.rig.board(name).outlet])
         still_powered = [name for name, state in self.power.state(chips).items() if state.on]
         lab.discard_console_output()
-        if self._network_rules:  # before the first message
-            self.link.apply(self._network_rules)
+        if first_rules := [*self._network_rules, *self._barrier_rules]:  # before the first message
+            self.link.apply(first_rules)
         self.start_telemetry()
         self.power.on(chips)
         lab.start_computers(computers)

@@ -7,7 +7,7 @@ neither.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 
@@ -15,6 +15,12 @@ def format_table(header: str, entries: Mapping[str, Any]) -> str:
     """Returns a table such as `[[board]]`, without the keys whose value is None. A key after `# ` is commented out."""
     lines = [f"{key} = {_format_value(value)}\n" for key, value in entries.items() if value is not None]
     return f"{header}\n{''.join(lines)}"
+
+
+def format_inline_tables(name: str, tables: Iterable[Mapping[str, Any]]) -> str:
+    """The same as a series of `[[name]]` tables, with one line for each. It must stand before the first header."""
+    rows = [_format_value({key: value for key, value in table.items() if value is not None}) for table in tables]
+    return "".join([f"{name} = [\n", *(f"  {row},\n" for row in rows), "]\n"]) if rows else ""
 
 
 def format_toml_string(text: str) -> str:

@@ -84,6 +84,10 @@ def _has_own_states(facts: RunFacts) -> object:
     return facts.manifest.get("digests") or (facts.manifest.get(CONVERGING_KEY) and not facts.manifest.get("finished"))
 
 
+def _has_script(facts: RunFacts) -> object:
+    return facts.manifest.get("script") or facts.plan.get("needs_chance")
+
+
 def _has_workload_key(name: str) -> Callable[[RunFacts], object]:
     return lambda facts: facts.plan.get("workload", {}).get(name)
 
@@ -106,6 +110,7 @@ _CRASHES = CheckRow("crashes", ALWAYS, Holds.AT_ONCE)
 RUN_HEALTH_ROWS = (
     _CRASHES,
     CheckRow("faults",          ALWAYS,                                  Holds.AT_END),
+    CheckRow("order",           _has_script,                             Holds.AT_END),
     CheckRow("telemetry",       ALWAYS,                                  Holds.AT_END),
 )
 _CLIENT_ROWS = (

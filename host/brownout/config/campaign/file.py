@@ -61,6 +61,7 @@ from .fault_spec import Selector as Selector
 from .field_failures import CHURN_KEYS, OUTAGES_KEYS, Churn, derive_field_names, read_churn, read_outages
 from .network import LISTED, NETWORK_KEYS, Network, read_network
 from .under_test import UnderTest
+from .waits import WAIT_KEYS, Wait, read_waits
 from .workload import MAX_TIMEOUT_S, OPERATION_KEYS, WORKLOAD_KEYS, PlannedOperation, WorkloadPlan, read_workload
 
 MAX_VOTERS = 16
@@ -146,8 +147,9 @@ class CheckLimits:
         "how many times boards may [restart, freeze or lose their network](rules.md#restarts-and-freezes) in a"
         " `valid` run although nothing explains it. A crash is never allowed", 0)
     allow_idle_faults: bool = declare(BOOLEAN,
-        "whether a run may be `valid` although a fault found nothing to act on, such as no message to drop. `shrink`"
-        " sets it, because mended code may no longer send the message that showed the bug", False)
+        "whether a run may be `valid` although a fault found nothing to act on, such as no message to drop, or a"
+        " `[[wait]]` was in vain. `shrink` sets it, because mended code may no longer send the message that showed"
+        " the bug", False)
     # fmt: on
 
 
@@ -184,6 +186,7 @@ class Campaign:
     subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
     chance: Mapping[str, Any] = field(default_factory=dict)  # fixes the seed and the noise of a simulated run
     explore_without: tuple[str, ...] = ()  # kinds of fault that the search must not make
+    waits: tuple[Wait, ...] = ()
 
     @property
     def subject(self) -> Subject:
@@ -290,7 +293,7 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
 })  # fmt: skip
 CAMPAIGN_TABLES = {keys.header.strip("[]"): keys for keys in (
     CAMPAIGN_KEYS, TIMING_KEYS, BOUND_KEYS, SITE_KEYS, WORKLOAD_KEYS, OPERATION_KEYS, FAULT_KEYS, NEMESIS_KEYS,
-    CHECK_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS, CHANCE_KEYS,
+    CHECK_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS, CHANCE_KEYS, WAIT_KEYS,
 )}  # fmt: skip
 
 
@@ -353,6 +356,7 @@ def parse_replica_campaign(
         timing=read_board_settings(document),
         options=options,
         workload=read_workload(document, values["duration_s"], protocols, answer_s),
+        waits=read_waits(document, values["duration_s"]),
         checks=CheckLimits(**limits),
         sites=read_sites(document.get_table("sites")) if "sites" in document else None,
     )

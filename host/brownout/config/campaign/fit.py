@@ -25,6 +25,7 @@ from .field_failures import CHURN_KEYS
 from .file import CAMPAIGN_KEYS, CHECK_KEYS, MAX_DURATION_S, NEMESIS_KEYS, Campaign, CampaignPart, FaultSpec
 from .network import abbreviate_boards
 from .plan_part import PlanPart
+from .waits import WAIT_KEYS
 from .workload import OPERATION_KEYS, WORKLOAD_KEYS, WorkloadPlan
 
 MIN_VOTERS = 3  # a smaller cluster tolerates no failure
@@ -44,7 +45,7 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
         campaign = _reduce_to_available_boards(campaign, rig, notes)
     campaign = _fit_load_to_boards(campaign, rig, notes)
     notes += _describe_differences(campaign, rig)
-    campaign = _fit_times_to_pace(campaign, rig, notes)
+    campaign = fit_times_to_pace(campaign, rig, notes)
     return campaign, tuple(dict.fromkeys(notes))
 
 
@@ -64,7 +65,7 @@ def _describe_differences(campaign: Campaign, rig: Rig) -> list[str]:
     return notes
 
 
-def _fit_times_to_pace(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
+def fit_times_to_pace(campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
     reason, slowdown = rig.pace
     if slowdown > 1 and sets_all_times(campaign):
         notes.append(f"not made {slowdown:g} times as slow, since it sets every time in [timing] itself: {reason}")
@@ -215,7 +216,8 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
         if fault not in faults:
             campaign = _leave_out(campaign, fault, f"the run ends at {duration_s:g} s")
     campaign = CampaignPart.of(campaign.subject).with_other_duration(campaign)
-    return replace(campaign, duration_s=duration_s, faults=faults, as_written=as_written)
+    waits = tuple(wait for wait in campaign.waits if wait.at_s <= duration_s)
+    return replace(campaign, duration_s=duration_s, faults=faults, waits=waits, as_written=as_written)
 
 
 def slow_down_campaign(campaign: Campaign, factor: float) -> Campaign:
@@ -238,4 +240,5 @@ def stretch_campaign(campaign: Campaign, factor: float) -> Campaign:
     stretched: Campaign = CAMPAIGN_KEYS.stretch(campaign, factor)
     operations = (OPERATION_KEYS.stretch(operation, factor) for operation in campaign.workload.operations)
     faults = tuple(FAULT_KEYS.stretch(fault, factor) for fault in campaign.faults)
-    return replace(stretched.doing(operations), faults=faults)
+    waits = tuple(WAIT_KEYS.stretch(wait, factor) for wait in campaign.waits)
+    return replace(stretched.doing(operations), faults=faults, waits=waits)

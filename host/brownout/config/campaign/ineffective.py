@@ -56,7 +56,7 @@ def list_ineffective_settings(
     if (recovery := campaign.options.get("recovery", {})).get("from_check") and not recovery.get("from_height"):
         warnings.append("protocol.recovery.from_check has no effect, since it needs `from_height`")
     if campaign.timing:
-        warnings += _describe_board_settings(campaign, package or resources.firmware_package_directory())
+        warnings += _describe_board_settings(campaign, package)
     warnings += _describe_own_protocols(campaign.protocols)
     if lacks_observations(campaign):
         warnings.append(f"{campaign.checker} gets no observations, since no protocol has the method observe(self)")
@@ -104,12 +104,19 @@ def _describe_unmet_needs(use: KeyUse) -> Iterator[str]:
                 yield f"{use.table.qualified_key(name)} has no effect, since it needs {key.needs.description}"
 
 
-def _describe_board_settings(campaign: Campaign, package: Path) -> Iterator[str]:
+def list_unread_settings(campaign: Campaign, package: Path | None = None) -> list[str]:
+    """The campaign's keys of [timing] and [bounds] that none of its protocols reads."""
+    package = package or resources.firmware_package_directory()
     source = "\n".join(_collect_sources(package, campaign.protocols, campaign.sources.values()))
+    return [name for name in campaign.timing if not re.search(rf"""[."']{name}\b""", source)]
+
+
+def _describe_board_settings(campaign: Campaign, package: Path | None) -> Iterator[str]:
+    unread_names = list_unread_settings(campaign, package)
     tick_ms = single_board_config(campaign.timing).tick_ms
     for name, value in campaign.timing.items():
         key = f"{'timing' if name in TIMING_KEYS else 'bounds'}.{name}"
-        if not re.search(rf"""[."']{name}\b""", source):
+        if name in unread_names:
             yield f"{key} has no effect, since none of the protocols reads it ({', '.join(campaign.protocols)})"
         elif name.endswith("_period_ms") and name not in _SHELL_PERIODS and value < tick_ms:
             yield f"{key} = {value} acts as {tick_ms}, since boards look at their timers once per timing.tick_ms"

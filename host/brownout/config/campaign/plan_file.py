@@ -12,6 +12,7 @@ from ..rig.sites import Sites
 from .file import CampaignPart
 from .network import Network
 from .planner import Plan, load_code_of
+from .waits import Wait
 
 
 def read_plan(document: dict[str, Any]) -> Plan:
@@ -32,6 +33,7 @@ def read_plan(document: dict[str, Any]) -> Plan:
         "sites": None if document["sites"] is None else Sites.from_json(document["sites"]),
         **subject.plan_fields(),
         "network": Network.from_json(document["network"]) if "network" in document else None,
+        "waits": tuple(Wait.from_table(entry) for entry in document.get("waits", ())),
         "left_out": tuple(document.get("left_out", ())),
     }
     plan = Plan(**{**document, **parsed_fields})

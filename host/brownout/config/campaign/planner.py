@@ -17,6 +17,7 @@ from typing import Any
 from ...contracts import Support
 from ...errors import UsageError
 from ...history.observation_reports import WITH_MASKS
+from ...on_gateway.links.rule import LinkRule
 from ...protocols.check_file import CHECK, list_check_parts, wants_observations
 from ...protocols.hooks import OBSERVE_KEY
 from ...protocols.programs.command import Program
@@ -45,6 +46,7 @@ from .network import Network, abbreviate_boards
 from .plan_part import PlanPart
 from .topology_support import connect_boards
 from .under_test import UnderTest
+from .waits import Wait, list_barrier_rules
 
 PROPOSER = "proposer"
 # copied to the plan
@@ -89,6 +91,13 @@ class Plan:
     sim: Mapping[str, Any] = field(default_factory=dict)  # replaces times in a simulated rig's [sim]
     subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
     noise: Mapping[str, Any] = field(default_factory=dict)  # the random network faults of the campaign's [chance]
+    waits: tuple[Wait, ...] = ()
+    needs_chance: bool = False  # the campaign has [chance], and this rig cannot follow it
+
+    @property
+    def barrier_rules(self) -> list[LinkRule]:
+        """The link rules that the testbed sets before it starts the boards, and the script lifts when it begins."""
+        return list_barrier_rules(self.waits, [board.name for board in self.boards])
 
     @property
     def subject(self) -> Subject:
@@ -112,7 +121,8 @@ class Plan:
 
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
-        optional_fields = ("sites", "left_out", "network", "sim", "noise", "subject_tables", *FOLDER_BY_TABLE)
+        optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
+        optional_fields.update(FOLDER_BY_TABLE)
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -124,6 +134,10 @@ class Plan:
             document["sim"] = _to_sorted_json(self.sim)
         if self.noise:
             document["noise"] = _to_sorted_json(self.noise)
+        if self.waits:
+            document["waits"] = _to_sorted_json([wait.to_table() for wait in self.waits])
+        if self.needs_chance:
+            document["needs_chance"] = True
         if self.left_out:
             document["left_out"] = list(self.left_out)
         return document | ({} if self.sites is None else {"sites": self.sites.to_json()})
@@ -176,6 +190,8 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         faults=faults,
         left_out=campaign.left_out,
         noise=noise,
+        waits=campaign.waits,
+        needs_chance=bool(campaign.chance) and not rig.place.imports_firmware,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},
     )
 
@@ -222,6 +238,10 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
             f"{campaign.source}: {device_kinds[0]} is a fault for your own firmware, and needs [under_test]"
         )
     support = subject.fault_support(rig)
+    if support["hold"] is Support.ABSENT and any(wait.message for wait in campaign.waits):
+        raise UsageError(
+            f"{campaign.source}: a [[wait]] for a message needs the fault hold, which rig {rig.name!r} cannot do here"
+        )
     unsupported_kinds = [kind for kind in campaign.kinds if support[kind] is Support.ABSENT]
     if not unsupported_kinds:
         return
@@ -306,12 +326,15 @@ class FaultPlanner:
         return UsageError(f"{self.campaign.source}: {place}: {problem}; allowed: {allowed}")
 
     def validate_operation_boards(self) -> None:
-        """Refuses a client operation that names an unknown board."""
-        for number, operation in enumerate(self.campaign.workload.operations):
-            for name in (*operation.boards, *operation.again):
+        """Refuses a client operation or a wait that names an unknown board."""
+        operations, waits = enumerate(self.campaign.workload.operations), enumerate(self.campaign.waits)
+        names_by_place = {f"operation[{number}].boards": (*entry.boards, *entry.again) for number, entry in operations}
+        names_by_place |= {f"wait[{number}]": (*wait.senders, *wait.receivers) for number, wait in waits}
+        for place, names in names_by_place.items():
+            for name in names:
                 if name not in self.board_names:
                     raise UsageError(
-                        f"{self.campaign.source}: operation[{number}].boards: unknown board "
+                        f"{self.campaign.source}: {place}: unknown board "
                         f"{name!r}{spelling_hint(name, self.board_names)}; allowed: {', '.join(self.board_names)}"
                     )
 

@@ -8,28 +8,41 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from ...util.toml_writer import format_table
+from ...protocols.registry import promised_progress
+from ...util.toml_writer import format_inline_tables, format_table
 from ..faults.kinds import FOR_GOOD, KINDS
 from .board_settings import BOUND_KEYS, TIMING_KEYS
 from .fault_spec import FAULT_KEYS
-from .file import CAMPAIGN_KEYS, Campaign, CampaignPart, CheckLimits, FaultSpec
+from .file import CAMPAIGN_KEYS, CHECK_KEYS, Campaign, CampaignPart, CheckLimits, FaultSpec
 from .network import LINK_KEYS
 from .workload import OPERATION_KEYS, SCRIPTED_WORKLOAD_KEYS, WORKLOAD_KEYS, WorkloadPlan
 
 
-def format_campaign(campaign: Campaign, comment: str = "") -> str:
-    """Returns the campaign as the text of a TOML file, with `comment` at the top."""
+def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool = False) -> str:
+    """Returns the campaign as the text of a TOML file, with `comment` at the top.
+
+    is_compact: the steps come first, one on each line, and keys that have their defaults are left out.
+    """
     subject_table, has_clients = CampaignPart.of(campaign.subject).format_table(), campaign.subject.has_clients
     omitted = ["boards" if has_clients else "voters", *(["protocols"] if subject_table else [])]
     campaign_values = CAMPAIGN_KEYS.without(*omitted).values_of(campaign, "voters")
     if "protocols" in campaign_values:
         campaign_values["protocols"] = [_protocol_name_or_file(campaign, name) for name in campaign.protocols]
-    sections = ["".join(f"# {line}\n" for line in comment.splitlines()), format_table("[campaign]", campaign_values)]
+    steps = _list_step_tables(campaign, is_compact)
+    sections = ["".join(f"# {line}\n" for line in comment.splitlines())]
+    if is_compact:
+        sections.append("".join(format_inline_tables(name, tables) for name, tables in steps.items()))
+    sections.append(format_table("[campaign]", campaign_values))
     sections += _format_replica_tables(campaign, subject_table) if has_clients else [subject_table]
-    sections += [format_table("[[fault]]", _fault_toml_values(fault)) for fault in campaign.faults]
+    defaults = _list_defaults(campaign) if is_compact else {}
+    if has_clients and (workload_values := _omit_defaults(_workload_toml_values(campaign.workload), defaults)):
+        sections.append(format_table("[workload]", workload_values))
+    if not is_compact:
+        sections += [format_table(f"[[{name}]]", table) for name, tables in steps.items() for table in tables]
     if campaign.nemesis is not None:
         sections.append(format_table("[nemesis]", vars(campaign.nemesis)))
     check_limits = {key: value for key, value in vars(campaign.checks).items() if has_clients and value not in ({}, "")}
+    check_limits = _omit_defaults(check_limits, defaults)
     if not has_clients and campaign.checks.converge_within_s != CheckLimits.converge_within_s:
         check_limits["converge_within_s"] = campaign.checks.converge_within_s
     if check_limits or campaign.checker:
@@ -58,11 +71,39 @@ def _format_replica_tables(campaign: Campaign, subject_table: str) -> list[str]:
         sections.append(format_table("[chance]", campaign.chance))
     sections.append(subject_table)
     sections += [format_table(f"[protocol.{name}]", options) for name, options in campaign.options.items()]
-    sections.append(format_table("[workload]", _workload_toml_values(campaign.workload)))
-    return sections + [
-        format_table("[[operation]]", OPERATION_KEYS.values_of(entry, "client"))
-        for entry in campaign.workload.operations
-    ]
+    return sections
+
+
+def _list_step_tables(campaign: Campaign, is_compact: bool) -> dict[str, list[dict[str, Any]]]:
+    faults = [_fault_toml_values(fault) for fault in campaign.faults]
+    if is_compact:
+        faults = [
+            _omit_defaults(
+                values, {parameter.name: parameter.default for parameter in KINDS[values["kind"]].parameters}
+            )
+            for values in faults
+        ]
+    always = () if is_compact else ("client",)
+    return {
+        "operation": [OPERATION_KEYS.values_of(entry, *always) for entry in campaign.workload.operations],
+        "fault": faults,
+        "wait": [wait.to_table() for wait in campaign.waits],
+    }
+
+
+def _list_defaults(campaign: Campaign) -> dict[str, Any]:
+    """What the keys of [workload] and [checks] mean if this campaign lacks them, as far as that is certain."""
+    defaults = {name: key.default for keys in (WORKLOAD_KEYS, CHECK_KEYS) for name, key in keys.keys.items()}
+    if campaign.subject_tables:  # a further subject may have defaults of its own
+        return {name: value for name, value in defaults.items() if not value}
+    defaults["progress_needs"] = promised_progress(campaign.protocols)
+    if "work" in campaign.protocols:
+        del defaults["operation_timeout_s"], defaults["progress_within_s"]
+    return defaults
+
+
+def _omit_defaults(values: dict[str, Any], defaults: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in values.items() if value != defaults.get(name) and value is not None}
 
 
 def _protocol_name_or_file(campaign: Campaign, name: str) -> str:

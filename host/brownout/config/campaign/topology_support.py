@@ -73,4 +73,5 @@ def rename_boards(campaign: Campaign, boards: Sequence[str]) -> Campaign:
     ]
     if campaign.sites is not None:
         campaign = replace(campaign, sites=campaign.sites.map_boards(rename))
-    return replace(campaign.doing(operations), network=network, churn=churn, faults=faults, names=())
+    waits = tuple(wait.restrict_to_boards(rename) or wait for wait in campaign.waits)
+    return replace(campaign.doing(operations), network=network, churn=churn, faults=faults, waits=waits, names=())

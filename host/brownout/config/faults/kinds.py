@@ -38,6 +38,7 @@ TRAP_POINTS = {"after persist": schema.AFTER_PERSIST, "after send": schema.AFTER
 TRAP_ACTIONS = {"halt": schema.HALT, "power off": schema.POWER_OFF}
 BITROT_BOARD_STATES = ("off", "running")
 HAND_OVER = "hand over"  # value of `first`: what a board does before it loses power
+AT_THE_END = "at the end"  # value of `arrive`: when the copies of a `duplicate` are delivered
 WEAR_MODES = ("fails", "sticks")
 LOGIN_REFUSALS = ("not authorised", "unavailable", "no answer")
 # The ways in which `isolate` can hit users' own firmware -> the action of its link rules.
@@ -350,6 +351,8 @@ _ALL_KINDS = (
                   FaultParameter("late_ms", "integer", 1, 600_000, unit="milliseconds",
                                  meaning="the copies arrive this much later, even if the fault has ended by then, or"
                                  " other faults drop the original or cut the link; by default they follow at once"),
+                  FaultParameter("arrive", "choice", choices=(AT_THE_END,),
+                                 meaning="like `late_ms`, but the copies are kept until the fault ends"),
               )),
     FaultKind("retained_command", "message", "a command is left on the broker as a retained MQTT message, so a board"
               " receives it again each time it subscribes",
@@ -493,6 +496,12 @@ ROAMING = "roaming"  # affects all boards on one access point; see execution/fau
 POWER_FAULTS = frozenset(kinds_where(lambda kind: kind.handler == POWER))
 BROKER_FAULTS = frozenset(kinds_where(lambda kind: kind.handler == BROKER))
 LINK_KINDS = kinds_where(lambda kind: kind.handler == LINKS)  # applied as link rules: see contracts.Link
+# While these last, a board can still connect to its broker.
+KEEPS_CONNECTIONS_KINDS = frozenset(kinds_where(lambda kind: kind.handler in (LINKS, CONDITION, MALICIOUS))) - {
+    "isolate",
+    "link_flap",
+    ROAMING,
+}
 SITE_KINDS = kinds_where(lambda kind: kind.handler == SITES)  # affect sites' brokers and the routes to them
 BYZANTINE_KINDS = kinds_where(lambda kind: kind.handler == MALICIOUS)  # in the order of adversary.py's behaviours
 PAIR_CUT_KINDS = frozenset(kinds_where(lambda kind: kind.cuts_pairs))

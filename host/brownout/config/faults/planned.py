@@ -9,7 +9,7 @@ from typing import Any
 
 from ...on_gateway.links.rule import LinkRule
 from . import partitions
-from .kinds import ISOLATION_ACTIONS, ROAMING
+from .kinds import AT_THE_END, ISOLATION_ACTIONS, ROAMING
 
 # kind -> the parameter with its amount
 AMOUNT_PARAMETERS = {"loss": "percent", "delay": "ms", "bandwidth": "bytes_per_s"}
@@ -62,6 +62,7 @@ def link_rules(fault: PlannedFault, boards: Sequence[str], all_boards: Sequence[
             nth=fault.parameters.get("nth"),
             amount=amount,
             late_ms=fault.parameters.get("late_ms", 0),
+            keeps_copies=fault.parameters.get("arrive") == AT_THE_END,
             body=json.dumps(fault.parameters["body"]) if "body" in fault.parameters else None,
         )
         for number, (sources, targets) in enumerate(cuts, start=1)

@@ -78,6 +78,7 @@ def run_clock_fault(active: ActiveFault) -> None:
         if is_stopped or testbed.now_ns() >= last_reading_ns:
             break
     stop.wait(max(0.0, (end_ns - testbed.now_ns()) / 1e9))
+    active.shared.wait_for_end_turn(active.fault)
     movements = {
         board: _measure_movement(active.fault.id, readings[board], active.shared.clock_changes[board])
         for board in active.boards

@@ -32,6 +32,8 @@ MAX_WAITING_FAULTS = 16  # only the next few faults have a task; a night has tho
 class FaultInjector(SharedFaultState):
     """Runs the faults of one plan against a testbed, recording through `record`."""
 
+    has_steps_left = False  # a script is not over yet, even if the campaign's clock has reached its end
+
     def __init__(
         self,
         testbed: FaultTestbed,

@@ -113,6 +113,16 @@ class SharedFaultState:
         """Asked when a fault's duration is over. An injector may keep the fault in place for longer."""
         return False
 
+    def iter_polls(self, fault: PlannedFault, deadline_ns: int, interval_s: float) -> Iterator[None]:
+        """Yields at this interval, until the fault is to end."""
+        while not self.stop.is_set() and self.testbed.now_ns() < deadline_ns:
+            yield
+            self.stop.wait(min(interval_s, max(0.0, (deadline_ns - self.testbed.now_ns()) / 1e9)))
+
+    def wait_for_end_turn(self, fault: PlannedFault, timeout_s: float | None = None) -> bool:
+        """Called when a fault's duration is over. Returns False while steps that belong inside it are still to come."""
+        return True
+
     def record_stage(
         self, fault: PlannedFault, stage: FaultStage, boards: tuple[str, ...], evidence: Mapping[str, Any]
     ) -> None:
@@ -447,6 +457,7 @@ class ActiveFault:
             is_over=is_over,
             on_error=lambda error, is_last: self.note_failed_reading(error, is_given_up=is_last),
             should_prolong=lambda: self.shared.should_prolong(self.fault) or should_prolong(),
+            wait_for_turn=partial(self.shared.wait_for_end_turn, self.fault),
         )
 
     def hold_until_restart(self, boot_numbers: Mapping[str, int]) -> dict[str, dict[str, int]]:

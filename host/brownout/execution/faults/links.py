@@ -103,16 +103,15 @@ def _prove_link_fault(active: ActiveFault, rule_ids: set[str]) -> None:
 
 
 def _poll_link_counters(active: ActiveFault, rule_ids: set[str], deadline_ns: int) -> None:
-    testbed, stop, kind = active.testbed, active.shared.stop, active.fault.kind
+    testbed, kind = active.testbed, active.fault.kind
     is_proven, active_rule_ids = False, set[str]()
-    while not stop.is_set() and testbed.now_ns() < deadline_ns:
+    for _poll in active.shared.iter_polls(active.fault, deadline_ns, POLL_INTERVAL_S):
         if not is_proven:
             counts = testbed.link.counts(rule_ids)
             is_proven = is_link_fault_proven(kind, _list_boards_to_prove(active, counts), counts)
             if is_proven:
                 active.record_proof(True, link_evidence(counts))
                 active_rule_ids = {count.rule for count in counts}
-        stop.wait(min(POLL_INTERVAL_S, max(0.0, (deadline_ns - testbed.now_ns()) / 1e9)))
     counts = testbed.link.counts(rule_ids)
     if not is_proven:
         # Some of the boards may never talk to each other, so a cut that has blocked any message is proven in the end.

@@ -44,12 +44,14 @@ def hold_fault(
     is_over: Callable[[], bool] | None = None,
     should_prolong: Callable[[], bool] = lambda: False,
     on_error: Callable[[RigError, bool], None] = lambda _error, _is_last: None,
+    wait_for_turn: Callable[[float], bool] = lambda _timeout_s: True,
 ) -> None:
     """Waits for `for_s`, or until `stop` is set. If the fault ends early, calls `on_unproven` once with the evidence.
 
     A poll that fails goes to `on_error`. If it was the last one, it is unknown whether the fault lasted.
     started_ns: when `for_s` began; by default now.
     is_over: ends the wait before `for_s`. should_prolong: extends it, and the polls, for as long as it is true.
+    wait_for_turn: extends it likewise, until a script lets the fault end.
     """
     started_ns = testbed.now_ns() if started_ns is None else started_ns
     deadline_ns = started_ns + int(for_s * 1e9)
@@ -60,7 +62,8 @@ def hold_fault(
         if is_over is not None and is_over():
             return
         wait_s = (deadline_ns - testbed.now_ns()) / 1e9
-        is_last = wait_s <= 0 and not should_prolong()
+        awaits_turn = wait_s <= 0 and not wait_for_turn(PROLONG_POLL_S)
+        is_last = wait_s <= 0 and not awaits_turn and not should_prolong()
         if poll is not None and (is_last or (testbed.now_ns() - polled_ns) / 1e9 >= poll_interval_s):
             polled_ns = testbed.now_ns()
             try:
@@ -75,7 +78,7 @@ def hold_fault(
                 poll = None
         if is_last:
             return
-        wait_s = max(0.0, (deadline_ns - testbed.now_ns()) / 1e9) if wait_s > 0 else PROLONG_POLL_S
+        wait_s = max(0.0, (deadline_ns - testbed.now_ns()) / 1e9) if wait_s > 0 or awaits_turn else PROLONG_POLL_S
 
 
 def _early_end_evidence(recovery: EarlyRecovery | None, started_ns: int, for_s: float) -> dict[str, str]:

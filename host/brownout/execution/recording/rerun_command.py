@@ -105,10 +105,10 @@ def command_for_run(run: Path, *, relative: bool = False, outage: str = "") -> s
     return format_command(argv, _firmware_argument(run, manifest), relative=relative) if argv else None
 
 
-def command_for_campaign(file: Path, run: Path) -> str:
-    """Returns the command that runs the campaign in `file` on simulated boards, with the firmware of `run`."""
+def command_for_campaign(file: Path, run: Path, rig: str = "sim") -> str:
+    """Returns the command that runs the campaign in `file` on that rig, with the firmware of `run`."""
     firmware_folder = _firmware_argument(run, read_json_object(run, MANIFEST))
-    return format_command(["run", str(file), "--rig", "sim"], firmware_folder, relative=True)
+    return format_command(["run", str(file), "--rig", rig], firmware_folder, relative=True)
 
 
 def command_for_test(file: Path, run: Path) -> str | None:

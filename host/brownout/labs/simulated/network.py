@@ -9,7 +9,7 @@ between two sites adds latency and can be cut. Must not look into messages any f
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from heapq import heappush
@@ -151,6 +151,8 @@ class SimNetwork:
         self.on_broker_change: Callable[[str, bool], None] | None = None
         # Called with (source, target, data, deliver) for each message that reaches the rules, whatever they do to it.
         self.arrival_listener: Callable[[str, str, bytes, Callable[[bytes], None]], None] | None = None
+        # Called with (source, target, data, deliver) for each message that is sent. Returns what delivers it instead.
+        self.trace_delivery: Callable[[str, str, bytes, Callable[[bytes], None]], Callable[[bytes], None]] | None = None
         self.sent_count = 0
         self.lost_count = 0
         self.records_affected_messages = True  # False if `affected_messages` is not needed
@@ -203,6 +205,8 @@ class SimNetwork:
             self.lost_count += len(targets)
             return
         self.sent_count += len(targets)
+        if self.trace_delivery is not None:
+            targets = [(target, self.trace_delivery(source, target, data, deliver)) for target, deliver in targets]
         engine, on_arrival, deaths = self.engine, self._on_arrival, path.deaths
         heap = engine.heap
         sample_latency_ns = self._sample_two_hops_ns if hop_count == 2 else self._sample_hop_ns
@@ -327,6 +331,9 @@ class SimNetwork:
         if packet.seen_rules is None:  # as in the proxy, a message that was held gets no late copies when it goes on
             for late_ms in verdict.late_copies_ms:
                 self.deliver_late_copy(self.engine.now_ns, late_ms, packet.deliver, packet.data)
+        if verdict.keeping_rules:
+            engine = self.engine
+            self.rules.keep_copies(verdict, lambda: engine.call_at(engine.now_ns, packet.deliver, packet.data))
         if verdict.drop:
             self.lost_count += 1
         elif verdict.holding_rules:
@@ -369,8 +376,8 @@ class SimNetwork:
         self._release_held_packets(self.rules.clear(None if ids is None else list(ids)))
         self._pairs_with_rules = self.rules.covered_pairs()
 
-    def link_counts(self) -> list[LinkCount]:
-        return [LinkCount(**entry) for entry in self.rules.counts()]
+    def link_counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
+        return [LinkCount(**entry) for entry in self.rules.counts(ids)]
 
     def _hold_packet(self, packet: Packet, holding_rules: set[str]) -> None:
         holding_rules = {rule for rule in holding_rules if self._held_counts.get(rule, 0) < MAX_HELD_MESSAGES}

@@ -262,6 +262,8 @@ class LinkProxy:
             time.monotonic(),
             seen_rules=held_message.seen_rules,
         )
+        if verdict is not None:
+            self.rules.keep_copies(verdict, lambda: self.deliver_late_copy(held_message.session.board, message))
         if verdict is not None and verdict.drop:
             return
         if verdict is not None and verdict.holding_rules:
@@ -275,6 +277,8 @@ class LinkProxy:
                 return
             session = established[-1]
         session.deliver_held_message(message)
+        for _copy in range(0 if verdict is None else verdict.copies):
+            session.deliver_copy(message)
 
     def deliver_late_copy(self, board: str, message: RelayedMessage) -> None:
         """Uses the connection that the board has by now. The copy is lost if it has none."""

@@ -23,6 +23,7 @@ class LinkRule:
     jitter_ms, distribution: the part of a delay that varies; see `draw_delay_ms`.
     overtakes: a message with a shorter delay passes earlier ones, instead of waiting behind them.
     late_ms: duplicates arrive this long after the original was due, whatever other rules do to that.
+    keeps_copies: like `late_ms`, but they arrive when the rule is lifted.
     """
 
     id: str
@@ -38,11 +39,13 @@ class LinkRule:
     distribution: str = UNIFORM
     overtakes: bool = False
     late_ms: int = 0
+    keeps_copies: bool = False
 
     def to_json(self) -> dict[str, Any]:
         """A lab of an earlier release refuses the keys of jitter and of late copies, so only such rules have them."""
         unused_keys = [] if self.jitter_ms else ["jitter_ms", "distribution", "overtakes"]
         unused_keys += [] if self.late_ms else ["late_ms"]
+        unused_keys += [] if self.keeps_copies else ["keeps_copies"]
         return {key: value for key, value in asdict(self).items() if key not in unused_keys}
 
 

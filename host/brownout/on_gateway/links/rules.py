@@ -12,7 +12,7 @@ Also runs on gateways (Python 3.9, standard library only), where the table of me
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any
 
@@ -47,6 +47,7 @@ class ActiveRule:
     rule: LinkRule
     kinds: frozenset[int]
     pairs: dict[tuple[str, str], RulePairState] = field(default_factory=dict)
+    kept_copies: list[Callable[[], object]] = field(default_factory=list)  # each of these functions delivers one
 
     @property
     def inspects_payload(self) -> bool:
@@ -63,6 +64,7 @@ class MessageVerdict:
     copies: int = 0  # beyond the first
     overtakes: bool = False
     late_copies_ms: tuple[int, ...] = ()  # the delay of each further copy
+    keeping_rules: tuple[str, ...] = ()  # for each copy that is kept, the rule that keeps it
 
 
 def parse_rule(rule_json: Mapping[str, Any], boards: Iterable[str], messages: Mapping[int, MessageRow]) -> LinkRule:
@@ -177,9 +179,17 @@ class RuleBook:
         """Lifts these rules, or all. Returns the ids of those that were in effect."""
         lifted = [rule_id for rule_id in (list(self._rules) if ids is None else ids) if rule_id in self._rules]
         for rule_id in lifted:
-            del self._rules[rule_id]
+            for deliver in self._rules.pop(rule_id).kept_copies:
+                deliver()
         self._rebuild_pair_index()
         return lifted
+
+    def keep_copies(self, verdict: MessageVerdict, deliver: Callable[[], object]) -> None:
+        """Calls `deliver` for each copy that the verdict keeps, as soon as its rule is lifted."""
+        for rule_id in verdict.keeping_rules:
+            kept_copies = self._rules[rule_id].kept_copies
+            if len(kept_copies) < MAX_HELD_BY_RULE:
+                kept_copies.append(deliver)
 
     def rule_ids(self) -> set[str]:
         return set(self._rules)
@@ -271,6 +281,8 @@ class RuleBook:
             verdict.drop = True
         elif rule.action == "hold":
             verdict.holding_rules = (verdict.holding_rules or set()) | {rule.id}
+        elif rule.action == "duplicate" and rule.keeps_copies:
+            verdict.keeping_rules += (rule.id,) * (1 if rule.amount is None else int(rule.amount))
         elif rule.action == "duplicate" and rule.late_ms:
             verdict.late_copies_ms += (rule.late_ms,) * (1 if rule.amount is None else int(rule.amount))
         elif rule.action == "duplicate":
@@ -304,7 +316,7 @@ class RuleBook:
             if active.rule.action == action and (source, target) in active.pairs:
                 active.pairs[source, target].matched_count += 1
 
-    def counts(self) -> list[dict[str, Any]]:
+    def counts(self, ids: Collection[str] | None = None) -> list[dict[str, Any]]:
         return [
             {
                 "rule": rule_id,
@@ -314,6 +326,7 @@ class RuleBook:
                 "passed": state.passed_count,
             }
             for rule_id, active in self._rules.items()
+            if ids is None or rule_id in ids
             for (source, target), state in active.pairs.items()
         ]
 

@@ -25,7 +25,7 @@ from .start_command import SHELLS, is_left_to_env, is_program_of
 TABLE = "server"
 DEFAULT_BOARD_COUNT = 3
 MAX_BOARDS = 16
-TABLES = ("campaign", TABLE, "workload", "operation", "fault", "nemesis", "churn", "outages", "checks", "sweep")
+TABLES = ("campaign", TABLE, "workload", "operation", "fault", "wait", "nemesis", "churn", "outages", "checks", "sweep")
 CAMPAIGN_KEY_NAMES = ("name", "description", "duration_s", "boards", "voters", "learners", "expects", "names")
 # These belong to other data types, or send values that a client is not promised.
 UNUSED_WORKLOAD_KEYS = ("rumours_per_s", "deletes", "odd", "ebb")

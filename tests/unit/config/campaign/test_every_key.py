@@ -39,6 +39,8 @@ TABLES = list_campaign_tables() | {"under_test.ask": REQUEST_KEYS, "under_test.b
 CONTEXTS = {
     "sites": SITES,
     "operation": '[[operation]]\nat_s = 1\noperation = "cas"\nkey = "k"',
+    "wait": '[[wait]]\nat_s = 1\nmessage = "prevote"',
+    "wait.until": '[[wait]]\nat_s = 1\nuntil = "up"',
     "nemesis": '[nemesis]\nkinds = ["cut"]\nevery_s = [3, 4]\nfor_s = [3, 4]',
     "under_test": OUTAGE,
     "under_test.ask": OUTAGE + 'ask = { every_s = 1, text = "t", topic = "t" }',
@@ -69,7 +71,7 @@ FILES = {
 VALUES = (
     *(True, False, "a", "b", "b.csv", "mine.py", "..", "put", "counter", "strong", "ring", "192.0.2.1", "minority"),
     *("(?P<key>a)(?P<value>b)(?P<reason>c)", ["b2"], ["b3"], ["w", "x"], ["a", "b"], ["b", "c"], ["gossip"]),
-    *(["proposal"], "24:0a:c4:00:00:01"),
+    *(["proposal"], "proposal", "24:0a:c4:00:00:01"),
     *(["reset"], ["cat"], [["b1"], ["b2"]], [["b1"], ["b3"]], {"put": 1}, {"b1": 1}, {"k": [1, 2]}, {"line": "x"}),
     *({"a": ["b2"], "b": ["b1"]}, {"every_s": 1, "text": "t"}, {"b1": {"client_id": "x"}}, {"broker restart": "x"}),
     *({"line": "(?P<value>x)"}, {"b2": ["b1"]}, [{"at_s": 1, "text": "t"}]),

@@ -1,0 +1,43 @@
+"""Checks that a script ran under the conditions that it names: its order, its waits, and its [chance].
+
+A run that missed them has not tested what the script was written for, so it is `unknown`, and never `invalid`.
+"""
+
+from __future__ import annotations
+
+from ..history.finding_kinds import Remedy
+from ..history.manifest import WaitRecord
+from ..history.types import Check
+from ..util.plurals import format_count
+from .analysis.run import Run
+from .evidence import Findings
+
+NOT_REACHED = "the script's conditions were not reached"
+
+
+def check(run: Run) -> Check:
+    findings = Findings("order", run.piece)
+    script = run.manifest.script
+    if run.piece.is_last and run.plan.needs_chance:
+        findings.open(
+            f"{NOT_REACHED}: it needs the exact timing that its [chance] fixes, which only the simulator has",
+            remedy=Remedy.SHRINK_FOR_RIG,
+        )
+    if script is None or not run.piece.is_last:
+        return findings.check("no step came late")
+    for entry in script["late"]:
+        findings.open(f"{entry['step']} came late: {entry['reason']}", remedy=Remedy.LOOSEN_SCRIPT)
+
+    detail = f"{format_count(script['steps'], 'step')} kept the script's order"
+    unmet_waits = [_describe_unmet_wait(wait) for wait in script["waits"] if not wait["is_met"]]
+    if unmet_waits:
+        findings.metrics["unmet_waits"] = unmet_waits
+        detail = f"{NOT_REACHED}: {unmet_waits[0]}"
+        # Mended code may no longer send the message that showed the bug, and a campaign can allow for that.
+        if not run.limits.allow_idle_faults:
+            findings.open(detail, remedy=Remedy.LONGER_WAIT)
+    return findings.check(detail)
+
+
+def _describe_unmet_wait(wait: WaitRecord) -> str:
+    return f"at {wait['at_s']:g} s it waited in vain for {wait['what']}, for {wait['waited_s']:.1f} s"

@@ -1,0 +1,1 @@
+"""Keeps the order of a script (its requests, faults and waits) on rigs whose switches and boots take time."""

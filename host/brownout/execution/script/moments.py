@@ -1,0 +1,67 @@
+"""Sorts the steps of a script by their time on the campaign's clock. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from ...config.campaign.slow_boots import planned_end_s
+from ...config.campaign.waits import Wait
+from ...config.campaign.workload import PlannedOperation
+from ...config.faults.kinds import FOR_GOOD, KINDS, OFF_WHEN_TRIGGERED
+from ...config.faults.planned import PlannedFault
+
+
+@dataclass
+class Moment:
+    """All that a script does at one time. Requests are known by their index among the script's operations."""
+
+    at_s: float
+    ends: list[PlannedFault] = field(default_factory=list)
+    starts: list[PlannedFault] = field(default_factory=list)
+    requests: list[int] = field(default_factory=list)
+    repeats: list[tuple[int, str]] = field(default_factory=list)  # a request, and the board that gets it again
+    waits: list[Wait] = field(default_factory=list)
+    counted_waits: list[Wait] = field(default_factory=list)  # those whose messages count from this moment on
+
+    @property
+    def only_waits(self) -> bool:
+        return not (self.ends or self.starts or self.requests or self.repeats)
+
+
+def list_moments(
+    faults: Sequence[PlannedFault], operations: Sequence[PlannedOperation], waits: Sequence[Wait], duration_s: float
+) -> list[Moment]:
+    """The first moment is always at 0 s. Requests that are due after `duration_s` come at that time."""
+    moments_by_time = {0.0: Moment(0.0)}
+
+    def moment_at(at_s: float) -> Moment:
+        rounded_s = round(at_s, 6)
+        return moments_by_time.setdefault(rounded_s, Moment(rounded_s))
+
+    for fault in faults:
+        moment_at(fault.at_s).starts.append(fault)
+        if has_scripted_end(fault):
+            moment_at(planned_end_s(fault)).ends.append(fault)
+    for index, operation in enumerate(operations):
+        moment_at(min(duration_s, operation.at_s)).requests.append(index)
+        for board, delay_s in operation.again.items():
+            moment_at(min(duration_s, operation.at_s + delay_s)).repeats.append((index, board))
+    for wait in dict.fromkeys(waits):
+        moment_at(wait.at_s).waits.append(wait)
+
+    moments = [moments_by_time[at_s] for at_s in sorted(moments_by_time)]
+    for previous, moment in zip([moments[0], *moments], moments, strict=False):
+        counting_moment = previous if moment.only_waits else moment
+        counting_moment.counted_waits += [wait for wait in moment.waits if wait.message]
+    return moments
+
+
+def has_scripted_end(fault: PlannedFault) -> bool:
+    """Whether the script says when the fault ends. That of a fault with a trigger depends on the boards."""
+    return bool(fault.for_s) and FOR_GOOD not in fault.parameters and not has_trigger(fault)
+
+
+def has_trigger(fault: PlannedFault) -> bool:
+    """Whether the fault strikes only when a board does something, which a later request may have to cause."""
+    return fault.when is not None or KINDS[fault.kind].power_effect == OFF_WHEN_TRIGGERED
