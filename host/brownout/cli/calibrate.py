@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -9,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import require_writable_file
+from ..util.atomic_write import write_text
 from ..util.earlier_files import write_and_keep_earlier
 from ..util.plurals import format_count
 from .common import PATH, json_option, plain_option, rig_option, run_argument
@@ -34,7 +36,8 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
     """Calibrate the simulator's timing to a RUN.
 
     RUN must come from virtual, emulated or real boards. The command simulates the same campaign and seed with different
-    network latencies and processing times, and writes those that fit best to a rig file.
+    network latencies and processing times, and writes those that fit best to a rig file. Those of a bench are also
+    kept beside its own rig file, for `brownout shrink --rig`.
 
     For durations such as that of a client's operation, it prints how far the simulated distribution is from the
     measured one, before and after the fit. The figure is the Kolmogorov-Smirnov distance: 0 means identical, 1 means no
@@ -43,7 +46,7 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
     import_firmware(firmware)
     from ..config.rig.file import load_rig
     from ..search.calibrate import calibrate as fit_timing
-    from ..search.calibrate import calibrated_rig_text, read_reference_run
+    from ..search.calibrate import calibrated_rig_text, format_saved_delays, read_reference_run
 
     rig = load_rig(rig_name)
     history, plan = read_reference_run(run)
@@ -52,6 +55,10 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
         calibration = fit_timing(history, plan, rig, progress, run)
     comment = f"[sim] fitted by `brownout calibrate` to seed {plan.seed} of {plan.campaign} on rig {plan.rig}"
     write_and_keep_earlier(file, calibrated_rig_text(rig, calibration.after, comment))
+    rig_file = history.manifest.get("rig_file", "")
+    if plan.rung == "bench" and Path(rig_file).is_file():
+        with suppress(OSError):  # the rig's folder may belong to somebody else
+            write_text(*format_saved_delays(rig_file, calibration.after))
     print_result(
         as_json,
         {**asdict(calibration), "file": str(file)},

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Callable, Iterator
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from ..errors import UsageError, require_writable_file
 from ..util.atomic_write import write_text
@@ -19,7 +23,11 @@ from .progress import LiveProgress
 
 if TYPE_CHECKING:
     from ..config.campaign.file import Campaign
+    from ..config.rig.file import Rig
+    from ..search.explicit import FailedRun
     from ..search.shrink import ShrinkResult
+
+    RunOnRig = Callable[[Campaign, int], list[str]]  # takes a seed, and returns the violated checks
 
 DEFAULT_TIME_LIMIT = "5m"
 
@@ -48,15 +56,21 @@ DEFAULT_TIME_LIMIT = "5m"
     default=0,
     help="Afterwards, run the reduced campaign this many times on --rig, and count how often the check fails.",
 )
-@click.option("--rig", "rig_name", default="virtual", show_default=True, help="The rig for --verify.")
+@click.option(
+    "--rig",
+    "rig_name",
+    default="virtual",
+    help="The rig on which the result is to fail. Without it, the result is for the simulator, and --verify uses "
+    "`virtual`.",
+)
 @click.option(
     "--firmware",
     type=FOLDER,
     metavar="FOLDER",
-    help="The firmware for --verify, and for shrinking if the run did not record its own. FOLDER is a copy of "
-    "Brownout's `firmware/`.",
+    help="The firmware for runs on --rig, and for the simulator if the run did not record its own. FOLDER is a "
+    "copy of Brownout's `firmware/`.",
 )
-@click.option("--runs", "folder", type=PATH, default=Path("runs"), help="The folder for the runs of --verify.")
+@click.option("--runs", "folder", type=PATH, default=Path("runs"), help="The folder for the runs on --rig.")
 @plain_option
 @json_option
 def shrink(
@@ -80,68 +94,100 @@ def shrink(
     Of a long run, on any rig, it first tries the minute before the violation, and wider stretches only if that minute
     does not fail by itself.
 
-    Runs that cannot be simulated cannot be reduced: those of programs written for Maelstrom (see `brownout test`),
-    those with an `uptime` fault, and outage tests of your own firmware (campaigns with an `[under_test]` table).
+    With --rig, the result is meant to fail on that rig. It names messages and their order instead of instants, and is
+    tried in the simulator with the rig's times. What the simulator cannot show, such as a defect of a board or a
+    server, is reduced by runs on the rig itself.
 
     On success the exit code is 1 (invalid), because the reduced campaign still fails the check. It is 2 if the
-    simulator cannot reproduce the failure.
+    failure cannot be reproduced.
     """
     import_firmware(recorded_firmware_source(run) or firmware)
-    if firmware and recorded_firmware_source(run) and (not verify or rig_name == "sim"):
-        warn_of_idle_options(["firmware"], "the simulator runs the firmware that the run has recorded")
-        firmware = None
-    from ..config.campaign.toml_format import format_campaign
     from ..config.rig.file import load_rig
     from ..search.explicit import read_failed_run
-    from ..search.shrink import shrink_run as search
 
+    is_rig_given = click.get_current_context().get_parameter_source("rig_name") is not ParameterSource.DEFAULT
+    rig = load_rig(rig_name)
+    target = rig if is_rig_given and rig_name != "sim" else None
+    if firmware and recorded_firmware_source(run) and (not (verify or target) or rig_name == "sim"):
+        warn_of_idle_options(["firmware"], "the simulator runs the firmware that the run has recorded")
+        firmware = None
     time_limit_s = parse_positive_duration(time_limit)
     recorded_run = read_failed_run(run)
     require_writable_file(file)
     _reject_source_conflicts(file.parent, recorded_run.plan_json.get("sources", {}))
-    is_written = False
-
-    def save_smallest(campaign: Campaign, violation_flags: str) -> None:
-        """Writes the smallest campaign so far that violates the check."""
-        nonlocal is_written
-        for name, source in campaign.sources.items() if not is_written else ():
-            write_text(file.parent / name, source)
-        origin = f"seed {recorded_run.plan_json['seed']} of {recorded_run.plan_json['campaign']}"
-        write = write_text if is_written else write_and_keep_earlier
-        is_written = True  # set first, because an interrupt may arrive right after the write
-        write(
-            file, format_campaign(campaign, f"Shrunk by `brownout shrink` from {origin}: violates {violation_flags}.")
-        )
-
-    current_step, size_note = "reproducing the violation", ""
-
-    def on_step(step_name: str, size: dict[str, int]) -> None:
-        nonlocal current_step, size_note
-        # While the load is still random, the number of its operations is not known.
-        size = {name: count for name, count in size.items() if count or name != "operations"}
-        current_step, size_note = step_name, f"; the smallest so far has {_format_campaign_size(size)}"
-
+    run_on_rig = partial(_list_violated_checks, rig=rig, folder=folder, firmware=firmware)
+    job = _ShrinkJob(recorded_run, file, target)
     try:
-        with LiveProgress() as progress:
-            shrink_result = search(
-                recorded_run,
-                load_rig("sim"),
-                check=check,
-                time_limit_s=time_limit_s,
-                progress=on_step,
-                on_simulation=lambda count: progress(
-                    "shrink", count, 0, f"{current_step}, {format_count(count, 'try', 'tries')}{size_note}"
-                ),
-                on_smallest=save_smallest,
-            )
-    except KeyboardInterrupt:
-        raise KeyboardInterrupt(
-            f"the smallest so far is kept in {file}" if is_written and file.exists() else ""
-        ) from None
-    violated_check = _verify_violation_on_rig(file, shrink_result.check, verify, rig_name, folder, firmware)
-    document = _shrink_result_to_json(shrink_result, file, rig_name, violated_check)
-    print_result(as_json, document, lambda: _print_shrink_result(shrink_result, run, file, rig_name, violated_check))
+        result = job.run(check, time_limit_s, run_on_rig)
+        violation_flags = _verify_violation_on_rig(file, result.check, verify, rig_name, run_on_rig)
+    except KeyboardInterrupt as interrupt:  # a run on the rig says whether that is healed
+        notes = [f"the smallest so far is kept in {file}" if job.is_written and file.exists() else "", str(interrupt)]
+        raise KeyboardInterrupt("\n".join(filter(None, notes))) from None
+    document = _shrink_result_to_json(result, file, rig_name, violation_flags)
+    print_result(as_json, document, lambda: _print_shrink_result(result, run, file, rig_name, violation_flags))
     return 1
+
+
+class _ShrinkJob:
+    """Shrinks one run, shows the progress, and keeps the smallest campaign so far in the file."""
+
+    def __init__(self, recorded_run: FailedRun, file: Path, target: Rig | None) -> None:
+        self._recorded_run, self._file, self._target = recorded_run, file, target
+        self._step, self._size_note = "reproducing the violation", ""
+        self.is_written = False
+
+    def run(self, check: str | None, time_limit_s: float, run_on_rig: RunOnRig) -> ShrinkResult:
+        from ..config.rig.file import load_rig
+        from ..search.reproduce.on_rig import RigOracle
+        from ..search.shrink import NotReproducedError, choose_check, shrink_on_rig, shrink_run
+
+        recorded_run, target, deadline_s = self._recorded_run, self._target, time.monotonic() + time_limit_s
+        check, seed = choose_check(recorded_run, check), recorded_run.plan_json["seed"]
+        with LiveProgress() as progress:
+
+            def show_count(noun: str, plural: str, count: int) -> None:
+                progress("shrink", count, 0, f"{self._step}, {format_count(count, noun, plural)}{self._size_note}")
+
+            try:
+                return shrink_run(
+                    recorded_run,
+                    load_rig("sim"),
+                    check=check,
+                    time_limit_s=time_limit_s,
+                    progress=self._on_step,
+                    on_simulation=partial(show_count, "try", "tries"),
+                    on_smallest=self._save,
+                    target=target,
+                )
+            except NotReproducedError:
+                if target is None or recorded_run.plan_json["rung"] == "sim":
+                    raise
+            oracle = RigOracle(
+                target,
+                check,
+                [seed],
+                deadline_s=deadline_s,
+                on_smallest=partial(self._save, check=check),
+                on_simulation=partial(show_count, f"run on {target.name}", f"runs on {target.name}"),
+                run_campaign=lambda campaign: run_on_rig(campaign, seed),
+            )
+            return shrink_on_rig(recorded_run, oracle, self._on_step)
+
+    def _on_step(self, step: str, size: dict[str, int]) -> None:
+        self._step, self._size_note = step, f"; the smallest so far has {_format_campaign_size(size)}"
+
+    def _save(self, campaign: Campaign, check: str) -> None:
+        from ..config.campaign.toml_format import format_campaign
+
+        for name, source in campaign.sources.items() if not self.is_written else ():
+            write_text(self._file.parent / name, source)
+        plan_json = self._recorded_run.plan_json
+        comment = (
+            f"Shrunk by `brownout shrink` from seed {plan_json['seed']} of {plan_json['campaign']}: violates {check}."
+        )
+        write = write_text if self.is_written else write_and_keep_earlier
+        self.is_written = True  # set first, because an interrupt may arrive right after the write
+        write(self._file, format_campaign(campaign, comment, is_compact=self._target is not None))
 
 
 def _reject_source_conflicts(folder: Path, sources: dict[str, str]) -> None:
@@ -158,23 +204,28 @@ def _reject_source_conflicts(folder: Path, sources: dict[str, str]) -> None:
 
 
 def _format_campaign_size(size: dict[str, int]) -> str:
-    return ", ".join(format_count(count, plural.removesuffix("s")) for plural, count in size.items())
+    """A random load lists no operations, so their number is left out rather than called 0."""
+    counts = {plural: count for plural, count in size.items() if count or plural == "faults"}
+    return ", ".join(format_count(count, plural.removesuffix("s")) for plural, count in counts.items())
 
 
-def _verify_violation_on_rig(
-    file: Path, check: str, run_count: int, rig_name: str, folder: Path, firmware: Path | None
-) -> list[bool]:
-    """Runs the campaign `run_count` times on a rig. Returns, for each run, whether it violated the check."""
-    from .. import load_campaign, load_rig
+def _list_violated_checks(campaign: Campaign, seed: int, *, rig: Rig, folder: Path, firmware: Path | None) -> list[str]:
+    """Runs the campaign once."""
     from .. import runner as runner
 
-    campaign, rig = load_campaign(str(file)), load_rig(rig_name)
-    violation_flags = []
+    checks = runner.run(campaign, rig, seed, folder, firmware=firmware).document["checks"]
+    return [entry["name"] for entry in checks if entry["verdict"] == "invalid"]
+
+
+def _verify_violation_on_rig(file: Path, check: str, run_count: int, rig_name: str, run_on_rig: RunOnRig) -> list[bool]:
+    """Runs the campaign `run_count` times on a rig. Returns, for each run, whether it violated the check."""
+    from .. import load_campaign
+
+    campaign, violation_flags = load_campaign(str(file)), []
     with LiveProgress() as progress:
         for seed in range(1, run_count + 1):
-            result = runner.run(campaign, rig, seed, folder, firmware=firmware)
-            failed_checks = [entry["name"] for entry in result.document["checks"] if entry["verdict"] == "invalid"]
-            violation_flags.append(check in failed_checks)
+            progress(f"verify on {rig_name}", seed - 1, run_count)
+            violation_flags.append(check in run_on_rig(campaign, seed))
             progress(f"verify on {rig_name}", seed, run_count)
     return violation_flags
 
@@ -194,13 +245,27 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     window = "" if result.window_s is None else ", from {:.0f} s to {:.0f} s of the run".format(*result.window_s)
     console.print(f"from      {_format_campaign_size(result.before)}{window}")
     console.print(f"to        {_format_campaign_size(result.after)}, {result.campaign.duration_s:g} s ({result.ended})")
-    console.print(f"violates  {result.check}, in {100 * result.rate:.0f}% of simulated runs")
-    if result.campaign.chance:
-        console.print("          it needs exact timing, which its [chance] fixes in the simulator only")
-    if violation_flags:
-        console.print(
-            f"          and in {sum(violation_flags)} of {format_count(len(violation_flags), 'run')} on {rig}"
-        )
-    console.print(f"written   {file}, after {format_count(result.tries, 'simulation')} in {result.seconds:.1f} s")
+    first_line, *further_lines = _describe_failure_rates(result, rig, violation_flags)
+    console.print(f"violates  {result.check}, {first_line}")
+    for line in further_lines:
+        console.print(f"          {line}")
+    tries = format_count(result.tries, "run" if result.runs_on_rig else "simulation")
+    console.print(f"written   {file}, after {tries} in {result.seconds:.1f} s")
     # Use the run's firmware, since the campaign may pass with the installed firmware.
-    console.print(f"run it    {rerun_command.command_for_campaign(file, run)}")
+    fails_on_rig = result.runs_on_rig or result.rate_on_model
+    console.print(f"run it    {rerun_command.command_for_campaign(file, run, rig if fails_on_rig else 'sim')}")
+
+
+def _describe_failure_rates(result: ShrinkResult, rig: str, violation_flags: list[bool]) -> Iterator[str]:
+    if counts := result.runs_on_rig:
+        yield f"in {counts['violated']} of its {format_count(counts['runs'], 'run')} on {rig} while it was shrunk"
+    else:
+        yield f"in {100 * result.rate:.0f}% of simulated runs"
+    if result.rate_on_model is not None:
+        yield f"in {100 * result.rate_on_model:.0f}% of those with the times of {rig}"
+    if result.needs:
+        yield f"it is not reliable on {rig}, since it needs {result.needs}"
+    elif result.campaign.chance:
+        yield "its [chance] fixes the timing, so it holds only in the simulator; --rig RIG restates it for boards"
+    if violation_flags:
+        yield f"fails in {sum(violation_flags)} of {format_count(len(violation_flags), 'run')} on {rig}"

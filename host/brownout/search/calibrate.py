@@ -21,12 +21,14 @@ from ..config.campaign.plan_file import read_plan
 from ..config.campaign.planner import Plan
 from ..config.faults.kinds import KINDS
 from ..config.rig.file import Rig
+from ..config.rig.sim_timing import read_sim_timing
 from ..errors import UsageError
 from ..history.folder import load_history
 from ..history.types import History
 from ..labs.simulated import SimSpec, require_sim_spec
 from ..labs.simulated.runs import simulate
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
+from ..util.toml_reader import TomlTable
 from ..util.toml_writer import format_table
 from .message_times import MessageLog, read_message_log
 
@@ -280,6 +282,22 @@ def _compare_distribution(
         round(median(samples_after), 3) if samples_after else None,
         round(kolmogorov_smirnov_distance(measured, samples_after), 3),
     )
+
+
+def _calibration_path(rig_file: str) -> Path:
+    return Path(rig_file).with_suffix(".calibration.toml")
+
+
+def format_saved_delays(rig_file: str, spec: SimSpec) -> tuple[Path, str]:
+    """The file beside a rig's own that keeps its fitted times for `shrink --rig`, and that file's text."""
+    delays = {name: getattr(spec, name) for name in ("latency", "latency_ms", "work_ms")}
+    return _calibration_path(rig_file), format_table("[sim]", delays)
+
+
+def read_saved_delays(rig_file: str) -> SimSpec | None:
+    """None if no run on that rig has been calibrated."""
+    path = _calibration_path(rig_file)
+    return SimSpec(**read_sim_timing(TomlTable.read(path).get_table("sim"))) if path.is_file() else None
 
 
 def calibrated_rig_text(rig: Rig, spec: SimSpec, comment: str) -> str:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -17,16 +18,16 @@ from ..config.campaign.topology_support import rename_boards
 from ..config.campaign.workload import PlannedOperation, WorkloadPlan
 from ..config.faults.kinds import FOR_GOOD, KINDS
 from ..config.faults.planned import PlannedFault
+from ..config.rig.file import Rig
 from ..consistency.workloads import operation_definition
 from ..errors import UsageError
 from ..history.examination import all_operations
-from ..history.folder import load_history
+from ..history.folder import TRIALS_KEY, load_history
 from ..history.integrity import VERDICT, read_json_object, read_verdict
 from ..history.manifest import Manifest
 from ..history.types import CLOSING, FaultRecord, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
 from ..protocols.operations import ClientOperation, unique_value
-from ..subject_table import find_subject
 
 MESSAGE_WINDOW_S = 0.03  # the margin around a message that can be identified only by its time
 MAX_NAME_LENGTH = 32
@@ -45,7 +46,7 @@ class FailedRun:
 
 
 def read_failed_run(folder: Path) -> FailedRun:
-    """Raises UsageError unless the folder is a run that violated a check and can be simulated."""
+    """Raises UsageError unless the folder is a run that violated a check. Of trials, it reads one that did."""
     read_json_object(folder, "manifest.json")  # raises if this is not a run at all
     if not (folder / VERDICT).exists():
         raise UsageError(f"{folder}: has no {VERDICT}; `brownout check {folder}` writes it")
@@ -56,8 +57,9 @@ def read_failed_run(folder: Path) -> FailedRun:
             f"{folder}: this run violated nothing (its verdict is {verdict.get('verdict')}); nothing to shrink"
         )
     history = load_history(folder, kinds=("boot",))
-    if reason := find_subject(history.plan).why_not_simulated:
-        raise UsageError(f"{folder}: {reason}")
+    for trial in history.manifest.get(TRIALS_KEY, ()):
+        with suppress(UsageError):
+            return read_failed_run(folder / trial["folder"])
     noise = NetworkNoise(**Manifest.of(history).weather)
     times_s = {check["name"]: (check.get("first") or {}).get("at_s") for check in verdict["checks"]}
     return FailedRun(dict(history.plan), noise, history, violated_checks, times_s)
@@ -73,6 +75,22 @@ def make_explicit_campaign(
     include_after_heal: also list the operations after the last fault was healed, which makes the campaign longer.
     spread_clients: spread the operations over all clients, so that an unanswered one does not delay the next.
     """
+    return _number_boards(_list_steps(run, run_plan, include_after_heal, spread_clients))
+
+
+def _number_boards(campaign: Campaign) -> Campaign:
+    """A bench's boards may have any names, while the simulator's are b1, b2 and so on."""
+    return replace(rename_boards(campaign, [f"b{number}" for number in range(1, campaign.boards + 1)]), names=())
+
+
+def name_boards_for_rig(campaign: Campaign, rig: Rig) -> Campaign:
+    """Lets b1, b2 and so on stand for the rig's first boards, if those have other names."""
+    names = tuple(f"b{number}" for number in range(1, campaign.boards + 1))
+    rig_names = tuple(board.name for board in rig.for_campaigns)[: campaign.boards]
+    return replace(campaign, names=names) if rig_names and rig_names != names and not campaign.under_test else campaign
+
+
+def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread_clients: bool) -> Campaign:
     started_ns = int(run.history.manifest["began_ns"])
     faults = _to_explicit_faults(run_plan.faults, run.history)
     duration_s = max(
@@ -82,12 +100,12 @@ def make_explicit_campaign(
     model = run_plan.workload.get("model")
     witnessed = [operation for operation in all_operations(run.history) if operation.purpose != CLOSING]
     requests = witnessed if "answers" in run.violated_checks else run.history.operations
-    operations = _to_planned_operations(requests, started_ns, until_s, spread_clients, model)
+    operations = to_planned_operations(requests, started_ns, until_s, spread_clients, model)
     voter_count = sum(board.weight > 0 for board in run_plan.boards)
     has_custom_code = not run_plan.subject.runs_in_this_process or set(run_plan.sources) - {run_plan.checker}
     no_load: dict[str, Any] = {"mix": run_plan.workload["mix"], "operations_per_s": 0.0, "rumours_per_s": 0.0}
-    campaign = Campaign(
-        name=f"shrunk-{run_plan.campaign}"[:MAX_NAME_LENGTH],
+    return Campaign(
+        name=f"shrunk-{run_plan.campaign.removeprefix('shrunk-')}"[:MAX_NAME_LENGTH],
         source="shrink",
         description="",
         duration_s=max([round(duration_s, 3), *(operation.at_s for operation in operations)]),
@@ -110,30 +128,44 @@ def make_explicit_campaign(
         checks=replace(CheckLimits(**run_plan.checks), operations_at_least=0, allow_idle_faults=True),
         **{name: getattr(run_plan, name) for name in COPIED_FIELDS},
     )
-    # A bench's boards may have any names, while the simulator's are b1, b2 and so on.
-    return replace(rename_boards(campaign, [f"b{number}" for number in range(1, campaign.boards + 1)]), names=())
 
 
-def make_exact_campaign(run: FailedRun, run_plan: Plan) -> Campaign:
-    """Converts a simulated run into a campaign that repeats it exactly: its [chance] has the run's seed and noise.
+def make_planned_campaign(run: FailedRun, run_plan: Plan, *, keeps_names: bool = False) -> Campaign:
+    """Converts the run's plan into a campaign that names each fault's boards. The load stays scripted or random.
 
-    The load stays as it was, scripted or random.
+    keeps_names: the boards keep the names that they have on the run's rig.
     """
-    explicit = make_explicit_campaign(run, run_plan)
+    explicit = _list_steps(run, run_plan, include_after_heal=False, spread_clients=False)
     faults = [
-        part
+        replace(part, at_s=planned.at_s)
         for planned, spec in zip(run_plan.faults, explicit.faults, strict=True)
         for part in (_to_one_way_faults(planned, spec) if spec.shape else [spec])
     ]
-    noise = {name: value for name, value in asdict(run.noise).items() if value and not run.noise.is_disabled}
-    return replace(
+    campaign = replace(
         explicit,
         duration_s=run_plan.duration_s,
         timing=run_plan.timing,
         workload=WorkloadPlan.from_json(run_plan.workload),
         faults=tuple(faults),
-        chance={"seed": run_plan.seed, **noise},
+        waits=run_plan.waits,
+        under_test=run_plan.under_test and replace(run_plan.under_test, by_kind=False, only=""),
     )
+    return replace(campaign, names=()) if keeps_names else _number_boards(campaign)
+
+
+def make_exact_campaign(run: FailedRun, run_plan: Plan) -> Campaign:
+    """Converts a simulated run into a campaign that repeats it exactly: its [chance] has the run's seed and noise."""
+    noise = {name: value for name, value in asdict(run.noise).items() if value and not run.noise.is_disabled}
+    return replace(make_planned_campaign(run, run_plan), chance={"seed": run_plan.seed, **noise})
+
+
+def find_planned_time_s(run: FailedRun, run_plan: Plan, check: str) -> float | None:
+    """When the last fault before the violation was planned. On boards, faults fall behind their plan."""
+    if (violation_s := run.violation_times_s.get(check)) is None:
+        return None
+    violation_ns = run.history.manifest["began_ns"] + violation_s * 1e9
+    begun_ids = {record.id for record in run.history.faults if record.at_ns <= violation_ns}
+    return max((fault.at_s for fault in run_plan.faults if fault.id in begun_ids), default=None)
 
 
 def _to_one_way_faults(planned: PlannedFault, spec: FaultSpec) -> list[FaultSpec]:
@@ -144,7 +176,7 @@ def _to_one_way_faults(planned: PlannedFault, spec: FaultSpec) -> list[FaultSpec
     ]
 
 
-def _to_planned_operations(
+def to_planned_operations(
     operations: Sequence[Operation], started_ns: int, until_s: float, spread_clients: bool, model: str | None
 ) -> tuple[PlannedOperation, ...]:
     """Lists the operations until `until_s`. Each process (or each operation) gets a client, round robin."""
@@ -191,11 +223,11 @@ def _to_explicit_faults(faults: Sequence[PlannedFault], history: History) -> tup
         # operations are listed at their real times, and the faults have to keep up with them.
         if Manifest.of(history).waited_s and fault.when is None and fault.id in applied:
             delay_s = max(0.0, (applied[fault.id].at_ns - history.manifest["began_ns"]) / 1e9 - fault.at_s)
-        specs.append(_to_explicit_fault(replace(fault, at_s=round(fault.at_s + delay_s, 3)), applied.get(fault.id)))
+        specs.append(to_explicit_fault(replace(fault, at_s=round(fault.at_s + delay_s, 3)), applied.get(fault.id)))
     return tuple(specs)
 
 
-def _to_explicit_fault(fault: PlannedFault, applied: FaultRecord | None) -> FaultSpec:
+def to_explicit_fault(fault: PlannedFault, applied: FaultRecord | None) -> FaultSpec:
     kind = KINDS[fault.kind]
     parameter_names = {parameter.name for parameter in kind.parameters} | {FOR_GOOD}
     parameters = {key: value for key, value in fault.parameters.items() if key in parameter_names}

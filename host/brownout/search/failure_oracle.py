@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..config.campaign.file import Campaign
@@ -52,6 +52,9 @@ class FailureOracle:
     _verdict_cache: dict[int, bool] = field(default_factory=dict)
     _failure_counts: dict[int, int] = field(default_factory=dict)  # the number of failing tries, once all have run
     _failure_rates: dict[int, float] = field(default_factory=dict)  # the fraction of failing tries so far
+    _failing_tries: dict[int, tuple[int, Rig]] = field(
+        default_factory=dict
+    )  # a seed and a rig with which it has failed
 
     @property
     def is_out_of_time(self) -> bool:
@@ -179,7 +182,19 @@ class FailureOracle:
         except (RigError, UsageError):
             return False
         self.call_count += simulated.calls
-        return self.check in violated_checks(simulated)
+        if fails := self.check in violated_checks(simulated):
+            self._failing_tries.setdefault(_cache_key(campaign), (seed, rig))
+        return fails
+
+    def pin_failing_try(self, campaign: Campaign) -> Campaign:
+        """Adds the [chance] and [sim] of a try that has failed, so that every simulated run repeats that one."""
+        if campaign.chance or _cache_key(campaign) not in self._failing_tries:
+            return campaign
+        seed, rig = self._failing_tries[_cache_key(campaign)]
+        slower_times = {
+            name: value for name, value in vars(rig.place).items() if value != getattr(self.rig.place, name)
+        }
+        return replace(campaign, chance={"seed": seed}, sim={**slower_times, **campaign.sim})
 
 
 def _cache_key(campaign: Campaign) -> int:

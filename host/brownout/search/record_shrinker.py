@@ -6,7 +6,7 @@ them who leads when. So a fault may be needed only by luck, and the last step tr
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -37,15 +37,12 @@ class RecordShrinker(CampaignShrinker):
         self._remove_events()
         self._stage("timings", self._simplify_settings)
 
-    def _stage(self, name: str, run_stage: Callable[[], None]) -> None:
-        self._progress(name, campaign_size(self.campaign))
-        run_stage()
-
     def _remove_events(self) -> None:
         previous_size = None
         while (size := campaign_size(self.campaign)) != previous_size and not self.oracle.is_out_of_time:
             previous_size = size
             self._stage("faults", self._remove_faults)
+            self._stage("waits", self._remove_waits)
             self._stage("time", self._cut_off_end)
             self._stage("operations", self._remove_operations)
             self._stage("repeated requests", self._remove_repeated_requests)

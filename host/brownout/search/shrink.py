@@ -6,7 +6,8 @@ campaign is tried with several seeds and on slower boards too, so that the failu
 chance. A long run is first cut down to the minute before its violation (windows.py).
 
 If a simulated run fails only with its exact timing, its record is shrunk instead, with its seed fixed
-(record_shrinker.py). So every simulated failure shrinks, and the result always fails. Must not write files.
+(record_shrinker.py). So every simulated failure shrinks, and the result always fails. reproduce/ carries it over to
+other rigs. Must not write files.
 """
 
 from __future__ import annotations
@@ -24,15 +25,27 @@ from ..errors import RigError, UsageError
 from ..labs.simulated import require_sim_spec
 from ..labs.simulated.runs import Simulated, simulate
 from ..util.plurals import format_count
-from .explicit import FailedRun, make_exact_campaign, make_explicit_campaign, noise_to_faults
+from .explicit import (
+    FailedRun,
+    find_planned_time_s,
+    make_exact_campaign,
+    make_explicit_campaign,
+    make_planned_campaign,
+    name_boards_for_rig,
+    noise_to_faults,
+)
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
 from .record_shrinker import RecordShrinker
+from .reproduce.aim import aim_at_rig
+from .reproduce.on_rig import RigOracle, RigShrinker
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
 from .windows import Window, cut_window, iter_windows
 
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
 FIXED_SEED_COUNT = 10  # how many seeds are tried for [chance]
+TIME_SHARE_BEFORE_AIMING = 0.3  # of the time limit, if the result is then restated for a rig
+ON_RIG_ADVICE = "--rig RIG shrinks it on the rig itself"
 ROOT_CAUSE_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
 EXPLICIT_VARIANTS = ((False, False), (True, False), (True, True))  # (include_after_heal, spread_clients), in order
 
@@ -48,8 +61,16 @@ class ShrinkResult:
     seconds: float
     before: dict[str, int]
     after: dict[str, int]
-    ended: str  # smallest | time limit
+    ended: str  # smallest | time limit | the error of a rig, such as a spent budget
     window_s: Window | None = None  # the stretch of a long run with which shrinking began
+    rig: str = ""  # the rig for which it was shrunk, if any
+    rate_on_model: float | None = None  # how often it fails with that rig's times, in the simulator
+    needs: str = ""  # what the failure needs and that rig lacks, if it is not reliable there
+    runs_on_rig: dict[str, int] | None = None  # if it was shrunk on the rig itself: its `runs`, and how many `violated`
+
+
+class NotReproducedError(UsageError):
+    """The simulator cannot show the run's violation."""
 
 
 def shrink_run(
@@ -61,27 +82,33 @@ def shrink_run(
     progress: Callable[[str, dict[str, int]], None] = lambda _stage, _size: None,
     on_simulation: Callable[[int], None] = lambda _count: None,
     on_smallest: Callable[[Campaign, str], None] = lambda _campaign, _check: None,
+    target: Rig | None = None,
 ) -> ShrinkResult:
-    """Shrinks the run. Raises UsageError if the violation cannot be reproduced in the simulator.
+    """Shrinks the run. Raises NotReproducedError if the violation cannot be reproduced in the simulator.
 
     on_smallest: called with each smaller failing campaign, so that results survive an interrupt.
     on_simulation: called at each simulation with the number of simulations so far.
+    target: the rig on which the result is to fail.
     """
     require_sim_spec(rig, "runs are shrunk on simulated boards")
     started_s = time.monotonic()
     run_plan = read_plan(run.plan_json)
-    check_name = _choose_check(run, check)
+    check_name = choose_check(run, check)
+    if reason := run_plan.subject.why_not_simulated:
+        raise NotReproducedError(f"this run cannot be shrunk in the simulator: {reason}; {ON_RIG_ADVICE}")
     seeds = [run_plan.seed, *(run_plan.seed + offset for offset in range(1, SEED_COUNT))]
-    oracle = FailureOracle(
+    oracle: FailureOracle = FailureOracle(
         rig,
         check_name,
         seeds,
-        on_smallest=lambda campaign: on_smallest(campaign, check_name),
+        on_smallest=lambda campaign: on_smallest(oracle.pin_failing_try(campaign), check_name),
         on_simulation=on_simulation,
     )
-    oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
-    # What an adversary has recorded needs its exact timing. Other runs often fail with any, which is worth more.
-    is_record = run_plan.rung == "sim" and run_plan.workload.get("until_served")
+    time_share = 1.0 if target is None else TIME_SHARE_BEFORE_AIMING
+    oracle.deadline_s = None if time_limit_s is None else started_s + time_share * time_limit_s
+    # With switches that take no time, faults fall between the messages of one exchange, and need their exact timing.
+    # Other runs often fail with any, which is worth more.
+    is_record = run_plan.rung == "sim" and run_plan.sim.get("switch_ms") == 0
     campaign, window = None, None
     if not is_record:
         campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
@@ -95,19 +122,60 @@ def shrink_run(
         oracle.increase_required_failures(campaign)
         CampaignShrinker(oracle, campaign, progress).run()
     end_reason = "time limit" if oracle.is_out_of_time else "smallest"
-    smallest, failure_rate = _settle_chance(oracle, oracle.smallest or campaign)
-    oracle.record_smallest(smallest)
-    elapsed_s = time.monotonic() - started_s
+    smallest = _settle_chance(oracle, oracle.smallest or campaign)
+    on_smallest(smallest, check_name)
+    before = _measure_size(oracle, campaign, run_plan.seed)
+    result = ShrinkResult(smallest, check_name, 1.0, 0, 0.0, before, {}, end_reason, window)
+    if target is not None:
+        oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
+        result = _aim_result(result, oracle, target, progress)
+        result = replace(result, campaign=name_boards_for_rig(result.campaign, target))
+        on_smallest(result.campaign, check_name)
+    after = _measure_size(oracle, result.campaign, run_plan.seed)
+    return replace(result, after=after, tries=oracle.simulation_count, seconds=time.monotonic() - started_s)
+
+
+def _aim_result(
+    result: ShrinkResult, oracle: FailureOracle, target: Rig, progress: Callable[[str, dict[str, int]], None]
+) -> ShrinkResult:
+    """A campaign that is not reliable on the target gets [chance], so that a run which passes there is not valid."""
+    aim = aim_at_rig(result.campaign, oracle, target, progress)
+    ended = "time limit" if aim.is_cut_short else result.ended
+    result = replace(result, rig=target.name, needs=aim.needs, ended=ended)
+    oracle.deadline_s = None  # what remains are a few short simulations, without which the result could not be used
+    failure_count = sum(oracle.simulate_each_seed(aim.campaign, SEED_COUNT)) if aim.campaign else 0
+    if aim.campaign is None or (aim.needs and not failure_count):
+        return replace(result, campaign=oracle.pin_failing_try(result.campaign))
+    if aim.needs:
+        return replace(result, campaign=oracle.pin_failing_try(aim.campaign), rate_on_model=aim.rate)
+    return replace(result, campaign=aim.campaign, rate=failure_count / SEED_COUNT, rate_on_model=aim.rate)
+
+
+def shrink_on_rig(run: FailedRun, oracle: RigOracle, progress: Callable[[str, dict[str, int]], None]) -> ShrinkResult:
+    """Shrinks the run by further runs on the oracle's rig. Raises UsageError or RigError if none of them fails."""
+    started_s, run_plan, rig = time.monotonic(), read_plan(run.plan_json), oracle.rig
+    has_same_boards = {board.name for board in run_plan.boards} <= {board.name for board in rig.boards}
+    campaign = replace(make_planned_campaign(run, run_plan, keeps_names=has_same_boards), sim={})
+    shrinker = RigShrinker(oracle, campaign, progress)
+    if not shrinker.find_failing_stretch(find_planned_time_s(run, run_plan, oracle.check)):
+        advice = "try a longer --time-limit" if oracle.is_out_of_time else "look at its report instead"
+        raise oracle.rig_error or UsageError(
+            f"the run's faults did not violate {oracle.check} again on rig {rig.name!r},"
+            f" in {format_count(oracle.simulation_count, 'run')}; {advice}"
+        )
+    shrinker.run()
+    results = oracle.list_results(shrinker.campaign)
     return ShrinkResult(
-        smallest,
-        check_name,
-        failure_rate,
-        oracle.simulation_count,
-        elapsed_s,
-        _measure_size(oracle, campaign, run_plan.seed),
-        _measure_size(oracle, smallest, run_plan.seed),
-        end_reason,
-        window,
+        campaign=shrinker.campaign,
+        check=oracle.check,
+        rate=sum(results) / len(results),
+        tries=oracle.simulation_count,
+        seconds=time.monotonic() - started_s,
+        before=campaign_size(campaign),
+        after=campaign_size(shrinker.campaign),
+        ended=str(oracle.rig_error or ("time limit" if oracle.is_out_of_time else "smallest")),
+        rig=rig.name,
+        runs_on_rig={"runs": len(results), "violated": sum(results)},
     )
 
 
@@ -120,7 +188,7 @@ def _measure_size(oracle: FailureOracle, campaign: Campaign, seed: int) -> dict[
     return size
 
 
-def _choose_check(run: FailedRun, check: str | None) -> str:
+def choose_check(run: FailedRun, check: str | None) -> str:
     """Returns the check to shrink for: the requested one, or else the one closest to the cause."""
     if check is not None:
         if check not in run.violated_checks:
@@ -134,6 +202,8 @@ def _choose_check(run: FailedRun, check: str | None) -> str:
 
 
 def _iter_explicit_campaigns(run: FailedRun, run_plan: Plan) -> Iterator[Campaign]:
+    if run_plan.waits:  # the times at which its steps came say less than its script does
+        yield make_planned_campaign(run, run_plan)
     for include_after_heal, spread_clients in EXPLICIT_VARIANTS:
         yield make_explicit_campaign(
             run, run_plan, include_after_heal=include_after_heal, spread_clients=spread_clients
@@ -230,20 +300,14 @@ def _list_operations(run: FailedRun, oracle: FailureOracle, campaign: Campaign) 
     return None
 
 
-def _settle_chance(oracle: FailureOracle, campaign: Campaign) -> tuple[Campaign, float]:
-    """Returns a campaign that always fails in the simulator, with [chance] only if it needs that, and its rate."""
-    if oracle.is_out_of_time:
-        return campaign, 1.0 if campaign.chance else oracle.failure_rate(campaign)
-    if not campaign.chance:
-        if (rate := oracle.failure_rate(campaign)) == 1:
-            return campaign, rate
-        with oracle.trying_once():
-            fixed = _fix_failing_seed(oracle, campaign, oracle.seeds[0])
-        return (campaign, rate) if fixed is None else (fixed, 1.0)
-    for freer in (replace(campaign, chance={}, sim={}), replace(campaign, chance={})):
-        if sum(takewhile(bool, oracle.simulate_each_seed(freer, SEED_COUNT))) == SEED_COUNT:
-            return freer, 1.0
-    return campaign, 1.0
+def _settle_chance(oracle: FailureOracle, campaign: Campaign) -> Campaign:
+    """Returns a campaign that always fails in the simulator. It has [chance] unless it was seen to do without."""
+    free = replace(campaign, chance={}, sim={})
+    if free == campaign and oracle.count_tries(campaign) == SEED_COUNT:
+        failure_count = oracle.count_failures(campaign)  # most of these tries have been made already
+    else:
+        failure_count = sum(takewhile(bool, oracle.simulate_each_seed(free, SEED_COUNT)))
+    return free if failure_count == SEED_COUNT else oracle.pin_failing_try(campaign)
 
 
 def _resimulate_run(run: FailedRun, run_plan: Plan, rig: Rig, oracle: FailureOracle) -> Simulated | None:
@@ -259,12 +323,13 @@ def _resimulate_run(run: FailedRun, run_plan: Plan, rig: Rig, oracle: FailureOra
 
 
 def _not_reproduced_error(oracle: FailureOracle, run_plan: Plan) -> UsageError:
-    reason = "the boards' code is not deterministic, or has changed since"
+    reason, advice = "the boards' code is not deterministic, or has changed since", "look at its report instead"
     if run_plan.rung != "sim":
         reason = f"the failure does not show in the simulator, so it depends on the rig {run_plan.rig!r} or on chance"
-    return UsageError(
+        advice = ON_RIG_ADVICE
+    return NotReproducedError(
         f"the run does not violate {oracle.check} again when its operations and faults are given one by one "
-        f"({format_count(oracle.simulation_count, 'try', 'tries')}): {reason}; look at its report instead"
+        f"({format_count(oracle.simulation_count, 'try', 'tries')}): {reason}; {advice}"
     )
 
 
@@ -272,7 +337,7 @@ def _time_limit_error(oracle: FailureOracle, run_plan: Plan, tried_s: float = 0.
     """tried_s: the width of the widest window that did not fail."""
     finding = f"; the failure does not show in the simulator within its last {tried_s:.0f} s" if tried_s else ""
     finding += f", and may depend on the rig {run_plan.rig!r}" if tried_s and run_plan.rung != "sim" else ""
-    return UsageError(
+    return NotReproducedError(
         f"time ran out before a simulation violated {oracle.check} again"
         f" ({format_count(oracle.simulation_count, 'try', 'tries')}){finding};"
         " try a longer --time-limit"

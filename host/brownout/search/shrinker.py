@@ -9,6 +9,7 @@ from functools import partial
 
 from ..config.campaign.check_table import SAFETY_CHECKS
 from ..config.campaign.file import Campaign, FaultSpec
+from ..config.campaign.shared_state import BoardInput
 from ..config.campaign.workload import PlannedOperation
 from .ddmin import minimal_failing_subset
 from .failure_oracle import FailureOracle
@@ -33,7 +34,9 @@ SHORT_LIMIT_S = 1.0
 
 
 def campaign_size(campaign: Campaign) -> dict[str, int]:
-    return {"boards": campaign.boards, "faults": len(campaign.faults), "operations": len(campaign.workload.operations)}
+    size = {"boards": campaign.boards, "faults": len(campaign.faults), "operations": len(campaign.workload.operations)}
+    size |= {"inputs": len(campaign.under_test.inputs)} if campaign.under_test else {}
+    return size | ({"waits": len(campaign.waits)} if campaign.waits else {})
 
 
 class CampaignShrinker:
@@ -61,13 +64,13 @@ class CampaignShrinker:
                 ("operations", self._remove_operations),
                 ("repeated requests", self._remove_repeated_requests),
                 ("faults", self._remove_faults),
+                ("waits", self._remove_waits),
                 ("simpler faults", partial(self._replace_each_fault, simpler_faults)),
                 ("boards", self._remove_boards),
                 ("how long faults last", partial(self._replace_each_fault, shorter_faults)),
                 ("timings", self._simplify_settings),
             ):
-                self._progress(stage, campaign_size(self.campaign))
-                run_stage()
+                self._stage(stage, run_stage)
                 self.oracle.increase_required_failures(self.campaign)
             if repr(self.campaign) == previous_repr and len(self.campaign.faults) > READABLE_FAULT_COUNT:
                 self._progress("faults at other times", campaign_size(self.campaign))
@@ -85,6 +88,13 @@ class CampaignShrinker:
             workload = replace(self.campaign.workload, until_served=True)
             self._accept_candidate_if_failing(replace(self.campaign, workload=workload))
 
+    def _stage(self, name: str, run_stage: Callable[[], None]) -> None:
+        self._progress(name, campaign_size(self.campaign))
+        run_stage()
+
+    def _should_stop(self) -> bool:
+        return self.oracle.is_out_of_time
+
     def _shorten_long_campaign(self) -> None:
         """Takes the steps that make every later try cheaper: fewer faults, and the same events in less time."""
         previous_s = math.inf
@@ -95,8 +105,7 @@ class CampaignShrinker:
                 ("pace", self._hurry),
                 ("time", self._trim_duration),
             ):
-                self._progress(stage, campaign_size(self.campaign))
-                run_stage()
+                self._stage(stage, run_stage)
 
     def _hurry(self) -> None:
         for factor in HURRY_FACTORS:
@@ -114,9 +123,28 @@ class CampaignShrinker:
         needed_faults = minimal_failing_subset(
             campaign.faults,
             lambda subset: self.oracle.still_violates(replace(campaign, faults=tuple(subset))),
-            lambda: self.oracle.is_out_of_time,
+            self._should_stop,
         )
         self._accept_candidate_if_failing(replace(campaign, faults=tuple(needed_faults)))
+
+    def _remove_waits(self) -> None:
+        campaign = self.campaign
+        minimal_failing_subset(
+            campaign.waits,
+            lambda subset: self._accept_candidate_if_failing(replace(campaign, waits=tuple(subset))),
+            self._should_stop,
+        )
+
+    def _remove_inputs(self) -> None:
+        """Removes the inputs that boards with their own firmware are given."""
+        campaign = self.campaign
+        if (under_test := campaign.under_test) is not None:
+
+            def fails(inputs: list[BoardInput]) -> bool:
+                candidate = replace(campaign, under_test=replace(under_test, inputs=tuple(inputs)))
+                return self._accept_candidate_if_failing(candidate)
+
+            minimal_failing_subset(under_test.inputs, fails, self._should_stop)
 
     def _replace_each_fault(self, alternatives: Callable[[FaultSpec], Sequence[FaultSpec]]) -> None:
         """Tries to replace each fault with one of its alternatives, the simplest first."""
@@ -134,9 +162,7 @@ class CampaignShrinker:
         def fails(subset: list[PlannedOperation]) -> bool:
             return bool(subset) and self.oracle.still_violates(campaign.doing(subset))
 
-        needed_operations = minimal_failing_subset(
-            campaign.workload.operations, fails, lambda: self.oracle.is_out_of_time
-        )
+        needed_operations = minimal_failing_subset(campaign.workload.operations, fails, self._should_stop)
         self._accept_candidate_if_failing(campaign.doing(needed_operations))
 
     def _remove_repeated_requests(self) -> None:

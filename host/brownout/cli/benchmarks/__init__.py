@@ -33,6 +33,7 @@ from . import (
     observing,
     power_cuts,
     reporting,
+    reproducing,
     simulator,
     sweep,
 )
@@ -55,6 +56,7 @@ BENCHMARKS: BenchmarkTable = {
     "clocks": clocks.measure,
     "sim": simulator.measure,
     "search": finding.measure,
+    "reproduce": reproducing.measure,
     "flood": flooding.measure,
     "observe": observing.measure,
     "sweep": sweep.measure,

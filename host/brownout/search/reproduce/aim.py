@@ -1,0 +1,204 @@
+"""Turns a campaign that fails in the simulator into one that fails on a rig, for nearly any seed.
+
+    trace.py    what became of each message
+    drafts.py   scripts that give each message the same fate, at several paces and in several styles
+    this file   finds a draft that fails on the rig's model, shrinks it, and measures how often the result fails
+
+Must not touch the rig, or write files.
+"""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+
+from ...config.campaign.file import Campaign
+from ...config.campaign.plan_part import PlanPart
+from ...config.campaign.planner import plan
+from ...config.rig.file import Rig
+from ...contracts import Support
+from ...labs.simulated.runs import simulate
+from ..failure_oracle import FailureOracle, violated_checks
+from ..shrinker import campaign_size
+from .drafts import iter_drafts, iter_variants, list_restatements, restrict_to_kinds
+from .model_oracle import ModelOracle
+from .needs import EXACT_TIMING, find_needed_speed
+from .rig_model import ScriptOnlySession, model_rig
+from .script_shrinker import ScriptShrinker
+from .trace import trace_failure
+
+SAMPLE_SIZE = 20  # the seeds with which a failure rate is measured
+MAX_PASSING = 1  # of those, for a campaign that counts as reliable
+RELIABLE_COUNT = SAMPLE_SIZE - MAX_PASSING
+SHRINKING_SEED_COUNT = 3  # a smaller script must fail with so many seeds, and with all that have refuted earlier ones
+MAX_REPAIRS = 3  # how often shrinking begins anew because its result has proved unreliable
+BATCH_SIZE = 20  # after so many drafts, variants of the best among them are tried
+SEARCH_SHARE, SHRINK_SHARE = 0.7, 0.75  # of the time that is left; the rest is for measuring and explaining
+Progress = Callable[[str, dict[str, int]], None]
+
+
+@dataclass(frozen=True)
+class Aim:
+    """campaign: the best for the rig; None if none has failed on its model. rate: how often it fails there.
+
+    needs: completes "the failure needs", if the campaign is not reliable.
+    """
+
+    campaign: Campaign | None
+    rate: float = 0.0
+    needs: str = ""
+    is_cut_short: bool = False  # by the time limit
+
+
+def aim_at_rig(campaign: Campaign, sim_oracle: FailureOracle, rig: Rig, progress: Progress) -> Aim:
+    """sim_oracle: the one for which the campaign fails. Its time limit holds, and it counts the simulations."""
+    aimer = _Aimer(campaign, sim_oracle, rig, progress)
+    try:
+        return aimer.run()
+    finally:
+        sim_oracle.simulation_count = aimer.oracle.simulation_count
+
+
+class _Aimer:
+    def __init__(self, campaign: Campaign, sim_oracle: FailureOracle, rig: Rig, progress: Progress) -> None:
+        self._campaign, self._progress = campaign, progress
+        self._seed = campaign.chance.get("seed", sim_oracle.seeds[0])
+        self._deadline_s = sim_oracle.deadline_s
+        self._fresh_seeds = itertools.count(SAMPLE_SIZE + 1)
+        support = PlanPart.of(campaign.subject).fault_support(rig)
+        self._kinds = frozenset(kind for kind in support if support[kind] is not Support.ABSENT)
+        self.oracle = ModelOracle(
+            sim_oracle.rig,
+            sim_oracle.check,
+            [],
+            simulation_count=sim_oracle.simulation_count,
+            needs_examination=sim_oracle.needs_examination,
+            on_simulation=sim_oracle.on_simulation,
+            target=rig,
+            model=model_rig(rig),
+        )
+        trace = trace_failure(campaign, sim_oracle.rig, self._seed, sim_oracle.check)
+        self._restatements = [] if trace is None else list_restatements(trace)
+        run_plan = plan(campaign, sim_oracle.rig, self._seed)
+        without_ending = simulate(run_plan, sim_oracle.rig, traced=False, course=ScriptOnlySession)
+        self.oracle.stops_after_script = sim_oracle.check in violated_checks(without_ending)
+
+    def run(self) -> Aim:
+        self._allow_time(SEARCH_SHARE)
+        draft, failure_count = self._find_best_draft()
+        is_cut_short = self.oracle.is_out_of_time
+        if draft is not None and failure_count >= RELIABLE_COUNT:
+            return self._shrink_reliably(draft, failure_count / SAMPLE_SIZE)
+        self._allow_time(1.0)
+        rate = 0.0 if draft is None else self._measure_rate(draft)
+        return Aim(draft if rate else None, rate, self._explain(draft), is_cut_short)
+
+    def _allow_time(self, share: float) -> None:
+        if self._deadline_s is not None:
+            now_s = time.monotonic()
+            self.oracle.deadline_s = now_s + share * (self._deadline_s - now_s)
+
+    # Finding a draft.
+
+    def _iter_drafts(self) -> Iterator[Campaign]:
+        drafts = iter_drafts(self._campaign, self._restatements, self._seed)
+        return filter(None, (restrict_to_kinds(draft, self._kinds) for draft in drafts))
+
+    def _find_best_draft(self) -> tuple[Campaign | None, int]:
+        """Returns the first reliable draft, or else the best, with the number of seeds with which it has failed."""
+        drafts = self._iter_drafts()
+        best: tuple[Campaign | None, int] = None, 0
+        while best[1] < RELIABLE_COUNT and (batch := list(itertools.islice(drafts, BATCH_SIZE))):
+            leader, failure_count = self._choose_best(batch)
+            if leader is not None and failure_count < RELIABLE_COUNT:
+                leader, failure_count = self._choose_best([leader, *iter_variants(leader)])
+            if failure_count > best[1]:
+                best = leader, failure_count
+            if self.oracle.is_out_of_time:
+                break
+        return best
+
+    def _choose_best(self, drafts: Iterable[Campaign]) -> tuple[Campaign | None, int]:
+        """Stops at a reliable one."""
+        self._progress("restating it for the rig", campaign_size(self._campaign))
+        best, best_count = None, 0
+        for draft in drafts:
+            failure_count = self._count_failures(draft)
+            if failure_count > best_count and not self._fails_without_faults(draft):
+                best, best_count = draft, failure_count
+            if best_count >= RELIABLE_COUNT:
+                break
+        return best, best_count
+
+    def _count_failures(self, draft: Campaign) -> int:
+        """Counts until the draft has passed too often. Most drafts never fail, so the first seed must."""
+        if not self.oracle.run_seed(draft, 1).fails:
+            return 0
+        passing_seeds = self.oracle.list_passing_seeds(draft, range(1, SAMPLE_SIZE + 1), MAX_PASSING)
+        tried_count = passing_seeds[-1] if len(passing_seeds) > MAX_PASSING else SAMPLE_SIZE
+        return tried_count - len(passing_seeds)
+
+    def _fails_without_faults(self, draft: Campaign) -> bool:
+        """Slower timeouts could break a protocol by themselves. That would be another failure than the one found."""
+        is_slowed = draft.options != self._campaign.options or draft.checks != self._campaign.checks
+        calm = replace(draft, faults=(), waits=())
+        return bool(is_slowed and self._campaign.faults) and not self.oracle.list_passing_seeds(calm, (1, 2, 3), 0)
+
+    # Shrinking it.
+
+    def _shrink_reliably(self, draft: Campaign, rate: float) -> Aim:
+        """A few seeds decide each step, so the result may fail only with those. Fresh seeds tell, and then join in."""
+        oracle, reliable, start = self.oracle, Aim(draft, rate), draft
+        failing_seeds = (seed for seed in range(1, SAMPLE_SIZE + 1) if oracle.run_seed(draft, seed).fails)
+        oracle.seeds, oracle.accepted = list(itertools.islice(failing_seeds, SHRINKING_SEED_COUNT)), [draft]
+        repair_count, is_cut_short = 0, False
+        while True:
+            if repair_count <= MAX_REPAIRS and not is_cut_short:
+                self._allow_time(SHRINK_SHARE)
+                ScriptShrinker(oracle, start, self._progress).run()
+                is_cut_short = oracle.is_out_of_time
+            self._allow_time(1.0)
+            smallest = oracle.accepted[-1]
+            self._progress("how often it fails", campaign_size(smallest))
+            passing_seeds = oracle.list_passing_seeds(smallest, self._draw_sample(), MAX_PASSING)
+            if oracle.is_out_of_time or smallest is draft:
+                return replace(reliable, is_cut_short=is_cut_short or oracle.is_out_of_time)
+            if len(passing_seeds) <= MAX_PASSING:
+                return Aim(smallest, 1 - len(passing_seeds) / SAMPLE_SIZE, is_cut_short=is_cut_short)
+            refuting_seeds = [seed for seed in passing_seeds if oracle.run_seed(draft, seed).fails]
+            oracle.seeds[:0] = refuting_seeds
+            while len(oracle.accepted) > 1 and oracle.list_passing_seeds(oracle.accepted[-1], refuting_seeds, 0):
+                oracle.accepted.pop()
+            start, repair_count = oracle.accepted[-1], repair_count + 1
+            if not refuting_seeds:  # shrinking has lost nothing: the draft passes with these seeds too
+                return self._judge(smallest, is_cut_short)
+
+    def _judge(self, campaign: Campaign, is_cut_short: bool) -> Aim:
+        rate = self._measure_rate(campaign)
+        is_reliable = round(rate * SAMPLE_SIZE) >= RELIABLE_COUNT
+        return Aim(campaign, rate, "" if is_reliable else self._explain(campaign), is_cut_short)
+
+    def _draw_sample(self) -> list[int]:
+        return list(itertools.islice(self._fresh_seeds, SAMPLE_SIZE))
+
+    def _measure_rate(self, campaign: Campaign) -> float:
+        """With fresh seeds, as many of a sample as the time allows."""
+        results = []
+        for seed in self._draw_sample():
+            fails = self.oracle.run_seed(campaign, seed).fails
+            if not self.oracle.is_out_of_time:
+                results.append(fails)
+        return sum(results) / max(1, len(results))
+
+    # Saying why it cannot be done.
+
+    def _explain(self, best_draft: Campaign | None) -> str:
+        self._progress("what it needs", campaign_size(self._campaign))
+        if next(self._iter_drafts(), None) is None:
+            return f"faults that this rig lacks: {', '.join(sorted({*self._campaign.kinds} - self._kinds))}"
+        if best_draft is None and not {"drop", "hold"} <= self._kinds:
+            return "exact timing, or the faults drop and hold, which this rig lacks"
+        drafts = itertools.chain([best_draft] if best_draft else [], self._iter_drafts())
+        return find_needed_speed(self.oracle, drafts) or EXACT_TIMING

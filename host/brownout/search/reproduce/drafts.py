@@ -1,0 +1,93 @@
+"""Lists the campaigns that may show a simulated failure on slower boards, the most promising first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import product
+
+from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.fit import stretch_campaign
+from ...config.faults.kinds import KINDS, POWER_FAULTS
+from .phases import list_exchange_starts, list_hops
+from .restate import STEP_S, Awaited, Restatement, Strays, Style
+from .slower_boards import SEARCH_HASTE, slow_down_boards
+from .trace import Trace
+
+SLOWDOWNS = (SEARCH_HASTE, 15.0, 1.0, 50.0)
+MAX_PHASES = 120  # a longer script could be neither shrunk in time nor read
+MAX_REQUESTS = 80
+MAX_DURATION_S = 300.0
+AFTER_VIOLATION_NS = 2_000_000  # a script reaches this far beyond the violation, whose time is rounded
+MAX_AFTERMATH_NS = 1_000_000_000  # how far it follows the boards beyond the last fault
+BOARD_SEEDS = 6
+STYLES = tuple(
+    Style(strays, awaited, keeps_pauses)
+    for awaited in Awaited
+    for strays in (Strays.DROPPED, Strays.HELD, Strays.IGNORED)
+    for keeps_pauses in (True, False)
+)
+
+
+def list_restatements(trace: Trace) -> list[Restatement]:
+    """Some lead the boards up to the violation, and some leave them alone after the last fault. Coarse ones first."""
+    violation_ns = min(trace.violated_ns + AFTER_VIOLATION_NS, trace.healed_ns + MAX_AFTERMATH_NS)
+    ends_ns = [
+        end_ns
+        for end_ns in dict.fromkeys((violation_ns, trace.healed_ns))
+        if sum(request.arrivals[0][0] < end_ns for request in trace.requests) <= MAX_REQUESTS
+    ]
+    by_boundaries: dict[tuple[int, ...], Restatement] = {}
+    for end_ns in ends_ns:
+        coarse = Restatement(trace, end_ns)
+        exchanges_ns = list_exchange_starts(coarse.phases, trace.messages)
+        fine = Restatement(trace, end_ns, exchanges_ns)
+        finest = Restatement(trace, end_ns, [*exchanges_ns, *list_hops(fine.phases)])
+        for restatement in (coarse, fine, finest):
+            by_boundaries.setdefault(tuple(phase.from_ns for phase in restatement.phases), restatement)
+    restatements = sorted(by_boundaries.values(), key=lambda restatement: len(restatement.phases))
+    return [restatement for restatement in restatements if len(restatement.phases) <= MAX_PHASES]
+
+
+def iter_drafts(campaign: Campaign, restatements: Sequence[Restatement], seed: int) -> Iterator[Campaign]:
+    """First the campaign itself at each pace, then scripts. seed: that of the boards' random numbers in the trace."""
+    free = replace(campaign, chance={}, sim={}, timing={"seed": seed, **campaign.timing})
+    settings = {slowdown: slow_down_boards(free, slowdown) for slowdown in SLOWDOWNS}
+    drafts = [stretch_campaign(settings[slowdown], slowdown) for slowdown in sorted(SLOWDOWNS)[:-1]]
+    yield from (draft for draft in drafts if draft is drafts[0] or draft.duration_s <= MAX_DURATION_S)
+
+    # Each list has its best guess first. Going by the sum of the places tries the good guesses of all lists early.
+    choices = product(enumerate(STYLES), enumerate(SLOWDOWNS), enumerate(restatements))
+    for (_, style), (_, slowdown), (_, restatement) in sorted(
+        choices, key=lambda choice: choice[0][0] + 2 * choice[1][0] + choice[2][0]
+    ):
+        draft = restatement.write_script(settings[slowdown], slowdown, style)
+        if draft.duration_s <= MAX_DURATION_S:
+            yield draft
+
+
+def iter_variants(draft: Campaign) -> Iterator[Campaign]:
+    """Small changes that may make a draft fail more often."""
+    # The requests that follow a script may cover its damage, unless a check has had the time to see that.
+    for pause_s in (1.0, draft.checks.converge_within_s + 2.0):
+        yield replace(draft, duration_s=round(draft.duration_s + pause_s, 3))
+    # The boards' random timeouts follow from timing.seed on any rig, and some suit a script better.
+    for seed in range(BOARD_SEEDS):
+        yield replace(draft, timing={**draft.timing, "seed": seed})
+
+
+def restrict_to_kinds(campaign: Campaign, kinds: frozenset[str]) -> Campaign | None:
+    """Restarts boards in whichever way the rig can. None if the campaign needs any other fault that it lacks."""
+
+    def substitute(fault: FaultSpec) -> FaultSpec:
+        is_restart = fault.kind in POWER_FAULTS and not KINDS[fault.kind].journal_effect
+        if fault.kind in kinds or not is_restart:
+            return fault
+        if "cycle" not in kinds:
+            return replace(fault, kind="reset", for_s=0.0, parameters={})
+        for_s = round(min(max(STEP_S, fault.for_s), campaign.duration_s - fault.at_s), 3)
+        return replace(fault, kind="cycle", for_s=for_s, parameters={})
+
+    restricted = replace(campaign, faults=tuple(map(substitute, campaign.faults)))
+    needed_kinds = {*restricted.kinds, *("hold" for wait in campaign.waits if wait.message)}
+    return restricted if needed_kinds <= kinds else None

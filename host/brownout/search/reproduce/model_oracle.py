@@ -1,0 +1,94 @@
+"""Decides whether a campaign fails for nearly any seed on the model of a rig."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from ...config.campaign.file import Campaign
+from ...config.campaign.fit import fit_times_to_pace
+from ...config.campaign.planner import plan
+from ...config.rig.file import Rig
+from ...errors import RigError, UsageError
+from ...history.manifest import Manifest, WaitRecord
+from ...history.types import NOTHING_TO_ACT_ON
+from ..failure_oracle import UNEXAMINED_CHECKS, FailureOracle, ShrinkTimeLimitError, violated_checks
+from .rig_model import RigModel
+
+
+@dataclass(frozen=True)
+class ModelRun:
+    """What one simulation has shown. waits: those of its script, as they went.
+
+    idle_faults: the places in the plan of the faults that found nothing to act on.
+    """
+
+    fails: bool
+    waits: tuple[WaitRecord, ...] = ()
+    idle_faults: frozenset[int] = frozenset()
+
+
+@dataclass
+class ModelOracle(FailureOracle):
+    """A candidate has to fail with all of `seeds`. `rig` is the simulator's, and `model` has the times of `target`.
+
+    stops_after_script: the violation needs nothing of a run's ending, so tries leave that out.
+    """
+
+    target: Rig = field(kw_only=True)
+    model: RigModel = field(kw_only=True)
+    stops_after_script: bool = False
+    accepted: list[Campaign] = field(default_factory=list)  # each smaller than the one before
+    _runs: dict[tuple[int, int, bool], ModelRun] = field(default_factory=dict)
+
+    def still_violates(self, campaign: Campaign) -> bool:
+        for seed in self.seeds:
+            if not self.run_seed(campaign, seed).fails:
+                # A seed that has refuted one candidate is likely to refute the next, so it is tried first.
+                self.seeds = [seed, *(other for other in self.seeds if other != seed)]
+                return False
+        if campaign not in self.accepted[-1:]:
+            self.accepted.append(campaign)
+        return True
+
+    def list_passing_seeds(self, campaign: Campaign, seeds: Iterable[int], most: int) -> list[int]:
+        """The seeds with which the campaign does not fail. Stops once it has more than `most`."""
+        passing_seeds = []
+        for seed in seeds:
+            if not self.run_seed(campaign, seed).fails:
+                passing_seeds.append(seed)
+                if len(passing_seeds) > most:
+                    break
+        return passing_seeds
+
+    def run_seed(self, campaign: Campaign, seed: int) -> ModelRun:
+        """After the time limit, only what has been seen to fail before still fails."""
+        key = hash(repr((campaign, self.model))), seed, self.stops_after_script
+        if key not in self._runs and not self.is_out_of_time:
+            try:
+                self._runs[key] = self._simulate(campaign, seed)
+            except (RigError, UsageError):
+                self._runs[key] = ModelRun(fails=False)
+            except ShrinkTimeLimitError:
+                return ModelRun(fails=False)
+        return self._runs.get(key, ModelRun(fails=False))
+
+    def _simulate(self, campaign: Campaign, seed: int) -> ModelRun:
+        self.simulation_count += 1
+        self.on_simulation(self.simulation_count)
+        run_plan = plan(fit_times_to_pace(campaign, self.target, []), self.rig, seed)
+        simulated = self.model.simulate(
+            run_plan,
+            self.rig,
+            stops_after_script=self.stops_after_script,
+            examined=self.needs_examination and self.check not in UNEXAMINED_CHECKS,
+            progress=self.abort_at_time_limit,
+        )
+        self.call_count += simulated.calls
+        script = Manifest.of(simulated.history).script
+        idle_ids = {record.id for record in simulated.history.faults if NOTHING_TO_ACT_ON in record.evidence}
+        return ModelRun(
+            fails=self.check in violated_checks(simulated),
+            waits=tuple(script["waits"] if script else ()),
+            idle_faults=frozenset(index for index, fault in enumerate(run_plan.faults) if fault.id in idle_ids),
+        )

@@ -1,0 +1,166 @@
+"""Simulates a campaign with a rig's own times: its boots, switches and latency, each with its scatter."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from random import Random
+from typing import Any, Self
+
+from ...config.campaign.planner import Plan
+from ...config.rig.file import Rig
+from ...execution.base_session import RunStoppedError
+from ...execution.session import RunSession
+from ...labs.simulated import SimSpec
+from ...labs.simulated.runs import Simulated, simulate
+from ...labs.simulated.testbed import SimLinkSwitch, SimPowerSwitch, SimSwitchContext, SimTestbed
+from ..calibrate import read_saved_delays
+
+Range = tuple[float, float]
+SCATTER = (0.7, 1.5)  # a measured time varies between these multiples of itself
+# For wired boards that `rig qualify` has not measured: a Pico or an ESP32 behind a relay or a USB hub.
+UNMEASURED_BOOT_MS, UNMEASURED_SWITCH_MS = (500.0, 4000.0), (100.0, 1500.0)
+JOIN_MS = (100.0, 4000.0)  # from the firmware's start until it has joined Wi-Fi and reached the broker
+AFTER_SCRIPT_S = 0.5
+WIRED_LINK_MS, WIRED_HOP_MS = (5.0, 60.0), (1.0, 10.0)
+
+
+@dataclass(frozen=True)
+class RigModel:
+    """The least and the most that each thing takes. The defaults span virtual boards on a quiet and a busy machine."""
+
+    boot_ms: Range = (100.0, 900.0)
+    connect_ms: Range = (5.0, 100.0)
+    power_ms: Range = (2.0, 100.0)  # to switch one board
+    link_ms: Range = (1.0, 20.0)  # to set or lift a rule
+    hop_ms: Range = (0.2, 4.0)  # the mean latency between a board and the broker
+    work_ms: Range = (0.2, 2.0)
+    start_ms: Range = (50.0, 1500.0)  # from the last board's connection until the campaign begins
+    pauses_for_boots: bool = False  # the rig adds pauses to a plan that has no script
+
+    def simulate(self, plan: Plan, sim_rig: Rig, *, stops_after_script: bool = False, **arguments: Any) -> Simulated:
+        """Like `simulate`, with times that the plan's seed draws."""
+        random = Random(f"{plan.seed} rig model")
+        half_hop_ms = _draw_ms(self.hop_ms, random) / 2
+        rig = sim_rig.with_place(
+            latency="exponential", latency_ms=(half_hop_ms, half_hop_ms), work_ms=_draw_ms(self.work_ms, random)
+        )
+        make_testbed = partial(_ModelTestbed, self, random)
+        session = _ScriptOnlyModelSession if stops_after_script else _ModelSession
+        return simulate(plan, rig, traced=False, course=session, make_testbed=make_testbed, **arguments)
+
+
+def model_rig(rig: Rig) -> RigModel:
+    """The rig's times, as far as its file, `rig qualify` and `calibrate` know them."""
+    model, delays = RigModel(), read_saved_delays(rig.source)
+    if isinstance(rig.place, SimSpec):
+        spec = delays = rig.place
+        switch_ms = _scatter(spec.switch_ms)
+        model = RigModel(_scatter(spec.boot_ms), _scatter(spec.connect_ms), switch_ms, switch_ms, start_ms=(0.0, 0.0))
+    elif rig.place.is_wired:
+        model = _model_wired_rig(rig)
+    if delays is None:
+        return model
+    low_ms, high_ms = delays.latency_ms
+    mean_ms = {"constant": low_ms, "uniform": (low_ms + high_ms) / 2, "exponential": low_ms + high_ms}[delays.latency]
+    return replace(model, hop_ms=_scatter(mean_ms), work_ms=_scatter(delays.work_ms))
+
+
+def _model_wired_rig(rig: Rig) -> RigModel:
+    from ...labs.bench.qualify import saved_hardware_times  # late, since it imports Fabric
+
+    boot_s, switch_times = saved_hardware_times(rig, [board.name for board in rig.boards])
+    switches_ms = [1000 * switch_time.seconds for switch_time in switch_times.values()]
+    return RigModel(
+        boot_ms=_scatter(1000 * boot_s) if boot_s else UNMEASURED_BOOT_MS,
+        connect_ms=JOIN_MS,
+        power_ms=_scatter(*switches_ms) if switches_ms else UNMEASURED_SWITCH_MS,
+        link_ms=WIRED_LINK_MS,
+        hop_ms=WIRED_HOP_MS,
+        pauses_for_boots=rig.place.stretches_campaigns,
+    )
+
+
+def _scatter(*times_ms: float) -> Range:
+    return SCATTER[0] * min(times_ms), SCATTER[1] * max(times_ms)
+
+
+def _draw_ms(limits_ms: Range, random: Random) -> float:
+    """Short times are more likely than long ones, as with most delays."""
+    least_ms, most_ms = limits_ms
+    return least_ms + (most_ms - least_ms) * random.random() ** 2
+
+
+class _ModelSession(RunSession):
+    @property
+    def has_slow_steps(self) -> bool:
+        return True
+
+
+class ScriptOnlySession(RunSession):
+    """Stops soon after the last fault. A run's ending can cost more than its script, above all after a bug."""
+
+    def wait_for_progress(self) -> None:
+        self.testbed.clock.sleep(AFTER_SCRIPT_S)
+        raise RunStoppedError("only its script was simulated")
+
+
+class _ScriptOnlyModelSession(ScriptOnlySession, _ModelSession):
+    pass
+
+
+class _ScatteredSwitching(SimSwitchContext):
+    def __init__(self, testbed: SimTestbed, draw_ms: Callable[[], float]) -> None:
+        super().__init__(testbed)
+        self._draw_ms = draw_ms
+
+    def wait_for_switching(self) -> None:
+        self.clock.sleep(self._draw_ms() / 1000)
+
+
+class _ModelPowerSwitch(SimPowerSwitch):
+    """Switches one board after the other. A board works on until its switch has turned, as behind a real hub."""
+
+    def __init__(self, context: SimSwitchContext, draw_boot: Callable[[str], None]) -> None:
+        super().__init__(context)
+        self._draw_boot = draw_boot
+
+    def off(self, boards: Sequence[str]) -> None:
+        for board in boards:
+            self._context.wait_for_switching()
+            self._context.rails.switch_off(board)
+
+    def on(self, boards: Sequence[str]) -> None:
+        for board in boards:
+            self._draw_boot(board)
+            super().on([board])
+
+
+class _ModelTestbed(SimTestbed):
+    def __init__(self, model: RigModel, random: Random, plan: Plan, rig: Rig, **arguments: Any) -> None:
+        super().__init__(plan, rig, **arguments)
+        self._model = model
+        self._draw_ms = partial(_draw_ms, random=random)
+        self.boot_timeout_s += model.boot_ms[1] / 1000
+        power_switching = _ScatteredSwitching(self, partial(self._draw_ms, model.power_ms))
+        power_switching.rails = self.power_rails
+        self.power = _ModelPowerSwitch(power_switching, self._draw_boot)
+        self.link = SimLinkSwitch(_ScatteredSwitching(self, partial(self._draw_ms, model.link_ms)))
+
+    def _draw_boot(self, board: str) -> None:
+        boot_ms, connect_ms = self._draw_ms(self._model.boot_ms), self._draw_ms(self._model.connect_ms)
+        self.world.boards[board].spec = replace(self.spec, boot_ms=boot_ms, connect_ms=connect_ms)
+
+    def _power_on_boards(self) -> None:
+        self.power.on(self.names)
+
+    def __enter__(self) -> Self:
+        super().__enter__()
+        self.clock.sleep(self._draw_ms(self._model.start_ms) / 1000)
+        return self
+
+    def facts(self) -> dict[str, Any]:
+        """Names the boards' boot time as a bench does, so that a plan without a script gets the same pauses."""
+        boot_s = (self._model.boot_ms[1] + self._model.connect_ms[1]) / 1000
+        return super().facts() | ({"boot_s": boot_s} if self._model.pauses_for_boots else {})
