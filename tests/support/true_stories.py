@@ -22,6 +22,7 @@ def require_true_story(verdict, history):
     for check in (check for check in verdict["checks"] if check["verdict"] == "invalid"):
         story = tell_story({**verdict, "checks": [check], "first": None}, history)
         assert story.kind
+        assert all(step.fault or step.entry in story.proof for step in story.steps), "no step is made up"
         assert not story.board or any(story.board in step.boards for step in story.steps), story
         _require_no_step_without_power(story, history)
         _require_labels_apart(story)

@@ -62,7 +62,7 @@ def _judge_steps(run: Run, rules: ObservationRules, findings: Findings, observed
             }
             for change in violation["changes"]
         ]
-        findings.wrong(violation["words"], *steps)
+        findings.wrong(violation["words"], *steps, board=violation["changes"][-1]["board"])
     for sentence in observed.get("unclear", {}).values():
         findings.open(sentence, remedy=ALLOWED_RESULTS)
     for name, value in observed["values"].items():

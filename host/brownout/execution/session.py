@@ -300,6 +300,7 @@ class RunSession(BaseSession):
         """Waits until all boards have caught up and converged, and no missing event can still arrive."""
         testbed, cluster_state = self.testbed, self.testbed.cluster_state
         timeout_s = float(self.plan.checks["converge_within_s"])
+        calm_until_ns = testbed.now_ns() + int(self._start_and_end.closing_calm_s * 1e9)
         self.progress("collecting", 0, 3)
         cluster_state.wait_for_height(self._survivors, cluster_state.decided_height, timeout_s)
         self.progress("collecting", 1, 3)
@@ -319,6 +320,8 @@ class RunSession(BaseSession):
         if filter_protocols(lambda row: row.holds, self.plan.protocols):
             cluster_state.wait_for_account_reports(self._survivors, timeout_s)
         self._wait_for_equal_custom_digests(timeout_s)
+        while testbed.now_ns() < calm_until_ns:
+            testbed.clock.sleep(POLL_INTERVAL_S)
         self.progress("collecting", 2, 3)
         self._wait_for_missing_events()
         self.progress("collecting", 3, 3)

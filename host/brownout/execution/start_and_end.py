@@ -1,6 +1,7 @@
 """Tells the boards that the campaign has begun, and notices when the user's `until` ends it early.
 
-Both concern only users' protocols that ask for them; see protocols/hooks.py and protocols/observation_rules.py.
+It also leaves boards the time that `eventually` needs.
+These concern only users' protocols that ask for them; see protocols/hooks.py and protocols/observation_rules.py.
 """
 
 from __future__ import annotations
@@ -11,11 +12,14 @@ from typing import Protocol
 from ..config.campaign.planner import Plan
 from ..history.observation_reports import SETTLED_NS, ReportedObservation
 from ..history.types import BoardEvent
-from ..protocols.check_file import UNTIL, list_check_parts
+from ..protocols.check_file import EVENTUALLY, UNTIL, list_check_parts
 from ..protocols.hooks import OBSERVED_EVENT, START_KEY, STARTED_EVENT
 from ..protocols.observation_rules import ObservationRules
 from .equipment_log import EquipmentLog
 from .faults.testbed import FaultTestbed
+
+# Once `eventually` is due, a run watches whether it stays true: for this share of its limit, and at least so long.
+WATCHED_SHARE, MIN_WATCHED_S = 0.25, 1.5
 
 
 class StepObserver(Protocol):
@@ -39,6 +43,10 @@ class StartAndEnd:
         self._started_boots: dict[str, int] = {}  # board -> its latest boot that knows of the start
         self._last_reports: dict[str, BoardEvent] = {}
         self._rules = None
+        self.closing_calm_s = 0.0  # for so long the boards must be left alone after the last fault and request
+        if EVENTUALLY in list_check_parts(plan.checker, plan.sources):
+            limit_s = float(plan.checks["converge_within_s"])
+            self.closing_calm_s = limit_s + max(MIN_WATCHED_S, WATCHED_SHARE * limit_s)
         if plan.checker and plan.rung != "sim" and UNTIL in list_check_parts(plan.checker, plan.sources):
             self._rules = ObservationRules(plan.checker, plan.sources[plan.checker])
         if self._needs_start or self._rules:

@@ -65,6 +65,7 @@ class ObservedRun(TypedDict):
     measured_ns: NotRequired[int]  # when the metrics were taken
     until_ns: NotRequired[int]  # when `until` first held
     violation: NotRequired[BrokenInvariant]
+    log: NotRequired[list[tuple[int, str, dict[str, str | None]]]]  # for `eventually`; see observation_log.py
     unclear: NotRequired[dict[str, str]]  # see ObservationRules.unclear_results
     error: NotRequired[str]  # in the user's `observe` or check
 

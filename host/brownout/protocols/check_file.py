@@ -21,7 +21,8 @@ from .registry import execute_source
 
 Observations = Mapping[str, Mapping[str, Any]]  # board -> what its `observe` returned
 ALWAYS, UNTIL, MEASURES, CHECK = "always", "until", "measures", "check"
-ARGUMENT_COUNTS_BY_RULE = {ALWAYS: (2, 1), UNTIL: (1,)}
+EVENTUALLY = "eventually"
+ARGUMENT_COUNTS_BY_RULE = {ALWAYS: (2, 1), EVENTUALLY: (2, 1), UNTIL: (1,)}
 
 
 @dataclass(frozen=True)
@@ -99,6 +100,8 @@ def _inspect_module(file: str, source: str) -> CheckFile:
     if any(isinstance(value, ObservedMetric) for value in names.values()):
         parts.add(MEASURES)
     used_names |= _find_names_used_by(names.get(CHECK), names)
+    # `eventually` is newer than the other rules, so it may be a helper of theirs too.
+    used_names |= {EVENTUALLY} & _find_names_used_by([names.get(ALWAYS), names.get(UNTIL)], names)
     may_have_helpers = parts == {CHECK}
     helpers, plain_rules = [], set()
     for name, argument_counts in ARGUMENT_COUNTS_BY_RULE.items():
@@ -106,7 +109,7 @@ def _inspect_module(file: str, source: str) -> CheckFile:
             continue
         is_named_as_rule = _find_first_parameter(function) == "boards"
         has_other_use = name in used_names or not any(can_take(function, count) for count in argument_counts)
-        if may_have_helpers and has_other_use and not is_named_as_rule:
+        if (may_have_helpers or (name == EVENTUALLY and name in used_names)) and has_other_use and not is_named_as_rule:
             helpers.append(name)
             continue
         parts.add(name)

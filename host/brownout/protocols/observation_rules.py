@@ -8,13 +8,13 @@ from __future__ import annotations
 import inspect
 import reprlib
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from numbers import Real
 from typing import Any
 
 from ..errors import UsageError
-from .check_file import ALWAYS, UNTIL, can_take, execute_check_file, read_check_file
+from .check_file import ALWAYS, EVENTUALLY, UNTIL, can_take, execute_check_file, read_check_file
 from .check_file import Observations as Observations
 from .check_file import ObservedMetric as ObservedMetric
 from .registry import error_location
@@ -51,6 +51,8 @@ class ObservationRules:
             always = names[ALWAYS]
             self.always = always if can_take(always, 2) else lambda boards, _before: always(boards)
         self.until: Callable[[Observations], object] | None = self._call_until if UNTIL in parts else None
+        self.eventually: Callable[..., object] | None = names[EVENTUALLY] if EVENTUALLY in parts else None
+        self._takes_all_names = self.eventually is not None and not can_take(self.eventually, 1)
         self.metrics = {name: value for name, value in names.items() if isinstance(value, ObservedMetric)}
         self.unclear_results: dict[str, str] = {}
         self._held_rules: set[str] = set()
@@ -75,6 +77,12 @@ class ObservationRules:
             frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == self.file]
             line = self._source.splitlines()[(frames[-1].lineno or 1) - 1].strip() if frames else ""
             return str(error).strip() or f"`{line}` failed ({error_location(error, self.file)})"
+
+    def find_unmet_promise(self, group: Observations, all_names: Sequence[str]) -> str | None:
+        """Like `find_violation`, for `eventually`. all_names: of the run's boards, for a rule that asks for them."""
+        rule, arguments = self.eventually, [list(all_names)] if self._takes_all_names else []
+        assert rule is not None
+        return self.find_violation(lambda boards, _before: rule(boards, *arguments), group, {}, EVENTUALLY)
 
     def _read_result(self, rule: str, result: object) -> str | None:
         verb, values = ("yielded", result) if inspect.isgenerator(result) else ("returned", [result])

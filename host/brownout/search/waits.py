@@ -49,6 +49,11 @@ class WaitLog:
             self.waits.append(Wait((frame.f_code.co_qualname, frame.f_lasti), float(ms)))
 
 
+def _passing_comparison(compare: Callable[[int, int], bool]) -> Callable[[Reading, Any], Any]:
+    """Python then asks the Difference on the right, which notes the wait."""
+    return lambda reading, other: NotImplemented if isinstance(other, Difference) else compare(reading, other)
+
+
 class Reading(int):
     """What `node.now_ms` was at some time."""
 
@@ -59,6 +64,10 @@ class Reading(int):
         return int(self) + other
 
     __radd__ = __add__
+    __lt__ = _passing_comparison(int.__lt__)
+    __le__ = _passing_comparison(int.__le__)
+    __gt__ = _passing_comparison(int.__gt__)
+    __ge__ = _passing_comparison(int.__ge__)
 
     def __sub__(self, other: Any) -> Any:
         if not isinstance(other, int):

@@ -131,7 +131,7 @@ def test_novelty_estimate_predicts_new_states() -> None:
         assert novelty.state_count - state_count_before == pytest.approx(predicted, rel=0.35)
 
 
-def test_saturated_search_advises_stopping() -> None:
+def test_saturated_search_does_not_advise_stopping() -> None:
     search = explore_seeds(load_campaign("commit"), [3] * MIN_SEEDS, RIG, jobs=1)
     assert search.novelty.seeds == MIN_SEEDS
     assert search.novelty.last_new_seeds == 1

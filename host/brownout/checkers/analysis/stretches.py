@@ -133,6 +133,40 @@ class Stretches:
         """Those in which all boards worked, and no fault touched any link."""
         return self._find(self._boards, lambda period: not period.link_faults)
 
+    @cached_property
+    def of_groups(self) -> dict[tuple[str, ...], list[Span]]:
+        """Those in which a group's boards worked and were connected, and no other board was in touch with them."""
+        periods = self._timeline.periods_between(self._run.zero_ns, self._run.ended_ns)
+        starts_by_group: dict[frozenset[str], set[int]] = defaultdict(set)
+        for period in periods:
+            for group in self._list_groups(period):
+                starts_by_group[group].add(period.from_ns)
+
+        def find_stretches(group: frozenset[str]) -> list[Span]:
+            return self._find(group, lambda period: period.from_ns in starts_by_group[group])
+
+        names = self._run.history.board_names().values()
+        return {tuple(name for name in names if name in group): find_stretches(group) for group in starts_by_group}
+
+    def _list_groups(self, period: Period) -> list[frozenset[str]]:
+        """The connected parts of the network, except those in which a link is impaired, or works in one direction."""
+        has_link, impaired_links = self._run.network.has_link, self.links_impaired_by(period.link_faults)
+
+        def are_in_touch(one: str, other: str) -> bool:
+            return any(has_link(*link) and link not in period.cut_links for link in ((one, other), (other, one)))
+
+        groups, unplaced = [], sorted(period.running)
+        while unplaced:
+            members = [unplaced.pop(0)]
+            for member in members:  # the list grows while it is walked
+                reached = {other for other in unplaced if are_in_touch(member, other)}
+                members += reached
+                unplaced = [other for other in unplaced if other not in reached]
+            group = frozenset(members)
+            if not any(group.issuperset(link) and has_link(*link) for link in impaired_links):
+                groups.append(group)
+        return groups
+
     def were_untouched(self, boards: Collection[str], links: Collection[Link], from_ns: int, until_ns: int) -> bool:
         """Whether these boards worked for that whole time, and no fault touched these links at all."""
 

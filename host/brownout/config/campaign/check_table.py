@@ -14,7 +14,7 @@ from typing import Any
 
 from ...history.stored_plan import StoredPlan
 from ...history.types import CONVERGING_KEY, EXAMINATION_KEY
-from ...protocols.check_file import CHECK, read_check_file
+from ...protocols.check_file import CHECK, EVENTUALLY, read_check_file
 from ...protocols.operations import LOG_OPERATIONS
 from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from ...subject_table import SubjectPart, find_subject
@@ -178,6 +178,8 @@ def select_rows(
         parts, holds = contents.parts, Holds.IF_COMPLETE if contents.holds_at_once else Holds.AT_END
         if parts - {CHECK}:
             rows.append(CheckRow("invariants", ALWAYS, Holds.AT_ONCE, Needs.FOLDER))
+        if EVENTUALLY in parts:
+            rows.append(CheckRow("eventually", ALWAYS, Holds.AT_END, Needs.FOLDER))
         if CHECK in parts or not parts:  # for a file that has nothing, this check says what it lacks
             rows.append(CheckRow(file, ALWAYS, holds, Needs.FOLDER, "custom"))
     return [row for row in rows if row.applies(facts)]

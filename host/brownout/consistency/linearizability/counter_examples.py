@@ -168,13 +168,24 @@ def drop_needless_sources(calls: Sequence[Call], culprit: Call | None, model: Se
     remaining, stand_ins = list(calls), list[Call]()
     for call in calls if len(calls) <= MAX_CALLS_FOR_SOURCES else ():
         others = [other for other in remaining if other is not call]
-        stand_in = _choose_stand_in(call, [*stand_ins, *others], model)
-        if (
-            call is not culprit
-            and KeySearch([*stand_ins, *stand_in, *others], model).resume(SOURCE_STEPS) is SearchAnswer.NO
-        ):
-            remaining, stand_ins = others, stand_ins + stand_in
+        new_stand_ins = [
+            *_drop_used_source(stand_ins, call, others, model),
+            *_choose_stand_in(call, [*stand_ins, *others], model),
+        ]
+        if call is not culprit and KeySearch([*new_stand_ins, *others], model).resume(SOURCE_STEPS) is SearchAnswer.NO:
+            remaining, stand_ins = others, new_stand_ins
     return remaining
+
+
+def _drop_used_source(
+    stand_ins: Sequence[Call], call: Call, others: Sequence[Call], model: SequentialModel
+) -> list[Call]:
+    """A cas that ended before all others began has replaced the value that it found, so none of them has seen it."""
+    is_first = call.end is not None and all(call.end < other.start for other in others)
+    replaced = model.observed_values(call) if is_first and call.action not in model.read_actions else ()
+    named = {value for other in others for value in model.observed_values(other)}
+    used = next((one for one in stand_ins if model.written_value(one) in {*replaced} - named), None)
+    return [one for one in stand_ins if one is not used]
 
 
 def _choose_stand_in(call: Call, others: Sequence[Call], model: SequentialModel) -> list[Call]:

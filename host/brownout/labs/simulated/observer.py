@@ -18,6 +18,7 @@ from brownout_node.core.errors import MessageError
 from ...checkers.analysis.observed_series import SeriesRecorder
 from ...errors import UsageError
 from ...history.manifest import ObservedChangeEntry, ObservedRun
+from ...history.observation_log import ObservationLog
 from ...protocols.hooks import find_hook_use
 from ...protocols.observation_rules import Invariant, ObservationRules
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
@@ -88,6 +89,9 @@ class Observer:
         # Called with a board and the names of the values that a step of it has changed.
         self.change_listener: Callable[[str, list[str]], None] | None = None
         self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}, "unclear": rules.unclear_results}
+        self._log = ObservationLog() if rules.eventually else None
+        if self._log is not None:
+            self.outcome["log"] = self._log.changes
 
     @property
     def is_over(self) -> bool:
@@ -216,6 +220,8 @@ class Observer:
 
     def _check_change(self, board: Any, change: Change) -> None:
         self._last_changes[board.name] = change
+        if self._log is not None:
+            self._log.append(change.at_ns, board.name, change.new)
         if self.change_listener is not None:
             self.change_listener(board.name, [name for name in change.new if change.new[name] != change.old.get(name)])
         if len(self._booted) < self._board_count:

@@ -67,6 +67,33 @@ def test_wiped_board_recovers_log(tmp_path: Path) -> None:
     assert violated_checks(run_on_sim(campaign)) == []
 
 
+DEPOSED_LEADER = """
+operation = [
+    { at_s = 0.1, operation = "raft_lead", key = "-", boards = ["b1"] },
+    { at_s = 0.7, operation = "raft_lead", key = "-", boards = ["b2"] },
+    { at_s = 2.2, operation = "put", key = "k0", boards = ["b1"] },
+]
+fault = [
+    { kind = "split", groups = [["b1"], ["b2", "b3"]], at_s = 0.5, for_s = 1.5 },
+    { kind = "split", groups = [["b1", "b3"], ["b2"]], at_s = 1.1, for_s = 2 },
+    { kind = "wipe", select = ["b3"], at_s = 1.2, for_s = 0.1 },
+]
+campaign = { name = "deposed", duration_s = 3.5, voters = 3, protocols = ["raft.py"] }
+protocol.raft.election_ms = 60000
+checks.file = "check_raft.py"
+"""
+
+
+@pytest.mark.parametrize("counts_every_copy", [False, True])
+def test_deposed_leader_cannot_commit_with_a_wiped_board(tmp_path: Path, counts_every_copy: bool) -> None:
+    make_raft_example(tmp_path)
+    source, campaign = tmp_path / "raft" / "raft.py", tmp_path / "raft" / "deposed.toml"
+    if counts_every_copy:
+        source.write_text(source.read_text(encoding="utf-8").replace("if counts:", "if True:"), encoding="utf-8")
+    campaign.write_text(DEPOSED_LEADER, encoding="utf-8")
+    assert ("invariants" in violated_checks(run_on_sim(campaign))) == counts_every_copy
+
+
 def test_timing_seed_fixes_election_timeouts(tmp_path: Path) -> None:
     campaign = write_short_campaign(tmp_path)
     distinct_first_candidates = {}

@@ -1,0 +1,247 @@
+"""Checks the `eventually` of the user's check file: it must come true in each calm stretch, and stay true.
+
+    a group's stretch   |-- converge_within_s --|======= it must hold all this time =======|
+
+A client's write, or a late copy of a message, begins the limit again. On boards the time of each change has an error,
+and a value counts only while it is certain.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import NamedTuple
+
+from ..config.campaign.network import abbreviate_boards
+from ..consistency.workloads import operation_definition
+from ..consistency.workloads.model import end_time_ns
+from ..errors import UsageError
+from ..history.evidence_types import OFFENCE_KEY
+from ..history.finding_kinds import FindingKind, Remedy
+from ..history.observation_log import PartialObservation, iter_logged_observations
+from ..history.observation_reports import LeftOutError
+from ..history.types import Check
+from ..protocols.observation_rules import ALLOWED_RESULTS, ObservationRules
+from ..util.plurals import format_count
+from ..util.value_changes import describe_value_changes
+from .analysis.interval_index import Span, subtract_spans
+from .analysis.reported_states import LOST_TAIL_NS, StateChange, read_reported_states
+from .analysis.run import Run
+from .analysis.stretches import overlaps_of
+from .evidence import Findings, deadline
+
+WRONG = (
+    "the function `eventually` of your own check did not hold for a group of connected boards that had been left alone"
+    " for `converge_within_s`"
+)
+METRIC = "eventually_s"
+MAX_SHOWN_BOARDS = 5
+MIN_KNOWN_SHARE = 0.5  # of the time in which the rule was due
+
+Observation = PartialObservation | None  # None if nothing is known
+Group = tuple[str, ...]
+
+
+class Spell(NamedTuple):
+    """A time in which the rule's result stays the same. has_held: None if that is not known."""
+
+    from_ns: int
+    until_ns: int
+    has_held: bool | None
+
+
+def check(run: Run) -> Check:
+    """Raises UsageError if the user's rule is at fault."""
+    file = run.history.plan["checker"]
+    rules = ObservationRules(file, run.plan.sources[file])
+    judge = EventualityJudge(run, rules)
+    result = judge.check()
+    # A text counts as a complaint only once the rule has been seen to hold, and this rule mostly fails at first.
+    if rules.unclear_results:
+        rules.unclear_results.clear()
+        result = judge.check()
+    return result
+
+
+class EventualityJudge:
+    def __init__(self, run: Run, rules: ObservationRules) -> None:
+        self._run, self._rules = run, rules
+        self._series = _read_observations(run)
+        self._disturbances = _list_disturbances(run)
+        self._unknown_names: set[str] = set()
+
+    def check(self) -> Check:
+        run, findings = self._run, Findings("eventually", kind=FindingKind.LATE)
+        times_s, is_unfinished, tested_count = [], False, 0
+        stretches = [(group, span) for group, spans in run.stretches.of_groups.items() for span in spans]
+        switchings = _list_switchings(run)
+        for group, (from_ns, recorded_until_ns) in stretches:
+            # Boards may notice the change that ends a stretch before the host has recorded it.
+            early_ends_ns = (start_ns for start_ns, end_ns in switchings if start_ns < recorded_until_ns <= end_ns)
+            until_ns = max(from_ns, min(early_ends_ns, default=recorded_until_ns))
+            calm = overlaps_of(
+                subtract_spans([(from_ns, until_ns)], self._disturbances), from_ns, until_ns, run.converge_ns + 1
+            )
+            if not calm:
+                continue
+            spells = self._list_spells(group, from_ns, until_ns)
+            if sum(self._judge(group, spells, span, findings) for span in calm):
+                tested_count += 1
+                failed_until_ns = max((spell.until_ns for spell in spells if spell.has_held is False), default=from_ns)
+                times_s.append(round((failed_until_ns - from_ns) / 1e9, 6))
+                is_unfinished |= not _has_held_in_the_end(spells)
+        for sentence in self._rules.unclear_results.values():
+            findings.open(sentence, remedy=ALLOWED_RESULTS)
+        if not tested_count:
+            if not findings.unknown:
+                detail = f"`eventually` was not tested: no boards were left alone for {run.converge_ns / 1e9:g} s"
+                findings.open(detail, remedy="let the faults end, and the run go on to its end")
+            return findings.check("")
+        findings.measure(METRIC, max(times_s), "s")
+        stretches_text = format_count(tested_count, "stretch", "stretches")
+        summary = f"`eventually` held in {stretches_text}, after at most {max(times_s):.3f} s"
+        if short_count := len(stretches) - tested_count:
+            summary += f"; {short_count} more had less than {run.converge_ns / 1e9:g} s of calm"
+        result = findings.check(summary)
+        marks = {"more_than": True} if is_unfinished else {}
+        return replace(result, measures={METRIC: {**result.measures[METRIC], **marks}})
+
+    def _observe(self, group: Group, at_ns: int) -> dict[str, Observation]:
+        indexes = {board: bisect_right(self._series[board], at_ns, key=lambda row: row[0]) for board in group}
+        return {board: self._series[board][index - 1][1] if index else None for board, index in indexes.items()}
+
+    def _find_complaint(self, observations: dict[str, Observation]) -> str | None:
+        """Empty if the rule holds; None if that is not known."""
+        known = {board: values for board, values in observations.items() if values is not None}
+        if len(known) < len(observations):
+            return None
+        try:
+            return self._rules.find_unmet_promise(known, self._run.boards) or ""
+        except LeftOutError as error:
+            self._unknown_names.add(str(error))
+            return None
+        except Exception as error:
+            raise UsageError(self._rules.describe_error(error)) from error
+
+    def _list_spells(self, group: Group, from_ns: int, until_ns: int) -> list[Spell]:
+        changes: dict[int, dict[str, Observation]] = {from_ns: self._observe(group, from_ns)}
+        for board in group:
+            for at_ns, observation in self._series[board]:
+                if from_ns < at_ns < until_ns:
+                    changes.setdefault(at_ns, {})[board] = observation
+        observations: dict[str, Observation] = {}
+        results = []
+        for at_ns in sorted(changes):
+            observations |= changes[at_ns]
+            complaint = self._find_complaint(observations)
+            results.append((at_ns, None if complaint is None else not complaint))
+        starts = [next(rows) for _has_held, rows in groupby(results, key=lambda row: row[1])]
+        ends_ns = [*(at_ns for at_ns, _has_held in starts[1:]), until_ns]
+        return [Spell(at_ns, end_ns, has_held) for (at_ns, has_held), end_ns in zip(starts, ends_ns, strict=True)]
+
+    def _judge(self, group: Group, spells: Sequence[Spell], calm: Span, findings: Findings) -> bool:
+        """Returns whether the record tells how the rule fared in this calm time."""
+        due_ns, until_ns = calm[0] + self._run.converge_ns, calm[1]
+        due = [
+            Spell(max(spell.from_ns, due_ns), min(spell.until_ns, until_ns), spell.has_held)
+            for spell in spells
+            if spell.until_ns > due_ns and spell.from_ns < until_ns
+        ]
+        if failures := [spell for spell in due if spell.has_held is False]:
+            has_held = any(spell.has_held and spell.from_ns < failures[0].from_ns for spell in due)
+            is_only_late = not has_held and _has_held_in_the_end(due)
+            self._report(group, calm[0], failures[0].from_ns, findings, has_held=has_held, is_only_late=is_only_late)
+            return True
+        unknown_ns = sum(spell.until_ns - spell.from_ns for spell in due if spell.has_held is None)
+        if unknown_ns <= (1 - MIN_KNOWN_SHARE) * (until_ns - due_ns):
+            return True
+        # The last moments before a board loses its power are never known.
+        if unknown_ns > 2 * LOST_TAIL_NS:
+            findings.open(
+                f"`eventually` cannot be judged for {abbreviate_boards(group)} from {self._run.moment(due_ns)}:"
+                f" the record lacks {', '.join(sorted(self._unknown_names)) or 'their observations'}",
+                remedy="let `observe` return values that are smaller, and change less often",
+            )
+        return False
+
+    def _report(
+        self, group: Group, from_ns: int, at_ns: int, findings: Findings, *, has_held: bool, is_only_late: bool
+    ) -> None:
+        observations = self._observe(group, at_ns)
+        complaint = self._find_complaint(observations)
+        names = sorted({name for one in observations.values() if one is not None for name in one.read_names})
+        # Boards that show something unlike the others come first.
+        boards_by_text: dict[str, list[str]] = {}
+        for board, observation in observations.items():
+            if observation is not None and (values := observation.select_known(names)):
+                boards_by_text.setdefault(describe_value_changes(values, values), []).append(board)
+        at_s = round(at_ns / 1e9, 6)
+        steps = [
+            {"board": board, "at_s": at_s, "note": f"had {text}"}
+            for text, boards in sorted(boards_by_text.items(), key=lambda pair: len(pair[1]))
+            for board in boards
+        ]
+        missed = deadline(from_ns, self._run.converge_ns, "converge_within_s")
+        findings.wrong(
+            f"{complaint}, after {abbreviate_boards(group)} had been left alone for {(at_ns - from_ns) / 1e9:.1f} s",
+            {"at_s": at_s, "note": "it had held, and stopped holding", OFFENCE_KEY: True} if has_held else missed,
+            context=steps[:MAX_SHOWN_BOARDS],
+            kind=FindingKind.CONTRADICTION if has_held else FindingKind.LATE,
+            remedy=Remedy.RAISE_LIMIT if is_only_late else "",
+        )
+
+
+def _has_held_in_the_end(spells: Sequence[Spell]) -> bool:
+    return next((spell.has_held for spell in reversed(spells) if spell.has_held is not None), False)
+
+
+def _list_switchings(run: Run) -> list[Span]:
+    """The times in which the host was applying a fault, or undoing it."""
+    spans = []
+    for outage in run.outages:
+        began_ns = run.fault_records[outage.fault][0].at_ns
+        spans.append((began_ns, outage.from_ns))
+        if outage.until_ns is not None:
+            planned_ns = round(run.planned_faults.get(outage.fault, {}).get("for_s", 0) * 1e9)
+            spans.append((min(began_ns + planned_ns, run.undone_ns(outage)), outage.until_ns))
+    return spans
+
+
+def _list_disturbances(run: Run) -> list[Span]:
+    """What gives boards new work without ending their stretch."""
+    writes = (
+        one for one in run.history.operations if operation_definition(run.plan.workload.model, one.operation).is_write
+    )
+    spans = [(write.invoked_ns, end_time_ns(write)) for write in writes]
+    for outage in run.outages:
+        if late_ns := run.planned_faults.get(outage.fault, {}).get("parameters", {}).get("late_ms", 0) * 1_000_000:
+            spans.append((outage.from_ns + late_ns, run.undone_ns(outage) + late_ns))
+    return spans
+
+
+def _read_observations(run: Run) -> dict[str, list[tuple[int, Observation]]]:
+    """Board -> what it showed from each time on."""
+    series: dict[str, list[tuple[int, Observation]]] = {board: [] for board in run.boards}
+    if run.manifest.rung != "sim":
+        changes = read_reported_states(run).changes
+        return series | {board: list(_iter_certain_values(changes[board])) for board in changes}
+    observed = run.manifest.observed
+    for at_ns, board, observation in iter_logged_observations(observed.get("log", ()) if observed else ()):
+        series[board].append((at_ns, observation))
+    return series
+
+
+def _iter_certain_values(changes: Sequence[StateChange]) -> Iterator[tuple[int, Observation]]:
+    """Near a change, the board may be in one of several states. A value is certain if all of those have it."""
+    for at_ns in sorted({at_ns for change in changes for at_ns in (change.earliest_ns, change.latest_ns)}):
+        sure_count = bisect_right(changes, at_ns, key=lambda change: change.latest_ns)
+        possible = changes[max(0, sure_count - 1) : bisect_right(changes, at_ns, key=lambda change: change.earliest_ns)]
+        states = [change.shown.known for change in possible if change.shown is not None and change.shown.known]
+        if not (sure_count and states) or len(states) < len(possible):
+            yield at_ns, None
+            continue
+        values = {name: value for state in states for name, value in state.items()}
+        unsure = {name: ... for name in values if any(state.get(name, ...) != values[name] for state in states)}
+        yield at_ns, PartialObservation(values | unsure)
