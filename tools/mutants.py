@@ -1,13 +1,14 @@
 """Plants known bugs, one at a time, in a copy of the firmware, lets the swarm search for each, and prints a table.
 
     python tools/mutants.py [--only NAME ..] [--seeds 10000] [--jobs 2] [--time-limit 240] [--shrink 60]
-                            [--json FILE] [--page] [--sound]
+                            [--json FILE] [--page] [--sound] [--alone]
 
 The bugs are tests/mutants/*.toml, each one exact replacement. Each search (a "hunt") runs in its own process, with the
 modified copy as `brownout_node`. For each seed, search/swarm.py draws a run from the mutant's campaign, which is
 simulated and checked. The bug counts as found once an expected check makes a run `invalid`, and the same run is not
 `invalid` on the unmodified firmware. --page writes the results into docs/internals/mutants.md. --sound runs the same
-campaigns on the unmodified firmware, where any finding is a false alarm.
+campaigns on the unmodified firmware, where any finding is a false alarm. --alone loads only the protocols that a bug
+needs, so that no check of another one can find it, and skips the bugs whose campaigns have no others.
 
 Exits with 1 if a bug is not found or there is a false alarm. It must not modify the original firmware, and must leave
 verdicts to the checkers.
@@ -32,6 +33,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from brownout.config.campaign.file import Campaign
     from brownout.config.campaign.planner import Plan
     from brownout.config.rig.file import Rig
     from brownout.labs.simulated.network import NetworkNoise
@@ -53,6 +55,7 @@ operations. Each file in `tests/mutants/` names the publication that inspired it
 [Contributing](../../CONTRIBUTING.md#add-a-known-bug) says how to run it.
 
 """
+STANDALONE_PROTOCOLS = ("gossip", "membership", "lifeguard", "mirror", "sampling", "work")
 UNMODIFIED_NAME = "sound"  # the name of the unmodified firmware in tables
 WALL_TIME_FACTOR = 10  # a hunt may take this many times its CPU limit, since the machine is shared
 SLACK_S = 60.0  # extra time, after which a hunt counts as hung
@@ -71,6 +74,7 @@ class Mutant:
     expected: tuple[str, ...]
     campaign: str
     weights: tuple[int, ...] = ()
+    protocols: tuple[str, ...] = ()  # in place of the campaign's
 
 
 @dataclass
@@ -141,6 +145,18 @@ def find_campaign(mutant: Mutant) -> str:
     return str(custom_campaign) if custom_campaign.is_file() else mutant.campaign
 
 
+def with_needed_protocols(mutant: Mutant) -> Mutant:
+    """Leaves out the default protocols that the bug is not in, and that the rest can do without."""
+    from brownout.config.campaign.file import load_campaign
+
+    loaded, module = load_campaign(find_campaign(mutant)).protocols, Path(mutant.file).stem
+    if module in STANDALONE_PROTOCOLS:
+        needed = (module,)
+    else:
+        needed = tuple(name for name in loaded if name != "gossip" and (name != "membership" or module == "breaker"))
+    return mutant if needed == loaded else replace(mutant, protocols=needed)
+
+
 def with_weights(plan: Plan, weights: Sequence[int]) -> Plan:
     """Gives the first voters these weights."""
     voters = [board for board in plan.boards if board.weight]
@@ -167,6 +183,27 @@ def shrink_and_measure(
     return smallest["boards"], smallest["faults"], smallest["operations"]
 
 
+def keep_protocols(campaign: Campaign, protocols: tuple[str, ...]) -> Campaign:
+    """Also drops the requests and options that were for the others."""
+    from brownout.config.campaign.file import parse_campaign
+    from brownout.config.campaign.toml_format import format_campaign
+    from brownout.util.toml_reader import TomlTable
+
+    document = tomllib.loads(format_campaign(campaign))
+    document["campaign"]["protocols"] = list(protocols)
+    document["protocol"] = {name: table for name, table in document.get("protocol", {}).items() if name in protocols}
+    if "gossip" not in protocols:
+        document["workload"].pop("rumours_per_s", None)
+    if "vote" in campaign.protocols and "vote" not in protocols:
+        document["workload"].pop("mix", None)
+        document["checks"].pop("operations_at_least", None)
+        document["fault"] = [
+            fault | {"select": "one"} if fault.get("select") == "proposer" else fault
+            for fault in document.get("fault", ())
+        ]
+    return parse_campaign(TomlTable(document, campaign.source))
+
+
 def hunt_mutant(
     mutant: Mutant, seeds: Sequence[int], time_limit_s: float, shrink_s: float, firmware: Path
 ) -> HuntResult:
@@ -181,6 +218,8 @@ def hunt_mutant(
     if Path(brownout_node.__file__).resolve().parent.parent != firmware.resolve():
         raise SystemExit(f"{brownout_node.__file__} is not the firmware in {firmware}")
     campaign = load_campaign(find_campaign(mutant))
+    if mutant.protocols:
+        campaign = keep_protocols(campaign, mutant.protocols)
     rig = load_rig("sim")
     started_s = time.process_time()
     result = HuntResult(mutant.name, mutant.campaign)
@@ -215,7 +254,7 @@ def hunt_in_subprocess(
     """Runs a hunt in a separate process, on a copy of the firmware that has the bug only if `is_mutated`."""
     with tempfile.TemporaryDirectory(prefix="mutant-") as directory:
         folder = copy_firmware_with_mutant(mutant if is_mutated else None, Path(directory))
-        args = [seeds.start, seeds.stop - 1, time_limit_s, shrink_s]
+        args = [seeds.start, seeds.stop - 1, time_limit_s, shrink_s, *mutant.protocols]
         try:
             result = subprocess.run(
                 [sys.executable, __file__, "--hunt", mutant.name, str(folder), *map(str, args)],
@@ -248,7 +287,7 @@ def hunt_until_confirmed(mutant: Mutant, max_seeds: int, time_limit_s: float, sh
         next_seed += result.seeds
         last_seed_range = range(next_seed - 1, next_seed)
         is_confirmed = not result.is_found or (
-            not set(mutant.expected).isdisjoint(result.found_by)
+            bool(mutant.protocols or set(mutant.expected).intersection(result.found_by))
             and not hunt_in_subprocess(mutant, False, last_seed_range, time_limit_s).is_found
         )
         false_alarm_count += not is_confirmed
@@ -324,8 +363,11 @@ def main() -> int:
     parser.add_argument("--json", type=Path, help="write the results there too")
     parser.add_argument("--page", action="store_true", help="write them into docs/internals/mutants.md")
     parser.add_argument("--sound", action="store_true", help="the same campaigns on the firmware as it is")
+    parser.add_argument("--alone", action="store_true", help="load only the protocols that each bug needs")
     arguments = parser.parse_args()
     selected = [mutants[name] for name in arguments.only]
+    if arguments.alone:
+        selected = [mutant for mutant in map(with_needed_protocols, selected) if mutant.protocols]
     if arguments.sound:
         selected = list({mutant.campaign: replace(mutant, weights=()) for mutant in selected}.values())
     print(f"{'mutant':32} {'campaign':16} {'found by':52} {'seeds':>6} {'seconds':>7}  boards / faults / operations")
@@ -352,10 +394,10 @@ def main() -> int:
 
 
 def hunt_worker_main(
-    name: str, firmware: str, first_seed: str, last_seed: str, time_limit_s: str, shrink_s: str
+    name: str, firmware: str, first_seed: str, last_seed: str, time_limit_s: str, shrink_s: str, *protocols: str
 ) -> int:
     """The main function of a hunt's own process: prints the result as one line of JSON."""
-    mutant = read_mutant(name)
+    mutant = replace(read_mutant(name), protocols=protocols)
     seeds = range(int(first_seed), int(last_seed) + 1)
     result = hunt_mutant(mutant, seeds, float(time_limit_s), float(shrink_s), Path(firmware))
     print(json.dumps(asdict(result)))

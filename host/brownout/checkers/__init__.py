@@ -31,6 +31,7 @@ from .analysis.mishaps import is_stall_of_host, suggest_remedy_for
 from .analysis.run import Run
 from .analysis.timebase import CAMPAIGN_CLOCK, TimeConverter
 from .analysis.verdict_part import VerdictPart
+from .asked_for import require_what_was_asked_for
 from .evidence import summarise_check
 from .second_opinion import run_excusing_surroundings
 
@@ -91,7 +92,7 @@ def run_checks(history: History, run: Run | None = None) -> list[Check]:
         return [*([crashes.check(run)] if run.manifest.crashes else []), telemetry.check(run)]
     review = partial(VerdictPart.of(run.subject).review_check, run)
     checks = [_add_remedy(run, review(check)) for check in run_excusing_surroundings(run, _run_applicable_checks)]
-    return downgrade_if_nothing_tested(checks) if run.piece.is_whole else checks
+    return require_tests(run, checks) if run.piece.is_whole else checks
 
 
 def _add_remedy(run: Run, check: Check) -> Check:
@@ -103,6 +104,16 @@ def _add_remedy(run: Run, check: Check) -> Check:
     if run.timeline.mishaps:
         return replace(check, remedy=suggest_remedy_for(run.timeline.mishaps[-1]))
     return replace(check, remedy=Remedy.CONNECT_CABLES) if run.history.gaps else check
+
+
+def require_tests(run: Run, checks: list[Check]) -> list[Check]:
+    """Keeps a whole run from being `valid` unless all that its campaign asks for was tested, and anything at all."""
+    if overall_verdict(checks) is Verdict.INVALID or not run.finished:
+        return downgrade_if_nothing_tested(checks)
+    required = require_what_was_asked_for(run, checks)
+    # A study that only measures has nothing that its faults could have tested.
+    only_measures = not any(check.tested and check.name not in RUN_HEALTH_CHECKS for check in required)
+    return downgrade_if_nothing_tested(checks) if only_measures else required
 
 
 def downgrade_if_nothing_tested(checks: list[Check]) -> list[Check]:

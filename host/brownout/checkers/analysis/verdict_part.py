@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from ...history.manifest import CrashEntry
 from ...history.types import Check
@@ -13,10 +14,26 @@ from .distribution import Duration
 from .run import Run
 
 
+def _explain_if_not_tested(_run: Run, check: Check) -> str:
+    return "" if check.tested else check.detail
+
+
+class Demand(NamedTuple):
+    """One way in which a campaign asks for a test; see checkers/asked_for.py."""
+
+    keys: tuple[str, ...]  # of the campaign file
+    what: str  # for the user
+    check: str  # the name of the one that tests it
+    is_made: Callable[[Run], object]  # whether a run that has this check asks for it
+    remedy: str  # what would test it, unless the check knows better
+    find_gap: Callable[[Run, Check], str] = _explain_if_not_tested  # why it was not tested; empty if it was
+
+
 class VerdictPart(SubjectPart):
     """What a subject adds to the shared checks and figures."""
 
     file = "verdict"
+    demands: Sequence[Demand] = ()
     lists_every_finding = False  # each finding is an incident of its own, and does not follow from the first
 
     def select_crashes(self, run: Run) -> tuple[Sequence[CrashEntry], str]:

@@ -29,9 +29,9 @@ from ...history.verdict import VerdictDocument
 from .. import (
     check_history,
     check_to_json,
-    downgrade_if_nothing_tested,
     find_rows,
     overall_verdict,
+    require_tests,
     run_rows,
 )
 from ..analysis.first_violation import describe_first_violation
@@ -114,10 +114,15 @@ def finish_judging(folder: Path, plan: Mapping[str, Any], judge: Judge, reader: 
     entries = last_run.times.convert_times(list(map(check_to_json, checks)))
     first = choose_first(document["first"], describe_first_violation(lambda: run, entries))
     entries = [*document["checks"], *entries]
-    outcomes = [Check(row["name"], Verdict(row["verdict"]), row["detail"], tested=row["tested"]) for row in entries]
-    outcomes = downgrade_if_nothing_tested(outcomes)
+    outcomes = [
+        Check(
+            row["name"], Verdict(row["verdict"]), row["detail"], tested=row["tested"], measures=row.get("measures", {})
+        )
+        for row in entries
+    ]
+    outcomes = require_tests(run, outcomes)
     for entry, outcome in zip(entries, outcomes, strict=True):
-        entry |= {"verdict": str(outcome.verdict), "detail": outcome.detail}
+        entry |= {"verdict": str(outcome.verdict), "detail": outcome.detail, "tested": outcome.tested}
         if outcome.remedy:
             entry["remedy"] = str(outcome.remedy)
     return document | {"verdict": str(overall_verdict(outcomes)), "checks": entries, "first": first}

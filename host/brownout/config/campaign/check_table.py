@@ -97,7 +97,7 @@ ALWAYS = _with()
 # In the order in which the verdict lists them. The checks in the protocols' own folders come between the two parts.
 LEADING_ROWS = (
     CheckRow("agreement",       _with("vote"),                           Holds.AT_ONCE),
-    CheckRow("promises",        _with("vote", "membership"),             Holds.AT_ONCE),
+    CheckRow("promises",        _with("vote", "membership", "gossip"),   Holds.AT_ONCE),
     CheckRow("voting",          _with("vote"),                           Holds.AT_ONCE),
     CheckRow("validity",        _with("vote", "gossip"),                 Holds.AT_ONCE),
     CheckRow("durability",      _with("vote", "gossip", *LOG_OPERATIONS), Holds.IF_ALL_HEARD),

@@ -87,6 +87,9 @@ class StateSign:
     counts_per_s: float = declare(number_in(0, 1e12),
         "for a `state` that is a shared clock: by how much it rises in a second, such as 1000 for milliseconds."
         " Readings are then compared as if taken at the same moment, so it needs a `tolerance`", 0.0)
+    lasts: bool = declare(BOOLEAN,
+        "for `state`: the run fails if a restart makes the boards fall back from the value that they shared, without"
+        " any input. Otherwise that gets a note", False)
     majority: bool = declare(BOOLEAN, "for `leads`: only a group with a majority of the boards needs a leader", False)
     # fmt: on
 
@@ -133,8 +136,8 @@ INPUT_KEYS = TableKeys(CAMPAIGN_FILE, "[[under_test.inputs]]",
     keys_of(BoardInput))  # fmt: skip
 KEYS_BY_SIGN = {
     "state": STATE_KEYS.without("majority"),
-    "leads": STATE_KEYS.without("tolerance", "counts_per_s"),
-    "follows": STATE_KEYS.without("tolerance", "counts_per_s", "majority", "boards", "expression"),
+    "leads": STATE_KEYS.without("tolerance", "counts_per_s", "lasts"),
+    "follows": STATE_KEYS.without("tolerance", "counts_per_s", "lasts", "majority", "boards", "expression"),
 }
 
 

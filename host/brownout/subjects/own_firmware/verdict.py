@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 
-from ...checkers import NOTHING_TESTED, build_verdict, check_history
+from ...checkers import build_verdict, check_history
 from ...checkers.analysis.distribution import Duration
 from ...checkers.analysis.gossip_spread import SpreadMeter
 from ...checkers.analysis.run import Run
@@ -13,12 +12,14 @@ from ...checkers.analysis.run_index import RunIndex
 from ...checkers.analysis.state_part import StatePart, Term
 from ...checkers.analysis.timeline import Timeline
 from ...checkers.analysis.verdict_part import VerdictPart
+from ...checkers.asked_for import require_what_was_asked_for
 from ...history.folder import TRIALS_KEY
 from ...history.manifest import CrashEntry
 from ...history.types import Check
 from ...history.verdict import VerdictDocument
 from .checks import agreement, kind_results, power_cuts, provisions, trial_verdicts
 from .checks.bench_outages import doubt_findings_after_outages
+from .checks.demands import DEMANDS
 from .checks.logged_tracebacks import describe_caveats, find_logged_tracebacks
 from .checks.shown_holdings import ShownStateMeter
 from .checks.shown_states import SHOWS, ShownStates
@@ -27,6 +28,7 @@ from .subject import OwnFirmware
 
 
 class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
+    demands = DEMANDS
     lists_every_finding = True
 
     def has_figures(self) -> bool:
@@ -35,6 +37,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
     def measure_state(self, run: RunIndex, timeline: Timeline) -> SpreadMeter | None:
         if self.under_test.state is None or not (events := run.by_kind.get(SHOWS)):
             return None
+        assert isinstance(run, Run)
         return ShownStateMeter(run, timeline, ShownStates(self.under_test.state, [*timeline.uptimes], events))
 
     def list_terms(self, timeline: Timeline) -> list[Term]:
@@ -57,7 +60,9 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         if TRIALS_KEY not in run.history.manifest:
             return None
         trials = trial_verdicts.TrialVerdicts(run.history, check_history)
-        checks = trials.checks + ([power_cuts.check(run)] if self.under_test.search_s else [])
+        checks = require_what_was_asked_for(run, trials.checks) + (
+            [power_cuts.check(run)] if self.under_test.search_s else []
+        )
         document = build_verdict(run.history, checks, run)
         return document | {
             "first": trials.first or document["first"],
@@ -66,16 +71,8 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         }
 
     def add_to_verdict(self, document: VerdictDocument, run: Run, checks: list[Check]) -> None:
-        if any(check.detail == agreement.UNCHANGED for check in checks):
-            document["notes"] = [agreement.UNCHANGED]
-            # If that leaves nothing tested, the usual advice about clients does not apply.
-            checks = [
-                replace(check, detail=agreement.UNCHANGED) if check.detail == NOTHING_TESTED else check
-                for check in checks
-            ]
-            for check_document in document["checks"]:
-                if check_document["detail"] == NOTHING_TESTED:
-                    check_document["detail"], check_document["remedy"] = agreement.UNTESTED, agreement.ADD_INPUTS
+        if lost_values := [text for check in checks for text in check.metrics.get(agreement.LOST_VALUES_KEY, ())]:
+            document["notes"] = [f"{lost_values[0]}; `lasts = true` in `state` forbids that"]
         document["outages"] = kind_results.summarise_outages(run, checks)
         document["provisions"] = provisions.build_provision_rows(checks, document["outages"])
 

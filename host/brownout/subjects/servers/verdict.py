@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from ...checkers.analysis.distribution import Duration
 from ...checkers.analysis.run import Run
-from ...checkers.analysis.verdict_part import VerdictPart
+from ...checkers.analysis.verdict_part import Demand, VerdictPart
+from ...checkers.asked_for import LET_CLIENTS_WORK
 from ...checkers.evidence import Findings
 from ...history.manifest import CrashEntry
 from ...history.types import Check
@@ -26,6 +27,16 @@ EARLIER_RELEASE = "an earlier release made this run"
 
 
 class ServerVerdict(VerdictPart):
+    demands = (
+        Demand(
+            ("workload.consistency",),
+            "`consistency`",
+            "final_values",
+            lambda run: run.plan.workload.consistency and not run.lacks_quorum,
+            LET_CLIENTS_WORK,
+        ),
+    )
+
     def describe_crash(self, crash: CrashEntry) -> str:
         return f"{crash['board']}: {crash['error']}"
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import pairwise
+from random import Random
 
 import pytest
 from brownout.checkers import check_history
@@ -10,7 +12,7 @@ from brownout.config.campaign.shared_state import StateSign
 from brownout.history.types import MqttEventKind
 from brownout.output.report.incidents import headline_metrics
 from brownout.output.story import tell_story
-from cluster_script import COLOUR, ROLES, ClusterScript
+from cluster_script import COLOUR, LIMIT_S, ROLES, ClusterScript
 
 
 def miss_a_change(**options):
@@ -43,7 +45,7 @@ def test_report_and_live_page_headline_the_figures():
     assert [headlines[f"longest {name}"] for name in ("spread", "catch-up", "difference")] == [
         "6.30 s",
         "500 ms",
-        "6.30 s",
+        "500 ms",
     ]
 
 
@@ -65,9 +67,9 @@ def test_those_who_ignore_an_update_are_behind_even_if_they_are_more():
 def test_state_that_changes_only_between_faults_is_not_tested():
     script = ClusterScript(state=COLOUR).say(0, "b1 b2 b3", "colour red").say(2, "b1 b2 b3", "colour blue")
     document = check_history(script.split(4, 12, "b1 b2", "b3").history())
-    assert script.judge()[0] == "not tested"
-    assert "never changed during a fault" in document["notes"][0]
-    (doubt,) = (check for check in document["checks"] if check["verdict"] == "unknown")  # nothing else was tested
+    assert "never changed during a fault" in script.judge()[1]
+    assert next(row["result"] for row in document["outages"] if row["outage"] == "split") == "unknown"
+    (doubt,) = (check for check in document["checks"] if check["verdict"] == "unknown")
     assert "`inputs`" in doubt["remedy"]
 
 
@@ -84,6 +86,62 @@ def test_counter_may_be_followed_late_but_not_get_stuck(stuck_s, status):
     script = ClusterScript(state=COLOUR).split(4, 8, "b1", "b2 b3").repeat("b1", lambda at_s: f"colour {at_s * 2:.0f}")
     script.repeat("b2 b3", lambda at_s: f"colour {min(at_s, stuck_s) * 2 - 3.5:.0f}", from_s=1.75)
     assert script.judge()[0] == status
+
+
+@pytest.mark.parametrize("seed", [*range(60), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(60, 600))])
+def test_changing_states_are_judged_as_by_a_plain_model(seed):
+    """b1 steps through values. The model: b2 is sound if it shows b1's very step, at most the limit later."""
+    random = Random(seed)
+    value_count, step_s = random.choice([2, 2, 3, 6, 1000]), random.choice([0.5, 1.0, 2.0, 3.0])
+    habit = random.choice(["follows", "lags", "sticks", "shifts"])
+    lag_s = random.uniform(0.3, 3.0) if habit == "lags" else random.uniform(0.01, 0.06)
+    shift = random.randrange(1, value_count) if value_count < 10 else random.randrange(14, 30)
+
+    def step_of_b2(at_s):
+        step = max(0, int((at_s - lag_s) / step_s))
+        if at_s < 10 or (at_s > 14 and habit in ("follows", "lags")):
+            return step
+        return step - shift if at_s > 14 and habit == "shifts" else int((10 - lag_s) / step_s)
+
+    script = ClusterScript(50, 2, state=COLOUR).split(10, 14, "b1", "b2").say(0, "b1 b2", "colour 0")
+    times_s = [tick / 100 for tick in range(5000)]
+    for board, step_at in (("b1", lambda at_s: int(at_s / step_s)), ("b2", step_of_b2)):
+        for before_s, at_s in pairwise(times_s):
+            if (step_at(at_s) - step_at(before_s)) % value_count:
+                script.say(at_s, board, f"colour {step_at(at_s) % value_count}")
+    check = next(one for one in check_history(script.history())["checks"] if one["name"] == "agreement")
+    is_sound = habit in ("follows", "lags")
+    assert check["verdict"] == ("valid" if is_sound else "invalid"), (habit, value_count, step_s, lag_s, shift)
+    assert (check["metrics"]["longest_difference"]["ms"] <= LIMIT_S * 1000) == is_sound
+    assert not is_sound or check["metrics"]["longest_catch_up"]["ms"] <= LIMIT_S * 1000
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "status"),
+    [
+        ("{1, 24}", "{24, 1}", "valid"),
+        ('{"a": true, "b": [{"x": 1, "y": 2}]}', '{"b":[{"y":2,"x":1}],"a":true}', "valid"),
+        ("{'a': [1, 2]}", "{'a': [2, 1]}", "invalid"),
+        ("{1, 2", "{2, 1", "invalid"),
+    ],
+)
+def test_sets_and_dictionaries_are_compared_as_values(one, other, status):
+    script = ClusterScript(board_count=2, state=StateSign(line="^has (?P<value>.+)")).say(0, "b1 b2", "has {}")
+    assert script.split(4, 8, "b1", "b2").say(5, "b1", f"has {one}").say(9, "b2", f"has {other}").judge()[0] == status
+
+
+@pytest.mark.parametrize("lasts", [False, True])
+@pytest.mark.parametrize(("winner", "has_input"), [("off", False), ("off", True), ("red", False)])
+def test_value_that_is_lost_at_a_restart_is_named_or_forbidden(lasts, winner, has_input):
+    script = ClusterScript(board_count=2, state=replace(COLOUR, lasts=lasts)).say(0, "b1 b2", "colour off")
+    script.say(2, "b1 b2", "colour red").cut(4, 6, "b2").say(6.2, "b2", "colour off").say(
+        7, "b1 b2", f"colour {winner}"
+    )
+    if has_input:
+        script.do(6.9, lambda: script.script.observer.record_input("b1", "a press"))
+    document, is_lost = check_history(script.history()), winner == "off" and not has_input
+    assert script.judge()[0] == ("invalid" if is_lost and lasts else "valid")
+    assert ('agreed on "red"' in "".join(document.get("notes", ()))) == (is_lost and not lasts)
 
 
 def test_board_that_reports_rarely_gets_the_time_until_its_next_report():

@@ -45,7 +45,8 @@ def script_requests(publish, *, until_s=40, outage_s=(10, 12)):
 
 def test_checks_without_evidence_are_not_tested():
     checks = run_checks(script_requests(lambda _count, _is_after: []))
-    assert [checks[name].tested for name in NEW_CHECKS] == [False] * 3
+    assert [checks[name].tested for name in NEW_CHECKS[1:]] == [False] * 2
+    assert checks["still listens"].verdict == "unknown"  # the campaign has asked for it
 
 
 @pytest.mark.parametrize(
@@ -57,7 +58,7 @@ def test_checks_without_evidence_are_not_tested():
 )
 def test_own_numbers_are_not_taken_for_answers(publish):
     check = run_checks(script_requests(publish))["still listens"]
-    assert (check.verdict, check.tested) == ("valid", False)
+    assert check.verdict == "unknown" and "no board was seen to answer" in check.detail
 
 
 @pytest.mark.parametrize(("is_deaf", "verdict"), [(False, "valid"), (True, "invalid")])

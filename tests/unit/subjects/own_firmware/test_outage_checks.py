@@ -666,7 +666,8 @@ def test_remembers_skips_boards_that_keep_power() -> None:
         .print_heartbeats("b1", 0, 12)
     )
     cut_power(script.print_heartbeats("b2", 0, 3), "b2", 4, 5).print_heartbeats("b2", 6, 12)
-    assert "remembers" not in verdicts_by_check(script)
+    verdict, detail = verdicts_by_check(script)["remembers"]
+    assert verdict == "unknown" and detail.endswith("no board that stores values lost its power")
 
 
 def test_missing_key_near_console_gap_gives_unknown() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
+from math import ceil
 from random import Random
 
 import pytest
@@ -25,7 +26,7 @@ def make_cluster(random, period_s):
     script.say(powered_s + boot_s + 1e-6, "b3", "starting")
     changes = {board: [(0.0, "off")] for board in ("b1", "b2", "b3")}
     changes["b3"].append((powered_s + boot_s + 1e-5, "off"))
-    spreads_s, catch_ups_s = [], []
+    spreads_s, catch_ups_s, differences_s = [], [], []
     for at_s, colour, b3_from_s in ((2, "red", 0), (10, "blue", healed_s), (24, "red", 0), (32, "blue", None)):
         at_s += random.random()
         writer, follower = random.sample(["b1", "b2"], 2)
@@ -34,6 +35,7 @@ def make_cluster(random, period_s):
         for board, change_s in ((writer, at_s), (follower, follower_s), ("b3", b3_s)):
             changes[board].append((change_s, colour))
         spreads_s.append((follower_s if b3_from_s is None else max(follower_s, b3_s)) - at_s)
+        differences_s += [follower_s - at_s, b3_s - at_s if b3_from_s == 0 else 0]
         if b3_from_s != 0:
             catch_ups_s.append(b3_s - (b3_from_s or powered_s + boot_s))
     for board, series in changes.items():
@@ -46,7 +48,13 @@ def make_cluster(random, period_s):
             script.repeat(board, line_at, period_s, from_s=random.uniform(0, period_s))
         for change_s, colour in () if period_s else series:
             script.say(change_s, board, f"colour {colour}")
-    return script, spreads_s, catch_ups_s, max(spreads_s)
+    # After its boot, b3 counts as connected from its first sign of work.
+    return (
+        script,
+        spreads_s,
+        catch_ups_s,
+        max(*differences_s, catch_ups_s[0], b3_s - ceil(2 * (powered_s + boot_s)) / 2),
+    )
 
 
 @pytest.mark.parametrize("period_s", [0, 0.1, 0.5])

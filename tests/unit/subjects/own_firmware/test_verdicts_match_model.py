@@ -12,6 +12,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
+from brownout.checkers import find_rows, run_rows
 from brownout.checkers.analysis.run import Run
 from brownout.config.campaign.file import FaultSpec
 from brownout.config.campaign.planner import plan
@@ -61,6 +62,10 @@ def find_checks_without_evidence(case):
         names |= {"faults"} if case.rig.has_missed_too_often else set()  # a lost sign of work looks like a miss
     if not any(device.has_reloaded for device in devices) or any(device.has_unobserved_write for device in devices):
         names.add("remembers")
+    # The plan is random, so it may lack the outage that would test a key such as `alone`.
+    run = Run(case.history)
+    if case.verdict == "unknown":
+        names |= {check.name for check in run_rows(find_rows(run), run) if not check.tested}
     return names
 
 

@@ -80,7 +80,8 @@ def test_until_ends_the_run_at_the_true_time(tmp_path):
     simulated = run_on_sim(write_campaign(tmp_path, COUNTS + UNTIL + GROWS, CUT.format("cut", 50), duration_s=100))
     metrics = find_check(simulated, "invariants")["metrics"]
     assert metrics == {"starts": 3, "beats": 15, "heard": 36, "late": 0, "until_s": pytest.approx(0.355, abs=0.006)}
-    assert simulated.history.manifest["ended_ns"] < 10e9 and simulated.verdict == "valid"
+    assert simulated.history.manifest["ended_ns"] < 10e9 and simulated.verdict == "unknown"
+    assert "`until` ended the campaign before any cut" in find_check(simulated, "faults")["detail"]
 
 
 def test_until_heals_a_fault_that_is_at_work(tmp_path):

@@ -6,12 +6,13 @@ company.py says when two boards are connected, and differences.py when they diff
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import combinations, pairwise
 from typing import Any
 
 from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.distribution import duration_percentile
+from ....checkers.analysis.distribution import Duration, duration_percentile
 from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.figures import RunFigures
 from ....checkers.analysis.run import Run
@@ -19,15 +20,21 @@ from ....checkers.evidence import Findings
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 from ....util.plurals import format_count, join_names
-from .company import Company, describe_end
-from .differences import Difference, find_shown, iter_differences
+from .company import PARTITION_KINDS, Company, describe_end
+from .differences import Difference, find_boot, find_shown
+from .lost_values import Restart, find_restarts
+from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
 from .uptime import find_console_gaps, sorted_board_events, under_test_config
 
 NAME = "agreement"
-UNTESTED = "the state never changed during a fault, so agreement was not tested"
 ADD_INPUTS = "let `inputs` in [under_test] change it, with `each_fault = true`"
-UNCHANGED = f"{UNTESTED}; {ADD_INPUTS}"
+MEND_INPUTS = (
+    "compare the `text`, `topic` or `pin` of `inputs` with what the firmware expects, and `state` with what it shows"
+)
+KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
+# Among the check's metrics.
+LOST_VALUES_KEY, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "restarts_with_a_value", "partitions_untested"
 NOT_SHOWN = "but it has not shown that since its boot"
 SHOW_STATE = "let `state` match what each board shows after a boot, ask for it with `ask`, or narrow `state.boards`"
 MAX_INPUT_DELAY_NS = 3_000_000_000  # a change this soon after an input is told as its effect
@@ -39,21 +46,31 @@ def check(run: Run) -> Check:
     assert sign is not None
     states, company = ShownStates(sign, run.boards, run.of(SHOWS)), Company(run)
     if len(states.boards) < 2:
-        return findings.not_tested("it takes two boards to agree")
-    if silent_boards := [board for board in states.boards if not any(states.series(board, key) for key in states.keys)]:
+        return replace(findings.not_tested("it takes two boards to agree"), remedy="run it on two boards or more")
+    if silent_boards := [board for board in states.boards if board not in states.showing_boards]:
         findings.open(
             _describe_silent_boards(run, states, silent_boards), {"board": silent_boards[0]}, remedy=SHOW_STATE
         )
-    pairs = list(combinations([board for board in states.boards if board not in silent_boards], 2))
+    pairs = list(combinations(states.showing_boards, 2))
     reporter = DifferenceReporter(run, states, company, findings)
-    for difference in sorted(_iter_all_differences(run, states, company, pairs), key=lambda one: one.from_ns):
+    differences = run.store.differences if isinstance(run.store, ShownStateMeter) else []
+    for difference in differences:
         reporter.report(difference)
+    restarts = find_restarts(run, states)
+    _report_lost_values(run, restarts, findings, is_forbidden=sign.lasts)
     faults = [fault for fault in run.stretches.excuses(None, causes=FAULTS) if fault.is_proven]
     tested_faults = [fault for fault in faults if _has_changed_during(states, company, fault)]
-    findings.metrics |= {"faults_with_changes": len(tested_faults), **_measure_figures(run)}
+    findings.metrics |= {"faults_with_changes": len(tested_faults), **_measure_figures(run, states, differences)}
     findings.metrics["longest_delay_of_reports_ms"] = round(states.error_ns / 1e6)
+    # A restart cannot make up for a partition: only there do both sides run, and come to differ.
+    partitions = [fault for fault in faults if fault.cause in PARTITION_KINDS]
+    if partitions and not any(fault in tested_faults for fault in partitions):
+        findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
+        return _explain_unchanged_state(run, findings, partitions, "a partition" if tested_faults else "a fault")
+    if not tested_faults and any(sign.lasts or not states.agree(one.agreed, one.booted) for one in restarts):
+        return findings.check(f"the boards agreed again after {format_count(len(restarts), 'restart')}")
     if not tested_faults:
-        return findings.not_tested(UNCHANGED)
+        return _explain_unchanged_state(run, findings, faults, "a fault")
     healed_ns = min(fault.in_place[1] for fault in tested_faults)
     if not any(end_ns > healed_ns for pair in pairs for _, end_ns in company.stretches(*pair)):
         return findings.not_tested("no two boards were seen connected after the state had changed during a fault")
@@ -64,19 +81,30 @@ def check(run: Run) -> Check:
     )
 
 
-def _iter_all_differences(
-    run: Run, states: ShownStates, company: Company, pairs: list[tuple[str, str]]
-) -> Iterator[Difference]:
-    for pair in pairs:
-        for stretch in company.stretches(*pair):
-            boots = {board: _find_boot(run, board, stretch[0]) for board in pair}
-            for key in states.keys:
-                yield from iter_differences(states, key, boots, stretch)
+def _explain_unchanged_state(run: Run, findings: Findings, faults: Sequence[Excuse], when: str) -> Check:
+    spans = [fault.in_place for fault in faults]
+    count = sum(any(start <= event.received_ns <= end for start, end in spans) for event in run.of(INPUT))
+    inputs_text = f", although the boards were given {format_count(count, 'input')} then" if count else ""
+    result = findings.not_tested(f"the state never changed during {when}{inputs_text}")
+    return result if result.tested else replace(result, remedy=MEND_INPUTS if count else ADD_INPUTS)
 
 
-def _find_boot(run: Run, board: str, at_ns: int) -> int:
-    uptimes = run.timeline.uptimes[board]
-    return next((uptime.boot.number for uptime in uptimes if uptime.until_ns > at_ns), 0)
+def _report_lost_values(run: Run, restarts: Sequence[Restart], findings: Findings, *, is_forbidden: bool) -> None:
+    findings.metrics[RESTARTS_KEY] = len(restarts)
+    for agreed, booted, _ in (restart for restart in restarts if restart.is_lost):
+        old, new = _quote(agreed, agreed.key), _quote(booted, SINGLE_KEY)
+        sentence = (
+            f"the boards had agreed on {old}, and lost it without any input: {booted.board} restarted with {new} at"
+            f" {run.moment(booted.at_ns)}, and all took that"
+        )
+        if is_forbidden:
+            steps = (
+                {"board": report.board, "at_s": report.at_ns / 1e9, "note": f"shows {text}"}
+                for report, text in ((agreed, old), (booted, new))
+            )
+            findings.wrong(sentence, *steps, kind=FindingKind.LOST, board=booted.board, remedy=KEEP_VALUES)
+        else:
+            findings.metrics.setdefault(LOST_VALUES_KEY, []).append(sentence)
 
 
 def _describe_silent_boards(run: Run, states: ShownStates, boards: list[str]) -> str:
@@ -105,7 +133,7 @@ def _has_changed_during(states: ShownStates, company: Company, fault: Excuse) ->
     return False
 
 
-def _measure_figures(run: Run) -> dict[str, Any]:
+def _measure_figures(run: Run, states: ShownStates, differences: Sequence[Difference]) -> dict[str, Any]:
     """The worst of the run's figures, for the headlines and for runs that consist of trials."""
     figures = RunFigures(run)
     longest = {
@@ -113,8 +141,12 @@ def _measure_figures(run: Run) -> dict[str, Any]:
         "longest_catch_up": duration_percentile(figures.samples["store_catch_up_ms"], 100),
     }
     metrics = {name: duration.to_json() for name, duration in longest.items() if duration}
-    divergence = figures.overall["divergence"]
-    return metrics | ({"longest_difference": divergence["longest"]} if divergence else {})
+    if widest := max(differences, key=lambda one: one.until_ns - one.from_ns, default=None):
+        duration = Duration((widest.until_ns - widest.from_ns) / 1e6, widest.until_ns >= run.ended_ns)
+        metrics["longest_difference"] = duration.with_error(states.error_ns / 1e6).to_json()
+    elif figures.spreads:
+        metrics["longest_difference"] = Duration(0.0).to_json()
+    return metrics
 
 
 class DifferenceReporter:
@@ -133,6 +165,7 @@ class DifferenceReporter:
         at_ns = min(difference.from_ns + limit_ns, difference.until_ns)
         if not (is_late or is_undecided):
             return
+        at_ns = self._skip_coincidence(difference, at_ns)
         shown = self._find_shown_values(difference, at_ns)
         board, other = self._pick_accused(difference, shown)
         if self._reported_until_ns.get((board, difference.key), -NEVER_NS) > difference.from_ns:
@@ -148,6 +181,15 @@ class DifferenceReporter:
             steps = self._tell_steps(difference, board, other, shown, at_ns)
             self._findings.wrong(sentence, offence, context=steps, peers=[other], fault=fault.fault if fault else "")
 
+    def _skip_coincidence(self, difference: Difference, at_ns: int) -> int:
+        """The first time from then on at which the two values are not equal by chance; failing that, its start."""
+        reports = (report for board in difference.boards for report in self._states.series(board, difference.key))
+        for later_ns in sorted({at_ns, *(one.at_ns for one in reports if at_ns < one.at_ns < difference.until_ns)}):
+            one, other = map(self._find_shown_values(difference, later_ns).get, difference.boards)
+            if not (one and other and self._states.agree(one, other)):
+                return later_ns
+        return difference.from_ns
+
     def _find_shown_values(self, difference: Difference, at_ns: int) -> dict[str, Report | None]:
         """What the two boards showed then, and all that were connected to one of them."""
         boards = [
@@ -160,7 +202,7 @@ class DifferenceReporter:
                 for from_ns, until_ns in self._company.stretches(one, board)
             )
         ]
-        boots = {board: _find_boot(self._run, board, at_ns - 1) for board in boards}
+        boots = {board: find_boot(self._run, board, at_ns - 1) for board in boards}
         return {board: find_shown(self._states, board, boots[board], difference.key, at_ns) for board in boards}
 
     def _list_allies(self, board: str, shown: dict[str, Report | None]) -> list[str]:
@@ -214,7 +256,7 @@ class DifferenceReporter:
         """Why the boards may have agreed after all, or an empty string."""
         for board in difference.boards:
             report, series = shown[board], self._states.series(board, difference.key)
-            if report is None and _find_boot(self._run, board, difference.from_ns) > 1:
+            if report is None and find_boot(self._run, board, difference.from_ns) > 1:
                 other = next(filter(None, (shown[name] for name in difference.boards)), None)
                 booted_ns = max(up.from_ns for up in self._run.timeline.uptimes[board] if up.from_ns <= at_ns)
                 if (series and series[0].at_ns < booted_ns) or (other and self._find_change(other).at_ns < booted_ns):

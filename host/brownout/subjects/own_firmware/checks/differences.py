@@ -1,25 +1,39 @@
-"""Finds the times in which two boards differed on a key.
+"""Finds the times in which two connected boards differed on a key. The verdict and its figures both come from these.
 
-A state may change all the time, so that two sound boards never show the same value at once. So they count as differing
-only for as long as neither shows any value that the other has shown in that time:
+Boards agree while they show the same value. A state may also change all the time, so that sound boards never show the
+same value at once. One that takes a value which the other has just left is then only behind:
 
     b1     1   2   3   4   5   6   7
     b2       1   2   3   4   4   4   4       it follows late, and then gets stuck
                            |----------       they differ
+
+But values that recur can coincide by chance, so neither of these is an agreement:
+
+    b1     A   B   C   D   A   B             b1     on  off on  off on  off
+    b2     C   D   A   B   C   D             b2     on  on  on  on  on  on
 
 Gives no verdicts.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Iterator
-from dataclasses import dataclass
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import combinations
 from typing import NamedTuple
 
 from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.interval_index import Span
+from ....checkers.analysis.run import Run
+from .company import Company
 from .shown_states import Report, ShownStates
+
+MAX_LAG_SHARE = 1 / 8  # of the time after which a value recurs; a longer lag may be another place in the same cycle
+MIN_MEETING_SHARE = 1 / 4  # of the differences before and after it; in a shorter meeting, two toggles only crossed
+USUAL_LAG_FACTOR = 1.25  # a lag that the boards are known to have may vary by this much
+MIN_SEQUENCE_LENGTH = 3  # so many values in common show that one board follows the other
+MIN_IGNORED_CHANGES = 3  # a board that lets so many changes of the other pass, one after the other, is stuck
 
 
 class Difference(NamedTuple):
@@ -30,12 +44,16 @@ class Difference(NamedTuple):
     stretch: Span
 
 
-@dataclass
-class Showing:
-    """A board showed one value until then. report: None while it has shown none since its boot."""
+class Showing(NamedTuple):
+    """A board showed one value from `report` until then. cycle_ns: the time since it last began to show it."""
 
-    report: Report | None
-    until_ns: int = NEVER_NS
+    report: Report
+    until_ns: int
+    cycle_ns: int
+
+
+def find_boot(run: Run, board: str, at_ns: int) -> int:
+    return next((uptime.boot.number for uptime in run.timeline.uptimes[board] if uptime.until_ns > at_ns), 0)
 
 
 def find_shown(states: ShownStates, board: str, boot: int, key: str, at_ns: int) -> Report | None:
@@ -45,37 +63,130 @@ def find_shown(states: ShownStates, board: str, boot: int, key: str, at_ns: int)
     return series[index - 1] if index and series[index - 1].boot == boot else None
 
 
-def iter_differences(states: ShownStates, key: str, boots: dict[str, int], stretch: Span) -> Iterator[Difference]:
-    """boots: the two boards, each with the boot in which it was during the stretch. Differences may overlap."""
-    (one, other), (start_ns, end_ns) = boots, stretch
-    showings = {board: [Showing(find_shown(states, board, boot, key, start_ns))] for board, boot in boots.items()}
-
-    def agree(first: Report | None, second: Report | None) -> bool:
-        return first is second if first is None or second is None else states.agree(first, second)
-
-    since_ns = NEVER_NS if agree(showings[one][0].report, showings[other][0].report) else start_ns
-    for report in sorted(report for board in boots for report in _list_reports(states, board, key, stretch)):
-        own, others = showings[report.board], showings[other if report.board == one else one]
-        if (last := own[-1].report) is not None and (last.text, last.number) == (report.text, report.number):
-            continue
-        own[-1].until_ns = report.at_ns
-        own.append(Showing(report))
-        since_ns = min(since_ns, report.at_ns)
-
-        # If the other board has shown this value meanwhile, they have differed only since it stopped showing it.
-        for showing in reversed(others):
-            if showing.until_ns <= since_ns:
-                break
-            if agree(showing.report, report):
-                if since_ns < report.at_ns:
-                    yield Difference(key, (one, other), since_ns, report.at_ns, stretch)
-                since_ns = showing.until_ns
-                break
-    if since_ns < end_ns:
-        yield Difference(key, (one, other), since_ns, end_ns, stretch)
+def find_differences(run: Run, states: ShownStates, company: Company) -> list[Difference]:
+    """Of all boards that ever showed a state, in the order in which they began. Those of one pair may overlap."""
+    list_showings = cache(lambda board, key: _list_showings(states.series(board, key)))
+    differences = []
+    for pair in combinations(states.showing_boards, 2):
+        for key in states.keys:
+            comparison = PairComparison(run, states, {board: list_showings(board, key) for board in pair})
+            for stretch in company.stretches(*pair):
+                differences += [Difference(key, pair, *span, stretch) for span in comparison.find_spans(stretch)]
+    return sorted(differences, key=lambda difference: difference.from_ns)
 
 
-def _list_reports(states: ShownStates, board: str, key: str, stretch: Span) -> list[Report]:
-    series = states.series(board, key)
-    first, end = (bisect_right(series, at_ns, key=lambda report: report.at_ns) for at_ns in stretch)
-    return series[first:end]
+def _list_showings(series: Sequence[Report]) -> list[Showing]:
+    showings: list[Showing] = []
+    began_ns: dict[tuple[str, float | None], int] = {}
+    for report in series:
+        value = report.text, report.number
+        if showings:
+            last = showings[-1].report
+            if (last.boot, last.text, last.number) == (report.boot, *value):
+                continue
+            showings[-1] = showings[-1]._replace(until_ns=report.at_ns)
+        showings.append(Showing(report, NEVER_NS, report.at_ns - began_ns.get(value, -NEVER_NS)))
+        began_ns[value] = report.at_ns
+    return showings
+
+
+def _start_ns(showing: Showing) -> int:
+    return showing.report.at_ns
+
+
+class PairComparison:
+    """showings: of one key, for each of two boards."""
+
+    def __init__(self, run: Run, states: ShownStates, showings: dict[str, list[Showing]]) -> None:
+        self._run, self._states, self._showings = run, states, showings
+        self._limit_ns = run.converge_ns + states.error_ns
+        self._usual_lag_ns = USUAL_LAG_FACTOR * self._measure_known_lag_ns() + states.error_ns
+
+    def _measure_known_lag_ns(self) -> int:
+        """The lag where it is no matter of chance: from the same start, or into the same rest at the end of the run."""
+        one, other = self._showings.values()
+        first_fault_ns = min((outage.from_ns for outage in self._run.outages), default=NEVER_NS)
+        opening = [pair for pair in zip(one, other, strict=False) if max(map(_start_ns, pair)) < first_fault_ns]
+        closing = list(zip(one[-MIN_SEQUENCE_LENGTH:], other[-MIN_SEQUENCE_LENGTH:], strict=False))
+        lags_ns = [0]
+        for pairs, min_count in ((opening, 2), (closing, MIN_SEQUENCE_LENGTH)):
+            if len(pairs) >= min_count and all(self._states.agree(a.report, b.report) for a, b in pairs):
+                first_ns, second_ns = sorted(map(_start_ns, pairs[-1]))
+                if self._run.ended_ns - second_ns > second_ns - first_ns:
+                    lags_ns.append(second_ns - first_ns)
+        return max(lags_ns)
+
+    def find_spans(self, stretch: Span) -> list[Span]:
+        """When they differed in this stretch."""
+        meetings = self._find_meetings(stretch)
+        # An agreement ends the difference at its first time, and the next one counts from its second.
+        agreements = [*self._drop_crossings(meetings, stretch), *self._iter_follows(stretch)]
+        spans, since_ns = [], stretch[0]
+        for at_ns, next_since_ns in sorted(agreements):
+            if next_since_ns > since_ns:
+                spans += [(since_ns, at_ns)] if since_ns < at_ns else []
+                since_ns = next_since_ns
+        spans += [(since_ns, stretch[1])] if since_ns < stretch[1] else []
+        return spans if self._states.sign.tolerance else self._join_ignored_changes(spans)
+
+    def _list_changes(self, board: str, from_ns: int, until_ns: int) -> list[Showing]:
+        first, end = (bisect_right(self._showings[board], at_ns, key=_start_ns) for at_ns in (from_ns, until_ns))
+        return self._showings[board][first:end]
+
+    def _find_meetings(self, stretch: Span) -> list[Span]:
+        """When both showed the same, or both had shown nothing since their boots."""
+        shown: dict[str, Report | None] = {}
+        for board, showings in self._showings.items():
+            index = bisect_right(showings, stretch[0], key=_start_ns)
+            is_of_boot = index and showings[index - 1].report.boot == find_boot(self._run, board, stretch[0])
+            shown[board] = showings[index - 1].report if is_of_boot else None
+        changes = [one.report for board in shown for one in self._list_changes(board, *stretch)]
+        meetings: list[Span] = []
+        from_ns = stretch[0]
+        for change in (*sorted(changes, key=lambda report: report.at_ns), None):
+            until_ns, (one, other) = stretch[1] if change is None else change.at_ns, shown.values()
+            if one is other if one is None or other is None else self._states.agree(one, other):
+                meetings.append((meetings.pop()[0] if meetings and meetings[-1][1] == from_ns else from_ns, until_ns))
+            if change is not None:
+                shown[change.board], from_ns = change, until_ns
+        return meetings
+
+    def _drop_crossings(self, meetings: Sequence[Span], stretch: Span) -> Iterator[Span]:
+        for index, (from_ns, until_ns) in enumerate(meetings):
+            before_ns = from_ns - (meetings[index - 1][1] if index else stretch[0])
+            after_ns = (meetings[index + 1][0] if index + 1 < len(meetings) else stretch[1]) - until_ns
+            if until_ns - from_ns >= MIN_MEETING_SHARE * min(before_ns, after_ns, self._limit_ns):
+                yield from_ns, until_ns
+
+    def _iter_follows(self, stretch: Span) -> Iterator[Span]:
+        """Yields (when a board took a value from the other, until when the other had shown that)."""
+        for board, other in (self._showings, reversed(self._showings)):
+            others = self._showings[other]
+            for own in self._list_changes(board, *stretch):
+                at_ns = own.report.at_ns
+                first = bisect_left(others, at_ns - self._limit_ns, key=lambda showing: showing.until_ns)
+                recent = range(first, bisect_right(others, at_ns, key=_start_ns))
+                matches = (
+                    others[one] for one in reversed(recent) if self._states.agree(others[one].report, own.report)
+                )
+                source = next(matches, None)
+                if source and at_ns - _start_ns(source) <= max(self._usual_lag_ns, MAX_LAG_SHARE * own.cycle_ns):
+                    yield at_ns, min(source.until_ns, own.until_ns)
+
+    def _join_ignored_changes(self, spans: Sequence[Span]) -> list[Span]:
+        """Makes one difference of those through which a board stood still, if together they exceed the limit."""
+        chains: list[list[Span]] = []
+        for span in spans:
+            is_soon = bool(chains) and span[0] - chains[-1][-1][1] < self._limit_ns
+            if is_soon and not all(
+                self._list_changes(board, chains[-1][0][0] - 1, span[1]) for board in self._showings
+            ):
+                chains[-1].append(span)
+            else:
+                chains.append([span])
+        joined = []
+        for chain in chains:
+            apart_ns = sum(max(0, until_ns - from_ns - self._states.error_ns) for from_ns, until_ns in chain)
+            is_stuck = len(chain) >= MIN_IGNORED_CHANGES and apart_ns > self._run.converge_ns
+            joined += [(chain[0][0], chain[-1][1])] if is_stuck else chain
+        return joined

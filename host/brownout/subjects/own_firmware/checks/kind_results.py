@@ -28,7 +28,9 @@ from ....history.finding_kinds import Rule
 from ....history.types import DEAD_CONNECTION, Check, MqttEventKind, Verdict
 from ....history.verdict import NOT_TRIED as NOT_TRIED
 from ....history.verdict import FindingDocument, OutageRow
+from .agreement import UNTESTED_PARTITIONS_KEY
 from .causes import describe_uncaught_exception, list_planned_faults
+from .company import PARTITION_KINDS
 from .expectations import CONNECT, BoardExpectations
 from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
@@ -109,6 +111,9 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
             yield KindResult(name_outage(faults), NOT_TRIED, "the run ended before it")
     starts.sort()
     boards = [BoardRecoveries(run, board) for board in run.boards] if starts else []
+    partition_names = {name_outage([fault]) for fault in list_planned_faults(run) if fault.kind in PARTITION_KINDS}
+    doubtful = (check for check in checks if check.verdict is Verdict.UNKNOWN)
+    untested = next((check for check in doubtful if UNTESTED_PARTITIONS_KEY in check.metrics), None)
     is_trial = bool(under_test_config(run).only)
     for index, (from_ns, kind, is_proven) in enumerate(starts):
         until_ns = starts[index + 1][0] if index + 1 < len(starts) else run.ended_ns + ROUNDING_NS
@@ -127,6 +132,8 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
             yield replace(result, result="invalid", detail=detail)
         elif doubts := _find_findings(checks, Verdict.UNKNOWN, since_ns, until_ns, with_undated=is_trial):
             yield replace(result, result="unknown", detail=next(iter(doubts.values()))["detail"])
+        elif kind in partition_names and untested:
+            yield replace(result, result="unknown", detail=untested.detail)
         elif not is_proven or result.waited_s is not None:
             reason = "the run did not see a recovery" if is_proven else "its faults were not proven"
             yield replace(result, result="unknown", detail=reason)

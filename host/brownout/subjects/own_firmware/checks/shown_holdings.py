@@ -18,8 +18,11 @@ from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.distribution import Duration
 from ....checkers.analysis.gossip_spread import SpreadMeter
 from ....checkers.analysis.holdings import Holdings, Update
+from ....checkers.analysis.run import Run
 from ....checkers.analysis.run_index import RunIndex
 from ....checkers.analysis.timeline import Timeline
+from .company import Company
+from .differences import find_differences
 from .shown_states import Report, ShownStates
 from .uptime import POWER
 
@@ -39,7 +42,10 @@ class HeldValue:
 class ShownStateMeter(SpreadMeter):
     """Measures the states that the boards of this run showed."""
 
-    def __init__(self, run: RunIndex, timeline: Timeline, states: ShownStates) -> None:
+    def __init__(self, run: Run, timeline: Timeline, states: ShownStates) -> None:
+        self.differences = find_differences(run, states, Company(run))
+        self._fault_starts_ns = [outage.from_ns for outage in run.outages]
+        self._limit_ns = run.converge_ns + states.error_ns
         holdings = HoldingsBuilder(run, timeline, states).build()
         super().__init__(holdings, timeline.without(frozenset(timeline.uptimes) - {*states.boards}), run.ended_ns)
         boots_ns = {(board, up.boot.number): up.from_ns for board in states.boards for up in timeline.uptimes[board]}
@@ -52,7 +58,19 @@ class ShownStateMeter(SpreadMeter):
     def catch_up(self, healed_ns: int, board: str | None = None) -> Duration:
         """As for Brownout's firmware, it counts from when the boards whose power has returned have booted."""
         boots_ns = [until_ns for from_ns, until_ns in self._booting_periods_ns if from_ns <= healed_ns < until_ns]
-        return super().catch_up(max([healed_ns, *boots_ns]), board)
+        from_ns = max([healed_ns, *boots_ns])
+        duration = super().catch_up(from_ns, board)
+        # By their versions, boards whose values go on changing soon have "something newer", although they never agree.
+        due_ns = min([from_ns + self._limit_ns, *(at_ns for at_ns in self._fault_starts_ns if at_ns > from_ns)])
+        ends_ns = [
+            one.until_ns if one.until_ns < self._end_ns else NEVER_NS
+            for one in self.differences
+            if one.from_ns < due_ns and one.until_ns - max(one.from_ns, from_ns) > self._limit_ns
+            if board in (None, *one.boards)
+        ]
+        if ends_ns and max(ends_ns) - from_ns > duration.ms * 1e6:
+            return self._make_duration(from_ns, max(ends_ns), max(ends_ns))
+        return duration
 
 
 class HoldingsBuilder:

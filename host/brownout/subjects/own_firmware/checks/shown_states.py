@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from ....config.campaign.shared_state import StateSign
 from ....history.types import BoardEvent
+from .shown_values import sort_collections
 
 SHOWS, ROLE, NO_STATE, INPUT = "shows", "role", "no_state", "input"  # kinds of event
 SINGLE_KEY = "value"  # of a state that has only one
@@ -53,9 +54,10 @@ class ShownStates:
         self._series: dict[tuple[str, str], list[Report]] = defaultdict(list)
         for report in self.reports:
             self._series[report.board, report.key].append(report)
+        self.showing_boards = [board for board in self.boards if any(self.series(board, key) for key in self.keys)]
 
     def _make_report(self, event: BoardEvent) -> Report:
-        text = event.fields["value"]
+        text = sort_collections(event.fields["value"])
         number = _parse_number(text) if self.sign.tolerance else None
         if number is not None:
             number -= self.sign.counts_per_s * event.received_ns / 1e9

@@ -16,6 +16,7 @@ from ..checks.shown_states import INPUT, ROLE, SHOWS, ShownStates
 from .observer import BoardObserver
 
 MAX_KEPT_REPORTS = 2000  # enough to know how often boards show their state
+MAX_CYCLE_LENGTH = 32
 REACTION_NS = 1_500_000_000  # after an input or a fault, boards may take this long to show any effect of it
 
 
@@ -25,6 +26,8 @@ class AgreementMonitor:
         self._limit_ns = int(limit_s * 1e9)
         self._reports: deque[BoardEvent] = deque(maxlen=MAX_KEPT_REPORTS)
         self._latest_reports: dict[tuple[str, str], BoardEvent] = {}  # by board and key
+        self._recent_values: dict[tuple[str, str], deque[str]] = {}  # likewise, without repeats
+        self._last_return_ns = -REACTION_NS
         self._leaders: set[str] = set()
         self.last_input_ns = 0
         self._lock = threading.Lock()
@@ -34,8 +37,7 @@ class AgreementMonitor:
         with self._lock:
             for event in events:
                 if event.kind == SHOWS:
-                    self._reports.append(event)
-                    self._latest_reports[event.board, event.fields["key"]] = event
+                    self._note_report(event)
                 elif event.kind == ROLE:
                     (self._leaders.add if event.fields["leads"] else self._leaders.discard)(event.board)
                 elif event.kind == INPUT:
@@ -57,7 +59,22 @@ class AgreementMonitor:
     def is_undecided(self, deadlines_ns: tuple[int, int]) -> bool:
         from_ns, until_ns = deadlines_ns
         is_settled = self._now_ns() >= from_ns and self._has_one_leader() and self._do_states_agree()
+        is_settled = is_settled and not self._may_agree_by_chance()
         return not is_settled and self._now_ns() < until_ns
+
+    def _may_agree_by_chance(self) -> bool:
+        """Whether a board has only just returned to an earlier value, as one that toggles or cycles does."""
+        return self._now_ns() - self._last_return_ns < REACTION_NS
+
+    def _note_report(self, event: BoardEvent) -> None:
+        place, value = (event.board, event.fields["key"]), event.fields["value"]
+        values = self._recent_values.setdefault(place, deque(maxlen=MAX_CYCLE_LENGTH))
+        if not values or values[-1] != value:
+            if values.count(value) > 1:
+                self._last_return_ns = event.received_ns
+            values.append(value)
+        self._reports.append(event)
+        self._latest_reports[place] = event
 
     def _has_one_leader(self) -> bool:
         if (sign := self._under_test.leads) is None:

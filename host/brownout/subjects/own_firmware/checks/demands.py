@@ -1,0 +1,61 @@
+"""The ways in which [under_test] asks for a test; see checkers/asked_for.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ....checkers.analysis.run import Run
+from ....checkers.analysis.verdict_part import Demand
+from ....config.campaign.under_test import DEFAULT_FOUND_PATTERN, DEFAULT_PROMISED_PATTERN, UnderTest
+from ....history.types import Check
+from .agreement import ADD_INPUTS, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY
+from .uptime import under_test_config
+
+
+def _if_set(is_set: Callable[[UnderTest], object]) -> Callable[[Run], object]:
+    """A single kind of outage cannot test everything. Where it is a trial, the rule applies to all trials together."""
+    return lambda run: not under_test_config(run).only and is_set(under_test_config(run))
+
+
+def _find_gap_in_state(run: Run, check: Check) -> str:
+    is_excused = under_test_config(run).only and not check.metrics.get(UNTESTED_PARTITIONS_KEY)
+    return "" if check.tested or is_excused else check.detail
+
+
+def _names_stored_values(under_test: UnderTest) -> bool:
+    patterns = {under_test.promised, under_test.found, under_test.forgot}
+    return bool(patterns - {"", DEFAULT_PROMISED_PATTERN, DEFAULT_FOUND_PATTERN})
+
+
+def _names_local_work(under_test: UnderTest) -> bool:
+    return any(signs.alone not in (None, signs.works) for signs in (under_test, *under_test.boards.values()))
+
+
+def _asks_for_answers(run: Run) -> object:
+    """Requests may also serve only to make a board work, store a value or show its state."""
+    under_test = under_test_config(run)
+    has_other_use = under_test.state_signs or run.of("promised") or any(map(under_test.works_by_delivery, run.boards))
+    return under_test.ask and not under_test.only and not has_other_use
+
+
+# fmt: off
+DEMANDS = (
+    Demand(("under_test.state", "under_test.inputs"), "`state`", "agreement", lambda _run: True, ADD_INPUTS,
+           _find_gap_in_state),
+    Demand(("under_test.state.lasts",), "`lasts`", "agreement", _if_set(lambda one: one.state and one.state.lasts),
+           "let an input change the state, and then cut a board's power",
+           lambda _run, check: "" if check.metrics.get(RESTARTS_KEY) else "no board restarted with a value to lose"),
+    Demand(("under_test.leads", "under_test.follows"), "`leads`", "one leader", _if_set(lambda one: one.leads),
+           "add a fault that cuts or parts the leader"),
+    Demand(("under_test.promised", "under_test.found", "under_test.forgot"), "the stored values", "remembers",
+           _if_set(_names_stored_values), "add a power cut that comes after a board has stored a value"),
+    Demand(("under_test.reason",), "`reason`", "reset reasons", _if_set(lambda one: one.reason),
+           "add a power cut, and let `reason` match a line that follows it"),
+    Demand(("under_test.alone",), "`alone`", "works alone", _if_set(_names_local_work),
+           "add a network outage that lasts several times `every_s`"),
+    Demand(("under_test.ask",), "`ask`", "still listens", _asks_for_answers,
+           "send a request that the firmware answers, a few times before the first fault; or remove `ask`"),
+    Demand(("under_test.staggered",), "`staggered`", "reconnects", _if_set(lambda one: one.staggered),
+           "let the boards connect to the run's broker, and add an outage of it"),
+)
+# fmt: on

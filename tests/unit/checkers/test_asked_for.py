@@ -1,0 +1,157 @@
+"""What a campaign asks for by name has to be tested, or the run is unknown. Each key says whether it asks."""
+
+import pytest
+from brownout import load_rig, read_campaign, run
+from brownout.checkers import asked_for, check_history
+from brownout.config.campaign.file import list_campaign_tables
+from brownout.config.campaign.shared_state import STATE_KEYS
+from brownout.subjects.own_firmware.checks import demands
+from brownout.subjects.servers.verdict import ServerVerdict
+from server_runs import format_small_campaign
+from sim_runner import run_on_sim
+
+DEMANDS = (*asked_for.DEMANDS, *demands.DEMANDS, *ServerVerdict.demands)
+# A new table or key belongs into a Demand if a run could pass without testing it. Otherwise it belongs here.
+TABLES_OF_SETTINGS = "campaign timing bounds sites operation network sim chance"
+SETTINGS = {
+    "checks": "progress_within_s converge_within_s operations_at_least unjudged_faults_percent lost_boards_at_most"
+    " ranges reroute_within_s progress_needs unexplained_at_most allow_idle_faults",
+    "workload": "clients operations_per_s keys mix rumours_per_s deletes operation_timeout_s odd long_values full_s ebb"
+    " spare_clients quiet_s is_brief until_served",
+    "program": "run folder speaks latency_ms topology operations store_bytes",
+    "server": "start client starts_within_s folder refusal session setup leader",
+    "under_test": "works every_s back_within_s attempts_per_s saving starts restarts program files certificate key"
+    " writes_within_s search_s library board backoff_s stop_after_misses notice_within_s by_kind labs only"
+    " not_applicable needs boards",
+    "under_test.state": "line topic payload expression boards tolerance counts_per_s majority",
+}
+
+
+def test_each_key_is_a_demand_or_a_setting():
+    asking = {key for demand in DEMANDS for key in demand.keys}
+    tables = list_campaign_tables() | {"under_test.state": STATE_KEYS}
+    keys = {f"{name}.{key}" if name in SETTINGS else name for name, table in tables.items() for key in table}
+    settings = {f"{name}.{key}" for name, text in SETTINGS.items() for key in text.split()}
+    assert keys - settings - {*TABLES_OF_SETTINGS.split()} == asking
+
+
+def test_each_demand_has_a_case():
+    assert {demand.what for demand in DEMANDS} == {*PROTOCOL_CASES, *PROGRAM_CASES, *FIRMWARE_CASES, "`consistency`"}
+
+
+RIGS = ["sim", pytest.param("virtual", marks=[pytest.mark.long, pytest.mark.system])]
+HEAD = '[campaign]\nname = "c"\nduration_s = {}\nboards = {}\n'
+PASSING_CHECK = "from brownout import Findings\ndef check(run):\n    return Findings('mine').check('fine')\n"
+
+
+def assert_only_untested(folder, text, rig, what):
+    """Everything else passes, so that without this demand the run would be valid."""
+    (folder / "c.toml").write_text(text)
+    campaign = read_campaign(folder / "c.toml")
+    if rig == "sim" and campaign.under_test is None:
+        document = check_history(run_on_sim(campaign).history)
+    else:
+        document = run(campaign, load_rig(rig), 1, folder / "runs").document
+    doubts = [check for check in document["checks"] if check["verdict"] != "valid"]
+    assert document["verdict"] == "unknown", doubts
+    (doubt,) = doubts if rig == "sim" else [one for one in doubts if what in one["detail"]]  # the host may be slow too
+    assert doubt["detail"].startswith(f"{what} went untested") and doubt["remedy"]
+
+
+PROTOCOL = """
+ABOUT = {"same": True}
+class Still:
+    kinds = operations = ()
+    def __init__(self, node, stored): pass
+    def on_tick(self): pass
+    def digest(self): return bytes(8)
+    def observe(self): return {"n": 1}
+PROTOCOL = Still
+"""
+PROTOCOL_CASES = {
+    "the campaign's faults": (PROTOCOL, "def until(boards): return True"),
+    "the rules of the check's file": (PROTOCOL.replace("observe", "observ"), PASSING_CHECK + "def always(boards): ..."),
+    "check(run)": (PROTOCOL, PASSING_CHECK.replace(".check(", ".not_tested(")),
+}
+
+
+@pytest.mark.parametrize("rig", RIGS)
+@pytest.mark.parametrize("what", PROTOCOL_CASES)
+def test_untested_demand_of_a_protocol(tmp_path, what, rig):
+    for name, text in zip(("still.py", "mine.py"), PROTOCOL_CASES[what], strict=True):
+        (tmp_path / name).write_text(text)
+    text = HEAD.format(1, 2) + 'protocols = ["still.py"]\n[checks]\nfile = "mine.py"\n'
+    text += '[[fault]]\nkind = "cut"\nselect = "one"\nat_s = 0.5\nfor_s = 0.2\n'
+    if rig == "sim" or what != "the campaign's faults":
+        assert_only_untested(tmp_path, text, rig, what)
+    else:  # on boards, `until` waits for the faults
+        (tmp_path / "c.toml").write_text(text)
+        assert run(read_campaign(tmp_path / "c.toml"), load_rig(rig), 1, tmp_path).document["judged"]["of_faults"] == 1
+
+
+IDLE_PROGRAM = """import sys
+for line in sys.stdin:
+    print('{"digest": "00"}\\n"done"', flush=True)
+"""
+PROGRAM_CASES = {
+    "`model`": '[workload]\nclients = 0\nmodel = "log"\n',
+    "`availability`": "[workload]\nclients = 0\navailability = 0.5\n",
+    "`same`": "same = true\n[workload]\nclients = 0\n",
+}
+
+
+@pytest.mark.parametrize("rig", RIGS)
+@pytest.mark.parametrize("what", PROGRAM_CASES)
+def test_untested_demand_of_a_program(tmp_path, what, rig):
+    (tmp_path / "idle.py").write_text(IDLE_PROGRAM)
+    (tmp_path / "mine.py").write_text(PASSING_CHECK)
+    text = HEAD.format(1, 1) + '[checks]\nfile = "mine.py"\n[program]\nrun = ["python3", "idle.py"]\n'
+    assert_only_untested(tmp_path, text + PROGRAM_CASES[what], rig, what)
+
+
+FIRMWARE = """import machine, time
+is_first = machine.unique_id()[-1] == 1
+if is_first:
+    print("loaded n 1\\nsaved n 1")
+while True:
+    print("alive\\nlevel 0\\n" + ("leading" if is_first else "following"))
+    time.sleep(0.3)
+"""
+STATE = "state = { line = '^level (?P<value>.+)' }"
+FIRMWARE_CASES = {
+    "`state`": STATE + "\ninputs = [{ each_fault = true, pin = 0 }]",
+    "`lasts`": STATE.replace(" }", ", lasts = true }"),
+    "`leads`": "leads.line = '^leading'\nfollows.line = '^following'",
+    "the stored values": "promised = '^saved (?P<key>.) (?P<value>.)'\nfound = '^loaded (?P<key>.) (?P<value>.)'",
+    "`reason`": "reason = '^cause (?P<reason>.+)'",
+    "`alone`": "alone.line = '^level'",
+    "`ask`": "ask = { every_s = 1, text = 'ping {count}' }",
+    "`staggered`": "staggered = true",
+}
+
+
+@pytest.mark.parametrize("rig", RIGS)
+@pytest.mark.parametrize("what", FIRMWARE_CASES)
+def test_untested_demand_of_own_firmware(tmp_path, what, rig):
+    source, fault = FIRMWARE, 'kind = "cut"\nselect = ["b2"]\nat_s = 1\nfor_s = 1'
+    if what == "`lasts`":  # the state changes in a partition, but no board restarts
+        source = "import time\nfor n in range(999):\n    print('alive\\nlevel', min(n // 3, 8))\n    time.sleep(0.3)\n"
+        source = (
+            "import espnow, network\nnetwork.WLAN(0).active(True)\nradio = espnow.ESPNow()\nradio.active(True)\n"
+            + "radio.add_peer(b'\\xff' * 6)\n"
+            + source
+            + "    radio.send(b'\\xff' * 6, 'hi')\n"
+        )
+        fault = 'kind = "split"\ngroups = [["b1"], ["b2"]]\nat_s = 0.5\nfor_s = 2'
+    (tmp_path / "lamp").mkdir()
+    (tmp_path / "lamp" / "main.py").write_text(source)
+    text = HEAD.format(3, 2) + f'[[fault]]\n{fault}\n[under_test]\nprogram = "lamp"\nboard = "esp32"\nevery_s = 1\n'
+    assert_only_untested(tmp_path, f"{text}works.line = '^alive'\n{FIRMWARE_CASES[what]}\n", rig, what)
+
+
+@pytest.mark.long
+@pytest.mark.system
+def test_untested_consistency_of_a_server(tmp_path):
+    text = format_small_campaign(tmp_path, workload='clients = 0\nconsistency = "eventual"', boards=1)
+    (tmp_path / "mine.py").write_text(PASSING_CHECK)
+    assert_only_untested(tmp_path, text + 'file = "mine.py"\n', "virtual", "`consistency`")
