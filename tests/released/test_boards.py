@@ -29,6 +29,7 @@ BACKUP_STATES = {  # a release's folder -> the cluster, height and digest of all
     "2bcbe19": (7, 321, "a24c398449abab14"),
     "8a2835c": (7, 359, "0fb3821eacffbd65"),
     "bdf45a4": (7, 208, "e5e9d281fc74ad08"),
+    "5b28c86": (7, 352, "dbb0e3962ad54e5b"),
 }
 FLASH_STATES = BACKUP_STATES | {"2bcbe19": (10, 336, "980d67110fea7568")}  # its flash images are of another run
 LabCommand = Callable[..., Any]

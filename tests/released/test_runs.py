@@ -18,7 +18,8 @@ from small_campaign import write_small_campaign
 pytestmark = pytest.mark.rest
 
 DATA_FOLDER = Path(__file__).parent / "data"
-RELEASES = ("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d", "2bcbe19", "8a2835c", "bdf45a4")
+RELEASES = ("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d", "2bcbe19", "8a2835c", "bdf45a4", "5b28c86")
+INVALID_RUNS = ("run-invariant-1.tar.gz", "run-cluster-1.tar.gz")
 STORED_RUNS = [
     pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[] if is_quick else [pytest.mark.rest])
     for archive in sorted(DATA_FOLDER.glob("**/run-*.tar.gz"))
@@ -42,18 +43,19 @@ def test_stored_run_keeps_its_verdict_and_replays(
     recorded = json.loads((run_dir / "verdict.json").read_text())
     assert main(["report", str(run_dir)]) == 0  # of the verdict that was written then
     capfd.readouterr()
-    assert main(["check", str(run_dir), "--json"]) == 0
+    is_invalid = archive.name in INVALID_RUNS
+    assert main(["check", str(run_dir), "--json"]) == is_invalid
     checked = json.loads(capfd.readouterr().out)
-    assert checked["verdict"] == recorded["verdict"] == "valid"
+    assert checked["verdict"] == recorded["verdict"] == ("invalid" if is_invalid else "valid")
     assert recorded.keys() <= checked.keys()
     assert {check["name"] for check in recorded["checks"]} <= {check["name"] for check in checked["checks"]}
-    if "outage" in archive.name:  # users' own firmware makes no recording
+    if "outage" in archive.name or "cluster" in archive.name:  # users' own firmware makes no recording
         return
     program_args = ["--program-folder", str(archive.parent / "counter")] if "program" in archive.name else []
     assert main(["replay", str(run_dir), "--json", *program_args]) == 0  # with the firmware of the run
     replayed = json.loads(capfd.readouterr().out)
     assert replayed["replay"] == "faithful"
-    assert replayed["replayed"] == replayed["steps"] > 1000
+    assert replayed["replayed"] == replayed["steps"] > (0 if is_invalid else 1000)
 
 
 def test_report_of_stored_run_repeats_it_with_its_firmware(tmp_path: Path) -> None:
@@ -71,7 +73,13 @@ def test_released_protocol_template_passes_its_tests(folder: Path, tmp_path: Pat
 
 
 @pytest.mark.parametrize(
-    ("release", "spreads_ms"), [("2bcbe19", "173.8 +3.156"), ("8a2835c", "174.6 +3.076"), ("bdf45a4", "174.6 +3.076")]
+    ("release", "spreads_ms"),
+    [
+        ("2bcbe19", "173.8 +3.156"),
+        ("8a2835c", "174.6 +3.076"),
+        ("bdf45a4", "174.6 +3.076"),
+        ("5b28c86", "174.6 +3.076"),
+    ],
 )
 def test_stored_study_is_compared(
     release: str, spreads_ms: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]

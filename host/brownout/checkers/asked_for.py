@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ..history.types import Check, Verdict
-from ..protocols.check_file import ARGUMENT_COUNTS_BY_RULE, CHECK, UNTIL, read_check_file
+from ..protocols.check_file import ALWAYS, CHECK, read_check_file
 from ..protocols.hooks import OBSERVED_EVENT
 from ..util.plurals import join_names
 from .analysis.run import Run
@@ -19,7 +19,6 @@ from .analysis.verdict_part import Demand, VerdictPart
 
 OWN_CHECK = ""  # stands for check(run), which chooses its own name
 MODEL_CHECK = "{model}"  # stands for the check that has the name of the workload's model
-JUDGING_RULES = frozenset(ARGUMENT_COUNTS_BY_RULE) - {UNTIL}
 LET_CLIENTS_WORK = "give the campaign clients, and the time for their requests"
 
 
@@ -29,7 +28,7 @@ def _asks_for_rule(run: Run) -> bool:
         return False
     contents = read_check_file(file, run.plan.sources[file])
     has_observations = (run.manifest.observed or {"changes": 0})["changes"] or OBSERVED_EVENT in run.by_kind
-    return bool(JUDGING_RULES & (contents.parts if has_observations else contents.plain_rules))
+    return ALWAYS in (contents.parts if has_observations else contents.plain_rules)
 
 
 def _has_own_check(run: Run) -> bool:
@@ -52,8 +51,11 @@ def _find_untried_faults(run: Run, check: Check) -> str:
 DEMANDS = (
     Demand(("fault", "nemesis", "churn", "outages"), "the campaign's faults", "faults", lambda _run: True,
            "let the faults come before `until` holds, on a rig that has them", _find_untried_faults),
-    Demand(("checks.file",), "the rules of the check's file", "invariants", _asks_for_rule,
+    Demand(("checks.file",), "`always`", "invariants", _asks_for_rule,
            "give the protocol an `observe` whose values fit into a report, or use --rig sim"),
+    # The next two checks know best why they could not test, and are then unknown by themselves.
+    Demand(("checks.file",), "`eventually`", "eventually", lambda _run: True, "let the faults end"),
+    Demand(("wait", "chance"), "the script's order", "order", lambda _run: True, "shrink the failure for this rig"),
     Demand(("checks.file",), "check(run)", OWN_CHECK, _has_own_check, "give the campaign what that check needs",
            lambda _run, check: "" if check.tested or check.measures else check.detail),
     Demand(("workload.model", "workload.consistency"), "`model`", MODEL_CHECK, lambda run: run.plan.workload.model,

@@ -1,8 +1,8 @@
 """What a campaign asks for by name has to be tested, or the run is unknown. Each key says whether it asks."""
 
 import pytest
-from brownout import load_rig, read_campaign, run
-from brownout.checkers import asked_for, check_history
+from brownout import Run, load_rig, read_campaign, run
+from brownout.checkers import asked_for, check_history, run_checks
 from brownout.config.campaign.file import list_campaign_tables
 from brownout.config.campaign.shared_state import STATE_KEYS
 from brownout.subjects.own_firmware.checks import demands
@@ -12,7 +12,7 @@ from sim_runner import run_on_sim
 
 DEMANDS = (*asked_for.DEMANDS, *demands.DEMANDS, *ServerVerdict.demands)
 # A new table or key belongs into a Demand if a run could pass without testing it. Otherwise it belongs here.
-TABLES_OF_SETTINGS = "campaign timing bounds sites operation network sim chance"
+TABLES_OF_SETTINGS = "campaign timing bounds sites operation network sim"
 SETTINGS = {
     "checks": "progress_within_s converge_within_s operations_at_least unjudged_faults_percent lost_boards_at_most"
     " ranges reroute_within_s progress_needs unexplained_at_most allow_idle_faults",
@@ -36,7 +36,8 @@ def test_each_key_is_a_demand_or_a_setting():
 
 
 def test_each_demand_has_a_case():
-    assert {demand.what for demand in DEMANDS} == {*PROTOCOL_CASES, *PROGRAM_CASES, *FIRMWARE_CASES, "`consistency`"}
+    others = ("`consistency`", "`model`", "`eventually`", "the script's order")  # the last is in test_script_order.py
+    assert {demand.what for demand in DEMANDS} == {*PROTOCOL_CASES, *PROGRAM_CASES, *FIRMWARE_CASES, *others}
 
 
 RIGS = ["sim", pytest.param("virtual", marks=[pytest.mark.long, pytest.mark.system])]
@@ -69,8 +70,8 @@ class Still:
 PROTOCOL = Still
 """
 PROTOCOL_CASES = {
-    "the campaign's faults": (PROTOCOL, "def until(boards): return True"),
-    "the rules of the check's file": (PROTOCOL.replace("observe", "observ"), PASSING_CHECK + "def always(boards): ..."),
+    "the campaign's faults": (PROTOCOL, PASSING_CHECK + "def until(boards): return True"),
+    "`always`": (PROTOCOL.replace("observe", "observ"), PASSING_CHECK + "def always(boards): ..."),
     "check(run)": (PROTOCOL, PASSING_CHECK.replace(".check(", ".not_tested(")),
 }
 
@@ -94,7 +95,6 @@ for line in sys.stdin:
     print('{"digest": "00"}\\n"done"', flush=True)
 """
 PROGRAM_CASES = {
-    "`model`": '[workload]\nclients = 0\nmodel = "log"\n',
     "`availability`": "[workload]\nclients = 0\navailability = 0.5\n",
     "`same`": "same = true\n[workload]\nclients = 0\n",
 }
@@ -109,12 +109,35 @@ def test_untested_demand_of_a_program(tmp_path, what, rig):
     assert_only_untested(tmp_path, text + PROGRAM_CASES[what], rig, what)
 
 
+@pytest.mark.parametrize(
+    ("name", "key", "rule"), [("log", 'model = "log"', ""), ("eventually", "", "def eventually(boards): return True")]
+)
+def test_program_that_shows_nothing_passes_no_model_and_no_rule(tmp_path, name, key, rule):
+    (tmp_path / "idle.py").write_text(IDLE_PROGRAM)
+    (tmp_path / "mine.py").write_text(PASSING_CHECK + rule)
+    text = HEAD.format(1, 1) + '[checks]\nfile = "mine.py"\n[program]\nrun = ["python3", "idle.py"]\n'
+    (tmp_path / "c.toml").write_text(f"{text}[workload]\nclients = 0\n{key}")
+    history = run_on_sim(tmp_path / "c.toml").history
+    checks = asked_for.require_what_was_asked_for(Run(history), run_checks(history))
+    assert next(check.verdict for check in checks if check.name == name) == "unknown"
+
+
 FIRMWARE = """import machine, time
 is_first = machine.unique_id()[-1] == 1
 if is_first:
     print("loaded n 1\\nsaved n 1")
 while True:
     print("alive\\nlevel 0\\n" + ("leading" if is_first else "following"))
+    time.sleep(0.3)
+"""
+COUNTER = """import espnow, network, time
+network.WLAN(network.STA_IF).active(True)
+everybody, radio = bytes([255] * 6), espnow.ESPNow()
+radio.active(True)
+radio.add_peer(everybody)
+for count in range(999):
+    print("alive\\nlevel", min(count // 3, 8))
+    radio.send(everybody, "hello")
     time.sleep(0.3)
 """
 STATE = "state = { line = '^level (?P<value>.+)' }"
@@ -135,13 +158,7 @@ FIRMWARE_CASES = {
 def test_untested_demand_of_own_firmware(tmp_path, what, rig):
     source, fault = FIRMWARE, 'kind = "cut"\nselect = ["b2"]\nat_s = 1\nfor_s = 1'
     if what == "`lasts`":  # the state changes in a partition, but no board restarts
-        source = "import time\nfor n in range(999):\n    print('alive\\nlevel', min(n // 3, 8))\n    time.sleep(0.3)\n"
-        source = (
-            "import espnow, network\nnetwork.WLAN(0).active(True)\nradio = espnow.ESPNow()\nradio.active(True)\n"
-            + "radio.add_peer(b'\\xff' * 6)\n"
-            + source
-            + "    radio.send(b'\\xff' * 6, 'hi')\n"
-        )
+        source = COUNTER
         fault = 'kind = "split"\ngroups = [["b1"], ["b2"]]\nat_s = 0.5\nfor_s = 2'
     (tmp_path / "lamp").mkdir()
     (tmp_path / "lamp" / "main.py").write_text(source)
