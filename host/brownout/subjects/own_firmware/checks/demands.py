@@ -28,7 +28,8 @@ def _names_stored_values(under_test: UnderTest) -> bool:
 
 
 def _names_local_work(under_test: UnderTest) -> bool:
-    return any(signs.alone not in (None, signs.works) for signs in (under_test, *under_test.boards.values()))
+    signs = [(under_test.alone, under_test.works), *((one.alone, one.works) for one in under_test.boards.values())]
+    return any(alone not in (None, works) for alone, works in signs)
 
 
 def _asks_for_answers(run: Run) -> object:
