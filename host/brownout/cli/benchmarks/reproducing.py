@@ -59,7 +59,9 @@ def plant_bugs(parent: Path) -> Iterator[PlantedBug]:
         copy = shutil.copytree(firmware, folder / FIRMWARE_FOLDER, ignore=shutil.ignore_patterns("__pycache__"))
         path = resources.firmware_files(copy / "brownout_node")[f"brownout_node/{known_bug['file']}"]
         path.write_text(path.read_text(encoding="utf-8").replace(known_bug["old"], known_bug["new"]), encoding="utf-8")
-        yield PlantedBug(folder, (known_bug["campaign"], "--firmware", FIRMWARE_FOLDER))
+        own_campaign = file.parent / "campaigns" / f"{known_bug['campaign']}.toml"
+        campaign = str(own_campaign) if own_campaign.is_file() else known_bug["campaign"]
+        yield PlantedBug(folder, (campaign, "--firmware", FIRMWARE_FOLDER))
 
 
 def find_bug(bug: PlantedBug) -> bool:

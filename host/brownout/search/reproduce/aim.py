@@ -24,18 +24,23 @@ from ..failure_oracle import FailureOracle, violated_checks
 from ..shrinker import campaign_size
 from .drafts import iter_drafts, iter_variants, list_restatements, restrict_to_kinds
 from .model_oracle import ModelOracle
-from .needs import EXACT_TIMING, find_needed_speed
+from .needs import find_needed_speed
 from .rig_model import ScriptOnlySession, model_rig
 from .script_shrinker import ScriptShrinker
+from .slower_boards import slow_down_boards
 from .trace import trace_failure
 
 SAMPLE_SIZE = 20  # the seeds with which a failure rate is measured
-MAX_PASSING = 1  # of those, for a campaign that counts as reliable
+MAX_PASSING = 1  # of those, for a draft that counts as reliable
 RELIABLE_COUNT = SAMPLE_SIZE - MAX_PASSING
 SHRINKING_SEED_COUNT = 3  # a smaller script must fail with so many seeds, and with all that have refuted earlier ones
-MAX_REPAIRS = 3  # how often shrinking begins anew because its result has proved unreliable
+MAX_SHRINKING_ATTEMPTS, MAX_ATTEMPTS = 4, 8  # after the former, a refuted result only goes back to a larger campaign
+MIN_SAMPLE_SIZE = 8  # if the time limit leaves fewer seeds, they say too little
+RELIABLE_RATE = 0.9  # of a result; a draft needs more, because it is the best of many
+EXACT_TIMING = "a coincidence of timers or messages for which no script was found"
+MORE_TIME = "a script that was not found within --time-limit"
 BATCH_SIZE = 20  # after so many drafts, variants of the best among them are tried
-SEARCH_SHARE, SHRINK_SHARE = 0.7, 0.75  # of the time that is left; the rest is for measuring and explaining
+SEARCH_SHARE, SHRINK_SHARE = 0.6, 0.75  # of the time that is left; the rest is for measuring and explaining
 Progress = Callable[[str, dict[str, int]], None]
 
 
@@ -66,6 +71,9 @@ class _Aimer:
         self._campaign, self._progress = campaign, progress
         self._seed = campaign.chance.get("seed", sim_oracle.seeds[0])
         self._deadline_s = sim_oracle.deadline_s
+        self._started_s, self._earlier_count = time.monotonic(), sim_oracle.simulation_count
+        self._is_cut_short = False
+        self._unslowed_limits = slow_down_boards(campaign, 1.0).checks
         self._fresh_seeds = itertools.count(SAMPLE_SIZE + 1)
         support = PlanPart.of(campaign.subject).fault_support(rig)
         self._kinds = frozenset(kind for kind in support if support[kind] is not Support.ABSENT)
@@ -88,17 +96,22 @@ class _Aimer:
     def run(self) -> Aim:
         self._allow_time(SEARCH_SHARE)
         draft, failure_count = self._find_best_draft()
-        is_cut_short = self.oracle.is_out_of_time
-        if draft is not None and failure_count >= RELIABLE_COUNT:
-            return self._shrink_reliably(draft, failure_count / SAMPLE_SIZE)
+        was_search_cut_short = self._is_cut_short = self.oracle.is_out_of_time
+        campaign, rate = (None, 0.0) if draft is None else self._shrink(draft, failure_count)
+        if rate >= RELIABLE_RATE:
+            return Aim(campaign, rate, "", self._is_cut_short)
         self._allow_time(1.0)
-        rate = 0.0 if draft is None else self._measure_rate(draft)
-        return Aim(draft if rate else None, rate, self._explain(draft), is_cut_short)
+        needs = self._explain(campaign)
+        needs = needs or (MORE_TIME if was_search_cut_short or self.oracle.is_out_of_time else EXACT_TIMING)
+        return Aim(campaign if rate else None, rate, needs, self._is_cut_short)
 
-    def _allow_time(self, share: float) -> None:
+    def _allow_time(self, share: float, reserved_tries: int = 0) -> None:
+        """Gives the oracle this share of the time that is left, but keeps enough for so many further simulations."""
         if self._deadline_s is not None:
             now_s = time.monotonic()
-            self.oracle.deadline_s = now_s + share * (self._deadline_s - now_s)
+            try_s = (now_s - self._started_s) / max(1, self.oracle.simulation_count - self._earlier_count)
+            left_s = self._deadline_s - now_s
+            self.oracle.deadline_s = now_s + min(share * left_s, left_s - reserved_tries * try_s)
 
     # Finding a draft.
 
@@ -126,7 +139,7 @@ class _Aimer:
         best, best_count = None, 0
         for draft in drafts:
             failure_count = self._count_failures(draft)
-            if failure_count > best_count and not self._fails_without_faults(draft):
+            if failure_count > best_count and not self._fails_by_slowness(draft):
                 best, best_count = draft, failure_count
             if best_count >= RELIABLE_COUNT:
                 break
@@ -140,57 +153,55 @@ class _Aimer:
         tried_count = passing_seeds[-1] if len(passing_seeds) > MAX_PASSING else SAMPLE_SIZE
         return tried_count - len(passing_seeds)
 
-    def _fails_without_faults(self, draft: Campaign) -> bool:
-        """Slower timeouts could break a protocol by themselves. That would be another failure than the one found."""
-        is_slowed = draft.options != self._campaign.options or draft.checks != self._campaign.checks
+    def _fails_by_slowness(self, draft: Campaign) -> bool:
+        """Timeouts longer than the user's could break a protocol without any fault. That would be another failure."""
+        is_slowed = draft.checks != self._unslowed_limits
         calm = replace(draft, faults=(), waits=())
         return bool(is_slowed and self._campaign.faults) and not self.oracle.list_passing_seeds(calm, (1, 2, 3), 0)
 
     # Shrinking it.
 
-    def _shrink_reliably(self, draft: Campaign, rate: float) -> Aim:
-        """A few seeds decide each step, so the result may fail only with those. Fresh seeds tell, and then join in."""
-        oracle, reliable, start = self.oracle, Aim(draft, rate), draft
+    def _shrink(self, draft: Campaign, failure_count: int) -> tuple[Campaign, float]:
+        """Returns the result and its failure rate.
+
+        A few seeds decide each step, so the result may fail only with those. Fresh seeds tell. Those that refute it
+        join the others, and shrinking goes back to the last campaign that fails with them too.
+        """
+        oracle = self.oracle
+        self._allow_time(1.0)
         failing_seeds = (seed for seed in range(1, SAMPLE_SIZE + 1) if oracle.run_seed(draft, seed).fails)
         oracle.seeds, oracle.accepted = list(itertools.islice(failing_seeds, SHRINKING_SEED_COUNT)), [draft]
-        repair_count, is_cut_short = 0, False
-        while True:
-            if repair_count <= MAX_REPAIRS and not is_cut_short:
-                self._allow_time(SHRINK_SHARE)
-                ScriptShrinker(oracle, start, self._progress).run()
-                is_cut_short = oracle.is_out_of_time
+        best = draft, failure_count / SAMPLE_SIZE if failure_count >= RELIABLE_COUNT else 0.0
+        for attempt in range(MAX_ATTEMPTS):
+            if attempt < MAX_SHRINKING_ATTEMPTS:
+                self._allow_time(SHRINK_SHARE, reserved_tries=SAMPLE_SIZE)
+                ScriptShrinker(oracle, oracle.accepted[-1], self._progress).run()
+                self._is_cut_short |= oracle.is_out_of_time
             self._allow_time(1.0)
             smallest = oracle.accepted[-1]
-            self._progress("how often it fails", campaign_size(smallest))
-            passing_seeds = oracle.list_passing_seeds(smallest, self._draw_sample(), MAX_PASSING)
-            if oracle.is_out_of_time or smallest is draft:
-                return replace(reliable, is_cut_short=is_cut_short or oracle.is_out_of_time)
-            if len(passing_seeds) <= MAX_PASSING:
-                return Aim(smallest, 1 - len(passing_seeds) / SAMPLE_SIZE, is_cut_short=is_cut_short)
-            refuting_seeds = [seed for seed in passing_seeds if oracle.run_seed(draft, seed).fails]
-            oracle.seeds[:0] = refuting_seeds
+            results = self._try_fresh_seeds(smallest)
+            if len(results) < MIN_SAMPLE_SIZE:
+                break
+            rate = sum(results.values()) / len(results)
+            if rate >= min(best[1], RELIABLE_RATE) or smallest is draft:
+                best = smallest, rate
+            refuting_seeds = [seed for seed in results if not results[seed] and oracle.run_seed(draft, seed).fails]
+            if not refuting_seeds:
+                return smallest, rate
+            oracle.seeds[:0] = refuting_seeds = refuting_seeds[:SHRINKING_SEED_COUNT]
             while len(oracle.accepted) > 1 and oracle.list_passing_seeds(oracle.accepted[-1], refuting_seeds, 0):
                 oracle.accepted.pop()
-            start, repair_count = oracle.accepted[-1], repair_count + 1
-            if not refuting_seeds:  # shrinking has lost nothing: the draft passes with these seeds too
-                return self._judge(smallest, is_cut_short)
+        return best
 
-    def _judge(self, campaign: Campaign, is_cut_short: bool) -> Aim:
-        rate = self._measure_rate(campaign)
-        is_reliable = round(rate * SAMPLE_SIZE) >= RELIABLE_COUNT
-        return Aim(campaign, rate, "" if is_reliable else self._explain(campaign), is_cut_short)
-
-    def _draw_sample(self) -> list[int]:
-        return list(itertools.islice(self._fresh_seeds, SAMPLE_SIZE))
-
-    def _measure_rate(self, campaign: Campaign) -> float:
-        """With fresh seeds, as many of a sample as the time allows."""
-        results = []
-        for seed in self._draw_sample():
+    def _try_fresh_seeds(self, campaign: Campaign) -> dict[int, bool]:
+        """Seed -> whether the campaign fails, for as much of a sample as the time allows."""
+        self._progress("how often it fails", campaign_size(campaign))
+        results = {}
+        for seed in itertools.islice(self._fresh_seeds, SAMPLE_SIZE):
             fails = self.oracle.run_seed(campaign, seed).fails
             if not self.oracle.is_out_of_time:
-                results.append(fails)
-        return sum(results) / max(1, len(results))
+                results[seed] = fails
+        return results
 
     # Saying why it cannot be done.
 
@@ -201,4 +212,4 @@ class _Aimer:
         if best_draft is None and not {"drop", "hold"} <= self._kinds:
             return "exact timing, or the faults drop and hold, which this rig lacks"
         drafts = itertools.chain([best_draft] if best_draft else [], self._iter_drafts())
-        return find_needed_speed(self.oracle, drafts) or EXACT_TIMING
+        return find_needed_speed(self.oracle, drafts)

@@ -12,7 +12,6 @@ from ...config.campaign.file import Campaign
 from .model_oracle import ModelOracle
 from .rig_model import RigModel
 
-EXACT_TIMING = "a coincidence of timers or messages for which no script was found"
 # What can be too slow -> the times of the model that make it up.
 PARTS = {
     "a start of the campaign": ("start_ms",),

@@ -10,7 +10,7 @@ from ...config.campaign.fit import TIME_KEYS
 from ...config.campaign.ineffective import list_unread_settings
 from ...config.campaign.workload import MAX_TIMEOUT_S, WorkloadPlan
 from ...protocols.registry import single_board_config
-from ..custom_protocols import option_ranges
+from ..custom_protocols import custom_protocol_names, list_time_options, option_ranges
 
 REPORTING_KEYS = ("digest_period_ms", "metrics_period_ms")  # these pace the reports to the host, and no protocol
 MAX_TICK_MS = 400  # a board describes its firmware over several ticks, and the run begins only after that
@@ -57,8 +57,9 @@ def slow_down_boards(campaign: Campaign, factor: float) -> Campaign:
 
 def _slow_down_options(campaign: Campaign, protocol: str, factor: float) -> dict[str, int]:
     values = dict(campaign.options.get(protocol, {}))
+    time_options = list_time_options(campaign, protocol) if protocol in custom_protocol_names(campaign) else []
     for option, default, _minimum, maximum in option_ranges(protocol):
-        if option.endswith("_ms"):
+        if option.endswith("_ms") or option in time_options:
             values[option] = min(maximum, round(values.get(option, default) * factor))
         if values.get(option) == default:
             del values[option]
