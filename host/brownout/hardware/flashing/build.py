@@ -32,7 +32,7 @@ from .ownership import append_hash_line
 from .short_names import shorten_names
 from .strip_schema import strip_schemas
 
-COMPILER_FLAGS = ("-O2",)  # drops asserts but keeps line numbers, which tracebacks from boards need
+COMPILER_FLAGS = ("-O0",)  # keeps the asserts of users' protocols, which the simulator runs too, and line numbers
 # A function with this comment above it is compiled to machine code, if the model names its chip's architecture.
 NATIVE_MARKER = re.compile(rb"^( *)# (native|viper)\n", re.MULTILINE)
 ENTRY_FILES = ("boot.py", "main.py")

@@ -241,6 +241,10 @@ def _collect_names(tree: ast.Module, path_parts: Collection[str]) -> ModuleNames
             module.fixed_names |= _unrenamable_names(node)
     module.fixed_names |= _names_in_strings(module.nodes)
     module.name_fragments |= set(dynamic_name_fragments(tree))
+    # A class whose base is an argument may share its objects with any module, so its fields need names of their own.
+    bases = [base for node in module.nodes if isinstance(node, ast.ClassDef) for base in node.bases]
+    if any(isinstance(base, ast.Name) and base.id in module.arguments for base in bases):
+        module.attributes |= module.private_members
     module.base_modules = _base_class_modules(module.nodes)
     return module
 

@@ -232,3 +232,21 @@ def test_unparsable_source_is_left_unchanged() -> None:
 
 def test_firmware_without_modules_has_nothing_to_shorten():
     assert shorten_names({}, [b"print(1)"]) == {}
+
+
+def test_class_with_any_base_shares_no_private_name():
+    """The hooks derive a class from the user's protocol, whose own private method they once replaced."""
+    wrapper = b"def wrap(base):\n class Wrapped(base):\n  def __init__(self):\n   self._extra = 0\n return Wrapped\n"
+    protocol = b"class Own:\n def _answer(self):\n  return 42\n def get(self):\n  return self._answer()\n"
+    entry = b"from brownout_node.a import wrap\nfrom brownout_node.b import Own\n"
+    namespace = {}
+    for text in shorten_names({"brownout_node/a.py": wrapper, "brownout_node/b.py": protocol}, [entry]).values():
+        exec(text, namespace)
+    assert namespace["wrap"](namespace["Own"])().get() == 42
+
+
+def test_compiled_module_keeps_its_asserts(tmp_path):
+    compiled = build._compile_source(Path("own.py"), b"assert 1 > 2, 'the log went back'", build.COMPILER_FLAGS)
+    (tmp_path / "own.mpy").write_bytes(compiled)
+    result = subprocess.run(["micropython", "-c", "import own"], cwd=tmp_path, capture_output=True, text=True)
+    assert "AssertionError: the log went back" in result.stdout + result.stderr
