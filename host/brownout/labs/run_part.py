@@ -8,7 +8,8 @@ from pathlib import Path
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan
 from ..config.rig.file import Rig
-from ..execution.base_session import BaseSession, SessionTestbed
+from ..contracts import Progress
+from ..execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ..execution.session import RunSession
 from ..subject_table import SubjectPart
 from .kinds import RunSetup, lab_kind_for
@@ -30,6 +31,10 @@ class RunPart(SubjectPart):
     def create_testbed(self, rig: Rig, setup: RunSetup) -> SessionTestbed:
         """Returns the boards for that session. They start when it enters the testbed."""
         return lab_kind_for(rig).create_testbed(setup)
+
+    def create_simulation(self, plan: Plan, rig: Rig, record: RunRecorder, progress: Progress) -> BaseSession | None:
+        """The session for a run without a folder, if the subject has a simulated testbed of its own."""
+        return None
 
     def finish_run(self, rig: Rig, setup: RunSetup) -> bool:
         """Adds to the folder of a finished run, before it is judged. Returns whether Ctrl-C has cut that short."""

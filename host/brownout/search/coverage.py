@@ -204,7 +204,7 @@ def _field_coverage_states(events_by_kind: EventsByKind) -> Iterator[CoverageSta
             continue
         event_fields = [event.fields for event in events]
         for name in event_fields[0]:
-            for value in {fields[name] for fields in event_fields}:
+            for value in {fields.get(name) for fields in event_fields}:
                 if value is None:
                     yield ("field", kind, name, None)
                 elif isinstance(value, int) and value < SMALL_NUMBER_LIMIT:

@@ -24,7 +24,7 @@ from ..config.campaign.file import Campaign
 from ..config.campaign.fit import slow_down_campaign, substitute_unsupported_faults
 from ..config.campaign.planner import Plan, load_code_of, plan, require_fault_support
 from ..config.faults.kinds import BYZANTINE_KINDS
-from ..config.rig.file import Rig
+from ..config.rig.file import Rig, choose_boards
 from ..errors import RigError, UsageError
 from ..history.finding_kinds import FindingKind, Remedy, Rule
 from ..history.gc_tuning import raise_gc_threshold
@@ -40,6 +40,7 @@ from .coverage import coverage_states
 from .custom_protocols import ProtocolOptions, custom_protocol_names, has_own_code, list_time_options
 from .limits import watch_limits
 from .novelty import CoverageGrowth
+from .outage_variations import draw_outage_campaign
 from .swarm import SwarmRun, draw_swarm_run
 from .themes import ADVERSARY_THEME, choose_theme
 from .workers import start_workers
@@ -138,6 +139,9 @@ def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
     """
     campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={})
     load_code_of(campaign)
+    if campaign.under_test is not None:
+        boards = [board.name for board in choose_boards(rig, campaign.name, campaign.voters, 0, 0)]
+        return SwarmRun(draw_outage_campaign(campaign, boards, seed), NetworkNoise())
     can_attack = rig.place.imports_firmware and campaign.boards > 1
     if can_attack and has_own_code(campaign):
         turn, remainder = divmod(seed, THEME_PERIOD)

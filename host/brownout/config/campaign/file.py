@@ -250,6 +250,10 @@ class CampaignPart(SubjectPart):
         """The user's files that the boards run, apart from those in `Campaign.sources`."""
         return []
 
+    def for_study(self, campaign: Campaign) -> Campaign:
+        """The campaign as a study runs it."""
+        return campaign
+
     def list_study_warnings(self) -> list[str]:
         """What the user should know before a study's first run."""
         return []

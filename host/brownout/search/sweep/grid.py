@@ -105,6 +105,7 @@ def plan_study(
     for values in product(*grid.values()):
         settings = dict(zip(grid, values, strict=True))
         campaign = apply_settings(document, settings)
+        campaign = CampaignPart.of(campaign.subject).for_study(campaign)
         for (rig_name, rig), firmware in product(rigs.items(), firmwares):
             fitted_campaign, notes = fit_campaign_to_rig(campaign, rig)
             if fitted_campaign.boards != campaign.boards and any(map(_sets_board_count, settings)):

@@ -202,10 +202,18 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
             return run.cell.fingerprint, RunRow(run.seed, FAILED, found=str(error))
         index = Run(history)  # checks and figures share its timelines
         checks, figures = checkers.run_checks(history, index), RunFigures(index)
-        metrics = summarise_run(figures, measure_costs(index, tally.received, tally.sent_by_kind))
+        is_counted = run.cell.campaign.subject.has_clients  # users' own firmware sends no messages of Brownout's
+        costs = measure_costs(index, tally.received, tally.sent_by_kind) if is_counted else None
+        metrics, distributions = (
+            (summarise_run(figures, costs), list_distributions(figures)) if _has_figures(run.cell) else ({}, {})
+        )
         verdict = str(checkers.overall_verdict(checks))
-        row = _make_row(run, verdict, list(map(vars, checks)), metrics, list_distributions(figures))
+        row = _make_row(run, verdict, list(map(vars, checks)), metrics, distributions)
     return run.cell.fingerprint, row if row.is_expected or folder is None else record_run(run, folder)
+
+
+def _has_figures(cell: Cell) -> bool:
+    return cell.campaign.subject.has_clients or StatePart.of(cell.campaign.subject).has_figures()
 
 
 def simulate_and_count(plan: Plan, rig: Rig) -> tuple[History, MessageTally]:
@@ -249,8 +257,7 @@ def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches
         cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
         force=force, trust_switches=trust_switches,
     )  # fmt: skip
-    has_figures = cell.campaign.subject.has_clients or StatePart.of(cell.campaign.subject).has_figures()
-    metrics, distributions = summarise_run_folder(result.folder) if has_figures else ({}, {})
+    metrics, distributions = summarise_run_folder(result.folder) if _has_figures(cell) else ({}, {})
     row = _make_row(
         run, result.verdict, result.document["checks"], metrics, distributions, f"{RUNS}/{result.folder.name}"
     )

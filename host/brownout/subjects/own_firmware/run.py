@@ -8,7 +8,8 @@ from functools import partial
 from ...config.campaign.file import Campaign
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
-from ...execution.base_session import BaseSession, SessionTestbed
+from ...contracts import Progress
+from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ...history.folder import MANIFEST, RunFolder, read_json_object
 from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart
@@ -30,6 +31,11 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
 
     def create_testbed(self, rig: Rig, setup: RunSetup) -> SessionTestbed:
         return create_testbed(setup.plan, rig, setup.directory, setup.progress)
+
+    def create_simulation(self, plan: Plan, rig: Rig, record: RunRecorder, progress: Progress) -> BaseSession:
+        """All outages come in one timeline, also with `by_kind`."""
+        require_rig_support(plan, rig, trust_switches=False)
+        return OutageSession(plan, rig, record, create_testbed(plan, rig, None, progress), progress)
 
     def finish_run(self, rig: Rig, setup: RunSetup) -> bool:
         """Makes the search of `search_s`, and adds its summary to the manifest."""

@@ -14,6 +14,7 @@ from ...config.campaign.file import Campaign, CampaignPart
 from ...config.campaign.plan_part import PlanPart
 from ...config.campaign.under_test import UNDER_TEST_KEYS, UnderTest
 from ...config.faults.kinds import WIRED_FAULTS
+from ...config.faults.outage_kinds import group_into_outages, name_outage
 from ...config.rig.file import Rig
 from ...config.rig.wired import PROMPT_KINDS
 from ...contracts import Support
@@ -44,6 +45,7 @@ def _explain_need_for_real_time(values: Mapping[str, Any]) -> str:
 
 class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
     keys = UNDER_TEST_KEYS
+    why_not_replayed = "your own firmware records nothing to replay; with --rig sim, the same seed gives the same run"
     has_device_proxy = True
     has_clients = False
     has_wall_clocks = True
@@ -81,6 +83,16 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
     def with_other_duration(self, campaign: Campaign) -> Campaign:
         """A duration is that of a single timeline, so there are no trials."""
         return replace(campaign, under_test=replace(self.under_test, by_kind=False))
+
+    def for_study(self, campaign: Campaign) -> Campaign:
+        """Figures are measured on a single timeline, so the outages come one after the other."""
+        if not self.under_test.by_kind:
+            return campaign
+        outages = [one for one in group_into_outages(campaign.faults) if self.under_test.only in ("", name_outage(one))]
+        if not outages:
+            raise UsageError(f"{campaign.source} has no outage {self.under_test.only!r}")
+        under_test = replace(self.under_test, by_kind=False, only="", labs=0)
+        return replace(campaign, under_test=under_test, faults=tuple(fault for outage in outages for fault in outage))
 
     def list_own_files(self) -> list[Path]:
         paths = map(Path, self.under_test.all_programs)

@@ -143,6 +143,8 @@ def _report_recovery_coverage(run: Run, recoveries: Sequence[OutageRecovery], fi
         "slowest_s": round(slowest_s, 3),
         "by_fault": _summarise_recoveries_by_fault(conclusive),
     }
+    if conclusive and not any(recovery.has_failed for recovery in conclusive):
+        findings.measure("longest_recovery_ms", round(1000 * slowest_s), "ms")
     reason = "the next fault or the end of the run came before the board had worked steadily, or run out of time"
     for cause in (POWER, NETWORK):
         findings.metrics[cause] = sum(recovery.cause == cause for recovery in conclusive)

@@ -93,8 +93,8 @@ def command_for_search(rig: Rig) -> BoardCommand:
     return command
 
 
-def create_testbed(plan: Plan, rig: Rig, directory: Path, progress: Progress) -> SessionTestbed:
-    """Returns the testbed for a plan with [under_test]. directory: the run's folder."""
+def create_testbed(plan: Plan, rig: Rig, directory: Path | None, progress: Progress) -> SessionTestbed:
+    """Returns the testbed for a plan with [under_test]. directory: the run's folder, or None in a search."""
     if isinstance(rig.place, ChipSpec):
         from .chips import BlackBoxChipTestbed
 
@@ -105,4 +105,5 @@ def create_testbed(plan: Plan, rig: Rig, directory: Path, progress: Progress) ->
         return SimulatedProjectTestbed(rig, plan, directory, progress)
     from .testbed import BlackBoxTestbed
 
+    assert directory is not None
     return BlackBoxTestbed(rig, plan, directory, progress)

@@ -1,0 +1,112 @@
+"""Draws the runs with which `explore` searches a user's own firmware.
+
+A run has a few of the campaign's own outages, so it asks for nothing that the firmware does not claim to survive. Their
+moments, lengths and boards vary, and so do the inputs. The seed also decides the order of boots and each latency.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from random import Random
+
+from ..config.campaign.file import Campaign, FaultSpec
+from ..config.campaign.shared_state import BoardInput
+from ..config.campaign.under_test import UnderTest
+from ..config.faults.kinds import KINDS
+from ..config.faults.outage_kinds import fault_end_s, group_into_outages, name_outage
+
+MAX_OUTAGES = 3
+LENGTH_FACTORS = (0.1, 0.3, 1.0, 1.0, 2.0)  # a short outage goes unnoticed, and a long one outlasts timeouts
+MIN_LENGTH_S, MAX_LENGTH_S = 0.2, 3600.0
+FIXED_LENGTH_KINDS = ("uptime", "retained_command", "broker_drop")  # they need their time to take effect
+MAX_PAUSE_S = 4.0
+OTHER_BOARDS_SHARE = 0.5  # of the outages
+BAD_LINK_SHARE = 0.25  # of the runs
+BAD_LINKS = (("loss", "percent", (10.0, 30.0)), ("delay", "ms", (20.0, 200.0)))
+MAX_EXTRA_INPUTS = 3  # of each of the campaign's inputs, around each outage
+INPUT_MARGIN_S = 1.0  # they may come this long before or after it
+NEMESIS_TURNS = 4  # of a campaign with random faults, which may be meant for a whole night
+
+
+def draw_outage_campaign(campaign: Campaign, boards: Sequence[str], seed: int) -> Campaign:
+    under_test, random = campaign.under_test, Random(f"outages:{seed}")
+    assert under_test is not None
+    outages = [
+        outage
+        for outage in group_into_outages(campaign.faults)
+        if not (under_test.by_kind and under_test.only) or name_outage(outage) == under_test.only
+    ]
+    # The time before the first fault stays, since the checks learn in it what the boards usually do.
+    at_s = min((fault.at_s for fault in campaign.faults), default=0.0)
+    faults: list[FaultSpec] = []
+    spans_s = []
+    for outage in _choose_outages(outages, seed, random):
+        start_s = at_s + random.uniform(0, max(MAX_PAUSE_S, under_test.every_s))
+        faults += _vary_outage(outage, start_s, boards, random)
+        spans_s.append((start_s, max(map(fault_end_s, faults))))
+        at_s = spans_s[-1][1] + INPUT_MARGIN_S
+
+    # Packets are lost or late only for firmware that the campaign already troubles with its network.
+    if any(KINDS[kind].group == "link" for kind in campaign.kinds) and random.random() < BAD_LINK_SHARE:
+        kind, parameter, amounts = random.choice(BAD_LINKS)
+        for_s = round(MAX_PAUSE_S + 2 * under_test.every_s, 3)
+        parameters = {parameter: random.choice(amounts)}
+        faults.append(FaultSpec("fault", kind, round(at_s, 3), for_s, select="all", parameters=parameters))
+        spans_s.append((at_s, at_s + for_s))
+        at_s += for_s + INPUT_MARGIN_S
+
+    if campaign.nemesis is not None or not outages:
+        wanted_s = NEMESIS_TURNS * campaign.nemesis.every_s[1] if campaign.nemesis else campaign.duration_s
+        at_s = max(at_s, min(campaign.duration_s, wanted_s))
+        spans_s.append((0.0, max(0.0, at_s - INPUT_MARGIN_S)))
+    inputs = [one for entry in under_test.inputs for one in _vary_input(entry, under_test, spans_s, boards, random)]
+    inputs.sort(key=lambda entry: entry.at_s or 0.0)
+    duration_s = round(max([at_s, *(entry.at_s or 0.0 for entry in inputs)]) + INPUT_MARGIN_S, 3)
+    under_test = replace(under_test, inputs=tuple(inputs), by_kind=False, only="", labs=0, search_s=0.0)
+    return replace(campaign, faults=tuple(faults), duration_s=duration_s, under_test=under_test, as_written=None)
+
+
+def _choose_outages(outages: Sequence[list[FaultSpec]], seed: int, random: Random) -> list[list[FaultSpec]]:
+    """The first seeds try each kind alone. Later ones go on taking turns, and add others."""
+    outages_by_kind: dict[str, list[list[FaultSpec]]] = {}
+    for outage in outages:
+        outages_by_kind.setdefault(name_outage(outage), []).append(outage)
+    if not (kinds := list(outages_by_kind.values())):
+        return []
+    other_count = 0 if seed <= len(kinds) else random.randrange(MAX_OUTAGES)
+    return [random.choice(kind) for kind in (*random.choices(kinds, k=other_count), kinds[(seed - 1) % len(kinds)])]
+
+
+def _vary_outage(faults: list[FaultSpec], start_s: float, boards: Sequence[str], random: Random) -> Iterator[FaultSpec]:
+    """All its faults are stretched and moved to other boards alike, so that it stays the same kind of outage."""
+    factor = 1.0 if any(fault.kind in FIXED_LENGTH_KINDS for fault in faults) else random.choice(LENGTH_FACTORS)
+    has_other_boards = random.random() < OTHER_BOARDS_SHARE
+    new_names = dict(zip(boards, random.sample(boards, len(boards)), strict=True)) if has_other_boards else {}
+    for fault in faults:
+        moved = fault.restrict_to_boards(lambda names: tuple(new_names.get(name, name) for name in names)) or fault
+        if has_other_boards and len(faults) == 1 and moved.select == "all" and moved.kind != "blackout":
+            moved = replace(moved, select=tuple(sorted(random.sample(boards, random.randint(1, len(boards))))))
+        for_s = fault.for_s and min(max(MIN_LENGTH_S, factor * fault.for_s), max(MAX_LENGTH_S, fault.for_s))
+        at_s = start_s + factor * (fault.at_s - faults[0].at_s)
+        yield replace(moved, at_s=round(at_s, 3), for_s=round(for_s, 3), jitter_s=0.0)
+
+
+def _vary_input(
+    entry: BoardInput,
+    under_test: UnderTest,
+    spans_s: Sequence[tuple[float, float]],
+    boards: Sequence[str],
+    random: Random,
+) -> Iterator[BoardInput]:
+    """Gives it once inside each outage, and some more times around it."""
+    if entry.every_s or (entry.pin is not None and not entry.for_s and not entry.each_fault):
+        yield entry  # a rhythm, or a level that stays, belongs to the boards' surroundings
+        return
+    has_roles = under_test.programs or under_test.board_files or under_test.needs
+    targets = entry.boards or (boards[:1] if has_roles else boards)
+    for start_s, end_s in spans_s:
+        for margin_s in (0.0, *[INPUT_MARGIN_S] * random.randint(0, MAX_EXTRA_INPUTS)):
+            at_s = round(random.uniform(max(0.0, start_s - margin_s), end_s + margin_s), 3)
+            text = (random.choice(entry.text),) if entry.text else ()
+            yield replace(entry, each_fault=False, at_s=at_s, boards=(random.choice(targets),), text=text)
