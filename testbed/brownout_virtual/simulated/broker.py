@@ -42,6 +42,11 @@ def matches(topic_filter: bytes, topic: bytes) -> bool:
     return len(wanted) == len(levels) and all(one in (b"+", level) for one, level in zip(wanted, levels, strict=True))
 
 
+def _rank_filter(topic_filter: bytes) -> list[int]:
+    """Of a client's overlapping filters, mosquitto goes by the one with a name before a +, and a + before a #."""
+    return [{b"+": 1, b"#": 2}.get(level, 0) for level in topic_filter.split(b"/")]
+
+
 def _is_valid_filter(topic_filter: bytes) -> bool:
     *levels, last = topic_filter.split(b"/")
     names = b"".join(level for level in (*levels, b"" if last == b"#" else last) if level != b"+")
@@ -140,7 +145,10 @@ class Client(asyncio.Protocol):
             return
         self._login, self._session_key = login, login.client_id or self
         if (earlier := sessions.get(self._session_key)) is not None and earlier.client is not None:
-            earlier.client.disconnect(sends_will=is_clean or earlier.is_clean)
+            # The connection that is taken over sends its will, unless its session goes on, and may still get it.
+            if earlier.client._will is not None and (is_clean or earlier.is_clean):
+                self._broker.publish(earlier.client._will)
+            earlier.client.disconnect(sends_will=False)
         is_resumed = not is_clean and self._session_key in sessions
         if not is_resumed:
             sessions[self._session_key] = Session(is_clean)
@@ -243,11 +251,9 @@ class BrokerModel:
         elif message.retain:
             self.retained.pop(message.topic, None)
         for session in self.sessions.values():
-            granted = [
-                qos for topic_filter, qos in session.subscriptions.items() if matches(topic_filter, message.topic)
-            ]
-            if granted:
-                session.deliver(Message(message.topic, message.payload, min(message.qos, max(granted))))
+            if filters := [one for one in session.subscriptions if matches(one, message.topic)]:
+                qos = session.subscriptions[min(filters, key=_rank_filter)]
+                session.deliver(Message(message.topic, message.payload, min(message.qos, qos)))
         if matches(b"#", message.topic):
             self._on_message(message.topic.decode(errors="replace"), message.payload)
 

@@ -6,6 +6,7 @@ its manifest lists the trials. Must not judge: subjects/own_firmware/checks/tria
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from collections.abc import Callable
@@ -105,6 +106,8 @@ class TrialsSession(OutageSession):
     def _count_labs(self) -> int:
         under_test = self.plan.under_test
         assert under_test is not None
+        if self.rig.place.imports_firmware:  # simulated boards share nothing but the processors
+            return min(len(os.sched_getaffinity(0)), len(self._trials))
         signs = [sign for board in self.plan.boards for sign in under_test.health_checks(board.name).values()]
         has_fixed_port = any(kind in (PORT, HTTP) and "{free}" not in text for kind, text in signs)
         if has_fixed_port or not isinstance(self.rig.place, VirtualSpec):

@@ -1,0 +1,202 @@
+"""Unchanged MicroPython programs in the simulator: what they can use, what is refused, and searching them."""
+
+from __future__ import annotations
+
+import csv
+from pathlib import Path
+
+import pytest
+from brownout import load_campaign, load_rig, plan, read_campaign, simulate
+from brownout.config.faults.outage_kinds import group_into_outages, name_outage
+from brownout.history.folder import load_history
+from brownout.search.outage_variations import draw_outage_campaign
+from cli_runner import run_brownout, run_brownout_json
+
+pytestmark = pytest.mark.system
+CAMPAIGN = """
+fault = [{faults}]
+[campaign]
+name = "small"
+duration_s = {duration_s}
+boards = {boards}
+[checks]
+converge_within_s = 2
+[under_test]
+program = "app"
+works = {{ line = "^alive" }}
+every_s = 2
+back_within_s = 10
+{keys}
+"""
+ORDINARY_LINES = [
+    "saw after deep sleep: b'kept'",
+    "saw the watchdog: True",
+    "saw loops end",
+    "saw results: [1, ZeroDivisionError('divide by zero',)]",
+    "saw a cancellation: 2",
+    "saw a timeout: True",
+    "saw an echo: b'HELLO\\n' 6000",
+    "saw an error: ECONNRESET",
+    "saw an error: ETIMEDOUT",
+]
+
+
+def write_campaign(folder, source, faults="", keys="", boards=2, duration_s=6):
+    (folder / "app").mkdir(exist_ok=True)
+    (folder / "app" / "main.py").write_text(source)
+    (folder / "small.toml").write_text(CAMPAIGN.format(faults=faults, keys=keys, boards=boards, duration_s=duration_s))
+    return read_campaign(folder / "small.toml")
+
+
+def simulate_campaign(campaign, seed=1):
+    return simulate(plan(campaign, load_rig("sim"), seed), load_rig("sim"))
+
+
+def list_lines(history, start):
+    texts = (event.fields["text"] for event in history.events if (event.kind, event.board) == ("line", "b1"))
+    return [text for text in texts if text.startswith(start)]
+
+
+@pytest.fixture
+def ordinary(tmp_path):
+    source = (Path(__file__).parent / "devices" / "ordinary" / "main.py").read_text()
+    return simulate_campaign(write_campaign(tmp_path, source, duration_s=12)).history
+
+
+def test_what_ordinary_programs_use_works(ordinary):
+    assert list_lines(ordinary, "saw") == ORDINARY_LINES
+
+
+@pytest.mark.rest
+def test_virtual_board_sees_the_same_and_has_as_much_memory(tmp_path, ordinary):
+    run_brownout("run", "small.toml", "--rig", "virtual", folder=tmp_path)
+    history = load_history(max((tmp_path / "runs").iterdir()))
+    assert list_lines(history, "saw") == ORDINARY_LINES
+    free_bytes, simulated_bytes = (int(list_lines(one, "free")[0].split()[1]) for one in (history, ordinary))
+    assert simulated_bytes == pytest.approx(free_bytes, abs=4096)
+
+
+CHANCE = """
+import os, random, time, machine
+random.seed()
+machine.Timer(0, period=500, callback=lambda _: print("alive", rounds, random.random(), os.urandom(4), time.time_ns()))
+rounds = 0
+while True:
+    rounds += 1
+    if rounds % 9000 == 0:
+        with open("rounds", "w") as file:
+            file.write(str(rounds))
+"""
+
+
+def test_seed_decides_everything_with_or_without_a_folder(tmp_path):
+    campaign = write_campaign(
+        tmp_path, CHANCE, '{ kind = "cut_mid_write", at_s = 1, for_s = 1 }', boards=1, duration_s=2
+    )
+    first, other = simulate_campaign(campaign), simulate_campaign(campaign, seed=2)
+    document = run_brownout_json(tmp_path, "run", "small.toml", "--rig", "sim", "--seed", "1", allowed_codes=(0,))
+    assert document["trace_hash"] == first.trace_hash != other.trace_hash
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        '"pause", for_s = 1', '"unplug", for_s = 1', '"sag", for_s = 1, to_v = 2.2', '"reset"', '"uptime", for_s = 5',
+        '"broker_stall", for_s = 2', '"broker_off", for_s = 2', '"broker_refuse", for_s = 1', '"roaming", for_s = 2',
+        '"broker_drop", for_s = 2, times = 2', '"delay", for_s = 2, ms = 50', '"link_flap", times = 2, for_s = 2',
+        '"retained_command", for_s = 1, topic = "set", text = "1"', '"bandwidth", for_s = 2, bytes_per_s = 4000',
+    ],
+)  # fmt: skip
+@pytest.mark.rest
+def test_each_fault_is_proven_and_survived(tmp_path, fault):
+    text = Path(load_campaign("outage").source).read_text().partition("[[fault]]")[0]
+    text = text.replace('"thermometer"', f"'{load_campaign('outage').under_test.program}'")
+    text = text.replace("boards = 3", "boards = 2").replace("44.0", "8")
+    (tmp_path / "one.toml").write_text(f"fault = [{{ at_s = 1, kind = {fault} }}]\n{text}")
+    checks = simulate_campaign(read_campaign(tmp_path / "one.toml")).found
+    assert next(check for check in checks if check.name == "faults").verdict == "valid", checks
+    assert not [check for check in checks if check.verdict == "invalid"]
+
+
+MQTT_5_LOGIN = r"""import socket
+link = socket.socket()
+link.connect(("broker.example", 1883))
+link.write(b"\x10\x0e\0\4MQTT\5\2\0\0\0\0\1a")
+"""
+STUCK_CALLBACK = """import machine
+def spin(_timer):
+    while True: pass
+machine.Timer(0, period=50, callback=spin)
+spin(None)
+"""
+
+
+@pytest.mark.parametrize(
+    ("source", "reason"),
+    [
+        ("import _thread\ntry: _thread.start_new_thread(print, ())\nexcept: pass", "starts a thread"),
+        (MQTT_5_LOGIN, "speaks MQTT 5"),
+        pytest.param(
+            "import _thread\nl = _thread.allocate_lock()\nl.acquire()\nl.acquire()", "lock", marks=pytest.mark.rest
+        ),
+        pytest.param(STUCK_CALLBACK, "loops without a pause", marks=pytest.mark.long),
+    ],
+    ids=["thread", "mqtt5", "lock", "callback"],
+)
+def test_what_cannot_be_simulated_is_refused(tmp_path, source, reason):
+    write_campaign(tmp_path, f"print('alive')\n{source}")
+    error = run_brownout("run", "small.toml", "--rig", "sim", folder=tmp_path, code=2).stderr.splitlines()[-1]
+    assert reason in error
+    assert "--rig virtual" in error
+
+
+# Of two changes with the same number, each lamp keeps its own, unless it compares the owners too.
+TIE = """
+import espnow, machine, network
+network.WLAN(0).active(True)
+radio, state = espnow.ESPNow(), bytes(2)
+radio.active(True)
+radio.add_peer(b"\\xff" * 6)
+def press(_pin):
+    global state
+    state = bytes([state[0] + 1, machine.unique_id()[-1]])
+machine.Pin(0).irq(press, machine.Pin.IRQ_FALLING)
+machine.Timer(0, period=300, callback=lambda _: (print("alive", state.hex()), radio.send(b"\\xff" * 6, state)))
+for _sender, message in radio:
+    if bytes(message[:COMPARED]) > state[:COMPARED]:
+        state = bytes(message)
+"""
+TIE_KEYS = 'by_kind = true\nstate = { line = "^alive (?P<value>.+)" }\ninputs = [{ each_fault = true, pin = 0 }]'
+SPLIT = '{ kind = "split", groups = [["b1"], ["b2"]], at_s = 1, for_s = 4 }'
+
+
+@pytest.mark.rest
+def test_explore_finds_a_tie_that_its_twin_settles(tmp_path):
+    write_campaign(tmp_path, f"COMPARED = 1{TIE}", SPLIT, TIE_KEYS)
+    result = run_brownout_json(tmp_path, "explore", "small.toml", "--jobs", "1", "--seeds", "1-30", allowed_codes=(1,))
+    assert result["unrepeatable"] is None
+    seed = str(result["violations"][0]["seed"])
+    assert "still shows" in run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=1).stdout
+    write_campaign(tmp_path, f"COMPARED = 2{TIE}", SPLIT, TIE_KEYS)
+    run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=0)
+
+
+def test_variations_keep_the_kinds_of_outage_and_can_be_planned():
+    campaign = load_campaign("outage")
+    kinds, drawn_kinds = {*map(name_outage, group_into_outages(campaign.faults))}, set()
+    for seed in range(100):
+        faults = plan(draw_outage_campaign(campaign, ["b1", "b2", "b3"], seed), load_rig("sim"), seed).faults
+        drawn_kinds.update(map(name_outage, group_into_outages(faults)))
+    assert drawn_kinds == kinds | {"loss", "delay"}
+
+
+@pytest.mark.rest
+def test_study_has_figures_although_kinds_are_tried_apart(tmp_path):
+    write_campaign(
+        tmp_path, f"COMPARED = 2{TIE}", SPLIT + ', { kind = "cycle", select = ["b2"], at_s = 5.5 }', TIE_KEYS
+    )
+    run_brownout("sweep", "small.toml", "--seeds", "1-1", "--jobs", "1", code=0, folder=tmp_path)
+    (row,) = csv.DictReader((tmp_path / "studies" / "small" / "runs.csv").read_text().splitlines())
+    assert 2000 < float(row["longest_spread_ms"]) < 2700  # from the middle of the partition until just after it
+    assert 450 <= float(row["longest_recovery_ms"]) < 650  # a boot, and one period of the timer
+    assert not row.get("messages_sent")
