@@ -12,7 +12,7 @@ from random import Random
 import pytest
 from brownout.labs.lab import wait_until
 from brownout.labs.simulated.engine import SimEngine
-from brownout.on_gateway import mqtt_packets as mqtt
+from brownout.on_gateway import mqtt_packets
 from brownout.util.mosquitto import find_mosquitto, lab_config_lines
 from brownout_virtual.broker import free_port
 from brownout_virtual.simulated.broker import PINGRESP, PUBCOMP, PUBREL, BrokerModel
@@ -88,25 +88,27 @@ def model():
 def build_login(client_id, is_clean, will_flags=0, will_topic=b"", keep_alive_s=0):
     fields = [client_id, *([will_topic, b"will of " + client_id] if will_flags else [])]
     header = b"\0\4MQTT\4" + bytes([2 * is_clean | will_flags, 0, keep_alive_s])
-    return mqtt.build_packet(0x10, header + b"".join(map(mqtt.length_prefixed, fields)))
+    return mqtt_packets.build_packet(0x10, header + b"".join(map(mqtt_packets.length_prefixed, fields)))
 
 
 def collect(connection, should_acknowledge):
     """What arrives before the answer to a ping. Packet ids of the broker's choosing are left out."""
-    connection.send(mqtt.PING_PACKET)
-    stream, seen, has_answer = mqtt.PacketStream(), [], False
+    connection.send(mqtt_packets.PING_PACKET)
+    stream, seen, has_answer = mqtt_packets.PacketStream(), [], False
     while not has_answer:
         if not (data := connection.receive()):
             return [*seen, "closed"]
         for packet, offset in stream.feed(data):
             kind = packet[0] >> 4
-            if kind == mqtt.PUBLISH:
-                header = mqtt.parse_publish(packet, offset)
+            if kind == mqtt_packets.PUBLISH:
+                header = mqtt_packets.parse_publish(packet, offset)
                 seen.append(f"{packet[0]:x} {header.topic} {packet[header.payload_offset :]}")
                 if header.qos == 2 or (header.qos and should_acknowledge):
-                    connection.send(mqtt.build_acknowledgement(mqtt.PUBACK + header.qos - 1, header.packet_id))
-            elif kind in (mqtt.PUBREC, PUBREL):
-                connection.send(bytes([0x62 if kind == mqtt.PUBREC else PUBCOMP << 4]) + packet[1:])
+                    connection.send(
+                        mqtt_packets.build_acknowledgement(mqtt_packets.PUBACK + header.qos - 1, header.packet_id)
+                    )
+            elif kind in (mqtt_packets.PUBREC, PUBREL):
+                connection.send(bytes([0x62 if kind == mqtt_packets.PUBREC else PUBCOMP << 4]) + packet[1:])
                 seen.append(f"{packet[0]:x}")
             elif kind == PINGRESP:
                 has_answer = True
@@ -116,15 +118,15 @@ def collect(connection, should_acknowledge):
 
 
 def draw_request(random, prefix, step):
-    topic_filter = mqtt.length_prefixed(prefix + random.choice(FILTERS))
+    topic_filter = mqtt_packets.length_prefixed(prefix + random.choice(FILTERS))
     topic, payload = prefix + random.choice(TOPICS), random.choice([b"", *[b"%d" % step] * 4])
     qos = random.choice((0, 1, 1, 2))
     weights = {
-        mqtt.build_publish(topic, payload, qos=qos, packet_id=step, retain=random.random() < 0.4): 10,
-        mqtt.build_packet(0x82, bytes([0, step]) + topic_filter + bytes([qos])): 6,
-        mqtt.build_packet(0xA2, bytes([0, step]) + topic_filter): 2,
-        mqtt.DISCONNECT_PACKET: 1,
-        mqtt.build_publish(prefix + b"+", b"no topic"): 0.3,
+        mqtt_packets.build_publish(topic, payload, qos=qos, packet_id=step, retain=random.random() < 0.4): 10,
+        mqtt_packets.build_packet(0x82, bytes([0, step]) + topic_filter + bytes([qos])): 6,
+        mqtt_packets.build_packet(0xA2, bytes([0, step]) + topic_filter): 2,
+        mqtt_packets.DISCONNECT_PACKET: 1,
+        mqtt_packets.build_publish(prefix + b"+", b"no topic"): 0.3,
         b"": 2,  # it hangs up
     }
     return random.choices(list(weights), list(weights.values()))[0]
@@ -175,7 +177,7 @@ def test_silent_client_is_dropped_after_one_and_a_half_keep_alives(port, model):
         (lambda: ModelConnection(model), asyncio.get_running_loop().time),
     ):
         listener, silent = connect(), connect()
-        listener.send(build_login(b"listener", True) + mqtt.build_subscribe(1, [("gone", 0)]))
+        listener.send(build_login(b"listener", True) + mqtt_packets.build_subscribe(1, [("gone", 0)]))
         collect(listener, True)
         started_s = read_clock_s()
         silent.send(build_login(b"silent", True, 0x04, b"gone", keep_alive_s=2))

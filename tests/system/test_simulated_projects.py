@@ -171,13 +171,17 @@ SPLIT = '{ kind = "split", groups = [["b1"], ["b2"]], at_s = 1, for_s = 4 }'
 
 
 @pytest.mark.rest
-def test_explore_finds_a_tie_that_its_twin_settles(tmp_path):
+def test_explore_finds_a_tie_that_shrinks_and_that_its_twin_settles(tmp_path):
     write_campaign(tmp_path, f"COMPARED = 1{TIE}", SPLIT, TIE_KEYS)
     result = run_brownout_json(tmp_path, "explore", "small.toml", "--jobs", "1", "--seeds", "1-30", allowed_codes=(1,))
     assert result["unrepeatable"] is None
     seed = str(result["violations"][0]["seed"])
     assert "still shows" in run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=1).stdout
+    shrunk = run_brownout_json(tmp_path, "shrink", allowed_codes=(1,))
+    assert (shrunk["after"]["faults"], shrunk["after"]["inputs"]) == (1, 2)
+    run_brownout("run", "minimal.toml", "--rig", "sim", folder=tmp_path, code=1)
     write_campaign(tmp_path, f"COMPARED = 2{TIE}", SPLIT, TIE_KEYS)
+    run_brownout("run", "minimal.toml", "--rig", "sim", folder=tmp_path, code=0)
     run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=0)
 
 

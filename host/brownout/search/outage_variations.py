@@ -15,6 +15,7 @@ from ..config.campaign.shared_state import BoardInput
 from ..config.campaign.under_test import UnderTest
 from ..config.faults.kinds import KINDS
 from ..config.faults.outage_kinds import fault_end_s, group_into_outages, name_outage
+from .assumptions import list_excluded_kinds
 
 MAX_OUTAGES = 3
 LENGTH_FACTORS = (0.1, 0.3, 1.0, 1.0, 2.0)  # a short outage goes unnoticed, and a long one outlasts timeouts
@@ -32,10 +33,12 @@ NEMESIS_TURNS = 4  # of a campaign with random faults, which may be meant for a 
 def draw_outage_campaign(campaign: Campaign, boards: Sequence[str], seed: int) -> Campaign:
     under_test, random = campaign.under_test, Random(f"outages:{seed}")
     assert under_test is not None
+    excluded = list_excluded_kinds(campaign)
     outages = [
         outage
         for outage in group_into_outages(campaign.faults)
         if not (under_test.by_kind and under_test.only) or name_outage(outage) == under_test.only
+        if excluded.isdisjoint(fault.kind for fault in outage)
     ]
     # The time before the first fault stays, since the checks learn in it what the boards usually do.
     at_s = min((fault.at_s for fault in campaign.faults), default=0.0)
@@ -48,8 +51,9 @@ def draw_outage_campaign(campaign: Campaign, boards: Sequence[str], seed: int) -
         at_s = spans_s[-1][1] + INPUT_MARGIN_S
 
     # Packets are lost or late only for firmware that the campaign already troubles with its network.
-    if any(KINDS[kind].group == "link" for kind in campaign.kinds) and random.random() < BAD_LINK_SHARE:
-        kind, parameter, amounts = random.choice(BAD_LINKS)
+    bad_links = [link for link in BAD_LINKS if link[0] not in excluded]
+    if bad_links and any(KINDS[kind].group == "link" for kind in campaign.kinds) and random.random() < BAD_LINK_SHARE:
+        kind, parameter, amounts = random.choice(bad_links)
         for_s = round(MAX_PAUSE_S + 2 * under_test.every_s, 3)
         parameters = {parameter: random.choice(amounts)}
         faults.append(FaultSpec("fault", kind, round(at_s, 3), for_s, select="all", parameters=parameters))

@@ -35,6 +35,7 @@ from .explicit import (
     noise_to_faults,
 )
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
+from .outage_shrinker import OutageShrinker
 from .record_shrinker import RecordShrinker
 from .reproduce.aim import aim_at_rig
 from .reproduce.on_rig import RigOracle, RigShrinker
@@ -44,6 +45,7 @@ from .windows import Window, cut_window, iter_windows
 
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
 FIXED_SEED_COUNT = 10  # how many seeds are tried for [chance]
+OUTAGE_SEED_COUNT = 2
 TIME_SHARE_BEFORE_AIMING = 0.3  # of the time limit, if the result is then restated for a rig
 ON_RIG_ADVICE = "--rig RIG shrinks it on the rig itself"
 ROOT_CAUSE_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
@@ -104,18 +106,22 @@ def shrink_run(
         on_smallest=lambda campaign: on_smallest(oracle.pin_failing_try(campaign), check_name),
         on_simulation=on_simulation,
     )
-    time_share = 1.0 if target is None else TIME_SHARE_BEFORE_AIMING
+    # Users' own firmware has no messages by which a result could be aimed at a rig.
+    is_aimed = target is not None and run_plan.under_test is None
+    time_share = TIME_SHARE_BEFORE_AIMING if is_aimed else 1.0
     oracle.deadline_s = None if time_limit_s is None else started_s + time_share * time_limit_s
     # With switches that take no time, faults fall between the messages of one exchange, and need their exact timing.
     # Other runs often fail with any, which is worth more.
     is_record = run_plan.rung == "sim" and run_plan.sim.get("switch_ms") == 0
     campaign, window = None, None
-    if not is_record:
+    if not is_record and run_plan.under_test is None:
         campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
             _first_failing_campaign(run, run_plan, rig, oracle, progress),
             None,
         )
-    if campaign is None:
+    if run_plan.under_test is not None:
+        campaign = _shrink_outages(run, run_plan, oracle, progress)
+    elif campaign is None:
         campaign = _shrink_exact_record(run, run_plan, oracle, progress)
     else:
         oracle.record_smallest(campaign)
@@ -126,7 +132,7 @@ def shrink_run(
     on_smallest(smallest, check_name)
     before = _measure_size(oracle, campaign, run_plan.seed)
     result = ShrinkResult(smallest, check_name, 1.0, 0, 0.0, before, {}, end_reason, window)
-    if target is not None:
+    if target is not None and is_aimed:
         oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
         result = _aim_result(result, oracle, target, progress)
         result = replace(result, campaign=name_boards_for_rig(result.campaign, target))
@@ -259,6 +265,22 @@ def _first_failing_campaign(
     return failing_campaign
 
 
+def _shrink_outages(
+    run: FailedRun, run_plan: Plan, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
+) -> Campaign:
+    """Shrinks a run of a user's own firmware, whose tries are dear. Returns the campaign with which that began."""
+    campaign = make_planned_campaign(run, run_plan)
+    progress("reproducing the violation", campaign_size(campaign))
+    all_seeds, oracle.seeds = oracle.seeds, oracle.seeds[:OUTAGE_SEED_COUNT]
+    if not oracle.fails_at_all(campaign, OUTAGE_SEED_COUNT):
+        raise (_time_limit_error if oracle.is_out_of_time else _not_reproduced_error)(oracle, run_plan)
+    oracle.record_smallest(campaign)
+    oracle.increase_required_failures(campaign)
+    OutageShrinker(oracle, campaign, progress).run()
+    oracle.seeds = all_seeds
+    return campaign
+
+
 def _shrink_exact_record(
     run: FailedRun, run_plan: Plan, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
 ) -> Campaign:
@@ -303,7 +325,7 @@ def _list_operations(run: FailedRun, oracle: FailureOracle, campaign: Campaign) 
 def _settle_chance(oracle: FailureOracle, campaign: Campaign) -> Campaign:
     """Returns a campaign that always fails in the simulator. It has [chance] unless it was seen to do without."""
     free = replace(campaign, chance={}, sim={})
-    if free == campaign and oracle.count_tries(campaign) == SEED_COUNT:
+    if free == campaign and campaign.under_test is None and oracle.count_tries(campaign) == SEED_COUNT:
         failure_count = oracle.count_failures(campaign)  # most of these tries have been made already
     else:
         failure_count = sum(takewhile(bool, oracle.simulate_each_seed(free, SEED_COUNT)))

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, cast
 
-from brownout.on_gateway import mqtt_packets as mqtt
+from brownout.on_gateway import mqtt_packets
 from brownout.on_gateway.devices.packets import MQTT_5, WILL_FLAG, FieldReader, Login, parse_login, parse_subscribe
 from brownout.on_gateway.devices.port import ACCEPTS, REFUSES
 from brownout.on_gateway.mqtt_packets import PacketError, build_packet
@@ -43,8 +43,8 @@ def matches(topic_filter: bytes, topic: bytes) -> bool:
 
 
 def _rank_filter(topic_filter: bytes) -> list[int]:
-    """Of a client's overlapping filters, mosquitto goes by the one with a name before a +, and a + before a #."""
-    return [{b"+": 1, b"#": 2}.get(level, 0) for level in topic_filter.split(b"/")]
+    """Of a client's overlapping filters, mosquitto goes by the first: a name, then +, then #, then no more levels."""
+    return [*({b"+": 1, b"#": 2}.get(level, 0) for level in topic_filter.split(b"/")), 3]
 
 
 def _is_valid_filter(topic_filter: bytes) -> bool:
@@ -74,13 +74,15 @@ class Session:
             self.queued.append(message)
             self.send_queued()
         elif self.client is not None and not message.qos:
-            self.client.transport.write(mqtt.build_publish(message.topic, message.payload, retain=message.retain))
+            self.client.transport.write(
+                mqtt_packets.build_publish(message.topic, message.payload, retain=message.retain)
+            )
 
     def send_queued(self) -> None:
         while self.client is not None and self.queued and len(self.in_flight) < MAX_IN_FLIGHT:
             topic, payload, qos, retain = self.queued.popleft()
             self.last_packet_id = self.last_packet_id % 0xFFFF + 1
-            packet = mqtt.build_publish(topic, payload, qos=qos, packet_id=self.last_packet_id, retain=retain)
+            packet = mqtt_packets.build_publish(topic, payload, qos=qos, packet_id=self.last_packet_id, retain=retain)
             self.in_flight[self.last_packet_id] = bytes([packet[0] | DUPLICATE_FLAG]) + packet[1:]
             self.client.transport.write(packet)
 
@@ -93,7 +95,7 @@ class Client(asyncio.Protocol):
 
     def __init__(self, broker: BrokerModel) -> None:
         self._broker, self._loop = broker, asyncio.get_running_loop()
-        self._packets = mqtt.PacketStream()
+        self._packets = mqtt_packets.PacketStream()
         self._session: Session | None = None
         self._session_key: object = self
         self._will: Message | None = None
@@ -128,7 +130,7 @@ class Client(asyncio.Protocol):
                     return
                 if self._session is not None:
                     self._handle_packet(self._session, packet, body_offset)
-                elif packet[0] >> 4 == mqtt.CONNECT:
+                elif packet[0] >> 4 == mqtt_packets.CONNECT:
                     self._log_in(parse_login(packet[body_offset:]))
                 else:
                     self.disconnect()
@@ -140,11 +142,13 @@ class Client(asyncio.Protocol):
         if login.level == MQTT_5:
             self._broker.refuse_run("a board speaks MQTT 5")
         if not (login.client_id or is_clean):
-            self.transport.write(build_packet(mqtt.CONNACK << 4, bytes([0, IDENTIFIER_REJECTED])))
+            self.transport.write(build_packet(mqtt_packets.CONNACK << 4, bytes([0, IDENTIFIER_REJECTED])))
             self.disconnect()
             return
         self._login, self._session_key = login, login.client_id or self
         if (earlier := sessions.get(self._session_key)) is not None and earlier.client is not None:
+            if is_clean:
+                earlier.subscriptions.clear()
             # The connection that is taken over sends its will, unless its session goes on, and may still get it.
             if earlier.client._will is not None and (is_clean or earlier.is_clean):
                 self._broker.publish(earlier.client._will)
@@ -157,7 +161,7 @@ class Client(asyncio.Protocol):
         if login.flags & WILL_FLAG:
             is_retained = bool(login.flags & WILL_RETAIN_FLAG)
             self._will = Message(login.will_topic, login.will_payload, login.flags >> 3 & 3, is_retained)
-        self.transport.write(build_packet(mqtt.CONNACK << 4, bytes([is_resumed, 0])))
+        self.transport.write(build_packet(mqtt_packets.CONNACK << 4, bytes([is_resumed, 0])))
         self.transport.write(b"".join(session.in_flight.values()))
         session.send_queued()
         if login.keep_alive_s:
@@ -176,31 +180,31 @@ class Client(asyncio.Protocol):
     def _handle_packet(self, session: Session, packet: bytes, body_offset: int) -> None:
         kind, body = packet[0] >> 4, packet[body_offset:]
         packet_id = int.from_bytes(body[:2], "big")
-        if kind == mqtt.PUBLISH:
-            self._take_message(session, packet, mqtt.parse_publish(packet, body_offset))
-        elif kind in (mqtt.PUBACK, PUBCOMP):
+        if kind == mqtt_packets.PUBLISH:
+            self._take_message(session, packet, mqtt_packets.parse_publish(packet, body_offset))
+        elif kind in (mqtt_packets.PUBACK, PUBCOMP):
             session.in_flight.pop(packet_id, None)
             session.send_queued()
-        elif kind == mqtt.PUBREC:
+        elif kind == mqtt_packets.PUBREC:
             session.in_flight[packet_id] = _build_answer(PUBREL, packet_id)
             self.transport.write(session.in_flight[packet_id])
         elif kind == PUBREL:
             if packet_id in session.unreleased:
                 self._broker.publish(session.unreleased.pop(packet_id))
             self.transport.write(_build_answer(PUBCOMP, packet_id))
-        elif kind == mqtt.SUBSCRIBE:
+        elif kind == mqtt_packets.SUBSCRIBE:
             self._subscribe(session, body)
         elif kind == UNSUBSCRIBE:
             reader = FieldReader(body[2:])
             while reader.offset < len(body) - 2:
                 session.subscriptions.pop(reader.read_string(), None)
             self.transport.write(_build_answer(UNSUBACK, packet_id))
-        elif kind == mqtt.PINGREQ:
+        elif kind == mqtt_packets.PINGREQ:
             self.transport.write(build_packet(PINGRESP << 4, b""))
         else:
-            self.disconnect(sends_will=kind != mqtt.DISCONNECT)
+            self.disconnect(sends_will=kind != mqtt_packets.DISCONNECT)
 
-    def _take_message(self, session: Session, packet: bytes, header: mqtt.PublishHeader) -> None:
+    def _take_message(self, session: Session, packet: bytes, header: mqtt_packets.PublishHeader) -> None:
         if not header.topic or b"+" in header.topic or b"#" in header.topic or (header.qos and not header.packet_id):
             raise PacketError("a malformed PUBLISH")
         message = Message(header.topic, packet[header.payload_offset :], header.qos, bool(packet[0] & 1))
@@ -209,14 +213,16 @@ class Client(asyncio.Protocol):
         else:
             self._broker.publish(message)
         if header.qos:
-            self.transport.write(_build_answer(mqtt.PUBACK if header.qos == 1 else mqtt.PUBREC, header.packet_id))
+            self.transport.write(
+                _build_answer(mqtt_packets.PUBACK if header.qos == 1 else mqtt_packets.PUBREC, header.packet_id)
+            )
 
     def _subscribe(self, session: Session, body: bytes) -> None:
         requests = parse_subscribe(body, self._login.level)
         if not requests or any(qos > 2 or not _is_valid_filter(topic_filter) for topic_filter, qos in requests):
             raise PacketError("a malformed SUBSCRIBE")
         session.subscriptions.update(requests)
-        self.transport.write(build_packet(mqtt.SUBACK << 4, body[:2] + bytes(qos for _, qos in requests)))
+        self.transport.write(build_packet(mqtt_packets.SUBACK << 4, body[:2] + bytes(qos for _, qos in requests)))
         for topic_filter, qos in requests:
             for message in self._broker.retained.values():
                 if matches(topic_filter, message.topic):
@@ -251,7 +257,8 @@ class BrokerModel:
         elif message.retain:
             self.retained.pop(message.topic, None)
         for session in self.sessions.values():
-            if filters := [one for one in session.subscriptions if matches(one, message.topic)]:
+            usable = (one for one, qos in session.subscriptions.items() if qos or session.client is not None)
+            if filters := [one for one in usable if matches(one, message.topic)]:
                 qos = session.subscriptions[min(filters, key=_rank_filter)]
                 session.deliver(Message(message.topic, message.payload, min(message.qos, qos)))
         if matches(b"#", message.topic):

@@ -33,6 +33,7 @@ def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool =
     if is_compact:
         sections.append("".join(format_inline_tables(name, tables) for name, tables in steps.items()))
     sections.append(format_table("[campaign]", campaign_values))
+    sections += [format_table(f"[{name}]", table) for name in ("sim", "chance") if (table := getattr(campaign, name))]
     sections += _format_replica_tables(campaign, subject_table) if has_clients else [subject_table]
     defaults = _list_defaults(campaign) if is_compact else {}
     if has_clients and (workload_values := _omit_defaults(_workload_toml_values(campaign.workload), defaults)):
@@ -65,10 +66,6 @@ def _format_replica_tables(campaign: Campaign, subject_table: str) -> list[str]:
         sections += [format_table("[[network.link]]", link) for link in links]
     if campaign.churn is not None:
         sections.append(format_table("[churn]", vars(campaign.churn)))
-    if campaign.sim:
-        sections.append(format_table("[sim]", campaign.sim))
-    if campaign.chance:
-        sections.append(format_table("[chance]", campaign.chance))
     sections.append(subject_table)
     sections += [format_table(f"[protocol.{name}]", options) for name, options in campaign.options.items()]
     return sections

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import Any
 
+from ...config.campaign.chance import read_chance
 from ...config.campaign.file import CAMPAIGN_KEYS, CHECK_KEYS, Campaign, CheckLimits, read_faults_and_check
 from ...config.campaign.shared_state import INPUT_KEYS, STATE_KEYS
 from ...config.campaign.under_test import LINE, UnderTest, read_under_test
@@ -13,6 +14,7 @@ from ...config.campaign.workload import WorkloadPlan
 from ...config.faults.kinds import BLACK_BOX_FAULTS, FOR_GOOD, KINDS
 from ...config.rig.boards import MAX_BOARDS
 from ...config.rig.health_checks import RUNNING_SIGN
+from ...config.rig.sim_timing import read_sim_timing
 from ...util.toml_keys import integer_in, texts_of
 from ...util.toml_reader import TomlTable
 from ...util.toml_writer import format_table
@@ -20,7 +22,7 @@ from ...util.toml_writer import format_table
 
 def parse_outage_campaign(document: TomlTable) -> Campaign:
     """Parses an outage test: a campaign for third-party firmware, which is observed only from outside."""
-    document.reject_unknown_keys("campaign", "under_test", "fault", "nemesis", "checks", "sweep")
+    document.reject_unknown_keys("campaign", "under_test", "fault", "nemesis", "checks", "sweep", "sim", "chance")
     checks = document.get_table("checks", {})
     checks.reject_unknown_keys("file", "converge_within_s")
     values = CAMPAIGN_KEYS.without("voters", "learners", "serial_only", "protocols", "names").read(
@@ -37,6 +39,8 @@ def parse_outage_campaign(document: TomlTable) -> Campaign:
         **read_faults_and_check(document, values["duration_s"], {}),
         workload=WorkloadPlan(clients=0, operations_per_s=0.0, mix={}, rumours_per_s=0.0),
         checks=CheckLimits(operations_at_least=0, converge_within_s=CHECK_KEYS.get(checks, "converge_within_s")),
+        sim=read_sim_timing(document.get_table("sim", {})),
+        chance=read_chance(document),
         under_test=read_under_test(document.get_table("under_test")),
     )
     for table in document.get_table("under_test").get_table_array("inputs"):
