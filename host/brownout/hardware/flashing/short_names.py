@@ -88,6 +88,11 @@ def shorten_names(modules: Mapping[str, bytes], entry_sources: Iterable[bytes] =
     }
     public_renames = _public_name_renames(all_modules, reserved)
     # An instance of a class derived from another module's class has the private fields of both.
+    # That also holds if a module has its class extended by a function of another, as protocols do with the hooks.
+    for path, module in names_by_path.items():
+        for function in _list_deriving_functions(module):
+            for user in (other for other in all_modules if function in other.imported_names | other.attributes):
+                user.base_modules.add(path.rsplit("/", 1)[-1].removesuffix(".py"))
     family_fields = {
         path: _union(names_by_path[name].private_members for name in _inheritance_family(path, names_by_path))
         - INTERNED_NAMES
@@ -241,10 +246,6 @@ def _collect_names(tree: ast.Module, path_parts: Collection[str]) -> ModuleNames
             module.fixed_names |= _unrenamable_names(node)
     module.fixed_names |= _names_in_strings(module.nodes)
     module.name_fragments |= set(dynamic_name_fragments(tree))
-    # A class whose base is an argument may share its objects with any module, so its fields need names of their own.
-    bases = [base for node in module.nodes if isinstance(node, ast.ClassDef) for base in node.bases]
-    if any(isinstance(base, ast.Name) and base.id in module.arguments for base in bases):
-        module.attributes |= module.private_members
     module.base_modules = _base_class_modules(module.nodes)
     return module
 
@@ -353,6 +354,16 @@ def _base_class_modules(nodes: Sequence[ast.AST]) -> set[str]:
                 if (alias.asname or alias.name) in base_names - local_classes:
                     modules |= {(node.module or alias.name).split(".")[-1], alias.name}
     return modules
+
+
+def _list_deriving_functions(module: ModuleNames) -> list[str]:
+    """The module's functions that define a derived class, whose base may come from their caller."""
+    return [
+        function.name
+        for function in module.tree.body
+        if isinstance(function, ast.FunctionDef)
+        and any(isinstance(node, ast.ClassDef) and node.bases for node in all_nodes(function))
+    ]
 
 
 def _inheritance_family(path: str, names_by_path: Mapping[str, ModuleNames]) -> set[str]:

@@ -238,6 +238,7 @@ def test_class_with_any_base_shares_no_private_name():
     """The hooks derive a class from the user's protocol, whose own private method they once replaced."""
     wrapper = b"def wrap(base):\n class Wrapped(base):\n  def __init__(self):\n   self._extra = 0\n return Wrapped\n"
     protocol = b"class Own:\n def _answer(self):\n  return 42\n def get(self):\n  return self._answer()\n"
+    protocol += b"def load():\n from .a import wrap\n"
     entry = b"from brownout_node.a import wrap\nfrom brownout_node.b import Own\n"
     namespace = {}
     for text in shorten_names({"brownout_node/a.py": wrapper, "brownout_node/b.py": protocol}, [entry]).values():
