@@ -213,6 +213,9 @@ def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool
     verdict = document["verdict"]
     seed_text = f" (campaign {document['campaign']}, seed {document['seed']})" if "campaign" in document else ""
     lines = layout.wrap("", verdict.upper() + seed_text, f"bold {VERDICT_COLOURS[verdict]}")
+    for check in document["checks"] if verdict == "valid" and is_folded else ():
+        if check.get("metrics", {}).get("unmet_waits"):  # it has passed without reaching what the script aims at
+            lines += layout.label(check["name"], check["detail"], "yellow", MAX_STEP_LINES)
     if judged_text := describe_judged_share(document):
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TypedDict
 
 CAUSES_FILE = "causes.json"
+SHRUNK_PREFIX = "shrunk-"  # of the name that `brownout shrink` gives to its result, in which every fault matters
 
 
 class CauseStep(TypedDict):

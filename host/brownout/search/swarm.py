@@ -249,7 +249,7 @@ class _RunGenerator:
             faults=tuple(faults),
             nemesis=None,
             sites=None if campaign.sites is None else campaign.sites.restrict_to_boards(self.board_names),
-            checks=campaign.checks
+            checks=replace(campaign.checks, operations_at_least=min(1, campaign.checks.operations_at_least))
             if campaign.network or campaign.sim
             else short_check_limits(campaign, timing, faults),
         )

@@ -99,7 +99,8 @@ def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | N
     if story is None:
         return None
     steps = select_steps(story.steps, picture.MAX_CAUSAL_STEPS if story.has_all_faults else picture.MAX_STEPS)
-    legend = [f"{format_count(len(story.steps) - len(steps), 'more step is', 'more steps are')} in the evidence"] * (
+    place = "left out" if story.has_all_faults else "in the evidence"
+    legend = [f"{format_count(len(story.steps) - len(steps), 'more step is', 'more steps are')} {place}"] * (
         len(steps) < len(story.steps)
     )
     legend += [", ".join(f"{name} is {value}" for value, name in story.names.hashes.items())] * bool(story.names.hashes)

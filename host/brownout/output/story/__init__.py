@@ -15,6 +15,7 @@ from typing import Any
 
 from ...checkers.analysis.first_violation import rank_violation
 from ...history import stored_sentences
+from ...history.causes import SHRUNK_PREFIX
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind
 from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
@@ -35,7 +36,6 @@ KIND_TITLES = {
     FindingKind.REFUSAL: "no service",
     FindingKind.LATE: "missed deadline",
 }
-SHRUNK_PREFIX = "shrunk-"  # of the name that `brownout shrink` gives to its result, in which every fault matters
 MAX_CITED_FAULTS = 2  # besides the one before the violation
 
 

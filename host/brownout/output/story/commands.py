@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 import shlex
 from collections.abc import Mapping
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 from ...execution.recording.firmware import BOARDS_FILE, FLIGHT_FOLDER
 from ...execution.recording.transcript import TRANSCRIPT_FILE
 from ...history.finding_kinds import FindingKind, Remedy
-from ...history.folder import PLAN, read_json_object
+from ...history.folder import MANIFEST, PLAN, read_json_object
 from ...subject_table import find_subject
 from . import Story
 
@@ -40,13 +41,21 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
     plan = read_json_object(folder, PLAN) if (folder / PLAN).exists() else {}
     commands = {}
     has_uptime_fault = any(fault.get("kind") == "uptime" for fault in plan.get("faults", ()))
-    if plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
+    if plan.get("boards") and plan.get("rung") in ("virtual", "bench") and (rig := _find_rig_argument(folder)):
+        commands["smaller"] = ["shrink", str(folder), "--rig", rig]
+    elif plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
         commands["smaller"] = ["shrink", str(folder)]
     if _has_recording(folder, story.board):
         commands["replay"] = ["replay", str(folder), *_select_replay_stop(story)]
     elif (folder / TRANSCRIPT_FILE).exists():
         commands["replay"] = ["replay", str(folder), "--lines"]
     return {label: shlex.join(["brownout", *arguments]) for label, arguments in commands.items()}
+
+
+def _find_rig_argument(folder: Path) -> str:
+    """As the command that repeats the run names it; empty if the run has no such command."""
+    arguments = read_json_object(folder, MANIFEST).get("again") or []
+    return next((value for option, value in pairwise(arguments) if option == "--rig"), "")
 
 
 def _has_recording(folder: Path, board: str) -> bool:

@@ -96,9 +96,15 @@ def list_values(key):
 
 
 def observe(campaign):
-    """`description` and `expects` go into the results, not into the plan."""
+    """`description` and `expects` go into the results, and `explore_without` into the search, not into the plan."""
     run_plan = plan(campaign, VIRTUAL_RIG if not (campaign.chance or "sim" in campaign.document) else SIM_RIG, 1)
-    return run_plan.to_document(), campaign.description, campaign.expects, list_ineffective_settings(campaign)
+    return (
+        run_plan.to_document(),
+        campaign.description,
+        campaign.expects,
+        campaign.explore_without,
+        list_ineffective_settings(campaign),
+    )
 
 
 def without_places(campaign):

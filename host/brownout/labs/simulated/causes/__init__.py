@@ -17,7 +17,7 @@ from ....config.campaign.planner import Plan
 from ....config.faults.planned import PlannedFault
 from ....config.rig.file import Rig
 from ....errors import RigError, UsageError
-from ....history.causes import Causes
+from ....history.causes import SHRUNK_PREFIX, Causes
 from ....history.verdict import VerdictDocument
 from ....protocols.registry import custom_protocols
 from ..network import NetworkNoise
@@ -63,7 +63,7 @@ class CauseFinder:
         earlier = [fault for fault in self._plan.faults if fault.at_s <= self._at_s]
         effective_ids = {effect["fault"] for effect in effects}
         faults = [fault for fault in earlier if fault.kind != "duplicate" or fault.id in effective_ids]
-        if len(faults) > FEW_FAULTS:
+        if len(faults) > FEW_FAULTS and not self._plan.campaign.startswith(SHRUNK_PREFIX):
             # Even a copy without effect takes a board a moment, and so may be needed for the same run.
             changing_ids = {effect["fault"] for effect in effects if effect["changes"]}
             needed = self._drop_needless(faults if self._fails_with(faults) else earlier, changing_ids)
