@@ -13,6 +13,7 @@ from markupsafe import Markup
 
 from ...history.finding_kinds import FindingKind
 from ..story import Story
+from ..story.causes import SAME_STEP_S
 from ..story.steps import Role, Step, find_contradicted_step, format_elapsed
 from . import svg
 from .timelines import fault_css_class
@@ -20,7 +21,7 @@ from .timelines import fault_css_class
 WIDTH, LEFT, RIGHT = 460, 30, 8
 TOP, ROW_HEIGHT = 52, 36
 MAX_STEPS, MAX_BOARDS = 10, 7
-MAX_CAUSAL_STEPS = 24  # of a story that has every fault that matters
+MAX_CAUSAL_STEPS = 16  # of a story that has every fault that matters
 LETTER_WIDTH = 6.9
 CLIENTS = "clients"
 BAR_WIDTH = 7
@@ -101,7 +102,8 @@ class StoryPicture:
         if step.is_offence and positions:  # arrows come from above
             yield _label_centred(positions[0], y + 21, step.label, style)
         else:
-            yield _label_beside(positions or [LEFT], y, step.label, "fault" if step.fault else style)
+            label_y: float = y + 7 if step.cause and step.cause["source"] else y  # below the head of its arrow
+            yield _label_beside(positions or [LEFT], label_y, step.label, "fault" if step.fault else style)
         if step.cause is not None:
             if positions and step.cause["source"] in self.lane_x:
                 yield _arrow(self.lane_x[step.cause["source"]], self._sending_y(index), positions[0], y, "message")
@@ -184,7 +186,7 @@ class StoryPicture:
                 for i, later in enumerate(self._steps[index + 1 :], start=index + 1)
                 if (later.role is Role.FAULT_END and later.fault and later.fault.id == fault.id)
                 or (fault.takes_power and name in later.boards and later.is_event)
-                or (fault.until_s is not None and later.first_s >= fault.until_s)
+                or (fault.until_s is not None and later.first_s >= fault.until_s - SAME_STEP_S)
             )
             width = min(self._lane_width - 6, 64)
             style = f"shade {fault_css_class(fault.kind)}"

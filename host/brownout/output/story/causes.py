@@ -32,7 +32,7 @@ def tell_fault(span: FaultSpan, effects: Sequence[CauseStep], board: str, until_
     own_effects = [effect for effect in effects if effect["fault"] == span.id]
     if effect := max(own_effects, key=lambda one: (bool(one["changes"]), one["board"] == board), default=None):
         return replace(_build_step(effect, span), distance=1 + effects.index(effect))
-    has_ended = span.until_s is not None and span.until_s <= until_s
+    has_ended = span.until_s is not None and span.until_s <= until_s + SAME_STEP_S
     text = ": ".join(filter(None, (span.name, span.targets))) + (f", until {span.until_s:.3f} s" if has_ended else "")
     return Step(Role.FAULT_START, span.from_s, (), text, span.name, fault=span)
 
