@@ -21,9 +21,10 @@ import tty
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
+from costs import draw_slice, list_dear_cases, read_costs
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from mixed_order import interleave_tests
@@ -33,7 +34,7 @@ from thoroughness import list_repeated_cases, quick_or_long
 if TYPE_CHECKING:
     from brownout.labs.simulated.runs import Simulated
 
-pytest_plugins = ["second_try"]
+pytest_plugins = ["costs", "second_try"]
 
 # A shell starts background jobs with SIGINT ignored, and child processes inherit that. Tests that interrupt a command
 # would then wait forever.
@@ -213,10 +214,15 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(tryfirst=True, specname="pytest_collection_modifyitems")
-def pytest_mark_repeats(items: list[pytest.Item]) -> None:
-    """Adds the `long` marker before pytest selects by `-m`. The name of a hook must begin with pytest_."""
+def pytest_mark_tiers(items: list[pytest.Item]) -> None:
+    """Adds the tiers' markers before pytest selects by `-m`. The name of a hook must begin with pytest_."""
     for item in list_repeated_cases(items):
         item.add_marker(pytest.mark.long)
+    quick_items = [item for item in items if not (item.get_closest_marker("long") or item.get_closest_marker("rest"))]
+    dear_cases = list_dear_cases([item.nodeid for item in quick_items], read_costs())
+    for item in quick_items:
+        if item.nodeid in dear_cases:
+            item.add_marker(pytest.mark.rest)
 
 
 def pytest_deselected(items: list[pytest.Item]) -> None:
@@ -227,8 +233,15 @@ def pytest_deselected(items: list[pytest.Item]) -> None:
             deselected_counts["make test-rest"] += 1
 
 
+@pytest.hookimpl(optionalhook=True)
+def pytest_testnodedown(node: Any) -> None:
+    """Under xdist only the workers collect, and each deselects the same tests."""
+    if not deselected_counts:
+        deselected_counts.update(getattr(node, "workeroutput", {}).get("deselected_counts", {}))
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Lists the deselected tests. This does not work with xdist, whose workers do not report them."""
+    """Lists the deselected tests."""
     if deselected_counts:
         summary = ", ".join(f"{count} tests of `{command}`" for command, count in sorted(deselected_counts.items()))
         terminalreporter.write_line(f"not run here: {summary}")
@@ -236,10 +249,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if seed := config.getoption("--slice"):
+        drawn_cases = draw_slice([item.nodeid for item in items], read_costs(), seed)
+        items[:] = [item for item in items if item.nodeid in drawn_cases]
     if config.getoption("--backwards"):
         items.reverse()
     if hasattr(config, "workerinput"):
         items[:] = interleave_tests(items)
+        config.workeroutput["deselected_counts"] = dict(deselected_counts)
 
 
 def pytest_collection_finish() -> None:

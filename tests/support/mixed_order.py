@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import pytest
+from costs import Cost, name_test, read_costs
 
 IDLE_HEAVY_FOLDERS = ("tests/firmware/", "tests/released/", "tests/system/")
 SHARDED_FILE = "tests/unit/subjects/own_firmware/test_verdicts_match_model.py"  # each of its tests may go to any worker
@@ -17,45 +18,6 @@ LONG_WAITING_FILES = {  # a file -> the workers that share it; five boards under
     "tests/system/test_bench_own_firmware.py": 2,
     "tests/system/test_slow_bench.py": 1,
 }
-SLOWEST_FILES = (  # the longest first
-    "tests/system/test_field_outages.py",
-    "tests/system/test_live_browser.py",
-    "tests/system/test_bench_backend.py",
-    "tests/system/test_killed_host.py",
-    "tests/system/test_cli_manual_control.py",
-    "tests/system/test_owner_files.py",
-    "tests/system/test_outage.py",
-    "tests/unit/checkers/test_majority.py",  # in `make many-seeds`
-    SHARDED_FILE,
-    "tests/unit/execution/test_true_faults.py",  # in `make many-seeds`
-    "tests/unit/labs/test_sim_runs.py",
-    "tests/system/test_raspberry_pi.py",
-    "tests/system/test_esp32_memory.py",
-    "tests/system/test_desk.py",
-    "tests/system/test_measured_power.py",
-    "tests/unit/project/test_manual.py",
-    "tests/unit/cli/test_printed_commands.py",
-    "tests/system/test_restore.py",
-    "tests/system/test_bench_leases.py",
-    "tests/system/test_lab.py",
-    "tests/system/test_real_systemd.py",
-    "tests/system/test_campaigns.py",
-    "tests/system/test_busy_machine.py",
-    "tests/system/test_flash.py",
-    "tests/firmware/test_shell.py",
-    "tests/system/test_gateway.py",
-    "tests/system/test_gateway_tools.py",
-    "tests/system/test_damaged_telemetry.py",
-    "tests/system/test_bench_failures.py",
-    "tests/system/test_rfc2217.py",
-    "tests/emulated/test_power_cuts.py",
-    "tests/unit/core/test_gossip.py",
-    "tests/unit/storage/test_journal.py",
-    "tests/unit/cli/test_cli.py",
-    "tests/unit/search/test_explore.py",
-    "tests/unit/search/test_exhaustive_losses.py",
-    "tests/unit/search/test_shrink.py",
-)
 SHARED_WORKER_FILES = {  # a file -> the one whose worker it shares
     "tests/system/test_report_browser.py": "tests/system/test_live_browser.py",  # and its browser
     # They read and write one folder of the machine, as a gateway has it to itself.
@@ -76,9 +38,12 @@ def interleave_tests(items: Iterable[pytest.Item]) -> list[pytest.Item]:
         if file != SHARDED_FILE:
             item.add_marker(pytest.mark.xdist_group(SHARED_WORKER_FILES.get(file, file)))
         items_by_file.setdefault(file, []).append(item)
-    slowest_first = sorted(
-        items_by_file, key=lambda file: SLOWEST_FILES.index(file) if file in SLOWEST_FILES else len(SLOWEST_FILES)
-    )
+    costs = read_costs()
+    wall_times_s = {
+        file: sum(costs.get(name_test(item.nodeid), Cost()).wall_s for item in file_items)
+        for file, file_items in items_by_file.items()
+    }
+    slowest_first = sorted(items_by_file, key=lambda file: -wall_times_s[file])
     groups = [
         [file for file in slowest_first if file.startswith(IDLE_HEAVY_FOLDERS) == is_idle_heavy]
         for is_idle_heavy in (True, False)

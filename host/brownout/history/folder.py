@@ -70,7 +70,7 @@ class _JsonLinesAppender:
     """One JSON Lines file. Each append is a single unbuffered write.
 
     The first disk error is stored in `error`, and nothing more is written. The callers are threads of boards and
-    clients, which could not handle the error, so RunFolder.raise_if_write_failed raises it.
+    clients, which could not handle the error, so RunFolder.confirm raises it.
     """
 
     def __init__(self, path: Path) -> None:
@@ -125,6 +125,7 @@ class RunFolder:
         self.path = path
         self._index_lock = threading.Lock()
         self._operations_file = _JsonLinesAppender(path / OPERATIONS)
+        self.syncs_faults = True
         self._faults_file = _JsonLinesAppender(path / FAULTS)
         events_file = _JsonLinesAppender(path / EVENTS_LIVE)
         self._event_writer = EventWriter(events_file.write)
@@ -197,8 +198,8 @@ class RunFolder:
         self._operations_file.append([completion | {name: getattr(operation, name) for name in COMPLETION_FIELDS}])
 
     def append_fault(self, record: FaultRecord) -> None:
-        """Records one stage of a fault, and syncs it to disk."""
-        self._faults_file.append([asdict(record)], sync=True)
+        """Records one stage of a fault, and syncs it to disk if a crash of the host could leave it in place."""
+        self._faults_file.append([asdict(record)], sync=self.syncs_faults)
 
     def append_events(self, events: Sequence[BoardEvent]) -> None:
         """Appends a batch of decoded events. Duplicates are allowed, since readers drop them."""

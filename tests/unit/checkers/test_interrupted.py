@@ -30,6 +30,11 @@ def truncated_history(history: History, at_ns: int, startup_delay_ns: int) -> Hi
             return replace(delayed, finished_ns=None, outcome=Outcome.INFO, result=None, status=None, height=None)
         return replace(delayed, finished_ns=original.finished_ns + startup_delay_ns)
 
+    manifest = {key: value for key, value in history.manifest.items() if key not in END_OF_RUN_KEYS}
+    manifest["boot_times_ns"] = {
+        board: {boot: boot_ns and boot_ns + startup_delay_ns for boot, boot_ns in times_ns.items()}
+        for board, times_ns in manifest["boot_times_ns"].items()
+    }
     return History(
         [delay_operation(original) for original in history.operations if original.invoked_ns <= at_ns],
         [
@@ -45,7 +50,7 @@ def truncated_history(history: History, at_ns: int, startup_delay_ns: int) -> Hi
             if original.at_ns <= at_ns
         ],
         [],
-        {key: value for key, value in history.manifest.items() if key not in END_OF_RUN_KEYS} | {"finished": False},
+        manifest | {"finished": False},
         history.plan,
     )
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from mixed_order import SHARED_WORKER_FILES, SLOWEST_FILES, interleave_tests
+from mixed_order import LONG_WAITING_FILES, SHARED_WORKER_FILES, interleave_tests
 
 
 class FakeTestItem:
@@ -33,7 +33,7 @@ def test_files_sharing_resources_run_on_same_worker(pair: tuple[str, str]) -> No
 def test_files_in_mixed_order_exist(root: Path) -> None:
     assert [
         file
-        for file in (*SHARED_WORKER_FILES, *SHARED_WORKER_FILES.values(), *SLOWEST_FILES)
+        for file in (*SHARED_WORKER_FILES, *SHARED_WORKER_FILES.values(), *LONG_WAITING_FILES)
         if not (root / file).exists()
     ] == []
 
