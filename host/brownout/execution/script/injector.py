@@ -54,6 +54,7 @@ class ScriptInjector(FaultInjector):
         self._moments = list_moments(self.faults, self._requests.operations, waits, duration_s)
         self._barrier = list_barrier_rules(waits, testbed.names)
         self._counters = {wait: _make_counter(wait, number, testbed.names) for number, wait in enumerate(waits, 1)}
+        self._spent_counter_ids: list[str] = []
         self._stages: dict[str, set[FaultStage]] = {}  # for each fault that has begun
         self._ended: set[str] = set()
         self._end_turns = {fault.id: testbed.clock.signal() for fault in self.faults if has_scripted_end(fault)}
@@ -148,8 +149,9 @@ class ScriptInjector(FaultInjector):
         link_ends = [fault for fault in moment.ends if fault.kind in LINK_KINDS]
         link_starts = [fault for fault in moment.starts if fault.kind in LINK_KINDS]
         is_first = moment is self._moments[0]  # the testbed has raised the barrier before it started the boards
-        needs_barrier = bool(self._barrier) and (is_first or bool(link_ends) or len(link_starts) > 1)
         counters = [self._counters[wait] for wait in moment.counted_waits]
+        has_several_changes = len(link_starts) + len(link_ends) + bool(counters) > 1
+        needs_barrier = bool(self._barrier) and (is_first or has_several_changes)
         link = self.testbed.link
 
         if counters and not needs_barrier:
@@ -167,7 +169,7 @@ class ScriptInjector(FaultInjector):
         if needs_barrier:
             if counters:
                 link.apply(counters)
-            link.clear([rule.id for rule in self._barrier])
+            self._lift_rules([rule.id for rule in self._barrier])
 
         for index in moment.requests:
             self._requests.send(index)
@@ -176,7 +178,14 @@ class ScriptInjector(FaultInjector):
         if moment.starts or moment.requests:
             self._note_outlasted_faults(moment)
         self._carry_out_waits(moment.waits)
+        if moment is self._moments[-1] and self._spent_counter_ids:
+            self._lift_rules([])
         self.script_record["steps"] += len(moment.starts) + len(moment.requests) + len(moment.waits)
+
+    def _lift_rules(self, rule_ids: Sequence[str]) -> None:
+        """Takes the counters of past waits along, since a command of their own would delay the step after a wait."""
+        self.testbed.link.clear([*rule_ids, *self._spent_counter_ids])
+        self._spent_counter_ids.clear()
 
     def _note_outlasted_faults(self, moment: Moment) -> None:
         """A sag or a flapping link follows a curve of its own, which cannot wait for the steps inside it."""
@@ -259,8 +268,7 @@ class ScriptInjector(FaultInjector):
             # A long wait polls less often, and so ends at most a twentieth of its length late.
             if open_waits and self.stop.wait(max(POLL_S, waited_s / 20)):
                 break
-        if counter_ids:
-            self.testbed.link.clear(counter_ids)
+        self._spent_counter_ids += counter_ids
         if any(wait.until == ANSWERED for wait in waits):
             self._requests.forget_awaited()
 

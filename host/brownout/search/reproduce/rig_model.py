@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
@@ -10,6 +10,7 @@ from typing import Any, Self
 
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
+from ...contracts import LinkCount
 from ...execution.base_session import RunStoppedError
 from ...execution.session import RunSession
 from ...labs.simulated import SimSpec
@@ -21,9 +22,11 @@ Range = tuple[float, float]
 SCATTER = (0.7, 1.5)  # a measured time varies between these multiples of itself
 # For wired boards that `rig qualify` has not measured: a Pico or an ESP32 behind a relay or a USB hub.
 UNMEASURED_BOOT_MS, UNMEASURED_SWITCH_MS = (500.0, 4000.0), (100.0, 1500.0)
-JOIN_MS = (100.0, 4000.0)  # from the firmware's start until it has joined Wi-Fi and reached the broker
+JOIN_MS = (500.0, 5000.0)  # from the firmware's start until it has joined Wi-Fi and reached the broker
 AFTER_SCRIPT_S = 0.5
-WIRED_LINK_MS, WIRED_HOP_MS = (5.0, 60.0), (1.0, 10.0)
+WIRED_HOP_MS = (1.0, 10.0)
+LOAD_FIRMWARE_MS = 2500.0  # at most, after the boot that `rig qualify` measures
+LEAST_SHARE = 0.4  # within one run, the slow part of a time varies between this share and the whole
 
 
 @dataclass(frozen=True)
@@ -32,21 +35,22 @@ class RigModel:
 
     boot_ms: Range = (100.0, 900.0)
     connect_ms: Range = (5.0, 100.0)
-    power_ms: Range = (2.0, 100.0)  # to switch one board
-    link_ms: Range = (1.0, 20.0)  # to set or lift a rule
+    power_ms: Range = (5.0, 250.0)  # to switch one board
+    link_ms: Range = (5.0, 160.0)  # to set or lift a rule, or to read its counts
     hop_ms: Range = (0.2, 4.0)  # the mean latency between a board and the broker
     work_ms: Range = (0.2, 2.0)
-    start_ms: Range = (50.0, 1500.0)  # from the last board's connection until the campaign begins
+    start_ms: Range = (200.0, 4000.0)  # from the last board's connection until the campaign begins
     pauses_for_boots: bool = False  # the rig adds pauses to a plan that has no script
 
     def simulate(self, plan: Plan, sim_rig: Rig, *, stops_after_script: bool = False, **arguments: Any) -> Simulated:
         """Like `simulate`, with times that the plan's seed draws."""
         random = Random(f"{plan.seed} rig model")
-        half_hop_ms = _draw_ms(self.hop_ms, random) / 2
+        draw_ms = partial(_draw_ms, random=random, slowness=random.random())
+        half_hop_ms = draw_ms(self.hop_ms) / 2
         rig = sim_rig.with_place(
-            latency="exponential", latency_ms=(half_hop_ms, half_hop_ms), work_ms=_draw_ms(self.work_ms, random)
+            latency="exponential", latency_ms=(half_hop_ms, half_hop_ms), work_ms=draw_ms(self.work_ms)
         )
-        make_testbed = partial(_ModelTestbed, self, random)
+        make_testbed = partial(_ModelTestbed, self, draw_ms)
         session = _ScriptOnlyModelSession if stops_after_script else _ModelSession
         return simulate(plan, rig, traced=False, course=session, make_testbed=make_testbed, **arguments)
 
@@ -73,10 +77,9 @@ def _model_wired_rig(rig: Rig) -> RigModel:
     boot_s, switch_times = saved_hardware_times(rig, [board.name for board in rig.boards])
     switches_ms = [1000 * switch_time.seconds for switch_time in switch_times.values()]
     return RigModel(
-        boot_ms=_scatter(1000 * boot_s) if boot_s else UNMEASURED_BOOT_MS,
+        boot_ms=_scatter(1000 * boot_s, 1000 * boot_s + LOAD_FIRMWARE_MS) if boot_s else UNMEASURED_BOOT_MS,
         connect_ms=JOIN_MS,
         power_ms=_scatter(*switches_ms) if switches_ms else UNMEASURED_SWITCH_MS,
-        link_ms=WIRED_LINK_MS,
         hop_ms=WIRED_HOP_MS,
         pauses_for_boots=rig.place.stretches_campaigns,
     )
@@ -86,10 +89,10 @@ def _scatter(*times_ms: float) -> Range:
     return SCATTER[0] * min(times_ms), SCATTER[1] * max(times_ms)
 
 
-def _draw_ms(limits_ms: Range, random: Random) -> float:
-    """Short times are more likely than long ones, as with most delays."""
+def _draw_ms(limits_ms: Range, random: Random, slowness: float) -> float:
+    """slowness: from 0 to 1, and the same for a whole run, since a busy host slows everything down at once."""
     least_ms, most_ms = limits_ms
-    return least_ms + (most_ms - least_ms) * random.random() ** 2
+    return least_ms + (most_ms - least_ms) * slowness * random.uniform(LEAST_SHARE, 1.0)
 
 
 class _ModelSession(RunSession):
@@ -137,16 +140,24 @@ class _ModelPowerSwitch(SimPowerSwitch):
             super().on([board])
 
 
+class _ModelLinkSwitch(SimLinkSwitch):
+    def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
+        self._context.wait_for_switching()
+        return super().counts(ids)
+
+
 class _ModelTestbed(SimTestbed):
-    def __init__(self, model: RigModel, random: Random, plan: Plan, rig: Rig, **arguments: Any) -> None:
+    def __init__(
+        self, model: RigModel, draw_ms: Callable[[Range], float], plan: Plan, rig: Rig, **arguments: Any
+    ) -> None:
         super().__init__(plan, rig, **arguments)
         self._model = model
-        self._draw_ms = partial(_draw_ms, random=random)
+        self._draw_ms = draw_ms
         self.boot_timeout_s += model.boot_ms[1] / 1000
         power_switching = _ScatteredSwitching(self, partial(self._draw_ms, model.power_ms))
         power_switching.rails = self.power_rails
         self.power = _ModelPowerSwitch(power_switching, self._draw_boot)
-        self.link = SimLinkSwitch(_ScatteredSwitching(self, partial(self._draw_ms, model.link_ms)))
+        self.link = _ModelLinkSwitch(_ScatteredSwitching(self, partial(self._draw_ms, model.link_ms)))
 
     def _draw_boot(self, board: str) -> None:
         boot_ms, connect_ms = self._draw_ms(self._model.boot_ms), self._draw_ms(self._model.connect_ms)

@@ -6,8 +6,11 @@ from collections.abc import Iterator
 from dataclasses import replace
 from itertools import accumulate, combinations, pairwise
 
-from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.board_settings import BOUND_KEYS
+from ...config.campaign.file import Campaign, CheckLimits, FaultSpec
+from ...config.campaign.fit import TIME_KEYS
 from ...config.campaign.waits import Wait
+from ...config.campaign.workload import WorkloadPlan
 from ..ddmin import minimal_failing_subset
 from ..reductions import list_step_times, move_steps
 from ..shrinker import CampaignShrinker, campaign_size
@@ -104,8 +107,13 @@ class ScriptShrinker(CampaignShrinker):
 
         waits = (replace(wait, within_s=Wait.within_s) if is_quick(wait) else wait for wait in self.campaign.waits)
         self._accept_candidate_if_failing(replace(self.campaign, waits=tuple(waits)))
-        timing = {name: value for name, value in self.campaign.timing.items() if name != "seed"}
-        self._accept_candidate_if_failing(replace(self.campaign, timing=timing))
+        if self.campaign.checks.progress_within_s <= CheckLimits.progress_within_s:
+            workload = replace(self.campaign.workload, operation_timeout_s=WorkloadPlan.operation_timeout_s)
+            self._accept_candidate_if_failing(replace(self.campaign, workload=workload))
+        # The boards' times depend on each other, so they go together or not at all.
+        for names in (TIME_KEYS, BOUND_KEYS, ["seed"]):
+            timing = {name: value for name, value in self.campaign.timing.items() if name not in names}
+            self._accept_candidate_if_failing(replace(self.campaign, timing=timing))
 
 
 def _iter_merged_variants(campaign: Campaign) -> Iterator[Campaign]:

@@ -45,6 +45,7 @@ def slow_down_boards(campaign: Campaign, factor: float) -> Campaign:
         name: min(MAX_LIMIT_S, lengthen_limit(getattr(campaign.checks, name), getattr(CheckLimits, name)))
         for name in ("progress_within_s", "converge_within_s")
     }
+    limits["reroute_within_s"] = max(CheckLimits.reroute_within_s, campaign.checks.reroute_within_s)
     timeout_s = lengthen_limit(campaign.workload.operation_timeout_s, WorkloadPlan.operation_timeout_s)
     return replace(
         campaign,
