@@ -30,6 +30,7 @@ from .company import Company
 from .shown_states import Report, ShownStates
 
 MAX_LAG_SHARE = 1 / 8  # of the time after which a value recurs; a longer lag may be another place in the same cycle
+BRIEF_LAG_NS, BRIEF_LAG_SHARE = 300_000_000, 0.4  # a message and a turn of a loop may take this much of a quick cycle
 MIN_MEETING_SHARE = 1 / 4  # of the differences before and after it; in a shorter meeting, two toggles only crossed
 USUAL_LAG_FACTOR = 1.25  # a lag that the boards are known to have may vary by this much
 MIN_SEQUENCE_LENGTH = 3  # so many values in common show that one board follows the other
@@ -169,8 +170,10 @@ class PairComparison:
                 matches = (
                     others[one] for one in reversed(recent) if self._states.agree(others[one].report, own.report)
                 )
-                source = next(matches, None)
-                if source and at_ns - _start_ns(source) <= max(self._usual_lag_ns, MAX_LAG_SHARE * own.cycle_ns):
+                source, brief_ns = next(matches, None), min(BRIEF_LAG_NS, BRIEF_LAG_SHARE * own.cycle_ns)
+                if source and at_ns - _start_ns(source) <= max(
+                    self._usual_lag_ns, MAX_LAG_SHARE * own.cycle_ns, brief_ns
+                ):
                     yield at_ns, min(source.until_ns, own.until_ns)
 
     def _join_ignored_changes(self, spans: Sequence[Span]) -> list[Span]:
