@@ -58,6 +58,10 @@ class UsageError(Exception):
     """The user's input cannot be used (exit code 2). The message names the file, the key and the allowed values."""
 
 
+class NotSimulatedError(UsageError):
+    """A user's firmware has done something that needs real time."""
+
+
 class HealError(RigError):
     """Healing failed. failures: maps each unhealed item to its error. retry_command: to run after fixing the cause."""
 

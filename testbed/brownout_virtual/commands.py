@@ -24,6 +24,8 @@ from .command.board import CommandBoard
 from .flash_image import BLOCK_BYTES, WAYS
 from .process import CommandError, LabError
 from .program_board import ProgramBoard
+from .radio.links import DirectLinks
+from .radio.visits import visit
 from .sites import VirtualSites
 
 MAX_NUMBER = 2**31 - 1
@@ -42,6 +44,7 @@ supply set MILLIVOLTS WEAKNESS BOARD...      set the voltage; WEAKNESS: `reset`,
 supply state BOARD...                        read it back
 reset BOARD...                               pull the reset pin
 pin PIN PERCENT|free BOARD...                drive an input of boards that run a user's project, or let it go
+visit BOARD PORT MILLISECONDS [PATH]         ask such a board for a page within that time; without PATH, only connect
 link apply JSON | clear [ID...] | counts     rules on the links: a list of {id, action, sources, targets, ...}
 link changes                                 when the latest rules were applied or cleared, by the monotonic clock
 link events                                  what users' own firmware has done at the broker since the last query
@@ -79,6 +82,7 @@ class Lab(Protocol):
     chips: dict[str, Chip | CommandBoard]
     proxy: LinkProxy
     broker: Broker
+    direct_links: DirectLinks | None
     sites: VirtualSites | None
 
     async def status(self) -> dict[str, Any]: ...
@@ -101,6 +105,7 @@ class Commands:
             "supply": self._run_supply_command,
             "reset": self._run_reset_command,
             "pin": self._run_pin_command,
+            "visit": self._run_visit_command,
             "link": self._run_link_command,
             "broker": self._run_broker_command,
             "bridge": self._run_bridge_command,
@@ -180,6 +185,14 @@ class Commands:
         for board in programs:
             board.drive_pin(number, level)
         return _board_states(boards)
+
+    async def _run_visit_command(self, args: Sequence[str]) -> Any:
+        links = self._lab.direct_links
+        if links is None or len(args) not in (3, 4):
+            raise CommandError("visit takes BOARD PORT MILLISECONDS [PATH], and a board that runs a user's project")
+        radio = links.air.radios[self._resolve_boards(args[:1])[0].name]
+        port, timeout_ms = map(_parse_unsigned, args[1:3])
+        return await visit(links.air, links.streams, radio, port, "".join(args[3:]), timeout_ms / 1000)
 
     def _arm_cut_mid_write(self, args: Sequence[str]) -> Any:
         if len(args) != 3:

@@ -14,7 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from brownout.history.consoles import notices
-from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN
+from brownout.subjects.own_firmware.projects.activity import Activity
+from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
+from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, TCP
 from brownout.subjects.own_firmware.projects.project import PICO_W, Project
 
 from .chip import BOOT, Chip, ChipModel
@@ -23,7 +25,7 @@ from .flash_image import ROM
 # What a program finds free on the stock image of each platform. The same objects take 1 / 0.7 as much with 64 bits.
 FREE_BYTES_BY_PLATFORM = {"esp32": 140 * 1024, "rp2": 190 * 1024}
 SIZE_WITH_32_BITS = 0.7
-STAND_IN_HEAP_BYTES = 83 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
+STAND_IN_HEAP_BYTES = 87 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
 DEFAULT_HEAP_BYTES = 224 * 1024
@@ -51,6 +53,7 @@ def describe_board(project: Project, board: str, number: int, port: int, *, has_
         "platform": "rp2" if is_pico else "esp32",
         "build": "RPI_PICO_W" if is_pico else "ESP32_GENERIC",
         "unique_id": f"{'e660' if is_pico else ''}02b0b0b0{number:04x}",  # its last six bytes are the MAC
+        "notice_ms": int(1000 * NOTICE_S_BY_PLATFORM["rp2" if is_pico else "esp32"]),
         "port": port,
         "has_tls": has_tls,
         "joins_wifi": "wlan" in source and ".connect(" in source,
@@ -106,6 +109,8 @@ class ProgramBoard(Chip):
         self.on_radio: Callable[[Mapping[str, Any] | None], None] = lambda _report: None  # None: the program stopped
         self.used_links: set[str] = set()  # those that have had another board at their far end
         self._stand_ins: set[str] = set()
+        self.platform: str = settings["platform"]
+        self.activity = Activity()
         self._memory_log = MemoryLog()
 
     def set_wifi(self, is_there: bool, has_uplink: bool = True) -> None:
@@ -169,6 +174,10 @@ class ProgramBoard(Chip):
     def _handle_rom_request(self, request: str, argument: str) -> None:
         if request == "uses":
             self._stand_ins.add(argument)
+        elif request == "meets":
+            self.activity.facts.add(argument)
+        elif request == "spins":
+            self.activity.spins = True
         elif request == "radio":
             self.on_radio(json.loads(argument))
         elif request == "free":
@@ -177,6 +186,7 @@ class ProgramBoard(Chip):
             name, value = json.loads(argument)
             self._settings[name] = value
         elif request == "sleep":
+            self.activity.sleeps = True
             self.pull()
             self.on = True
             self._reap_process(powered=True)
@@ -186,5 +196,11 @@ class ProgramBoard(Chip):
             super()._handle_rom_request(request, argument)
 
     def state(self) -> dict[str, Any]:
-        stand_ins = [name for name in self._stand_ins if LINKS_BY_STAND_IN.get(name) not in self.used_links]
-        return {**super().state(), "stand_ins": sorted(stand_ins), "memory": self._memory_log.to_json()}
+        used_links = self.used_links | ({TCP} if self.activity.was_visited else set())
+        stand_ins = [name for name in self._stand_ins if LINKS_BY_STAND_IN.get(name) not in used_links]
+        return {
+            **super().state(),
+            "stand_ins": sorted(stand_ins),
+            "memory": self._memory_log.to_json(),
+            "activity": self.activity.to_json(),
+        }

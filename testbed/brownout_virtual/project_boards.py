@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -11,7 +12,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, TypeVar
 
 from brownout.errors import RigError, UsageError
-from brownout.subjects.own_firmware.projects.project import load_project
+from brownout.subjects.own_firmware.projects.project import START_FILES, load_project
 
 from . import flash_image
 from .broker import HOST
@@ -20,6 +21,7 @@ from .process import LabError
 from .program_board import ProgramBoard, describe_board
 from .radio.links import DirectLinks
 
+LARGE_MODULE_BYTES = 40 * 1024
 Board = TypeVar("Board", bound=ProgramBoard)
 
 
@@ -32,11 +34,24 @@ def list_template_values(board: str, number: int, port: int) -> dict[str, Any]:
     return {"board": board, "number": number, "host": HOST, "port": port}
 
 
+def _compile_if_large(name: str, data: bytes, folder: Path) -> tuple[str, bytes]:
+    """Parsing takes twice the memory with 64 bits, so a module that a board can compile may not fit the heap here."""
+    if len(data) < LARGE_MODULE_BYTES or not name.endswith(".py") or name in START_FILES:
+        return name, data
+    import mpy_cross  # imported late, since few projects need it
+
+    source, target = folder / "module.py", folder / "module.mpy"
+    source.write_bytes(data)
+    if mpy_cross.run("-s", name, "-o", str(target), str(source), stderr=subprocess.DEVNULL).wait():
+        return name, data  # the board will say what is wrong with it
+    return f"{name.removesuffix('.py')}.mpy", target.read_bytes()
+
+
 @lru_cache(maxsize=8)  # boards often have the same files, and a search makes the same boards for each seed
 def _build_image(geometry: flash_image.Geometry, files: tuple[tuple[str, bytes], ...]) -> bytes:
     with TemporaryDirectory() as folder:
         path = Path(folder) / "flash.bin"
-        flash_image.create(path, geometry, dict(files))
+        flash_image.create(path, geometry, dict(_compile_if_large(name, data, Path(folder)) for name, data in files))
         return path.read_bytes()
 
 

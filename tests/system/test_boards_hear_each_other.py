@@ -137,9 +137,10 @@ def test_fault_acts_on_the_links_that_it_should_and_counts(cluster, kind, boards
 
 def test_loss_drops_as_many_as_it_counts(cluster):
     cluster.apply("loss", "b1", percent=50)
-    _, *receivers = cluster.hear_shout("count=20")
-    for name, (datagrams, frame_count) in zip(NAMES[1:], receivers, strict=True):
-        assert 8 < 40 - len(datagrams) - frame_count == cluster.count_matches()["b1", name] < 32
+    rounds = [cluster.hear_shout("count=5") for _ in range(4)]  # a socket keeps only a few datagrams
+    for index, name in enumerate(NAMES[1:], 1):
+        heard_count = sum(len(heard[index][0]) + heard[index][1] for heard in rounds)
+        assert 8 < 40 - heard_count == cluster.count_matches()["b1", name] < 32
 
 
 def test_delay_holds_a_message_back(cluster):
@@ -207,12 +208,12 @@ def test_board_can_be_the_access_point_of_others(tmp_path):
         assert [hub.ask("heard()"), b3.ask("heard()")] == [[["192.168.4.2"], 1], [[], 1]]
         assert b2.ask("socket.getaddrinfo('broker.example', 1883)") == -202
         cluster.apply("split", cuts=[[["b1"], ["b2"]], [["b2"], ["b1"]]])
-        assert b2.ask("'own net' in names(), wlan.isconnected()") == [False, False]
+        assert b2.ask("'own net' in names(), wait_for(lambda: not wlan.isconnected())") == [False, None]
         assert cluster.count_matches() == {("b1", "b2"): 1, ("b2", "b1"): 1}
         cluster.link.clear()
         b2.ask("wait_for(wlan.isconnected)")
         hub.switch("off")
-        assert b2.ask("wlan.isconnected()") is False
+        assert b2.ask("wait_for(lambda: not wlan.isconnected())") is None
         cluster.switches.gateway.close()
 
 

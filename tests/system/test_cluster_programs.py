@@ -163,12 +163,13 @@ while True:
 
 
 @pytest.mark.rest
-def test_roles_pins_and_expressions(tmp_path):
+@pytest.mark.parametrize("rig", ["sim", pytest.param("virtual", marks=pytest.mark.long)])
+def test_roles_pins_and_expressions(tmp_path, rig):
     button = "machine.Pin(4, machine.Pin.IN, machine.Pin.PULL_UP).irq(count, machine.Pin.IRQ_FALLING)"
     (tmp_path / "panel.py").write_text(LAMP.replace("# button", button))
     (tmp_path / "lamp.py").write_text(LAMP)
     (tmp_path / "cluster.toml").write_text(ROLES_CAMPAIGN)
-    document = run_brownout_json(tmp_path, "run", "cluster.toml", "--rig", "virtual", allowed_codes=(1, 3))
+    document = run_brownout_json(tmp_path, "run", "cluster.toml", "--rig", rig, allowed_codes=(1, 3))
 
     # The press counts once, on b1 alone. The level at the analogue pin reaches both, and outlasts the cut.
     finding = next(check["detail"] for check in document["checks"] if check["name"] == "agreement")

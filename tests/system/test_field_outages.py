@@ -60,9 +60,7 @@ def run_campaign(folder, command, faults, *, settings=ASK, boards=2):
     fault_tables = "".join(f"[[fault]]\nat_s = 3\n{fault}\n" for fault in faults)
     (folder / "field.toml").write_text(CAMPAIGN.format(duration_s=11, boards=boards, settings=settings) + fault_tables)
     (folder / "rig.toml").write_text(f"[virtual]\nrun = '{command}'\n")
-    verdict = run_brownout_json(
-        folder, "run", "field.toml", "--rig", "rig.toml" if command else "virtual", "--seed", "1"
-    )
+    verdict = run_brownout_json(folder, "run", "field.toml", "--rig", "rig.toml" if command else "sim", "--seed", "1")
     return verdict, {check["name"]: check for check in verdict["checks"]}
 
 

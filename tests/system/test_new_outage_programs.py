@@ -78,5 +78,81 @@ def test_switch_is_judged_by_its_answers(tmp_path, monkeypatch):
 def test_sensor_that_sleeps_and_never_prints_or_writes_is_valid(tmp_path):
     write_program(tmp_path, LOG_IN + SLEEPER)
     (tmp_path / "sleeper.toml").write_text(SLEEPER_CAMPAIGN)
-    verdict = run_brownout_json(tmp_path, "run", "sleeper.toml", "--rig", "virtual", "--seed", "1")
+    verdict = run_brownout_json(tmp_path, "run", "sleeper.toml", "--rig", "sim", "--seed", "1")
     assert verdict["verdict"] == "valid", verdict["checks"]
+
+
+def run_outage(folder, kind, rig="sim"):
+    return run_brownout_json(folder, "run", "outage.toml", "--rig", rig, "--seed", "1", "--outage", kind)["verdict"]
+
+
+def test_copies_with_one_client_id_get_their_own(tmp_path, monkeypatch):
+    source = (
+        LOG_IN + "while True:\n    link.write(b'\\xc0\\0')\n    print('answer', link.read(2)[0])\n    time.sleep(1)"
+    )
+    result = accept_defaults(tmp_path, monkeypatch, source, "--boards", "2")
+    assert "b1 and b2 both log in as 'a'" in result.stderr
+    assert run_outage(tmp_path, "power cut") == "valid"
+
+
+JOIN = LOG_IN.partition("link =")[0]
+SERVER = r"""
+server = socket.socket()
+server.bind(("", 80))
+server.listen()
+while True:
+    link = server.accept()[0]
+    try:
+        link.recv(500)
+        link.write("HTTP/1.0 200 OK\r\n\r\n<input name='ssid'>")
+    except OSError:
+        pass
+    link.close()
+"""
+PORTAL = "network.WLAN(network.AP_IF).active(True)"
+
+
+def test_page_is_the_sign_of_work_but_not_in_a_setup_portal(tmp_path, monkeypatch):
+    giving_up = f"    if time.ticks_ms() > 9000:\n        wlan.active(False), {PORTAL}\n        break"
+    assert accept_defaults(tmp_path, monkeypatch, JOIN + giving_up + SERVER).returncode == 0
+    assert [run_outage(tmp_path, kind) for kind in ("Wi-Fi lost", "no Wi-Fi at boot")] == ["valid", "invalid"]
+
+
+@pytest.mark.long
+def test_program_with_a_thread_is_tried_and_visited_in_real_time(tmp_path, monkeypatch):
+    source = "import _thread\n_thread.start_new_thread(print, ())" + JOIN + SERVER
+    assert "run outage.toml --rig virtual" in accept_defaults(tmp_path, monkeypatch, source).stdout
+    assert run_outage(tmp_path, "power cut", "virtual") == "valid"
+
+
+def test_setup_portal_is_named(tmp_path, monkeypatch):
+    result = accept_defaults(tmp_path, monkeypatch, f"import network, socket\n{PORTAL}{SERVER}")
+    assert (result.returncode, "waits in a setup portal" in result.stderr) == (4, True)
+
+
+def test_roles_get_their_programs_addresses_and_needs(tmp_path, monkeypatch):
+    start = f"# It needs no MQTT server.{JOIN}link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)\n"
+    loops = {
+        "display": "link.bind(('', 4000))\nwhile True: print('reading', int(link.recv(9)))",
+        "sensor": "while True: link.sendto('21', ('10.0.0.7', 4000)), time.sleep(1)",
+    }
+    for role, loop in loops.items():
+        (tmp_path / "app" / role).mkdir(parents=True)
+        (tmp_path / "app" / role / "main.py").write_text(start + loop)
+    monkeypatch.setattr("sys.stdin", io.StringIO(""))
+    assert run_in_process("new", "outage", "--program", "app", folder=tmp_path).returncode == 0
+    under_test = load_campaign(str(tmp_path / "outage.toml")).under_test
+    assert (under_test.boards["b1"].address, under_test.needs) == ("10.0.0.7", {"b1": ("b2",)})
+    assert [run_outage(tmp_path, kind) for kind in ("power cut", "split", "Wi-Fi lost")] == [
+        "valid",
+        "valid",
+        "invalid",
+    ]
+
+
+def test_module_too_large_to_parse_with_64_bits_is_imported(tmp_path, monkeypatch):
+    write_program(tmp_path, "import large, time\nwhile True: print('sum', large.f7(1)), time.sleep(1)")
+    body = "    total = abs(number) + abs(number) + abs(number)\n" * 6 + "    return total\n"
+    (tmp_path / "app" / "large.py").write_text("".join(f"def f{count}(number):\n{body}" for count in range(140)))
+    result = run_in_process("new", "outage", "--program", "app", "--works", "^sum 3", folder=tmp_path)
+    assert result.returncode == 0, result.stderr

@@ -55,11 +55,13 @@ def write_project(folder, source):
     (folder / "sensor" / "main.py").write_text(source)
 
 
-@pytest.mark.parametrize("labs", [0, pytest.param(1, marks=pytest.mark.long)])
-def test_each_kind_gets_its_own_result(tmp_path, labs):
+@pytest.mark.parametrize(
+    ("rig", "labs"), [("sim", 0), *(pytest.param("virtual", labs, marks=pytest.mark.long) for labs in (0, 1))]
+)
+def test_each_kind_gets_its_own_result(tmp_path, rig, labs):
     write_project(tmp_path, PROGRAM)
     (tmp_path / "kinds.toml").write_text(f"{CAMPAIGN}labs = {labs}")
-    verdict = run_brownout_json(tmp_path, "run", "kinds.toml", "--rig", "virtual", "--seed", "1")
+    verdict = run_brownout_json(tmp_path, "run", "kinds.toml", "--rig", rig, "--seed", "1")
     rows = {row["outage"]: row for row in verdict["outages"] if row["result"] != "not tried"}
     returned, dropped, offline = rows.values()
     assert (verdict["verdict"], returned["outage"], returned["result"]) == (

@@ -121,7 +121,7 @@ def test_sockets_need_the_radio_and_are_few(tmp_path):
     ],
 )
 def test_station_retries_as_its_driver_does(kind, setup, is_at_boot, joins_again, tmp_path):
-    """The access point is gone for 4 s, in which the program does not look. The station's clock is the test's."""
+    """The access point is gone for 10 s, in which the program does not look. The station's clock is the test's."""
     source = f"""
         import io, struct, stock.wifi
         class Clock:
@@ -135,7 +135,7 @@ def test_station_retries_as_its_driver_does(kind, setup, is_at_boot, joins_again
         wlan.connect("home", "example")
         say(wlan.status() == network.STAT_CONNECTING, error_of(wlan.connect))
         gone_ms = {500 if is_at_boot else 5000}
-        set_outage(gone_ms, gone_ms + 4000)
+        set_outage(gone_ms, gone_ms + 10000)
         Clock.now_ms = 60000
         say(wlan.status())
     """

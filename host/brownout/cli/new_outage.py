@@ -41,8 +41,8 @@ PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 @click.option(
     "--flash", metavar="FILE|SIZE", help="With --run: the board's flash, as an image to copy or as a size such as 64k."
 )
-@click.option("--program", type=click.Path(exists=True, path_type=Path), metavar="FOLDER|FILE",
-              help="Run this MicroPython project on virtual boards.")  # fmt: skip
+@click.option("--program", type=click.Path(exists=True, path_type=Path), metavar="FOLDER|FILE", multiple=True,
+              help="Run this MicroPython project without hardware. Repeat it for each role.")  # fmt: skip
 @click.option(
     "--library",
     metavar="FOLDER|URL",
@@ -74,8 +74,8 @@ PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
     "board_count",
     type=click.IntRange(1, 60),
     metavar="N",
-    help="With --run or --program: the number of boards, by default 1, or 3 for a project that uses ESP-NOW or "
-    "broadcasts. It takes two to test agreement, and three to detect that boards retry at the same moments.",
+    help="With --run or --program: the number of boards, by default 1, or up to 3 for a project that calls "
+    "others. It takes two to test agreement, and three to detect that boards retry at the same moments.",
 )
 @click.option("--night", is_flag=True, help="Plan eight hours of random faults, about one a minute.")
 @click.option("--works", help="A regular expression for the console line that shows a board is working.")
@@ -119,7 +119,7 @@ def outage(
     night: bool = False,
     command: str | None = None,
     flash: str | None = None,
-    program: Path | None = None,
+    program: Path | tuple[Path, ...] | None = None,
     board_count: int | None = None,
     library: str = "",
     board_kind: str | None = None,
@@ -149,6 +149,8 @@ def outage(
     if path.exists() and not force:
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
     require_writable_file(path)
+    programs = [program] if isinstance(program, Path) else list(program or ())
+    program = programs[0] if programs else None
     patterns = PatternOptions(works, promised, found, alone)
     options = CampaignOptions(path, patterns, long_outage_s=60 * (long_outage_min or 0.0), night=night)
     _refuse_conflicting_options(program, command, flash, baud_rate, has_project_options=bool(library or board_kind))
@@ -157,7 +159,7 @@ def outage(
     rig_text = None
     if program is not None:
         rig = load_rig("virtual")
-        trial = new_outage_virtual.add_project(trial, program, library, board_kind)
+        trial = new_outage_virtual.add_project(trial, programs, library, board_kind)
     elif command is not None:
         rig_text = new_outage_virtual.format_command_rig_file(command, flash, force=force)
         rig = parse_rig_text(rig_text)

@@ -14,7 +14,7 @@ from ..subjects.own_firmware.lab.health import describe_unsupported_protocol
 from ..subjects.own_firmware.lab.listening import OutputCapture
 from ..subjects.own_firmware.lab.storage_patterns import describe_stored_value_coverage
 from ..subjects.own_firmware.lab.wizard import Interview, PatternOptions, interview_user
-from ..subjects.own_firmware.projects.imitated_links import ESP_NOW, IMITATED_LINK_NOTE, UDP, list_imitated_links
+from ..subjects.own_firmware.projects.imitated_links import ESP_NOW, IMITATED_LINK_NOTE, TCP, UDP, list_imitated_links
 from ..util.toml_reader import TomlTable, parse_toml
 from .printing import echo_line, format_shell_command
 
@@ -47,10 +47,15 @@ def interview_with_notes(observations: OutputCapture, given_patterns: PatternOpt
     links = [
         link
         for link in list_imitated_links(observations.stand_ins)
-        if not (interview.is_cluster and link in (ESP_NOW, UDP))
+        if not (interview.is_cluster and link in (ESP_NOW, UDP, TCP))
+        and not (observations.survey.pages and link == TCP)
     ]
     if links:
-        consequence = "" if observations.clients else ". With no other link, a run cannot be valid"
+        consequence = (
+            ""
+            if observations.clients or interview.is_cluster or observations.survey.pages
+            else ". With no other link, a run cannot be valid"
+        )
         notes.append(f"not tested: {' and '.join(links)} {IMITATED_LINK_NOTE}{consequence}")
     if line := interview.possible_local_work:
         notes.append(
@@ -76,10 +81,15 @@ def _describe_cluster(interview: Interview) -> list[str]:
     if not interview.is_cluster:
         return []
     notes = [f"a board leads when it prints {under_test.leads.line!r} (`leads`)"] if under_test.leads else []
+    notes += [
+        f"{board} works only while it hears {' and '.join(peers)} (`needs`)"
+        for board, peers in under_test.needs.items()
+    ]
     if under_test.state is None:
         notes.append("without `state` in [under_test], the run does not check that the boards agree")
     elif under_test.inputs:
-        notes.append(f"during each fault, the first board's pin {under_test.inputs[0].pin} is pressed (`inputs`)")
+        press = under_test.inputs[0]
+        notes.append(f"during each fault, pin {press.pin} of {' and '.join(press.boards)} is pressed (`inputs`)")
     else:
         example = '{ each_fault = true, boards = [...], text = "set {count}" }'
         notes.append(f"unless the state changes by itself, add `inputs = [{example}]`, with boards on both sides")
@@ -101,7 +111,8 @@ def _prompt_for_choice(question: str, choices: Mapping[str, str], default: str) 
 def adapt_fault_targets(
     targets: FaultTargets, observations: OutputCapture, interview: Interview, long_outage_s: float
 ) -> FaultTargets:
-    clients = observations.clients.values()
+    clients, activities = observations.clients.values(), observations.survey.activities
+    joined = {board: activity for board, activity in activities.items() if activity.joins_router}
     return replace(
         targets,
         connect_s=max(observations.connect_times_s.values(), default=targets.connect_s),
@@ -111,7 +122,9 @@ def adapt_fault_targets(
         subscribes=any(client.subscriptions for client in clients),
         period_s=interview.period_s,
         is_cluster=interview.is_cluster,
-        sleeps="deepsleep" in observations.source,
+        sleeps=any(activity.sleeps for activity in activities.values()),
+        joined=[*joined],
+        shared_channel=next((one.channel for one in joined.values() if one.uses_espnow and one.peers - {*joined}), 0),
         long_outage_s=long_outage_s,
         writes_flash=observations.has_written_flash and targets.supports("cut_mid_write"),
     )
@@ -125,7 +138,7 @@ def parse_rig_text(text: str) -> Rig:
 def print_next_steps(fault_targets: FaultTargets, path: Path, rig_name: str | None) -> None:
     """Prints what the campaign leaves out, the files written and the next command. rig_name: None for a new rig."""
     if not fault_targets.connected:
-        kind = "faults of the broker" if fault_targets.is_cluster else "network faults"
+        kind = "faults of the broker" if fault_targets.is_cluster or fault_targets.joined else "network faults"
         echo_line(f"note      no board connected to the rig's broker, so there are no {kind}", err=True)
     echo_line(f"written   {'' if rig_name else f'{RIG_FILE}, '}{path}")
     echo_line(f"next      {format_shell_command('run', path, '--rig', rig_name or RIG_FILE)}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -11,18 +12,21 @@ from pathlib import Path
 from typing import Any
 
 from ..config.campaign.file import load_campaign
+from ..config.campaign.shared_state import OTHERS
 from ..config.campaign.under_test import UnderTest, is_index_url
-from ..config.rig.file import Rig
+from ..config.rig.file import Rig, load_rig
+from ..config.rig.health_checks import BoardOverrides
 from ..contracts import Support
-from ..errors import UsageError
+from ..errors import NotSimulatedError, UsageError
 from ..labs.virtual import VirtualSpec
 from ..subjects.own_firmware.lab import command_for_search, wizard
-from ..subjects.own_firmware.lab.cluster_suggestions import DIRECT_LINK_CODE, do_clients_talk
+from ..subjects.own_firmware.lab.cluster_suggestions import do_clients_talk
 from ..subjects.own_firmware.lab.field_outages import FaultTargets
 from ..subjects.own_firmware.lab.listening import OutputCapture
+from ..subjects.own_firmware.lab.obstacles import HEARS_ITSELF_NOTE, prepare_project
 from ..subjects.own_firmware.lab.storage_patterns import captured_keys
 from ..subjects.own_firmware.lab.trial_run import TrialOptions, try_virtual_boards
-from ..subjects.own_firmware.projects.project import load_project
+from ..subjects.own_firmware.projects.project import list_roles, load_project
 from ..util.atomic_write import write_text
 from ..util.toml_reader import read_toml
 from ..util.toml_writer import format_table
@@ -30,7 +34,6 @@ from .common import find_local_rig_files
 from .new_outage_steps import RIG_FILE, CampaignOptions, adapt_fault_targets, interview_with_notes, print_next_steps
 from .printing import echo_line
 
-CLUSTER_SIZE = 3
 MAX_IDLE_SHARE = 0.1  # of a processor, for boards that mostly wait
 
 
@@ -38,24 +41,27 @@ def write_campaign(
     rig: Rig, board_count: int | None, trial: TrialOptions, options: CampaignOptions, rig_text: str | None = None
 ) -> None:
     """rig_text: the contents of the rig file, if it is new. board_count: None if the user has not chosen one."""
-    if board_count is None and DIRECT_LINK_CODE.search(trial.source):
-        board_count = CLUSTER_SIZE
-        echo_line(f"note      the program talks to other boards, so assuming --boards {board_count}", err=True)
-    observations = try_virtual_boards(rig, board_count or 1, trial, partial(echo_line, err=True))
-    if board_count is None and do_clients_talk([*observations.clients.values()] * 2, trial.source):
-        echo_line("note      it subscribes to what it publishes; if boards share a state, use --boards 3", err=True)
+    notify, can_simulate = partial(echo_line, err=True), False
+    if trial.under_test.program:
+        trial, observations, can_simulate = _try_project(rig, board_count, trial, notify)
+    else:
+        observations = try_virtual_boards(rig, board_count or 1, trial, notify)
+        if board_count is None and do_clients_talk([*observations.clients.values()] * 2):
+            notify(HEARS_ITSELF_NOTE)
     interview = interview_with_notes(observations, options.patterns)
-    named_boards = {  # each board has a port of its own
-        name: replace(identity, client_id="")
-        for name, identity in interview.under_test.boards.items()
-        if identity.topic_name or identity.works
-    }
     settings, path = trial.under_test, options.path
+    named_boards = {}
+    for name in observations.lines:
+        # Each board has a port of its own, so it needs an identity only where that removes an obstacle.
+        identity = {key: getattr(settings.board_overrides(name), key) for key in ("client_id", "mac", "address")}
+        if (overrides := replace(interview.under_test.board_overrides(name), **identity)) != BoardOverrides():
+            named_boards[name] = overrides
     paths: dict[str, Any] = {
         name: text if is_index_url(text) else os.path.relpath(text, path.parent)
         for name in ("program", "library", "certificate", "key")
         if (text := getattr(settings, name))
     }
+    paths["programs"] = {board: os.path.relpath(text, path.parent) for board, text in settings.programs.items()}
     under_test = replace(interview.under_test, boards=named_boards, files=settings.files, board=settings.board, **paths)
     if not options.night:
         under_test = replace(under_test, labs=_limit_labs(rig, under_test, observations))
@@ -87,9 +93,31 @@ def write_campaign(
         campaign = wizard.add_power_cut_search(campaign)
     if rig_text is not None:
         write_text(RIG_FILE, rig_text)
-    rig_name = rig.name if settings.program else rig.source
+    rig_name = "sim" if can_simulate else rig.name if settings.program else rig.source
     write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
     print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
+
+
+def _try_project(
+    virtual_rig: Rig, board_count: int | None, trial: TrialOptions, notify: Callable[[str], None]
+) -> tuple[TrialOptions, OutputCapture, bool]:
+    """Returns the options with the keys that the boards need, what the boards did, and whether they were simulated."""
+    role_count = len(trial.under_test.programs)
+    if board_count is not None and board_count < role_count:
+        raise UsageError(f"--boards: the project has {role_count} programs, and each needs a board")
+
+    def try_on(rig: Rig) -> tuple[TrialOptions, OutputCapture, bool]:
+        under_test, survey = prepare_project(rig, board_count or role_count or None, trial.under_test, notify)
+        prepared = replace(trial, under_test=under_test, survey=survey)
+        return prepared, try_virtual_boards(rig, len(survey.activities), prepared, notify), rig is not virtual_rig
+
+    if not trial.under_test.certificate:
+        try:
+            return try_on(load_rig("sim"))
+        except NotSimulatedError as error:
+            notify(f"note      {error}")
+    notify("Trying the project's buttons and pages in real time ...")
+    return try_on(virtual_rig)
 
 
 def _limit_labs(rig: Rig, under_test: UnderTest, observations: OutputCapture) -> int:
@@ -107,24 +135,31 @@ def _limit_labs(rig: Rig, under_test: UnderTest, observations: OutputCapture) ->
     return min(count, 100)
 
 
-def add_project(trial: TrialOptions, path: Path, library: str, board_kind: str | None) -> TrialOptions:
+def add_project(trial: TrialOptions, paths: Sequence[Path], library: str, board_kind: str | None) -> TrialOptions:
     """Returns the options with which virtual boards run this project, and says what they get beside its files."""
     if library and not is_index_url(library):
         if not Path(library).is_dir():
             raise UsageError(f"--library: {library} is no folder; allowed: a folder, or the URL of an index for mip")
         library = str(Path(library).absolute())
-    project, bundled = load_project(path, library), load_campaign("outage").under_test
+    roles = list_roles(paths[0]) if len(paths) == 1 else list(paths)
+    names = [*(f"b{number}" for number in range(1, len(roles))), OTHERS]
+    programs = {name: str(role.absolute()) for name, role in zip(names, roles, strict=True)} if roles[1:] else {}
+    projects, bundled = [load_project(role, library) for role in roles], load_campaign("outage").under_test
     assert bundled is not None
-    board = board_kind or project.guess_board()
-    for note in [*project.notes, *([] if board_kind else [f"assuming --board {board}"])]:
+    board = board_kind or projects[0].guess_board()
+    notes = [f"b{number} runs {role} (`program`)" for number, role in enumerate(roles, 1) if programs]
+    notes += dict.fromkeys(note for project in projects for note in project.notes)
+    for note in [*notes, *([] if board_kind else [f"assuming --board {board}"])]:
         echo_line(f"note      {note}", err=True)
     # A settings.json is written for a program that reads one and has none, or has one with {host} or {port} in it.
-    texts = {
-        name: project.files.get(name, text.encode()).decode(errors="replace") for name, text in bundled.files.items()
-    }
-    files = {name: text for name, text in texts.items() if name in project.source and re.search("{host}|{port}", text)}
-    settings = replace(trial.under_test, program=str(path.absolute()), library=library, board=board, files=files)
-    return replace(trial, under_test=settings, needs_broker=project.has_mqtt_client, source=project.source)
+    files = {}
+    for name, default_text in bundled.files.items():
+        readers = [project for project in projects if name in project.source]
+        texts = {project.files.get(name, default_text.encode()).decode(errors="replace") for project in readers}
+        if len(texts) == 1 and re.search("{host}|{port}", text := texts.pop()):
+            files[name] = text
+    settings = replace(trial.under_test, program=str(roles[0].absolute()), programs=programs)
+    return replace(trial, under_test=replace(settings, library=library, board=board, files=files))
 
 
 def rig_file_runs_command() -> bool:

@@ -6,8 +6,11 @@ come only from the link rules:
     rule                               ESP-NOW    UDP and TCP    a station of another board's access point
     drop, loss, delay of a pair        applies    applies        loses it, if both directions are dropped
     mute, suspend, forget (isolate)    stops      stop           loses it
-    reset (roaming)                    works      stop           loses it
+    reset (roaming)                    see below  stop           loses it
     offline (no internet)              works      work           keeps it
+
+A station that searches for the router is on all channels in turn, and so hears few ESP-NOW frames. A `reset` rule with
+an amount moves the router to that channel.
 
 Must not carry any message: datagrams.py and streams.py do.
 """
@@ -17,15 +20,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol
+from math import inf
+from random import Random
+from typing import Any, NamedTuple, Protocol, cast
 
 from brownout.on_gateway.links.rules import HOST, RuleBook
+from brownout.subjects.own_firmware.projects.activity import Activity
+from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM, OTHER_CHANNEL, SEARCHING
 
 ROUTER = ""  # as the name of a network; the others are named after the board that offers them
 NETMASK = "255.255.255.0"
 DEFAULT_SUBNET, DEFAULT_CHANNEL = "192.0.2", 1
 ISOLATING_ACTIONS = ("mute", "suspend", "forget")
 MAX_UNKNOWN_PEERS = 8
+CHANNEL_COUNT = 13
+VISITOR_NUMBER = 254  # the last part of the host's address on any network
 
 
 class Antenna(Protocol):
@@ -55,6 +64,8 @@ class RadioSettings:
     access_point: Interface = Interface()
     channel: int = DEFAULT_CHANNEL
     hostname: str = ""
+    is_joined: bool = False
+    search_ms: int = -1  # for how long it would look for an access point that is gone; negative: for ever
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> RadioSettings:
@@ -69,6 +80,10 @@ class Radio:
     board: str
     antenna: Antenna
     router_address: str
+    platform: str = "esp32"
+    activity: Activity = field(default_factory=Activity)
+    reported_s: float = 0.0  # when it last reported its settings
+    wifi_lost_s: float = 0.0
     settings: RadioSettings = RadioSettings()
     boot: int = 0  # grows whenever its program stops
     has_wifi: bool = True
@@ -97,7 +112,10 @@ class Air:
     expects_broker: whether a connection to an address that no board has is meant for the broker.
     """
 
-    def __init__(self, rules: RuleBook) -> None:
+    def __init__(self, rules: RuleBook, seed: int) -> None:
+        self.visitor = Radio(HOST, cast("Antenna", None), "")  # the host, when it asks a board for a page
+        self._random = Random(f"{seed}:air")
+        self._has_router_moved = False
         self.rules = rules
         self.radios: dict[str, Radio] = {}
         self.used_links: set[str] = set()
@@ -119,6 +137,8 @@ class Air:
         """Takes a board's report of its settings; None if its program has stopped."""
         radio = self.radios[board]
         radio.settings = RadioSettings() if document is None else RadioSettings.from_json(document)
+        radio.reported_s = asyncio.get_running_loop().time()
+        radio.activity.offers_network |= radio.settings.access_point.is_active
         if document is None:
             radio.boot, radio.network = radio.boot + 1, None
             radio.leases.clear()
@@ -129,6 +149,10 @@ class Air:
     def set_router(self, board: str, is_there: bool, has_uplink: bool) -> None:
         """The proxy calls this for each board whenever the rules change."""
         if radio := self.radios.get(board):
+            if radio.has_wifi and not is_there:
+                radio.wifi_lost_s = asyncio.get_running_loop().time()
+            for channel in self.rules.list_amounts("reset"):
+                self.router_channel, self._has_router_moved = int(channel), True
             radio.has_wifi, radio.has_uplink = is_there, has_uplink
             if not is_there:
                 self.rules.count_affected_connection("reset", board, HOST)
@@ -169,6 +193,7 @@ class Air:
             "router_channel": self.router_channel,
         }
         for radio in self.radios.values():
+            radio.activity.unknown_peers &= self.unknown_peers
             radio.antenna.set_surroundings(shared | self._describe_surroundings(radio, hosts))
         self.on_change()
 
@@ -176,6 +201,8 @@ class Air:
         name, old_network = radio.settings.station.name, radio.network
         if name not in self.own_names:
             radio.network = ROUTER if radio.has_wifi and name is not None else None
+            if name is not None and not radio.activity.joins_router:
+                radio.activity.joins_router, radio.activity.channel = True, self.router_channel
             radio.antenna.set_wifi(radio.has_wifi, radio.has_uplink)
             return
         offering = [host.board for host in self._list_in_range(radio, hosts) if host.settings.access_point.name == name]
@@ -231,6 +258,31 @@ class Air:
         host = self.radios[radio.network] if radio.network else radio
         return self.router_channel if host.network == ROUTER else host.settings.channel
 
+    def is_tuned_to(self, target: Radio, source: Radio) -> bool:
+        """Whether a frame that the source sends now finds the target on its channel."""
+        if self._is_searching(target):
+            target.activity.facts.add(SEARCHING)
+            return self._random.randrange(CHANNEL_COUNT) == 0
+        is_tuned = self.channel_of(target) == self.channel_of(source)
+        if self._has_router_moved and not is_tuned:
+            target.activity.facts.add(OTHER_CHANNEL)
+        return is_tuned
+
+    def _is_searching(self, radio: Radio) -> bool:
+        settings = radio.settings
+        if radio.has_wifi or settings.station.name is None:
+            return False
+        # A station that had the router first has to notice the loss, whether or not its program has asked since.
+        had_router = settings.is_joined or radio.reported_s < radio.wifi_lost_s
+        from_s = radio.wifi_lost_s + NOTICE_S_BY_PLATFORM[radio.platform] if had_router else radio.reported_s
+        until_s = inf if settings.search_ms < 0 else from_s + settings.search_ms / 1000
+        return from_s <= asyncio.get_running_loop().time() < until_s
+
+    def find_address_for_visitor(self, radio: Radio) -> str:
+        """A board that belongs on the router's network is looked for only there, and not in a setup portal."""
+        addresses = self.list_addresses(radio)
+        return addresses.get(ROUTER, "") if radio.activity.joins_router else next(iter(addresses.values()), "")
+
     def list_addresses(self, radio: Radio) -> dict[str, str]:
         """Returns network -> the board's address there."""
         addresses = {}
@@ -254,10 +306,23 @@ class Air:
             return Route(source, address, address, source.board)
         return next((route for route in self.iter_routes(source) if route.target_address == address), None)
 
-    def note_unknown_peer(self, peer: str) -> None:
+    def find_visitor_route(self, radio: Radio) -> Route | None:
+        """The way from the host to this board."""
+        address = self.find_address_for_visitor(radio)
+        networks = (network for network, own in self.list_addresses(radio).items() if own == address)
+        return next((Route(radio, address, f"{subnet_of(address)}.{VISITOR_NUMBER}", one) for one in networks), None)
+
+    def note_contact(self, source: Radio, target: Radio, link: str) -> None:
+        if source not in (target, self.visitor):
+            self.used_links.add(link)
+            source.activity.peers.add(target.board)
+            target.activity.peers.add(source.board)
+
+    def note_unknown_peer(self, source: Radio, peer: str) -> None:
         """peer: a MAC or an address at which a message has found no board."""
         if peer.replace(":", "") not in self._ever_used and len(self.unknown_peers) < MAX_UNKNOWN_PEERS:
             self.unknown_peers.add(peer)
+        source.activity.unknown_peers |= self.unknown_peers & {peer}
 
     def _count_if_isolated(self, source: str, target: str) -> bool:
         is_isolated = False

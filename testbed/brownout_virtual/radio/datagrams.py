@@ -7,6 +7,7 @@ socket ends with its board. A message is a line of words, and then any data. The
     udp BOARD PORT                      FROM_ADDRESS FROM_PORT, data         port 0: any
       to ADDRESS PORT, data
       join GROUP, leave GROUP
+      took                              the program has read a datagram, which makes room for another
     espnow-in BOARD 0                   FROM_MAC KEY MILLISECONDS, data      key "-": not encrypted
     espnow-out BOARD 0                  1 or 0 for each frame: whether it was acknowledged
       frame TO_MAC FROM_MAC KEY, data
@@ -20,6 +21,7 @@ import asyncio
 import socket
 import struct
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -27,13 +29,16 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
+from brownout.subjects.own_firmware.projects.chip_facts import DATAGRAMS_BY_PLATFORM, SHORT_QUEUE
 from brownout.subjects.own_firmware.projects.imitated_links import ESP_NOW, UDP
 
 from .air import ROUTER, Air, Radio
 
 SOCKET_NAME = "radio.sock"  # in the lab's folder
 MAX_MESSAGE_BYTES = 65_536
-UDP_QUEUE_BYTES = 16 * 1024  # the kernel then keeps about 40 small datagrams for a socket that is not read
+# A datagram that finds the queue full may wait this long, since a burst is quicker here than on the air.
+OVERFLOW_WAIT_S, MAX_OVERFLOW = 0.05, 64
+MAX_NOTED_PORTS = 16
 EPHEMERAL_PORTS = range(49_152, 65_536)
 DNS_PORT, NTP_PORT, NTP_EPOCH_S = 53, 123, 2_208_988_800
 
@@ -47,6 +52,8 @@ class Endpoint:
     kind: str = ""
     port: int = 0
     groups: set[str] = field(default_factory=set)
+    unread_count: int = 0  # of UDP datagrams
+    overflow: deque[tuple[float, str, bytes]] = field(default_factory=deque)  # with the times of their arrival
 
     def send(self, line: str, data: bytes = b"") -> None:
         with suppress(OSError):  # its queue is full, or its board has gone
@@ -83,8 +90,6 @@ class DatagramServer:
             message = connection.recv(MAX_MESSAGE_BYTES)
         except ConnectionResetError:  # it was closed with unread messages; what it had sent is still to come
             return
-        if message.startswith(b"udp "):
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, UDP_QUEUE_BYTES)
         if message:
             self._switch.handle_message(endpoint, message)
             return
@@ -118,6 +123,9 @@ class DatagramSwitch:
             self._send_udp(endpoint.radio, endpoint, words[0], int(words[1]), data)
         elif request == "frame":
             endpoint.send(str(int(self._send_frame(endpoint.radio, words[0], words[1], words[2], data))))
+        elif request == "took":
+            endpoint.unread_count -= 1
+            self._fill_queue(endpoint.radio, endpoint)
         elif request == "join":
             endpoint.groups.add(words[0])
         elif request == "leave":
@@ -127,6 +135,9 @@ class DatagramSwitch:
         endpoint.radio, endpoint.kind = self._air.radios[board], kind
         if kind == "udp":
             endpoint.port = port or next(self._ephemeral_ports)
+            endpoint.radio.activity.udp_ports |= {port} - {0}
+        else:
+            endpoint.radio.activity.uses_espnow = True
         endpoint.send("open")
 
     def _find_endpoint(self, radio: Radio, kind: str, port: int = 0) -> Endpoint | None:
@@ -138,8 +149,11 @@ class DatagramSwitch:
 
     def _send_udp(self, source: Radio, sender: Endpoint, address: str, port: int, data: bytes) -> None:
         air = self._air
+        if port not in (NTP_PORT, DNS_PORT) and len(source.activity.called_ports) < MAX_NOTED_PORTS:
+            source.activity.called_ports.add(port)
         is_multicast = 224 <= int(address.partition(".")[0]) < 240
         if is_multicast or address.endswith(".255"):
+            source.activity.broadcasts = True
             routes = [route for route in air.iter_routes(source) if route.target is not source]
             if is_multicast:
                 members = [endpoint.radio for endpoint in self._endpoints if address in endpoint.groups]
@@ -149,21 +163,33 @@ class DatagramSwitch:
             if not routes:
                 self._send_to_stranger(source, sender, address, port)
         for route in routes:
-            if route.target is not source and self._find_endpoint(route.target, "udp", port):
-                air.used_links.add(UDP)
-            arrive = partial(self._deliver, route.target, "udp", port, f"{route.source_address} {sender.port}", data)
+            if self._find_endpoint(route.target, "udp", port):
+                air.note_contact(source, route.target, UDP)
+            arrive = partial(self._deliver_datagram, route.target, port, f"{route.source_address} {sender.port}", data)
             air.transmit(source.board, route.target.board, len(data), arrive)
 
     def _send_to_stranger(self, source: Radio, sender: Endpoint, address: str, port: int) -> None:
         if port == NTP_PORT and source.network == ROUTER and source.has_uplink:
             now = struct.pack("!II", (int(self.read_date_s()) + NTP_EPOCH_S) & 0xFFFFFFFF, 0)
-            sender.send(f"{address} {port}", b"\x24\x01" + bytes(14) + now + bytes(8) + now + now)
+            self._deliver_datagram(
+                source, sender.port, f"{address} {port}", b"\x24\x01" + bytes(14) + now + bytes(8) + now + now
+            )
         elif port not in (NTP_PORT, DNS_PORT):
-            self._air.note_unknown_peer(address)
+            self._air.note_unknown_peer(source, address)
 
-    def _deliver(self, radio: Radio, kind: str, port: int, line: str, data: bytes) -> None:
-        if endpoint := self._find_endpoint(radio, kind, port):
-            endpoint.send(line, data)
+    def _deliver_datagram(self, radio: Radio, port: int, line: str, data: bytes) -> None:
+        if endpoint := self._find_endpoint(radio, "udp", port):
+            if len(endpoint.overflow) < MAX_OVERFLOW:
+                endpoint.overflow.append((self._loop.time(), line, data))
+            self._fill_queue(radio, endpoint)
+
+    def _fill_queue(self, radio: Radio, endpoint: Endpoint) -> None:
+        while endpoint.overflow and endpoint.overflow[0][0] < self._loop.time() - OVERFLOW_WAIT_S:
+            endpoint.overflow.popleft()
+            radio.activity.facts.add(SHORT_QUEUE)
+        while endpoint.overflow and endpoint.unread_count < DATAGRAMS_BY_PLATFORM[radio.platform]:
+            endpoint.unread_count += 1
+            endpoint.send(*endpoint.overflow.popleft()[1:])
 
     # ESP-NOW.
 
@@ -176,16 +202,17 @@ class DatagramSwitch:
             is_addressed = any(one.is_active and (is_for_group or one.mac == to_mac) for one in interfaces)
             if target is source or not is_addressed:
                 continue
-            air.used_links.add(ESP_NOW)
-            if air.channel_of(target) != air.channel_of(source):
+            air.note_contact(source, target, ESP_NOW)
+            if not air.is_tuned_to(target, source):
                 continue
             arrive = partial(self._deliver_frame, target, from_mac, key, data)
             if air.transmit(source.board, target.board, len(data), arrive) and not is_for_group:
                 # The radio acknowledges, whether or not the program listens. That has to get back, too.
                 is_acknowledged |= not air.is_cut(target.board, source.board)
         if not is_acknowledged:
-            air.note_unknown_peer(bytes.fromhex(to_mac).hex(":"))
+            air.note_unknown_peer(source, bytes.fromhex(to_mac).hex(":"))
         return is_acknowledged
 
     def _deliver_frame(self, target: Radio, from_mac: str, key: str, data: bytes) -> None:
-        self._deliver(target, "espnow-in", 0, f"{from_mac} {key} {int(1000 * self._loop.time())}", data)
+        if endpoint := self._find_endpoint(target, "espnow-in"):
+            endpoint.send(f"{from_mac} {key} {int(1000 * self._loop.time())}", data)

@@ -7,7 +7,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from brownout.on_gateway.links.rules import RuleBook
+from brownout.on_gateway.devices.proxy import DeviceProxy
+from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
 
 from ..program_board import ProgramBoard
 from .air import DEFAULT_SUBNET, Air, Radio, subnet_of
@@ -38,10 +39,11 @@ def find_offered_names(source: str) -> set[str]:
 
 
 class DirectLinks:
-    """identities: board -> its `mac` and its `address`, as far as the campaign has chosen them."""
+    """identities: board -> its `mac`, `address` and `client_id`, as far as the campaign has chosen them."""
 
-    def __init__(self, rules: RuleBook, identities: Mapping[str, Mapping[str, str]]) -> None:
-        self.air = Air(rules)
+    def __init__(self, proxy: DeviceProxy, identities: Mapping[str, Mapping[str, str]], seed: int) -> None:
+        rules = proxy.rules
+        self.air, self._proxy = Air(rules, seed), proxy
         self._identities = identities
         chosen = {board: identity["address"] for board, identity in identities.items() if identity.get("address")}
         self._addresses = assign_addresses(rules.boards, chosen)
@@ -82,7 +84,9 @@ class DirectLinks:
     def add_board(self, board: ProgramBoard, source: str) -> None:
         """source: of its project. A project that names one channel for ESP-NOW is taken to have its router there."""
         air = self.air
-        air.radios[board.name] = Radio(board.name, board, self._addresses[board.name])
+        air.radios[board.name] = Radio(board.name, board, self._addresses[board.name], board.platform, board.activity)
+        self._proxy.wifi_notice_s[board.name] = NOTICE_S_BY_PLATFORM[board.platform]
+        self._proxy.client_id_suffixes[board.name] = self._identities.get(board.name, {}).get("client_id", "")
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
         if len(channels := set(CHANNEL.findall(source))) == 1 and "espnow" in source:
             air.router_channel = int(channels.pop())

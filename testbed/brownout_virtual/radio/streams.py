@@ -20,7 +20,7 @@ from brownout.on_gateway.links.stream import ImpairedStream
 from brownout.subjects.own_firmware.projects.imitated_links import TCP
 
 from ..broker import HOST
-from .air import Air, Radio
+from .air import Air, Radio, Route
 from .datagrams import EPHEMERAL_PORTS
 
 NOTICE_BYTES = 48  # "NUMBER FROM_ADDRESS FROM_PORT IS_AT_OWN_ACCESS_POINT", padded with spaces
@@ -123,16 +123,19 @@ class StreamSwitch:
     def open(self, end: BoardEnd, words: list[str]) -> None:
         """Takes a socket's first line."""
         try:
-            end.radio, number = self._air.radios[words[1]], int(words[-1])
+            radios = {**self._air.radios, self._air.visitor.board: self._air.visitor}
+            end.radio, number = radios[words[1]], int(words[-1])
         except (LookupError, ValueError):  # it is no board
             end.reset()
             return
         end.request, end.boot, end.port = words[0], end.radio.boot, number
         self._ends[end] = None
         if end.request == "listen":
+            end.radio.activity.tcp_ports.add(number)
             end.write(b"+")
         elif end.request == "connect":
             end.address = words[2]
+            end.radio.activity.called_ports.add(number)
         elif caller := self._unaccepted.pop(number, None):
             end.write(b"+")
             self._join(caller, end)
@@ -162,15 +165,24 @@ class StreamSwitch:
         elif end.request == "connect" and end.listener is None:
             self._call(end)
 
+    def _find_route(self, end: BoardEnd) -> Route | None:
+        """The host calls a board by its name, since the access points of several boards may have the same address."""
+        air = self._air
+        if end.radio is air.visitor:
+            return air.find_visitor_route(air.radios[end.address])
+        if end.peer is not None and end.peer.radio is air.visitor:
+            return air.find_visitor_route(end.radio)
+        return air.find_route(end.radio, end.address)
+
     def _call(self, caller: BoardEnd) -> None:
         """An attempt that gets no answer waits, as if it were repeated until the board gives up."""
         air, board = self._air, caller.radio.board
-        route = air.find_route(caller.radio, caller.address)
+        route = self._find_route(caller)
         if route is None:
-            air.note_unknown_peer(caller.address)
+            if caller.radio is not air.visitor:
+                air.note_unknown_peer(caller.radio, caller.address)
             return
-        if route.target is not caller.radio:
-            air.used_links.add(TCP)
+        air.note_contact(caller.radio, route.target, TCP)
         if air.is_cut(board, route.target.board) or air.is_cut(route.target.board, board):
             return
         wanted = ("listen", route.target, caller.port)
@@ -188,7 +200,7 @@ class StreamSwitch:
 
     def _pass_data(self, sender: BoardEnd, receiver: BoardEnd) -> None:
         assert sender.stream is not None
-        route = self._air.find_route(sender.radio, sender.address)
+        route = self._find_route(sender)
         pair = (sender.radio.board, receiver.radio.board)
         if not (sender.unsent or sender.has_closed):
             if not self._air.rules.covers_pair(*pair):

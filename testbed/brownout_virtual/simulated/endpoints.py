@@ -15,7 +15,7 @@ from ..radio.datagrams import DatagramSwitch
 from .loop import MemoryTransport, SimulatedLoop
 
 READ, PEEK, READ_LINE = 2, 3, 4  # kinds of message from a board
-MAX_DATAGRAMS = 40  # about what the kernel keeps for a virtual board
+MAX_DATAGRAMS = 256  # about what the kernel keeps for a virtual board; the chips' own limits are modelled elsewhere
 PARTIAL_LINE_S = 1.0  # after this much silence, a line without an end is passed on
 
 

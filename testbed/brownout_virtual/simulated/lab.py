@@ -12,7 +12,7 @@ from random import Random
 from typing import Any, cast
 
 from brownout.config.rig.sim_timing import SimSettings
-from brownout.errors import RigError, UsageError
+from brownout.errors import NotSimulatedError, RigError
 from brownout.labs.simulated.engine import SimEngine
 from brownout.on_gateway.devices.proxy import DeviceProxy
 from brownout.util.clock import Clock
@@ -76,7 +76,7 @@ class SimulatedLab:
             imitates_lwip=True,
         )
         self._wait_for(self.proxy.start())
-        links = self.direct_links = DirectLinks(self.proxy.rules, identities)
+        links = self.direct_links = DirectLinks(self.proxy, identities, self._seed)
         links.stream_port = MemoryPort.serve(lambda: BoardEnd(links.streams)).number
         links.air.draw_latency_s = self._draw_latency_s
         links.datagrams.read_date_s = lambda: EPOCH_S + loop.time()
@@ -130,4 +130,4 @@ class SimulatedLab:
             self._has_refused = True
             for board in self.chips.values():
                 board.set_paused(True)
-            raise UsageError(f"{what}, which the simulator cannot run; use --rig virtual")
+            raise NotSimulatedError(f"{what}, which the simulator cannot run; use --rig virtual")

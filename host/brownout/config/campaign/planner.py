@@ -365,6 +365,8 @@ class FaultPlanner:
             and not PlanPart.of(self.campaign.subject).has_device_proxy
         ):
             raise self._fault_error(spec, "way", "it is for your own firmware", "[under_test], or no `way`")
+        if "channel" in spec.parameters and not PlanPart.of(self.campaign.subject).has_device_proxy:
+            raise self._fault_error(spec, "channel", "it is for your own firmware", "[under_test], or no `channel`")
         if spec.kind in kinds.SITE_KINDS:
             self._validate_fault_sites(spec)
         if spec.kind == kinds.ROAMING:

@@ -34,6 +34,7 @@ from .fault_spec import MAX_DURATION_S
 
 OTHERS = "others"  # in a table by board: every board that the table does not name
 SOURCES = ("line", "topic", "expression")
+MAX_PRESSES = 10
 MAX_PIN = 99
 ValueT = TypeVar("ValueT")
 
@@ -56,6 +57,13 @@ def _read_board_topic(table: TomlTable, name: str) -> str:
     if "{board}" not in text:
         raise table.make_error(name, f"{short_repr(text)} is the same for all boards", "a topic with {board}")
     return text
+
+
+def _read_press_counts(table: TomlTable, name: str) -> tuple[int, ...]:
+    counts = table.values[name]
+    if not isinstance(counts, list) or not all(type(count) is int and 1 <= count <= MAX_PRESSES for count in counts):
+        raise table.make_error(name, short_repr(counts), f"a list of numbers from 1 to {MAX_PRESSES}")
+    return tuple(counts)
 
 
 def _read_texts(table: TomlTable, name: str) -> tuple[str, ...]:
@@ -121,11 +129,20 @@ class BoardInput:
         "the level of `pin`: 0 is low, as with a button to ground or a touched pad, and 1 is high. An ADC reads this"
         " share of its range", 0.0)
     for_s: float = declare(seconds_in(0, 3600), "how long `pin` is driven; with 0, it keeps its level", 0.3)
+    times: tuple[int, ...] = declare(ValueType("list of integers", _read_press_counts),
+        "how often `pin` is driven in a row, by default once. Boards take turns with the entries, as with `text`", ())
     # fmt: on
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> BoardInput:
-        return cls(**{**document, "boards": tuple(document["boards"]), "text": tuple(document["text"])})
+        return cls(
+            **{
+                **document,
+                "boards": tuple(document["boards"]),
+                "text": tuple(document["text"]),
+                "times": tuple(document.get("times", ())),
+            }
+        )
 
 
 STATE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.state]",
@@ -173,7 +190,7 @@ def _read_input(table: TomlTable) -> BoardInput:
         )
     if (entry.pin is None) != bool(entry.text):
         raise table.make_error("text", "given beside `pin`" if entry.text else "missing", "either `text` or `pin`")
-    for key in ("level", "for_s") if entry.pin is None else ("topic",):
+    for key in ("level", "for_s", "times") if entry.pin is None else ("topic",):
         if key in table:
             raise table.make_error(
                 key, f"it belongs to an input with `{'pin' if entry.text else 'text'}`", "no such key"

@@ -299,7 +299,10 @@ _ALL_KINDS = (
     FaultKind("roaming", "link", "an access point goes down, and all its boards lose Wi-Fi until it returns. Where the"
               " rig cannot take Wi-Fi away, only their connections to the broker fail",
               LINKS, "all", separation=ISOLATES_BOARDS, random_selectors=("minority", "all"), allowed_in_nemesis=True,
-              link_effect=CUT, closes_port=True),
+              link_effect=CUT, closes_port=True, parameters=(
+                  FaultParameter("channel", "integer", 1, 13,
+                                 meaning="for a MicroPython project: the channel on which the access point returns"),
+              )),
     FaultKind("broker_kill", "broker", "the broker is killed, and restarts without its state",
               BROKER, stops_broker=True, allowed_in_nemesis=True,
               link_effect=CUT, closes_port=True, fails_fast=True, loses_sessions=True),

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 POWER_CUT, WRITE_CUT, FLICKER = "power cut", "power cut in a write", "flickering power"
 MANY_RECONNECTS, RETAINED_COMMAND = "many reconnects", "retained command"
+OTHER_CHANNEL = "router on another channel"  # not among OUTAGE_KINDS, since it matters only beside ESP-NOW
 POWER_CUT_FAULTS = ("cut", "cycle", "blackout")
 _ACCESS_POINT = "a virtual MicroPython board, or an access point that Brownout controls"
 _PROJECT = "a virtual MicroPython board"
@@ -122,6 +123,8 @@ def group_into_outages(faults: Iterable[FaultT]) -> list[list[FaultT]]:
 
 def name_outage(faults: Sequence[TimedFault]) -> str:
     """A key of OUTAGE_KINDS, or else the names of the faults."""
+    if any("channel" in fault.parameters for fault in faults):
+        return OTHER_CHANNEL
     restarts = [fault for fault in faults if fault.kind in (*POWER_CUT_FAULTS, "reset")]
     booted_s = max(map(fault_end_s, restarts), default=-1.0)
     lasting = [fault for fault in faults if fault_end_s(fault) > booted_s]

@@ -77,7 +77,7 @@ def _link_action_and_cuts(
     if kind in ("isolate", "link_flap"):
         return ISOLATION_ACTIONS[parameters.get("way", "dropped")], None, partitions.isolation_cuts(boards)
     if kind == ROAMING:
-        return "reset", None, [((board,), (partitions.ALL_OTHERS,)) for board in boards]
+        return "reset", parameters.get("channel"), [((board,), (partitions.ALL_OTHERS,)) for board in boards]
     if kind == "split":
         return "drop", None, [(tuple(sources), tuple(targets)) for sources, targets in parameters["cuts"]]
     if kind == "one_way":

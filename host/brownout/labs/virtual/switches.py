@@ -80,6 +80,11 @@ def drive_pin(description: dict[str, Any], board: str, pin: int, level: float | 
     _ask_lab_directly(Path(description["control"]), "pin", str(pin), percent, board)
 
 
+def ask_local_lab(description: dict[str, Any], *args: str) -> Any:
+    """Runs a command of a lab on this machine, without its gateway."""
+    return _ask_lab_directly(Path(description["control"]), *args)
+
+
 def fetch_link_changes(description: dict[str, Any]) -> list[tuple[int, int]]:
     """When the lab began and finished its latest changes of links, by the monotonic clock; empty if it does not say."""
     try:

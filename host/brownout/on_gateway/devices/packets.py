@@ -6,7 +6,7 @@ Must not do any I/O, and must not trust a length before checking it.
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from brownout.on_gateway.mqtt_packets import CONNACK, CONNECT, PacketError, build_packet, length_prefixed
 
@@ -147,10 +147,13 @@ class Login:
             reader.read_string()
         will = self.after_client_id[: reader.offset]
         user = length_prefixed((reader.read_string() + suffix.encode())[:0xFFFF])
+        return replace(self, after_client_id=will + user + reader.read_rest()).build()
+
+    def build(self) -> bytes:
         header = length_prefixed(b"MQTT" if self.level >= MQTT_3_1_1 else b"MQIsdp")
         header += bytes((self.level | BRIDGE_BIT * self.is_bridge, self.flags))
         header += self.keep_alive_s.to_bytes(2, "big") + self.properties
-        return build_packet(CONNECT << 4, header + length_prefixed(self.client_id) + will + user + reader.read_rest())
+        return build_packet(CONNECT << 4, header + length_prefixed(self.client_id) + self.after_client_id)
 
     def build_for_iotcore(self) -> bytes:
         """Returns an equivalent CONNECT without what iotcore refuses: MQTT 3.1, keep-alive 0, and +$#/ in the id."""

@@ -26,12 +26,13 @@ import socket
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any, cast
 
 from brownout.on_gateway.links.proxy import LOOPBACK, LinkProxy
 from brownout.on_gateway.links.rules import HOST, MUTING_ACTIONS
-from brownout.on_gateway.links.session import RelaySession
+from brownout.on_gateway.links.session import RelaySession, SessionSide
 from brownout.on_gateway.links.stream import loop_time_s
 
 from .deliveries import Publications
@@ -74,6 +75,9 @@ class DeviceProxy(LinkProxy):
         self._on_wifi = on_wifi
         self.imitates_lwip = imitates_lwip
         self.on_event: Callable[[], None] = lambda: None  # called when there is something for `pop_events`
+        self.wifi_notice_s: dict[str, float] = {}  # virtual board -> how long it takes to miss its access point
+        self.client_id_suffixes: dict[str, str] = {}  # virtual board -> what makes its client id its own
+        self._late_resets: dict[SessionSide, str] = {}  # connections whose board has yet to miss it
         self.publications = Publications()
         self._sessions[NO_BOARD] = []
         self._ports: list[tuple[SwitchablePort, str]] = []  # each with its board, or NO_BOARD if it is shared
@@ -149,6 +153,9 @@ class DeviceProxy(LinkProxy):
     def admit_login(self, session: DeviceSession, login: Login) -> None:
         for feature in login.list_features():
             self.record_feature(session, feature)
+        suffix = self.client_id_suffixes.get(session.board, "").encode()
+        if is_renamed := bool(suffix and login.client_id and suffix != login.client_id):
+            login = replace(login, client_id=login.client_id + b"-" + suffix)
         if self._broker_mode in LOGIN_FAULTS:
             self._refusal_counts[session.board] += 1
             if self._broker_mode == NO_ANSWER:
@@ -156,7 +163,8 @@ class DeviceProxy(LinkProxy):
             else:
                 session.refuse_login(login.build_refusal(self._broker_mode))
         elif self._iotcore_mqtt5_port is None:
-            session.connect_to_broker(self.upstream, login.build_with_user_suffix(self._user_suffix))
+            packet = login.build() if is_renamed else login.build_with_user_suffix(self._user_suffix)
+            session.connect_to_broker(self.upstream, packet)
         else:
             port = self._iotcore_mqtt5_port if login.level == MQTT_5 else self.upstream[1]
             session.connect_to_broker((self.upstream[0], port), login.build_for_iotcore())
@@ -220,6 +228,8 @@ class DeviceProxy(LinkProxy):
         boards_without_wifi, offline_boards = self._boards_under("reset"), self._boards_under("offline")
         for board in self.boards:
             self._on_wifi(board, board not in boards_without_wifi, board not in offline_boards)
+        for side in [side for side, board in self._late_resets.items() if board not in boards_without_wifi]:
+            self._reset_late(side)
         for port, owner in self._ports:
             broker_port_mode = self._broker_mode if self._broker_mode in (REFUSES, SILENT) else ACCEPTS
             broker_port_mode = SILENT if owner in offline_boards else broker_port_mode
@@ -234,6 +244,8 @@ class DeviceProxy(LinkProxy):
         action = next((name for name in reversed(MUTING_ACTIONS) if session.board in self._boards_under(name)), "")
         if session.board in self._boards_under("reset"):
             self.rules.count_affected_connection("reset", session.board, HOST)
+            if session.is_established and self.wifi_notice_s.get(session.board):
+                self._delay_reset(session)
             self._cut_session(session)
         elif action and not (session.is_established or session.is_muted):
             self.rules.count_affected_connection(action, session.board, HOST)
@@ -246,6 +258,18 @@ class DeviceProxy(LinkProxy):
             self._cut_session(session)
         else:
             session.release()
+
+    def _delay_reset(self, session: DeviceSession) -> None:
+        """Takes the board's connection out of the session, so that it stays open and silent when that is closed."""
+        side = SessionSide(session, is_downlink=False)
+        side.transport, session.up_side.transport = session.up_side.transport, None
+        side.pause("no Wi-Fi")
+        self._late_resets[side] = session.board
+        asyncio.get_running_loop().call_later(self.wifi_notice_s[session.board], self._reset_late, side)
+
+    def _reset_late(self, side: SessionSide) -> None:
+        if self._late_resets.pop(side, None):
+            side.abort()
 
     def _update_muted_session(self, session: DeviceSession, action: str) -> None:
         if session.is_dead:

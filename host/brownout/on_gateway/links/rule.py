@@ -18,7 +18,8 @@ class LinkRule:
     kinds: names of schema messages, or empty for all.
     height: match only messages of this height.
     nth: apply only to the n-th match, counting from 1.
-    amount: loss in percent, delay in ms, bandwidth in bytes per second, or number of duplicates, by action.
+    amount: loss in percent, delay in ms, bandwidth in bytes per second, or number of duplicates, by action. For `reset`
+        on virtual MicroPython boards, the channel on which the router returns.
     body: a JSON pattern that a program's message must match.
     jitter_ms, distribution: the part of a delay that varies; see `draw_delay_ms`.
     overtakes: a message with a shorter delay passes earlier ones, instead of waiting behind them.

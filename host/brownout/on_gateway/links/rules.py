@@ -194,6 +194,10 @@ class RuleBook:
     def rule_ids(self) -> set[str]:
         return set(self._rules)
 
+    def list_amounts(self, action: str) -> list[float]:
+        rules = (active.rule for active in self._rules.values())
+        return [rule.amount for rule in rules if rule.action == action and rule.amount]
+
     def _rebuild_pair_index(self) -> None:
         self._rules_by_pair = {}
         for active in self._rules.values():

@@ -14,6 +14,8 @@ _RESET_CAUSES = {"power on": PWRON_RESET, "watchdog": WDT_RESET, "deep sleep": D
 SoftI2C, SoftSPI = I2C, SPI
 _levels = {}  # pin -> what it was set to
 _driven = {}  # pin -> the level that the campaign gives it, from 0 to 1
+outputs = {}  # an expression for what an output shows -> a function that evaluates it
+_inputs = {}  # pin of an input -> whether it is high while nobody touches it
 _interrupts = {}  # pin -> (its Pin, handler, trigger)
 
 
@@ -25,6 +27,13 @@ def drive_pin(number, level):
         pin, handler, trigger = _interrupts[number]
         if handler and trigger & (Pin.IRQ_FALLING if was_high else Pin.IRQ_RISING):
             handler(pin)
+
+
+def describe_pins():
+    """For `new outage`, which tries each input and watches the outputs."""
+    pins = {expression: read() for expression, read in outputs.items()}
+    pins.update({number: level for number, level in _inputs.items() if isinstance(number, int)})
+    return pins
 
 
 def _is_high(number):
@@ -110,6 +119,11 @@ class Pin:
         self.init(*arguments, **options)
 
     def init(self, mode=-1, pull=-1, value=None, **options):
+        if settings["watched"] and mode == self.OUT:
+            outputs["machine.Pin(%r).value()" % self._id] = lambda: _is_high(self._id)
+            _inputs.pop(self._id, None)
+        elif mode == self.IN:
+            _inputs[self._id] = int(pull != self.PULL_DOWN)
         if value is not None:
             self.value(value)
         elif mode != self.OUT and pull in (self.PULL_UP, self.PULL_DOWN):
@@ -138,6 +152,7 @@ class Pin:
         self.value(not self.value())
 
     def irq(self, handler=None, trigger=IRQ_FALLING | IRQ_RISING, *arguments, **options):
+        _inputs[self._id] = _levels.get(self._id, 1)
         _interrupts[self._id] = self, handler, trigger
 
     def __repr__(self):
@@ -164,6 +179,7 @@ class _AnalogueInput(Inert):
 
     def _read_level(self, full_scale, usual_value):
         rest()
+        _inputs[self._number] = int(2 * usual_value > full_scale)
         level = _driven.get(self._number)
         return usual_value if level is None else int(level * full_scale)
 

@@ -1,6 +1,9 @@
 """A strip of LEDs that remembers its colours."""
 
+import machine
 from stock import Inert
+
+first_colour = None  # of the first LED, when a strip was last written
 
 
 class NeoPixel(Inert):
@@ -9,6 +12,11 @@ class NeoPixel(Inert):
     def __init__(self, pin, n, bpp=3, timing=1):
         super().__init__()
         self.pin, self.n, self.bpp, self.buf = pin, n, bpp, bytearray(n * bpp)
+
+    def write(self):
+        global first_colour
+        first_colour = tuple(self.buf[: self.bpp])
+        machine.outputs["neopixel.first_colour"] = lambda: first_colour
 
     def __len__(self):
         return self.n

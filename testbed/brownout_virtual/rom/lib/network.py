@@ -2,7 +2,7 @@
 
 import errno
 
-from stock import IS_PICO, host_time, rest, settings, surroundings, wifi
+from stock import IS_PICO, host_time, meet, rest, settings, surroundings, wifi
 from stock.wifi import station
 
 STA_IF, AP_IF = 0, 1
@@ -60,13 +60,21 @@ class WLAN:
             station.disconnect()
 
     def isconnected(self):
-        return station.update() == wifi.JOINED if self._is_station else bool(self.status("stations"))
+        if not self._is_station:
+            return bool(self.status("stations"))
+        is_joined = station.update() == wifi.JOINED
+        if is_joined and not IS_PICO and wifi.is_access_point_gone():
+            meet("late notice")
+        return is_joined
 
     def status(self, what=None):
         if what == "stations":
             rest()
             return [(bytes.fromhex(mac),) for mac in surroundings.read()["stations"]]
         if what is not None:
+            if not IS_PICO and station.update() != wifi.JOINED:
+                meet("no rssi")
+                raise OSError("Wifi Not Connected")
             return wifi.RSSI
         if not self._is_station:
             return STAT_GOT_IP if self.active() else STAT_IDLE

@@ -28,7 +28,7 @@ def sleep_us(duration_us):
     if not isinstance(duration_us, int):
         raise TypeError("can't convert %s to int" % type(duration_us).__name__)
     if duration_us <= _SHORT_US:
-        turns.compute(max(10, duration_us))
+        (turns.rest if duration_us > 0 else turns.compute)(max(10, duration_us))
     else:
         turns.wait(turns.now_us + duration_us)
 

@@ -15,6 +15,7 @@ from micropython import const
 FOREVER = const(1 << 60)
 _BRANCH_US = const(10)  # about what an ESP32 needs from one branch to the next
 _TURN_US = const(5000)  # the longest time that a board computes before the others get their turn
+_SPINNING_TURNS = const(400)
 _CALLBACK_US = const(50)
 _MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
 _WAIT, _HALT, READ, PEEK, READ_LINE = range(5)
@@ -30,6 +31,7 @@ _horizon_us = 0  # before this time, nothing happens outside the board
 readable = writable = failed = 0  # with a bit for each file descriptor
 descriptors = select.poll()  # those of the sockets; it reports the ones that have been closed
 _callbacks = []
+_spun_turns = 0  # in a row, without a wait or a rest
 _is_held, _is_counting, _is_in_callback = True, False, False
 check_timers = None  # schedules the callbacks that are due, and returns the millisecond of the next, or None
 
@@ -76,6 +78,13 @@ def compute(duration_us):
             pause()
 
 
+def rest(duration_us):
+    """Like `compute`, for a short time in which a virtual board would leave the host's processor alone."""
+    global _spun_turns
+    _spun_turns = 0
+    compute(duration_us)
+
+
 def schedule(function, argument):
     """Stands for micropython.schedule. The callback runs at the next branch or wait."""
     global _turn_end_us
@@ -87,12 +96,19 @@ def schedule(function, argument):
 
 def pause():
     """Ends this turn, and goes on as soon as the lab has caught up."""
+    global _spun_turns
+    _spun_turns += 1
+    if _spun_turns == _SPINNING_TURNS:
+        requests.write("spins\n")
     wait(now_us)
 
 
 def wait(until_us, is_ready=None):
     """Lets time pass, and runs callbacks meanwhile. Returns what `is_ready` gives as soon as that is true, or None."""
+    global _spun_turns
     was_held, has_waited = hold(), False
+    if until_us > now_us:
+        _spun_turns = 0
     try:
         while True:
             due_ms = check_timers and check_timers()

@@ -3,32 +3,50 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 
 import pytest
 from brownout import load_rig, plan
+from brownout.config.campaign.shared_state import BoardInput
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.rig.health_checks import RUNNING_SIGN
 from brownout.errors import RigError
 from brownout.subjects.own_firmware.lab.field_outages import FaultTargets
 from brownout.subjects.own_firmware.lab.listening import ObservedMqttClient, OutputCapture
+from brownout.subjects.own_firmware.lab.survey import Sighting, Survey
 from brownout.subjects.own_firmware.lab.trials import split_into_trials
 from brownout.subjects.own_firmware.lab.wizard import PatternOptions, build_campaign, interview_user
+from brownout.subjects.own_firmware.projects.activity import Activity
 from sim_runner import parse_campaign_text
 
 BOARDS = ("b1", "b2", "b3")
-RADIO_CODE = "import espnow\nbutton = Pin(12, Pin.IN, Pin.PULL_DOWN)"
+PRESS = BoardInput(each_fault=True, pin=12, level=1.0)
 
 
-def interview(*lines, source=RADIO_CODE, clients=None):
+def make_survey(before="", after="", kind="line", name=""):
+    """Of boards that hear each other. Pin 3 does nothing, and pin 12 of b1 changes what all of them show."""
+    presses = [
+        None,
+        replace(PRESS, pin=3, boards=("b1",)),
+        *(replace(PRESS, boards=(board,)) for board in ("b1", "b3")),
+    ]
+    texts = enumerate([before, before, before, after, after], -1)
+    sightings = [Sighting(board, kind, name, text, index) for index, text in texts for board in BOARDS if text]
+    return Survey(
+        {board: Activity(peers={*BOARDS} - {board}) for board in BOARDS}, presses=presses, sightings=sightings
+    )
+
+
+def interview(*lines, survey=None, clients=None, has_roles=False):
     """Each board prints these lines every second. The user takes every suggestion."""
     heard = {
         board: [(float(at_s), line.format(at_s=at_s, board=board)) for at_s in range(8) for line in lines]
         for board in BOARDS
     }
-    if "role" in source:
+    if has_roles:
         for board in BOARDS:
             heard[board].append((7.0, "I am the master" if board == "b1" else "following master 1"))
-    capture = OutputCapture(heard, clients or {}, source=source)
+    capture = OutputCapture(heard, clients or {}, survey=survey or make_survey())
     return interview_user(capture, PatternOptions(), lambda _question, _choices, default: default)
 
 
@@ -42,9 +60,15 @@ def interview(*lines, source=RADIO_CODE, clients=None):
     ],
 )
 def test_proposed_state_captures_later_values(heard, later, value):
-    under_test = interview("uptime {at_s}", "I am {board}", heard).under_test
+    under_test = interview(
+        "uptime {at_s}", "I am {board}", heard, survey=make_survey(heard.format(at_s=7), later)
+    ).under_test
     assert re.search(under_test.state.line, later)["value"] == value
-    assert [(one.each_fault, one.pin, one.level) for one in under_test.inputs] == [(True, 12, 1)]
+    assert under_test.inputs == (replace(PRESS, boards=("b1",)),)
+
+
+def test_press_that_changes_nothing_is_not_written():
+    assert not interview("colour red", survey=make_survey("colour red", "colour red")).under_test.inputs
 
 
 def test_line_with_the_state_shows_work_with_any_state():
@@ -58,16 +82,15 @@ def test_counter_is_not_taken_for_the_state():
 
 
 def test_quiet_boards_are_judged_by_an_output():
-    source = "import espnow\nBUTTON = 0\nled = Pin(19, Pin.OUT)\nbutton = Pin(BUTTON, Pin.IN, Pin.PULL_UP)"
-    under_test = interview(source=source).under_test
+    under_test = interview(survey=make_survey("0", "1", "output", "led.value()")).under_test
     assert (under_test.works, under_test.alone, under_test.state.expression) == (RUNNING_SIGN, None, "led.value()")
-    assert under_test.inputs[0].pin == 0
-    with pytest.raises(RigError, match="only their state can show"):
+    assert under_test.inputs[0].pin == 12
+    with pytest.raises(RigError, match="no button changed"):
         interview()
 
 
 def test_roles_are_proposed():
-    under_test = interview("tick", source=f"{RADIO_CODE}\nrole = None").under_test
+    under_test = interview("tick", has_roles=True).under_test
     assert (under_test.leads.line, under_test.follows.line) == ("^I am the master", "^following master -?[0-9.]+")
 
 
@@ -82,16 +105,18 @@ def test_mqtt_clients_are_a_cluster_if_they_hear_each_other(subscription, is_clu
         )
         for board in BOARDS
     }
-    outcome = interview("tick", source="", clients=clients)
+    outcome = interview("tick", survey=Survey(), clients=clients)
     assert outcome.is_cluster == is_cluster
     assert not is_cluster or outcome.under_test.state.topic == "lamp/{board}/colour"
 
 
-def test_lamps_that_publish_only_on_change_are_known_by_their_code():
+def test_lamps_that_publish_only_on_change_are_known_by_a_press():
     clients = {board: ObservedMqttClient("", [board], [], ["lamps/set"]) for board in BOARDS}
-    alone = interview("colour red", source="client.subscribe(TOPIC)", clients=clients)
+    alone = interview("colour red", survey=Survey(), clients=clients)
     assert not alone.is_cluster and alone.under_test.ask
-    shared = interview("colour red", source="client.subscribe(TOPIC); client.publish(TOPIC, colour)", clients=clients)
+    topics = {board: {"lamps/set"} for board in BOARDS}
+    survey = Survey({board: Activity() for board in BOARDS}, subscriptions=topics, topics=topics)
+    shared = interview("colour red", survey=survey, clients=clients)
     assert shared.under_test.state and not shared.under_test.ask
 
 

@@ -76,8 +76,17 @@ def check(run: Run) -> Check:
         partitions = [fault for fault in run.stretches.excuses(None, causes=PARTITION_KINDS) if fault.is_proven]
         if partitions and not under_test_config(run).state_signs:  # otherwise they are there to test agreement
             return findings.check(f"the boards worked through {format_count(len(partitions), 'partition')}")
+        if (wifi_count := _count_wifi_outages_without_broker(run)) and not under_test_config(run).state_signs:
+            return findings.check(f"the boards worked through {format_count(wifi_count, 'outage')} of Wi-Fi")
         return findings.not_tested("the sign of work did not stop in this outage")
     return findings.check(summary)
+
+
+def _count_wifi_outages_without_broker(run: Run) -> int:
+    """Those that hit a virtual board which had joined the router. Without a broker, only its sign can show a harm."""
+    joined_boards = set() if any(run.of(MqttEventKind.LOGIN)) else set(run.history.manifest.get("joined_boards", ()))
+    faults = (fault for fault in run.plan.faults if fault["kind"] == "roaming" and fault["id"] in run.effective)
+    return sum(not joined_boards.isdisjoint(fault.get("boards", ())) for fault in faults)
 
 
 def _has_worked_through_trial(run: Run, recoveries: Sequence[OutageRecovery]) -> bool:
@@ -87,6 +96,7 @@ def _has_worked_through_trial(run: Run, recoveries: Sequence[OutageRecovery]) ->
     """
     under_test = under_test_config(run)
     is_network_trial = bool(under_test.only) and any(run.of(MqttEventKind.LOGIN))
+    is_network_trial |= bool(_count_wifi_outages_without_broker(run))
     is_about_sharing = bool(under_test.state_signs) or run.stretches.is_excused(None, causes=(*PARTITION_KINDS, "jump"))
     return (is_network_trial or is_about_sharing) and not any(each.is_proven for each in recoveries)
 

@@ -28,6 +28,7 @@ from ....history.finding_kinds import Rule
 from ....history.types import DEAD_CONNECTION, Check, MqttEventKind, Verdict
 from ....history.verdict import NOT_TRIED as NOT_TRIED
 from ....history.verdict import FindingDocument, OutageRow
+from ..projects import chip_facts
 from .agreement import UNTESTED_PARTITIONS_KEY
 from .causes import describe_uncaught_exception, list_planned_faults
 from .company import PARTITION_KINDS
@@ -129,6 +130,9 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
             detail = crash_text or ". Also: ".join(dict.fromkeys(map(_shorten_finding, violations.items())))
             if result.has_ended and "crashes" not in violations and not crash_text:
                 detail = "the program ended by itself; keep trying to connect instead of giving up"
+            facts_by_board = run.history.manifest.get(chip_facts.MANIFEST_KEY, {})
+            fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
+            detail += chip_facts.describe_likeliest_fact(facts_by_board, fault_kinds)
             yield replace(result, result="invalid", detail=detail)
         elif doubts := _find_findings(checks, Verdict.UNKNOWN, since_ns, until_ns, with_undated=is_trial):
             yield replace(result, result="unknown", detail=next(iter(doubts.values()))["detail"])

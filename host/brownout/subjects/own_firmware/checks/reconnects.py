@@ -12,7 +12,7 @@ from functools import partial
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
 from ....checkers.finding import Diagnosis
-from ....config.campaign.under_test import TOPIC
+from ....config.campaign.under_test import HTTP, PORT, TOPIC
 from ....config.faults.kinds import kind_named, kinds_where
 from ....history.types import Check, MqttEventKind
 from ....util.plurals import format_count
@@ -39,6 +39,10 @@ SECOND_NS = 1_000_000_000
 PORT_CLOSING_KINDS = frozenset(kinds_where(lambda kind: kind.closes_port))
 
 
+def _is_visited(run: Run) -> bool:
+    return any(under_test_config(run).health_checks(board)["works"][0] in (PORT, HTTP) for board in run.boards)
+
+
 def check(run: Run) -> Check:
     findings = Findings("reconnects")
     attempts_by_board = {
@@ -47,7 +51,7 @@ def check(run: Run) -> Check:
     }
     imitated_links = " and ".join(list_imitated_links(run.manifest.stand_ins))
     peers_note = describe_unknown_peers(run.manifest.unknown_peers)
-    if imitated_links and not any(attempts_by_board.values()) and not run.manifest.direct_links:
+    if imitated_links and not any(attempts_by_board.values()) and not (run.manifest.direct_links or _is_visited(run)):
         detail = f"the program's only link was not tested: {imitated_links} {IMITATED_LINK_NOTE}"
         findings.open("; ".join(filter(None, [detail, peers_note])))
         return findings.check("")

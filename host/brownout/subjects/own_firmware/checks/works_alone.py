@@ -79,7 +79,7 @@ def _check_local_work(run: Run, board: str, findings: Findings) -> int:
         periods = [(from_ns, until_ns) for from_ns, until_ns in working_periods if until_ns - from_ns > max_pause_ns]
         if not periods or not timeline.is_outage_proven(outage, NETWORK):
             continue
-        if not (has_connected or run.manifest.direct_links):
+        if not (has_connected or run.manifest.direct_links or board in run.history.manifest.get("joined_boards", ())):
             description = f"{board} never connected to the broker of this run, so it never lost its network"
             findings.open(f"{description}; docs/guides/own-firmware.md says where that broker is", {"board": board})
             break

@@ -24,8 +24,8 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
     """Raises UsageError or RigError if this rig cannot carry out a plan with [under_test]."""
     assert plan.under_test is not None
     _require_projects_where_needed(plan.under_test, rig)
-    is_quiet = list_quiet_boards(plan.under_test, [board.name for board in plan.boards])
-    if is_quiet and not (runs_projects(rig) and plan.under_test.state_signs):
+    quiet_count = len(list_quiet_boards(plan.under_test, [board.name for board in plan.boards]))
+    if quiet_count and not (runs_projects(rig) and (plan.under_test.state_signs or quiet_count < len(plan.boards))):
         raise UsageError(
             "`running` in `works` needs virtual MicroPython boards, and `state` or `leads` in [under_test]; otherwise"
             " name a line or a topic that shows the boards at work"
@@ -65,6 +65,8 @@ def _require_possible_faults(plan: Plan, *, runs_project: bool) -> None:
             'only on virtual MicroPython boards can name lookups and NTP fail; remove the faults with way = "no'
             ' internet", or use --rig virtual'
         )
+    if not runs_project and any("channel" in fault.parameters for fault in plan.faults):
+        raise UsageError("only the router of virtual MicroPython boards can change its `channel`; use --rig virtual")
     if not runs_project and any(fault.kind == "jump" for fault in plan.faults):
         raise UsageError(
             "only the clocks of virtual MicroPython boards can be set; remove `jump`, or use --rig virtual"

@@ -12,25 +12,52 @@ from ....config.campaign.under_test import UnderTest
 from ....config.rig.health_checks import RUNNING_SIGN
 from ....errors import RigError
 from . import cluster_suggestions, suggestions
+from .cluster_suggestions import StateChoice
 from .command_topics import NO_ANSWER, PromptFunction
 from .listening import ObservedMqttClient, OutputCapture
 from .suggestions import MAX_CHOICES, Suggestion
 
 
-def _has_direct_links(capture: OutputCapture) -> bool:
-    return len(capture.lines) > 1 and bool(cluster_suggestions.DIRECT_LINK_CODE.search(capture.source))
-
-
 def is_cluster(capture: OutputCapture, clients: Sequence[ObservedMqttClient]) -> bool:
     """clients: those of the capture that are boards."""
-    return _has_direct_links(capture) or cluster_suggestions.do_clients_talk(clients, capture.source)
+    return capture.survey.is_cluster or cluster_suggestions.do_clients_talk(clients)
 
 
 def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> list[Suggestion]:
-    """The last resort for a cluster that prints only when something happens. Its state then has to show its work."""
-    if any(other.periods_s for other in others) or not _has_direct_links(capture):
+    """The last resort for boards that print only when something happens. Their state or a peer shows their work."""
+    working_boards = {board for other in others if not other.mentions_failure for board in other.periods_s}
+    quiet_boards = [board for board in capture.lines if board not in working_boards]
+    if not (quiet_boards and capture.survey.is_cluster):
         return []
-    return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(capture.lines, 0.5))]
+    return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
+
+
+def add_needs(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
+    """A board whose sign of work stopped when it was parted from its peers is excused while one of them is away."""
+    needs = {}
+    for board, signs in capture.dependent_signs.items():
+        if (under_test.board_overrides(board).works or under_test.works) in signs:
+            needs[board] = capture.survey.list_peers(board)
+    return replace(under_test, needs={board: peers for board, peers in needs.items() if peers})
+
+
+def _list_state_choices(
+    under_test: UnderTest, capture: OutputCapture, all_suggestions: Sequence[Suggestion]
+) -> list[StateChoice]:
+    """For a project, what a press was seen to change on several boards comes first, whatever its words."""
+    survey, choices = capture.survey, cluster_suggestions.suggest_states(capture.lines, all_suggestions, under_test)
+    if not survey.presses:
+        return choices
+    pressed_lines = {board: [(0.0, text) for text in survey.list_lines(board)] for board in capture.lines}
+    known_signs = {choice.sign for choice in choices}
+    choices += [
+        one for one in cluster_suggestions.suggest_states(pressed_lines, [], under_test) if one.sign not in known_signs
+    ]
+    choices += [
+        StateChoice(StateSign(expression=text), f"the output {text}", False) for text in survey.list_common_outputs()
+    ]
+    shared = [choice for choice in choices if survey.is_shared_by_presses(choice.sign)]
+    return [*(choice._replace(is_likely=True) for choice in shared), *(one for one in choices if one not in shared)]
 
 
 def add_shared_state(
@@ -39,12 +66,9 @@ def add_shared_state(
     """Adds how the boards of a cluster show their state and their leader, and an input that changes the state."""
     leads, follows = cluster_suggestions.suggest_roles(capture.lines)
     under_test = replace(under_test, leads=leads, follows=follows)
-    choices = cluster_suggestions.suggest_states(capture.lines, all_suggestions, under_test)
-    choices = [*choices, *cluster_suggestions.suggest_output_pins(capture.source)][:MAX_CHOICES]
+    choices = _list_state_choices(under_test, capture, all_suggestions)[:MAX_CHOICES]
     needs_state = under_test.works == RUNNING_SIGN and not leads
     default = "1" if choices and choices[0].is_likely else NO_ANSWER
-    if needs_state:  # what such boards have printed is only about their start
-        default = next((str(number) for number, choice in enumerate(choices, 1) if choice.sign.expression), default)
     texts = {str(number): choice.example for number, choice in enumerate(choices, 1)}
     question = "The boards talk to each other. Which line or topic shows the state on which they must agree?"
     while (answer := prompt(question, texts, default)).isdigit():
@@ -53,15 +77,16 @@ def add_shared_state(
         question = f"{answer} is not one of the choices."
     if answer == NO_ANSWER and needs_state:
         raise RigError(
-            "the boards repeat no line, so only their state can show that they work. Answer with a regular expression"
-            " that has (?P<value>...), or write a campaign as docs/guides/own-firmware.md shows"
+            "the boards repeat no line, and no button changed a line or an output on all of them. Have them print their"
+            " state, or write a campaign with `works = { running = true }` and `state = { expression = ... }`, as"
+            " docs/guides/own-firmware.md shows"
         )
     if answer == NO_ANSWER:
         return cluster_suggestions.widen_signs_of_work(under_test, all_suggestions)
     state = (
         choices[int(answer) - 1].sign if answer in texts else StateSign(suggestions.validate_pattern(answer, "value"))
     )
-    inputs = cluster_suggestions.suggest_inputs(capture.source)
+    inputs = capture.survey.choose_inputs(state)
     return cluster_suggestions.widen_signs_of_work(replace(under_test, state=state, inputs=inputs), all_suggestions)
 
 

@@ -1,4 +1,4 @@
-"""Notices for `new outage` that boards talk to each other, and suggests `state`, `leads` and `inputs` for them.
+"""Notices for `new outage` that boards talk to each other, and suggests `state` and `leads` for them.
 
 Must not ask questions or listen.
 """
@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from paho.mqtt.client import topic_matches_sub
 
-from ....config.campaign.shared_state import MAX_PIN, BoardInput, StateSign
+from ....config.campaign.shared_state import StateSign
 from ....config.campaign.under_test import LINE, TOPIC, UnderTest
 from ....config.rig.health_checks import MAX_PATTERN_LENGTH, BoardOverrides, HealthCheckSpec
 from ....util.patterns import TimeLimitedPattern
@@ -28,12 +28,6 @@ from .suggestions import (
     regex_parts_for_text,
 )
 
-DIRECT_LINK_CODE = re.compile(
-    r"^\s*(?:import|from) [\w, ]*\b(?:aio)?espnow\b|SO_BROADCAST|IP_ADD_MEMBERSHIP|255\.255\.255\.255", re.MULTILINE
-)
-TOPIC_CODE = re.compile(r"\.(publish|subscribe)\(\s*([^,()]+?)\s*[,)]")  # the call, and its first argument
-INPUT_PIN_CODE = re.compile(r"\bPin\(\s*(\w+)\s*,\s*(?:mode\s*=\s*)?[\w.]*Pin\.IN\b([^)]*)")
-OUTPUT_PIN_CODE = re.compile(r"^(\w+) *= *(?:machine\.)?Pin\([^)]*Pin\.OUT\b", re.MULTILINE)
 STATE_WORDS = re.compile(
     r"state|colou?r|\bmode|preset|scene|pattern|level|bright|\bshow|\bvalue|setpoint|\bis\b|\b(?:on|off)\b",
     re.IGNORECASE,
@@ -58,14 +52,8 @@ def list_common_subscriptions(clients: Sequence[ObservedMqttClient]) -> set[str]
     }
 
 
-def do_clients_talk(clients: Sequence[ObservedMqttClient], source: str) -> bool:
-    """Whether one of these clients subscribes to what another publishes. source: of their project, if that is known."""
-    # Boards that publish only when something changes were not heard to, but their code shows it.
-    calls = {*TOPIC_CODE.findall(source)}
-    if list_common_subscriptions(clients) and any(
-        ("publish", topic) in calls for name, topic in calls if name == "subscribe"
-    ):
-        return True
+def do_clients_talk(clients: Sequence[ObservedMqttClient]) -> bool:
+    """Whether one of these clients subscribes to what another publishes."""
     return any(
         topic_matches_sub(topic_filter, topic)
         for sender, receiver in permutations(clients, 2)
@@ -143,18 +131,3 @@ def widen_signs_of_work(under_test: UnderTest, suggestions: Sequence[Suggestion]
         return replace(settings, **changes)
 
     return replace(widen(under_test), boards={board: widen(own) for board, own in under_test.boards.items()})
-
-
-def suggest_inputs(source: str) -> tuple[BoardInput, ...]:
-    """A press of the first button that a project's code has, during each fault."""
-    constants = dict(re.findall(r"^(\w+) *= *(?:const\()?(\d+)\b", source, re.MULTILINE))
-    for pin, options in INPUT_PIN_CODE.findall(source):
-        if (number := constants.get(pin, pin)).isdigit() and int(number) <= MAX_PIN:
-            return (BoardInput(each_fault=True, pin=int(number), level=float("PULL_DOWN" in options)),)
-    return ()
-
-
-def suggest_output_pins(source: str) -> list[StateChoice]:
-    """For a project that prints no state: the levels of its outputs."""
-    expressions = [f"{name}.value()" for name in OUTPUT_PIN_CODE.findall(source)]
-    return [StateChoice(StateSign(expression=text), f"the output {text}", is_likely=False) for text in expressions]

@@ -41,6 +41,8 @@ class FaultTargets:
     period_s: the usual time between two signs of work. long_outage_s: a length that the user has asked for.
     writes_flash: they were seen to write to emulated flash while they work.
     is_cluster: they talk to each other. sleeps: they restart by themselves, so their counters never get far.
+    joined: the virtual boards that have joined the router, with or without a broker.
+    shared_channel: the router's, if boards that have not joined it talk to some that have by ESP-NOW; otherwise 0.
     """
 
     boards: Sequence[str]
@@ -59,6 +61,8 @@ class FaultTargets:
     subscribes: bool = True
     is_cluster: bool = False
     sleeps: bool = False
+    joined: Collection[str] = ()
+    shared_channel: int = 0
 
     def supports(self, kind: str) -> bool:
         return self.support[kind] is not Support.ABSENT
@@ -71,6 +75,8 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
     outages = [*_plan_power_cuts(targets)]
     if connected:
         outages += [*_plan_network_outages(targets, connected, campaign.under_test), *_plan_boots(targets, connected)]
+    if targets.has_wifi_switch:
+        outages += _plan_wifi_outages(targets, campaign.under_test)
     if targets.is_cluster:
         outages += _plan_partitions(targets)
     if not targets.sleeps:  # the counters wrap once the boards have worked for a while
@@ -126,9 +132,9 @@ def _plan_power_cuts(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
 
 
 def _plan_partitions(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
-    """The first board gets the inputs and often leads, so it and the last board each get their turn."""
+    """The first board and the last get the inputs, and each its turn alone. The inputs differ between the splits."""
     boards, for_s = tuple(targets.boards), PARTITION_S + 2 * targets.period_s
-    for place in dict.fromkeys((len(boards) - 1, 1)):
+    for place in (len(boards) - 1, 1):
         yield [replace(_make_fault("split", for_s), groups=(boards[:place], boards[place:]))]
     yield [_make_fault("one_way", for_s, **{"from": boards[:1], "to": boards[1:]})]
     for board in (boards[-1], boards[0]):
@@ -150,23 +156,40 @@ def _plan_network_outages(
         yield [_make_fault("broker_drop", for_s, times=RECONNECT_COUNT)]
     yield [_make_fault("broker_kill", outage_s)]
     yield [_make_fault("broker_refuse", OUTAGE_S, reason="not authorised")]
-    if targets.has_wifi_switch:
-        yield [_make_fault(ROAMING, outage_s, connected)]
+
+
+def _plan_wifi_outages(targets: FaultTargets, under_test: UnderTest) -> Iterator[list[FaultSpec]]:
+    """Each lasts well beyond the time that a station takes to notice it."""
+    if not (joined := tuple(board for board in targets.boards if board in {*targets.connected, *targets.joined})):
+        return
+    outage_s = round(ROUTER_OUTAGE_S + (2 * under_test.every_s if under_test.alone else targets.period_s))
+    yield [_make_fault(ROAMING, outage_s, joined)]
+    if restart := _make_restart(targets, joined):
+        # Without a broker, `alone` is just the sign of work, and waiting for Wi-Fi at the start is no failure of it.
+        signs = (under_test.health_checks(board) for board in joined if board not in targets.connected)
+        boot_s = POWER_OFF_S if any("alone" in board_signs for board_signs in signs) else _boot_s(targets)
+        yield [_make_fault(ROAMING, boot_s + ROUTER_OUTAGE_S, joined), restart]
+    if targets.shared_channel:
+        yield [_make_fault(ROAMING, outage_s, joined, channel=11 if targets.shared_channel == 6 else 6)]
+
+
+def _make_restart(targets: FaultTargets, boards: tuple[str, ...]) -> FaultSpec | None:
+    if targets.supports("blackout"):
+        return _make_fault("blackout", POWER_OFF_S, "all")
+    resettable = tuple(board for board in boards if board in targets.resettable)
+    return _make_fault("reset", 0.0, resettable) if resettable else None
+
+
+def _boot_s(targets: FaultTargets) -> float:
+    return POWER_OFF_S + round(2 * targets.connect_s)
 
 
 def _plan_boots(targets: FaultTargets, connected: tuple[str, ...]) -> Iterator[list[FaultSpec]]:
-    resettable = tuple(board for board in connected if board in targets.resettable)
-    if targets.supports("blackout"):
-        restart = _make_fault("blackout", POWER_OFF_S, "all")
-    elif resettable:
-        restart = _make_fault("reset", 0.0, resettable)
-    else:
+    if (restart := _make_restart(targets, connected)) is None:
         return
-    boot_s = POWER_OFF_S + round(2 * targets.connect_s)
+    boot_s = _boot_s(targets)
     yield [_make_fault("broker_kill", boot_s + OUTAGE_S), restart]
     yield [_make_fault("broker_off", boot_s + CONNECT_TIMEOUT_S), restart]
-    if targets.has_wifi_switch:
-        yield [_make_fault(ROAMING, boot_s + ROUTER_OUTAGE_S, connected), restart]
     if targets.has_uplink_switch:
         yield [_make_fault("isolate", boot_s + ROUTER_OUTAGE_S, connected, way="no internet"), restart]
     if targets.retained_command is not None:  # long enough for three boots

@@ -13,6 +13,7 @@ from ....errors import CannotStartError, RigError
 from ....history.consoles import notices
 from ....history.types import Crash
 from ....util.clock import Clock
+from ..projects import chip_facts
 from ..projects.imitated_links import describe_unknown_peers
 from ..projects.missing import explain_missing_part
 from .observer import BoardObserver
@@ -41,7 +42,10 @@ def require_capable_broker(lacking_features: Collection[str]) -> None:
 
 def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
     """Entries for the manifest, from the states that a lab reports for its boards."""
+    activities = {board: state["activity"] for board, state in states.items() if "activity" in state}
     return {
+        "joined_boards": [board for board, activity in activities.items() if activity["joins_router"]],
+        chip_facts.MANIFEST_KEY: {board: activity["facts"] for board, activity in activities.items()},
         "stand_ins": sorted({name for state in states.values() for name in state.get("stand_ins", ())}),
         "memory": {board: state["memory"] for board, state in states.items() if "memory" in state},
     }

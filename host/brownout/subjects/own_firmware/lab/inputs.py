@@ -5,6 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count, takewhile
 from typing import Any, NamedTuple
 
@@ -14,6 +15,7 @@ from ....errors import RigError
 from .requests import Publish, fill_placeholders
 
 POLL_INTERVAL_S = 0.02
+REPEAT_PAUSE_S = 1.0  # between two presses in a row, so that they are no bounce and no double click
 
 
 class DueInput(NamedTuple):
@@ -47,6 +49,7 @@ class InputGiver:
         self._inputs: Sequence[BoardInput] = testbed.under_test.inputs
         self._publish: Publish | None = testbed.open_publisher() if any(one.topic for one in self._inputs) else None
         self._releases_ns: dict[tuple[str, int], int] = {}  # (board, pin) -> when to let it go
+        self._repeats: list[tuple[int, BoardInput, str]] = []  # further presses: when, and on which board
         self._is_cancelled = False
         self.task = testbed.clock.start(self._give_inputs, "gives inputs")
 
@@ -64,7 +67,7 @@ class InputGiver:
             for position, board in enumerate(entry.boards or self._testbed.names[:1]):
                 with suppress(RigError):  # a fault may have taken the cable or the broker away
                     self._give(entry, board, due.number + position, next(counts))
-        while self._releases_ns and self._wait():
+        while (self._releases_ns or self._repeats) and self._wait():
             continue
 
     def _wait(self) -> bool:
@@ -74,6 +77,10 @@ class InputGiver:
                 del self._releases_ns[board, pin]
                 with suppress(RigError):  # the run notices a lab that has gone
                     self._testbed.drive_pin(board, pin, None)
+        for repeat in [repeat for repeat in self._repeats if self._testbed.now_ns() >= repeat[0]]:
+            self._repeats.remove(repeat)
+            with suppress(RigError):
+                self._give(*repeat[1:], 1, 0)
         return not (self._testbed.requester.stop_signal.wait(POLL_INTERVAL_S) or self._is_cancelled)
 
     def _give(self, entry: BoardInput, board: str, number: int, given_count: int) -> None:
@@ -83,6 +90,9 @@ class InputGiver:
             testbed.drive_pin(board, entry.pin, entry.level)
             if entry.for_s:
                 self._releases_ns[board, entry.pin] = testbed.now_ns() + int(entry.for_s * 1e9)
+            for repeat in range(1, entry.times[(number - 1) % len(entry.times)] if entry.times else 1):
+                at_ns = testbed.now_ns() + int(repeat * (entry.for_s + REPEAT_PAUSE_S) * 1e9)
+                self._repeats.append((at_ns, replace(entry, times=()), board))
             return
         text = fill_placeholders(entry.text[(number - 1) % len(entry.text)], {"board": board, "count": given_count})
         testbed.observer.record_input(board, f'"{text}"')

@@ -18,6 +18,7 @@ from typing import Any
 
 from ....config.campaign.under_test import PeriodicRequest
 from ....config.rig.file import Rig
+from ....config.rig.health_checks import HealthCheckSpec
 from ....errors import RigError
 from ....hardware.transport.telemetry import Telemetry
 from ....history.consoles import notices
@@ -29,6 +30,7 @@ from ....labs.kinds import lab_kind_for
 from ....labs.virtual.lab import LabOptions, VirtualLab
 from ....labs.virtual.switches import fetch_link_events
 from .health import require_capable_broker
+from .survey import Survey
 from .testbed import create_console_hub, require_users_firmware, without_unique_ids
 
 LOOPBACK = "127.0.0.1"
@@ -37,7 +39,7 @@ POWER_OFF_S = 1.0  # how long boards with a switch are kept off
 MAX_ENTRIES = 20_000  # the limit on lines per board, and on messages per client
 MAX_SIMILAR_ENTRIES = 2000  # up to twice that limit, a line is still kept unless this many like it were, as in a flood
 MAX_SUBSCRIPTIONS = 30  # per client
-REPL_BANNER = re.compile(r"MicroPython \S+ on \S+ linux ")  # of a virtual board
+REPL_BANNER = re.compile(r"MicroPython \S+ on \S+(?: linux |$)")  # of a virtual board, or a simulated one
 DIGITS = re.compile(r"\d+")
 UNDECODABLE_BYTE = re.compile(r"\\x[89a-f][\da-f]")  # as a console line shows it
 
@@ -83,12 +85,15 @@ class OutputCapture:
     stand_ins: list[str] = field(default_factory=list)  # those that a MicroPython program used
     offline_lines: dict[str, list[str]] = field(default_factory=dict)  # by board: those printed without a network
     processor_share: float = 0.0  # what a lab with these boards uses, once it has started
-    source: str = ""  # of a MicroPython project
+    survey: Survey = field(default_factory=Survey)  # of a MicroPython project
+    # by board: the signs that stopped while it was parted from the others
+    dependent_signs: dict[str, set[HealthCheckSpec]] = field(default_factory=dict)
+    read_clock_s: Callable[[], float] = time.monotonic
     _shape_counts: Counter[str] = field(default_factory=Counter)
 
     @property
     def elapsed_s(self) -> float:
-        return time.monotonic() - self.started_s
+        return self.read_clock_s() - self.started_s
 
     @property
     def distinct_lines(self) -> list[str]:

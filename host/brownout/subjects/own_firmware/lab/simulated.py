@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self, TextIO, cast
 
-from brownout_virtual.simulated.lab import SimulatedLab
+from brownout_virtual.simulated.lab import SimulatedLab as SimulatedLab
 
 from ....config.campaign.planner import Plan
 from ....config.rig.file import Rig
@@ -25,6 +25,7 @@ from ....labs.virtual.switches import LabControlClient, build_lab_switches
 from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import describe_project
 from .observer import BoardObserver
+from .page_visits import start_visits
 from .requests import Publish
 from .switches import ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
 
@@ -32,7 +33,7 @@ BOOT_POLL_INTERVAL_S = 1.0
 SWITCH_POLL_INTERVAL_S = 0.02
 
 
-class _DirectControl(LabControlClient):
+class DirectControl(LabControlClient):
     """Gives commands to a lab in this process, which has no gateway."""
 
     def __init__(self, lab: SimulatedLab) -> None:
@@ -62,7 +63,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.lab = SimulatedLab(self.engine, self.clock, replace(rig.place, **plan.sim), self.names, plan.seed)
         self.world, self.boards = self, self.lab.chips
         self._stack = ExitStack()
-        switches = build_lab_switches(_DirectControl(self.lab))
+        switches = build_lab_switches(DirectControl(self.lab))
         assert switches.supply is not None
         self.power = ObservedPower(switches.power, observer)
         self.link = ObservedLink(
@@ -97,10 +98,9 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
     def __enter__(self) -> Self:
         logs = {name: self._open_console_log(name) for name in self.names}
         self._stack.callback(self.lab.close)
-        overrides = {name: self.under_test.board_overrides(name) for name in self.names}
         self.lab.start(
             describe_project(self.under_test, self.names),
-            {name: {"mac": chosen.mac, "address": chosen.address} for name, chosen in overrides.items()},
+            {name: vars(self.under_test.board_overrides(name)) for name in self.names},
             self.observer.on_mqtt_message,
             lambda warning: self.progress(warning, 1, 1),
         )
@@ -109,6 +109,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             board.cable.on_line = partial(self._on_console_line, name, logs[name])
         self.power.on(self.names)
         self._poll_boards()
+        start_visits(self, self.lab.request, self.clock.signal())
         self.require_working_board()
         return self
 

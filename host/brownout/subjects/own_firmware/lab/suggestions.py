@@ -37,7 +37,7 @@ KEY_VALUE_PAIR = re.compile(
 FAILURE_WORDS = re.compile(
     r"^[EW] \(|<err>|<wrn>|\b(?:err|error|warn\w*|fail\w*|timeout|timed out|refused|unable|cannot|could not|retry\w*"
     r"|lost|disconnected|reconnecting|not connected|nan|\w*(?:error|exception)|errno|(?<!dis)connecting"
-    r"|waiting for (?:\w+ )?(?:wi-?fi|wlan|network|connection|broker))\b",
+    r"|unconfigured|not configured|waiting for (?:\w+ )?(?:wi-?fi|wlan|network|connection|broker))\b",
     re.IGNORECASE,
 )
 NETWORK_WORDS = re.compile(

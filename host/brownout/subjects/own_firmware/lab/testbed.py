@@ -36,11 +36,12 @@ from ....history.types import BoardEvent
 from ....labs.bench.lab import BenchLab
 from ....labs.bench.power import BenchPower
 from ....labs.lab import Lab
-from ....labs.virtual.switches import drive_pin, fetch_link_events
+from ....labs.virtual.switches import ask_local_lab, drive_pin, fetch_link_events
 from ....labs.watched_rig import WatchedRig
 from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import PARTITION_KINDS, build_lab_setup, needs_device_proxy, runs_projects
 from .observer import BoardObserver
+from .page_visits import start_visits
 from .requests import Publish, fill_placeholders
 from .switches import OUTPUT_DRAIN_NS, ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
 
@@ -107,7 +108,9 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
                     self.power.reset([name])
         self._stack.callback(self._stop_signal.set)
         signs = [sign for name in self.names for sign in self.under_test.health_checks(name).values()]
-        if any(kind in (PORT, HTTP) for kind, _text in signs):
+        if runs_projects(self.rig):
+            start_visits(self, partial(ask_local_lab, lab.description), self._stop_signal)
+        elif any(kind in (PORT, HTTP) for kind, _text in signs):
             self.clock.start(partial(self._poll, self._probe_endpoints), "polls ports and URLs")
         self.clock.start(partial(self._poll, self.collect_link_events), "polls the links")
         if self.rig.place.creates_boards:

@@ -8,37 +8,31 @@ from __future__ import annotations
 
 import hashlib
 import os
-import tempfile
-import time
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import suppress
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count, product
 from pathlib import Path
 
 from ....config.campaign.under_test import TOPIC, PeriodicRequest, UnderTest
-from ....config.rig.file import Rig, choose_boards
-from ....contracts import quiet
+from ....config.rig.file import Rig
 from ....errors import CannotStartError, RigError, UsageError
-from ....hardware.transport.mqtt import MqttConnection
-from ....hardware.transport.telemetry import Telemetry
 from ....history.consoles import notices
 from ....history.consoles.tracebacks import TRACEBACK_HEADER, without_lab_frames
-from ....labs.lab import Lab
 from ....labs.virtual.kind import VirtualKind
-from ....labs.virtual.switches import fetch_link_events
 from ....on_gateway.links.rule import LinkRule
 from ....on_gateway.links.rules import HOST
+from ....util.patterns import TimeLimitedPattern
+from ..projects.chip_facts import NOTICE_S_BY_PLATFORM
 from ..projects.missing import explain_missing_part
 from . import command_topics
-from .cluster_suggestions import DIRECT_LINK_CODE
 from .health import describe_unsupported_protocol, require_capable_broker
-from .lab_needs import build_lab_setup
-from .listening import MAX_ENTRIES, OutputCapture
+from .listening import OutputCapture
 from .requests import request_lateness
 from .suggestions import MAX_LOCAL_PERIOD_S, MIN_OFFLINE_LINES, Suggestion, build_suggestions
-from .testbed import create_console_hub
+from .survey import Survey
+from .trial_labs import TrialLab, use_trial_lab
 
 POLL_INTERVAL_S = 0.1
 POLLS_PER_LOOK = 5  # looking for repetitions takes longer than a poll
@@ -46,6 +40,7 @@ LAB_START_PROCESSOR_S = 3.0
 MAX_TRIED_TOPICS = 3
 STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
 OFFLINE_RULE, OFFLINE_MARGIN_S = "offline", 1.0
+PEER_TIMEOUT_S = 10.0  # by then, a board has noticed that its peers are gone
 QUOTED_LINE_COUNT = 5  # of a program that has ended; a traceback is quoted whole
 # Without --listen: how long a boot may take to show each of these.
 LOGIN_TIMEOUT_S = 45.0
@@ -57,13 +52,12 @@ SILENT_TIMEOUT_S = 660.0  # from any other
 
 @dataclass(frozen=True)
 class TrialOptions:
-    """is_patient: listen beyond `listen_s` if necessary. needs_broker: its code, `source`, has an MQTT client."""
+    """is_patient: listen beyond `listen_s` if necessary."""
 
     listen_s: float
     is_patient: bool
     under_test: UnderTest  # for its `program` and its `certificate`
-    needs_broker: bool = False
-    source: str = ""
+    survey: Survey = field(default_factory=Survey)  # of a MicroPython project
 
 
 class ProgramEndedError(CannotStartError):
@@ -74,15 +68,13 @@ def try_virtual_boards(
     rig: Rig, board_count: int, options: TrialOptions, notify: Callable[[str], None]
 ) -> OutputCapture:
     """Raises RigError if the boards' program ends, or cannot use the lab's broker."""
-    lab_kind, program = VirtualKind(rig), options.under_test.program
-    name = Path(program).name or lab_kind.check_board_command()
+    name = Path(options.under_test.program).name or VirtualKind(rig).check_board_command()
     notify(f"Running {name} for {options.listen_s:g} s{' or more' * options.is_patient}, with one power cut ...")
     before = os.times()
-    with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
-        setup = build_lab_setup(options.under_test, folder, choose_boards(rig, "outage", board_count, 0, 0), 1, quiet)
-        lab = stack.enter_context(lab_kind.open_lab("brownout new outage", setup))
-        capture = TrialRun(rig, lab, [*setup.board_names], options, notify, stack).run()
+    capture = use_trial_lab(rig, board_count, options.under_test, lambda lab: TrialRun(lab, options, notify).run())
+    if rig.place.imports_firmware:
+        capture.processor_share = sum(activity.spins for activity in options.survey.activities.values())
+        return capture
     after = os.times()
     used_s = after.children_user + after.children_system - before.children_user - before.children_system
     capture.processor_share = max(0.0, used_s - LAB_START_PROCESSOR_S) / (after.elapsed - before.elapsed)
@@ -90,39 +82,26 @@ def try_virtual_boards(
 
 
 class TrialRun:
-    def __init__(
-        self,
-        rig: Rig,
-        lab: Lab,
-        names: list[str],
-        options: TrialOptions,
-        notify: Callable[[str], None],
-        stack: ExitStack,
-    ) -> None:
-        self._lab, self._names, self._options, self._notify = lab, names, options, notify
+    def __init__(self, lab: TrialLab, options: TrialOptions, notify: Callable[[str], None]) -> None:
+        self._lab, self._names, self._options, self._notify = lab, lab.names, options, notify
         self._is_command = not options.under_test.program
-        self._capture = OutputCapture({name: [] for name in names}, source=options.source)
-        switches = stack.enter_context(closing(lab.open_switches()))
-        self._power, self._link = switches.power, switches.link
-        self._offline_lines: dict[str, list[str]] | None = None  # takes the lines while the network is gone
-        self._hub = create_console_hub(rig, lab, names, Telemetry(""), on_line=self._on_line, starting=names)
-        stack.enter_context(closing(self._hub)).start()
-        mqtt = lab.description["mqtt"]
-        self._sender = MqttConnection("trial", mqtt["host"], mqtt["port"], [], lambda _topic, _payload: None)
-        stack.enter_context(closing(self._sender)).start()
-        self._has_announced_wait = False
+        self._capture = self._create_capture()
+        self._power, self._link, self._sleep = lab.switches.power, lab.switches.link, lab.clock.sleep
+        self._fault_capture: OutputCapture | None = None  # takes the lines from the first fault of a boot on
+        lab.on_line = lambda board, text: (self._fault_capture or self._capture).on_console_line(board, text)
+        self._has_announced_wait = lab.is_simulated
 
-    def _on_line(self, board: str, text: str) -> None:
-        if (offline_lines := self._offline_lines) is None:
-            self._capture.on_console_line(board, text)
-        elif len(offline_lines[board]) < MAX_ENTRIES:
-            offline_lines[board].append(text)
+    def _create_capture(self) -> OutputCapture:
+        def read_clock_s() -> float:
+            return self._lab.clock.now_ns() / 1e9
+
+        return OutputCapture({name: [] for name in self._names}, started_s=read_clock_s(), read_clock_s=read_clock_s)
 
     def run(self) -> OutputCapture:
         self._boot(self._has_started)
-        if self._options.needs_broker and self._options.is_patient and not self._capture.clients:
+        survey = self._options.survey
+        if not (self._capture.clients or survey.is_cluster or survey.pages or self._find_signs()):
             self._require_complete_project(self._names[0])
-            raise RigError(f"the program did not log in at the lab's broker in {LOGIN_TIMEOUT_S:g} s{self._quote()}")
         topics = command_topics.suggest_request_topics(self._capture.clients)[:MAX_TRIED_TOPICS]
         if topics and not (self._is_command and self._find_reports()):
             self._boot_with_requests(topics)
@@ -130,6 +109,7 @@ class TrialRun:
             self._boot(self._has_shown_rhythm)
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
+        self._capture.survey = survey
         return self._capture
 
     def _boot_with_requests(self, topics: list[str]) -> None:
@@ -163,14 +143,17 @@ class TrialRun:
         capture = self._capture
         if capture.clients:  # its subscriptions follow at once
             return elapsed_s > max(capture.connect_times_s.values()) + 1
-        may_be_quiet = bool(DIRECT_LINK_CODE.search(capture.source))
-        return elapsed_s > LOGIN_TIMEOUT_S or (
-            not self._options.needs_broker and (may_be_quiet or bool(self._find_signs()))
-        )
+        if self._is_command:
+            return elapsed_s > LOGIN_TIMEOUT_S or bool(self._find_signs())
+        return elapsed_s > LOGIN_TIMEOUT_S or not self._options.survey.client_ids
 
     def _has_shown_rhythm(self, elapsed_s: float) -> bool:
         signs, clients = self._find_signs(), self._capture.clients.values()
-        if self._find_reports() or (signs and not clients):
+        survey = self._options.survey
+        working_boards = {*survey.pages, *(board for sign in signs for board in sign.periods_s)}
+        if survey.is_cluster and len(working_boards) < len(self._names) and elapsed_s < LOGIN_TIMEOUT_S:
+            return False
+        if self._find_reports() or (working_boards and not clients):
             return True
         if any(sign.is_answer for sign in signs):
             return elapsed_s > REPORT_TIMEOUT_S or not any(client.topics for client in clients)
@@ -212,18 +195,18 @@ class TrialRun:
     def _boot(self, is_enough: Callable[[float], bool]) -> None:
         capture, options = self._capture, self._options
         previous_exits = {name: state.evidence["exit"] for name, state in self._power.state(self._names).items()}
-        fetch_link_events(self._lab.description)  # those of the last boot's end
+        self._lab.request("link", "events")  # those of the last boot's end
         powered_s = capture.powered_s = capture.elapsed_s
         capture.start_times_s.append(powered_s)
         self._power.on(self._names)
         started_digest = self._digest_flash()
         try:
             for poll_number in count(1):
-                time.sleep(POLL_INTERVAL_S)
+                self._sleep(POLL_INTERVAL_S)
                 self._send_due_request()
                 if poll_number % POLLS_PER_LOOK:
                     continue
-                capture.on_link_events(fetch_link_events(self._lab.description))
+                capture.on_link_events(self._lab.request("link", "events"))
                 elapsed_s = capture.elapsed_s - powered_s
                 self._require_running_program(previous_exits)
                 if elapsed_s < min(STARTUP_S, options.listen_s / 4):
@@ -232,31 +215,53 @@ class TrialRun:
                     break
             capture.record_end_time()
             if len(capture.start_times_s) > 1:
-                self._listen_without_network()
+                signs = self._find_signs()
+                self._listen_apart(signs)
+                self._listen_without_network(signs)
         finally:
             self._power.off(self._names)
             for name in self._names:
-                self._hub.finish_output(name)
-            if self._offline_lines is not None:
-                self._link.clear([OFFLINE_RULE])
-                self._offline_lines = None
+                self._lab.finish_output(name)
+            self._fault_capture = None
         capture.has_written_flash = self._digest_flash() != started_digest
 
-    def _listen_without_network(self) -> None:
-        """Takes the network away, to see which of the recurring lines go on."""
-        signs = [sign for sign in self._find_signs() if sign.may_show_local_work]
-        periods_s = [
-            period_s for sign in signs for period_s in sign.periods_s.values() if period_s <= MAX_LOCAL_PERIOD_S
-        ]
-        if not periods_s or not self._capture.clients:
+    def _listen_under(self, rules: list[LinkRule], settle_s: float, listen_s: float) -> OutputCapture:
+        """A round of work that began before the fault may still end as usual, so the first `settle_s` do not count."""
+        self._fault_capture = self._create_capture()
+        self._link.apply(rules)
+        self._sleep(settle_s)
+        self._lab.request("link", "events")
+        capture = self._fault_capture = self._create_capture()
+        self._sleep(listen_s)
+        self._fault_capture = self._create_capture()
+        capture.on_link_events(self._lab.request("link", "events"))
+        self._link.clear([rule.id for rule in rules])
+        return capture
+
+    def _listen_apart(self, signs: list[Suggestion]) -> None:
+        """Parts all boards, to see which signs a board shows only while it hears the others."""
+        if not (signs and self._options.survey.is_cluster):
             return
-        self._offline_lines = {name: [] for name in self._names}
-        self._link.apply([LinkRule(OFFLINE_RULE, "reset", tuple(self._names), (HOST,))])
-        # A round of work that began with the network may still end as usual, so its lines do not count.
-        time.sleep(max(periods_s))
-        self._offline_lines = {name: [] for name in self._names}
-        time.sleep(MIN_OFFLINE_LINES * max(periods_s) + OFFLINE_MARGIN_S)
-        self._capture.offline_lines = deepcopy(self._offline_lines)
+        period_s = max(period_s for sign in signs for period_s in sign.periods_s.values())
+        rules = [LinkRule(name, "drop", (name,), tuple(sorted({*self._names} - {name}))) for name in self._names]
+        apart = self._listen_under(rules, period_s + PEER_TIMEOUT_S, 2 * period_s + OFFLINE_MARGIN_S)
+        for sign in signs:
+            for board in sign.periods_s:
+                if not (sign.is_answer or sign.needs_requests or _is_shown(sign, board, apart)):
+                    self._capture.dependent_signs.setdefault(board, set()).add(sign.health_check)
+        self._sleep(PEER_TIMEOUT_S)
+
+    def _listen_without_network(self, signs: list[Suggestion]) -> None:
+        """Takes the network away, to see which of the recurring lines go on."""
+        all_periods_s = (period_s for sign in signs if sign.may_show_local_work for period_s in sign.periods_s.values())
+        period_s = max((period_s for period_s in all_periods_s if period_s <= MAX_LOCAL_PERIOD_S), default=0)
+        has_wifi = any(activity.joins_router for activity in self._options.survey.activities.values())
+        if not period_s or not (self._capture.clients or has_wifi):
+            return
+        rule = LinkRule(OFFLINE_RULE, "reset", tuple(self._names), (HOST,))
+        settle_s = period_s + has_wifi * max(NOTICE_S_BY_PLATFORM.values())
+        offline = self._listen_under([rule], settle_s, MIN_OFFLINE_LINES * period_s + OFFLINE_MARGIN_S)
+        self._capture.offline_lines = {board: [text for _, text in lines] for board, lines in offline.lines.items()}
 
     def _should_stop(self, is_enough: Callable[[float], bool]) -> bool:
         elapsed_s = self._capture.elapsed_s - (self._capture.powered_s or 0.0)
@@ -277,7 +282,7 @@ class TrialRun:
         if capture.elapsed_s >= max(due_s, capture.ready_s + 1):
             times_s.append(capture.elapsed_s)
             for topic in command_topics.fill_in_names(request.topic, capture.clients):
-                self._sender.publish(topic, request.text.replace("{count}", str(number)).encode(), 0)
+                self._lab.publish(topic, request.text.replace("{count}", str(number)))
 
     def _require_running_program(self, previous_exits: dict[str, str]) -> None:
         capture = self._capture
@@ -288,7 +293,7 @@ class TrialRun:
             )
         for name, state in self._power.state(self._names).items():
             if self._is_command and state.evidence["exit"] not in (previous_exits[name], "exit 0"):
-                time.sleep(POLL_INTERVAL_S)  # let its last output arrive
+                self._sleep(POLL_INTERVAL_S)  # let its last output arrive
                 raise ProgramEndedError(f"the command ended with {state.evidence['exit']}{self._quote(name)}")
             if not self._is_command and name in capture.prompt_line_counts:
                 if not capture.request_times_s:
@@ -297,7 +302,8 @@ class TrialRun:
 
     def _require_complete_project(self, board: str) -> None:
         under_test, lines = self._options.under_test, [text for _, text in self._capture.lines[board]]
-        if under_test.program and (advice := explain_missing_part(Path(under_test.program), under_test.library, lines)):
+        program = under_test.program_for_board(board)
+        if program and (advice := explain_missing_part(Path(program), under_test.library, lines)):
             raise CannotStartError(advice + self._quote(board))
 
     def _quote(self, board: str = "") -> str:
@@ -311,7 +317,15 @@ class TrialRun:
         return "".join(f"\n  {text}" for text in lines[start:]) or " and printed nothing"
 
     def _digest_flash(self) -> bytes:
-        path = Path(self._lab.description["boards"][self._names[0]]["flash"])
-        with suppress(FileNotFoundError), path.open("rb") as file:
+        with suppress(FileNotFoundError), self._lab.flash_path.open("rb") as file:
             return hashlib.file_digest(file, "sha256").digest()
         return b""
+
+
+def _is_shown(sign: Suggestion, board: str, capture: OutputCapture) -> bool:
+    kind, text = sign.health_check
+    if kind == TOPIC:
+        topics = capture.clients[board].topics if board in capture.clients else []
+        return any(topic == text.replace("{board}", sign.topic_names[board]) for _, topic in topics)
+    pattern = TimeLimitedPattern(text)
+    return any(pattern.search(line) for _, line in capture.lines[board])

@@ -22,6 +22,7 @@ from ....errors import RigError, UsageError
 from ....history.folder import TRIALS_FOLDER, TRIALS_KEY
 from ....labs.virtual import VirtualSpec
 from ....util.toml_reader import spelling_hint
+from .lab_needs import runs_projects
 from .session import OutageSession
 from .trial_processes import TrialError, run_side_by_side
 
@@ -110,7 +111,7 @@ class TrialsSession(OutageSession):
             return min(len(os.sched_getaffinity(0)), len(self._trials))
         signs = [sign for board in self.plan.boards for sign in under_test.health_checks(board.name).values()]
         has_fixed_port = any(kind in (PORT, HTTP) and "{free}" not in text for kind, text in signs)
-        if has_fixed_port or not isinstance(self.rig.place, VirtualSpec):
+        if (has_fixed_port and not runs_projects(self.rig)) or not isinstance(self.rig.place, VirtualSpec):
             return 1
         return min(under_test.labs or MAX_LABS, len(self._trials))
 

@@ -13,15 +13,17 @@ from typing import Any
 from ....config.campaign.file import Campaign, load_campaign
 from ....config.campaign.toml_format import format_campaign
 from ....config.campaign.under_test import UnderTest
-from ....config.faults.kinds import BROKER, KINDS, LINKS
-from ....config.rig.health_checks import LINE, RUNNING_SIGN, TOPIC, BoardOverrides, HealthCheckSpec
+from ....config.faults.kinds import BROKER, KINDS, LINKS, ROAMING
+from ....config.rig.health_checks import HTTP, LINE, RUNNING_SIGN, TOPIC, BoardOverrides, HealthCheckSpec
 from ....contracts import Support
 from ....errors import RigError, UsageError
 from ....util.patterns import TimeLimitedPattern
+from ..projects.imitated_links import list_imitated_links
 from . import cluster_interview, field_outages, storage_patterns, suggestions
 from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
 from .field_outages import FaultTargets
 from .listening import ObservedMqttClient, OutputCapture, TimedTexts
+from .page_visits import VISIT_PAUSE_S
 from .suggestions import MAX_CHOICES, Suggestion
 
 PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period
@@ -71,6 +73,7 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     all_suggestions = suggestions.build_suggestions(
         capture.lines, clients, capture.start_times_s, capture.ended_s, capture.request_times_s
     )
+    all_suggestions = _add_pages(capture, all_suggestions)
     all_suggestions += _suggest_delivery(capture, all_suggestions)
     all_suggestions += cluster_interview.suggest_running(capture, all_suggestions)
     suggestion_by_board = _choose_health_checks(all_suggestions, capture, options, prompt)
@@ -124,8 +127,20 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     unproven = None if any(local_work.values()) else next(iter(local_lines), None)
     if is_cluster := cluster_interview.is_cluster(capture, [*clients.values()]):
         under_test = cluster_interview.add_shared_state(under_test, capture, all_suggestions, prompt_unless_given)
+        under_test = cluster_interview.add_needs(under_test, capture)
         under_test = under_test if needs_requests else cluster_interview.drop_shared_requests(under_test, capture)
     return Interview(under_test, idle_boards, retained_command, period_s, unproven, is_cluster)
+
+
+def _add_pages(capture: OutputCapture, others: list[Suggestion]) -> list[Suggestion]:
+    """A page shows more than a line, since it needs the network. Only a board's reports to its broker come before."""
+    pages: dict[str, Suggestion] = {}
+    for board, page in capture.survey.pages.items():
+        url = f"http://{{address}}:{page.port}/"
+        suggestion = pages.setdefault(url, Suggestion((HTTP, url), f"its page at port {page.port}"))
+        suggestion.periods_s[board] = round(VISIT_PAUSE_S + page.seconds, 1)
+    place = int(any(first.health_check[0] == TOPIC and first.periods_s for first in others[:1]))
+    return [*others[:place], *pages.values(), *others[place:]]
 
 
 def _suggest_delivery(capture: OutputCapture, others: Sequence[Suggestion]) -> list[Suggestion]:
@@ -285,8 +300,9 @@ def _choose_local_work(
         return dict.fromkeys(suggestion_by_board, (LINE, options.alone))
     signs: dict[str, HealthCheckSpec | None] = {}
     for board, work in suggestion_by_board.items():
-        if board not in clients:  # it never had a network
-            signs[board] = None if clients or work.health_check == RUNNING_SIGN else work.health_check
+        if board not in clients and not _works_through_router(capture, board):
+            is_line = work.health_check[0] == LINE and work.health_check != RUNNING_SIGN
+            signs[board] = work.health_check if is_line and not clients else None
             continue
         max_period_s = max(STEADY_PERIOD_S / 2, 1.5 * work.periods_s.get(board, 0))  # `every_s` is for both
         candidates = [
@@ -297,6 +313,14 @@ def _choose_local_work(
         offline_lines = capture.offline_lines.get(board, ())
         signs[board] = next((sign for sign in candidates if _is_repeated(sign[1], offline_lines)), None)
     return signs
+
+
+def _works_through_router(capture: OutputCapture, board: str) -> bool:
+    """ESP-NOW needs no router, so a board that uses nothing else has no reason to stop without one."""
+    activity = capture.survey.activities.get(board)
+    if activity is None or not activity.joins_router:
+        return False
+    return activity.uses_sockets or not activity.uses_espnow or "HTTP" in list_imitated_links(capture.stand_ins)
 
 
 def _is_repeated(expression: str, lines: Sequence[str]) -> bool:
@@ -413,6 +437,8 @@ def build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool 
             kinds.insert(0, "reset")
         if targets.is_cluster and targets.supports("split"):
             kinds.append("split")
+        if targets.joined and ROAMING not in kinds:
+            kinds.append(ROAMING)
         if not kinds:
             raise UsageError("--night: nothing can cut these boards' power, reset all of them, or cut their network")
         long_s = targets.long_outage_s or field_outages.NIGHT_OUTAGE_S

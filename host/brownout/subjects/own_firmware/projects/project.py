@@ -25,6 +25,8 @@ BLOCK_BYTES = 4096
 MAX_BYTES = 800 * 1024  # of a larger project, only what its code refers to goes onto the flash
 FLASH_BYTES = 1024 * 1024  # of a virtual board's file system
 MAX_NAMED_FILES = 3
+MAX_ROLES = 3  # a folder with more programs is a collection, of which the user has to choose
+COMMENT_LINE = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _EXAMPLE = "(?:example|sample|template|dist|default)"
 EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}[._-]", re.IGNORECASE)
 PICO_SIGNS = re.compile(
@@ -83,11 +85,8 @@ class Project:
 
     @property
     def source(self) -> str:
-        return "\n".join(self.files[name].decode(errors="replace") for name in self.modules)
-
-    @property
-    def has_mqtt_client(self) -> bool:
-        return re.search(r"MQTTClient|MQTT\W", self.source) is not None
+        """Without the lines that are only a comment."""
+        return COMMENT_LINE.sub("", "\n".join(self.files[name].decode(errors="replace") for name in self.modules))
 
     def guess_board(self) -> str:
         """By its own code, or else by its README. Libraries, which have code for every board, do not count."""
@@ -98,6 +97,14 @@ class Project:
         readme = b"".join(data for name, data in self.files.items() if name.lower().startswith("readme")).lower()
         words = readme + code.lower().encode()
         return PICO_W if b"pico" in words and b"esp32" not in words else ESP32
+
+
+def list_roles(path: Path) -> list[Path]:
+    """The folders below this one that have a main.py each, if it has none itself; otherwise only the path."""
+    if path.is_file() or any((path / name).is_file() for name in START_FILES):
+        return [path]
+    folders = sorted({file.parent for file in _list_files(path) if file.name == "main.py"})
+    return folders if 1 < len(folders) <= MAX_ROLES else [path]
 
 
 def find_start(path: Path) -> tuple[Path, str]:
@@ -188,7 +195,7 @@ def _follow_imports(project: Project, examples: Mapping[str, str], library_sourc
                     project.files[f"lib/{module}.py"] = f"from {RENAMED_MODULES[module]} import *\n".encode()
                 elif module in library.VERSIONS:
                     _add_package(project, module, library_source, is_optional=is_optional)
-                elif SETTINGS_MODULE.fullmatch(module) and not is_optional:
+                elif SETTINGS_MODULE.fullmatch(module) and not is_optional and not _has_folder(project, stem):
                     missing_settings[module] = True
             name = next((name for name in names if name in project.files), "")
             if name and name not in project.modules:
@@ -200,6 +207,10 @@ def _follow_imports(project: Project, examples: Mapping[str, str], library_sourc
             project.modules.append(f"{module}.py")
             values = ", ".join(text.decode().splitlines()) or "an empty file"
             project.notes.append(f"the project has no {module}.py, so the board gets a made-up one: {values}")
+
+
+def _has_folder(project: Project, folder: str) -> bool:
+    return any(name.startswith(f"{folder}/") for name in project.files)
 
 
 def _add_package(project: Project, module: str, source: str, *, is_optional: bool) -> None:

@@ -26,11 +26,20 @@ _used = set()
 _busy = [0, 0]  # a millisecond, and the calls of `rest` in it
 
 
-def use(name):
-    """Tells the lab that the program has used this stand-in."""
+def _report_once(request, name):
     if name not in _used:
         _used.add(name)
-        brownout_rom.power.write("uses %s\n" % name)
+        brownout_rom.power.write("%s %s\n" % (request, name))
+
+
+def use(name):
+    """Tells the lab that the program has used this stand-in."""
+    _report_once("uses", name)
+
+
+def meet(fact):
+    """Tells the lab that the program has run into one of the host's chip_facts.py."""
+    _report_once("meets", fact)
 
 
 def report_free_memory(is_login):
@@ -48,7 +57,7 @@ def keep(name, value):
 def rest():
     """For what programs call in a loop without a pause, which would otherwise take a whole processor."""
     if stepped:
-        stepped.turns.compute(1000 * _REST_MS // _BUSY_CALLS)
+        stepped.turns.rest(1000 * _REST_MS // _BUSY_CALLS)
         return
     now_ms = host_time.ticks_ms()
     _busy[1] = _busy[1] + 1 if now_ms == _busy[0] else 0
@@ -70,11 +79,12 @@ class Inert:
 def _replace_modules():
     import asyncio  # noqa: F401 - first, since its C part needs the interpreter's own clock
 
-    from . import clock, interpreter, polling, sockets, system, system_os
+    from . import clock, interpreter, packing, polling, sockets, system, system_os
 
     for name, module in (("time", clock), ("socket", sockets), ("os", system_os), ("sys", system), ("select", polling)):
         sys.modules[name] = sys.modules["u" + name] = module
     sys.modules["micropython"], sys.modules["lwip"] = interpreter, sockets
+    sys.modules["struct"] = sys.modules["ustruct"] = packing
     if settings["has_tls"]:
         from . import broker_tls
 

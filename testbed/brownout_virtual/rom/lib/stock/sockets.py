@@ -294,6 +294,8 @@ class socket(io.IOBase):
         if self._is_stream:
             return raw.recv(size, flags) if self._is_real() else raw.recv(size), self._peer
         (host, port), data = radio.receive(raw, size, flags)
+        if not flags & MSG_PEEK:
+            radio.send(raw, "took")
         return data, (host, int(port))
 
     def bind(self, address):

@@ -3,7 +3,7 @@
 A station joins only after `connect`. An ESP32 then tries until `config(reconnects=N)` further tries have failed, by
 default for ever (ports/esp32/network_wlan.c). A Pico W gives up if `connect` finds no access point (cyw43_ctrl.c), and
 joins again by itself after losing one. The state is worked out when somebody asks, from the times at which the access
-point last went and came.
+point last went and came. An ESP32 notices the loss only when beacons have been missing for a while.
 """
 
 import struct
@@ -26,15 +26,22 @@ def read_last_outage():
 
 
 def has_uplink():
-    """Whether the router reaches the internet."""
+    """Whether the router is there, and reaches the internet."""
     _access_point.seek(16)
-    return _access_point.read(1) != b"\1"
+    return _access_point.read(1) != b"\1" and not is_access_point_gone()
+
+
+def is_access_point_gone():
+    gone_ms, back_ms = read_last_outage()
+    return gone_ms > back_ms
 
 
 def report():
     """Called after each change that other boards could notice."""
     is_wanted = station.state in (JOINING, JOINED)
     radio = {"channel": common["channel"], "hostname": common["hostname"]}
+    # The lab has to know how long the station will search, since the program may never ask for its state.
+    radio["search_ms"], radio["is_joined"] = station.count_tries_left() * SEARCH_MS, station.state == JOINED
     for key, interface, is_named in (("station", station, is_wanted), ("access_point", access_point, True)):
         address = interface.addresses[0] if interface.addresses else ""
         radio[key] = interface.is_active, interface.mac.hex(), interface.name if is_named else None, address
@@ -73,22 +80,32 @@ class Station(Interface):
         gone_ms, back_ms = read_last_outage()
         now_ms = host_time.ticks_ms()
         if self.state == JOINED and gone_ms > self._since_ms:
-            self._is_rejoining = True
-            self._fail(gone_ms)
+            # An access point that returns before that has forgotten its stations, and tells them so.
+            noticed_ms = min(gone_ms + settings["notice_ms"], back_ms or now_ms + 1)
+            if noticed_ms <= now_ms:
+                self._is_rejoining = True
+                self._fail(noticed_ms)
         while self.state == JOINING and self._since_ms + JOIN_MS <= now_ms:
             at_ms = self._since_ms + JOIN_MS
             if not gone_ms or at_ms < gone_ms or 0 < back_ms <= at_ms:
                 self.state, self._since_ms, self.has_failed, self.link = JOINED, at_ms, False, self.link + 1
+                report()
                 return self.update()
             if self._since_ms + SEARCH_MS > now_ms:
                 break
             self._fail(self._since_ms + SEARCH_MS)
         return self.state
 
+    def count_tries_left(self):
+        """How often it will look for an access point that is gone; negative if there is no limit."""
+        return -1 if self.reconnects < 0 else max(0, self.reconnects - self._failure_count + (self.state == JOINING))
+
     def _fail(self, at_ms):
         self._failure_count += 1  # as in the driver, only `connect` resets it
         tries_again = self._is_rejoining if IS_PICO else not 0 <= self.reconnects < self._failure_count
         self.state, self._since_ms, self.has_failed = JOINING if tries_again else GAVE_UP, at_ms, True
+        if not tries_again:  # the radio stays where it is
+            common["channel"] = surroundings.read()["channel"]
         report()
 
     def current_link(self):

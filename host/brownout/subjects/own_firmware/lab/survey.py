@@ -1,0 +1,112 @@
+"""What `new outage` has learnt of a MicroPython project by pressing its buttons and visiting its pages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from paho.mqtt.client import topic_matches_sub
+
+from ....config.campaign.shared_state import BoardInput, StateSign
+from ....config.rig.health_checks import LINE, TOPIC
+from ....util.patterns import TimeLimitedPattern
+from ..projects.activity import Activity
+
+OUTPUT = "output"
+# In the first partition the two sides make different numbers of changes, and in the second as many, which is a tie.
+PRESS_COUNTS = (2, 1, 1)
+
+
+class Sighting(NamedTuple):
+    """kind: LINE, TOPIC or OUTPUT. name: the topic, or the expression for an output. source: a board, or the topic.
+
+    press: the index of the last press before it; -1 while the boards start.
+    """
+
+    source: str
+    kind: str
+    name: str
+    text: str
+    press: int
+
+
+class Page(NamedTuple):
+    port: int
+    text: str
+    seconds: float  # that a visit took
+
+
+@dataclass
+class Survey:
+    """presses: in order; the first is None, for a time in which nothing was pressed. The other tables are by board."""
+
+    activities: dict[str, Activity] = field(default_factory=dict)
+    client_ids: dict[str, set[str]] = field(default_factory=dict)
+    subscriptions: dict[str, set[str]] = field(default_factory=dict)
+    topics: dict[str, set[str]] = field(default_factory=dict)
+    pages: dict[str, Page] = field(default_factory=dict)
+    presses: list[BoardInput | None] = field(default_factory=list)
+    sightings: list[Sighting] = field(default_factory=list)
+
+    def hears(self, receiver: str, sender: str) -> bool:
+        """Whether one has subscribed to something that the other has published."""
+        filters, topics = self.subscriptions.get(receiver, ()), self.topics.get(sender, ())
+        return any(topic_matches_sub(topic_filter, topic) for topic_filter in filters for topic in topics)
+
+    def list_peers(self, board: str) -> list[str]:
+        """The boards with which this one has exchanged anything, directly or through the broker."""
+        return [
+            other
+            for other, activity in self.activities.items()
+            if other != board and (board in activity.peers or self.hears(board, other) or self.hears(other, board))
+        ]
+
+    @property
+    def is_cluster(self) -> bool:
+        return any(map(self.list_peers, self.activities))
+
+    def list_lines(self, board: str) -> list[str]:
+        return [one.text for one in self.sightings if (one.source, one.kind) == (board, LINE)]
+
+    def list_common_outputs(self) -> list[str]:
+        outputs = {(one.name, one.source) for one in self.sightings if one.kind == OUTPUT}
+        return sorted({name for name, _ in outputs if all((name, board) in outputs for board in self.activities)})
+
+    def _iter_values(self, sign: StateSign) -> Iterator[tuple[Sighting, object]]:
+        pattern, topic_filter = TimeLimitedPattern(sign.line), sign.topic.replace("{board}", "+")
+        for one in self.sightings:
+            if sign.line and one.kind == LINE and (match := pattern.search(one.text)):
+                yield one._replace(name=match.groupdict().get("key", "")), match.groups()
+            elif (sign.topic and one.kind == TOPIC and topic_matches_sub(topic_filter, one.name)) or (
+                one.kind == OUTPUT and one.name == sign.expression
+            ):
+                yield one, one.text
+
+    def find_changes(self, sign: StateSign) -> dict[int, set[str]]:
+        """The index of a press -> where this state changed after it. Index 0 means that it changes by itself."""
+        last_values: dict[tuple[str, str], object] = {}
+        changes: dict[int, set[str]] = {}
+        for one, value in self._iter_values(sign):
+            if one.press >= 0 and last_values.get((one.source, one.name)) != value:
+                changes.setdefault(one.press, set()).add(one.source)
+            last_values[one.source, one.name] = value
+        return changes
+
+    def is_shared_by_presses(self, sign: StateSign) -> bool:
+        """Whether this state stays as it is until one press changes it on several boards."""
+        changes = self.find_changes(sign)
+        return 0 not in changes and any(len(sources) > 1 for sources in changes.values())
+
+    def choose_inputs(self, sign: StateSign) -> tuple[BoardInput, ...]:
+        """The press that changed this state most surely, during each fault, on all boards on which it did."""
+        changes = self.find_changes(sign)
+        tries: dict[BoardInput, list[tuple[str, bool]]] = {}
+        for index, press in enumerate(self.presses):
+            if press is not None:
+                tries.setdefault(replace(press, boards=()), []).append((press.boards[0], index in changes))
+        if 0 in changes or not changes:
+            return ()
+        best = max(tries, key=lambda press: sum(has_changed for _, has_changed in tries[press]) / len(tries[press]))
+        boards = tuple(dict.fromkeys(board for board, has_changed in tries[best] if has_changed))
+        return (replace(best, boards=boards, times=PRESS_COUNTS if len(boards) > 1 else ()),)

@@ -1,0 +1,40 @@
+"""What a virtual or simulated MicroPython board has been seen to do. Its lab fills this in, and the host reads it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+
+@dataclass
+class Activity:
+    joins_router: bool = False
+    offers_network: bool = False  # it has opened an access point of its own
+    channel: int = 0  # of the router, when it first joined
+    uses_espnow: bool = False
+    broadcasts: bool = False
+    was_visited: bool = False  # by the host, at a port or a page
+    sleeps: bool = False  # deeply, which restarts it
+    spins: bool = False  # as a virtual board it takes a whole processor; only the simulator notes this
+    tcp_ports: set[int] = field(default_factory=set)  # at which it has listened
+    udp_ports: set[int] = field(default_factory=set)
+    called_ports: set[int] = field(default_factory=set)  # to which it has sent, or tried to connect
+    peers: set[str] = field(default_factory=set)  # the boards with which it has exchanged packets, in either direction
+    unknown_peers: set[str] = field(default_factory=set)  # MACs and addresses to which it has sent, and no board has
+    facts: set[str] = field(default_factory=set)  # those of chip_facts.py that it has met
+
+    @property
+    def uses_sockets(self) -> bool:
+        """For anything but the broker and the internet."""
+        return bool(self.tcp_ports or self.udp_ports or self.called_ports)
+
+    def to_json(self) -> dict[str, Any]:
+        return {name: sorted(value) if isinstance(value, set) else value for name, value in vars(self).items()}
+
+    @classmethod
+    def from_json(cls, document: Mapping[str, Any]) -> Activity:
+        values: dict[str, Any] = {
+            name: set(value) if isinstance(value, list) else value for name, value in document.items()
+        }
+        return cls(**values)

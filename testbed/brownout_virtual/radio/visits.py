@@ -1,0 +1,78 @@
+"""Visits a board's server for the host, as a browser on the same network would."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from typing import Any
+
+from brownout.on_gateway.links.rules import HOST
+
+from .air import Air, Radio
+from .streams import BoardEnd, StreamSwitch
+
+LINGER_S = 2.0  # how long it waits for more of a page whose length it does not know
+MAX_PAGE_BYTES = 16 * 1024  # that are kept
+STATUS_LINE = re.compile(rb"\s*HTTP/\d\.\d (\d{3})")
+CONTENT_LENGTH = re.compile(rb"^content-length: *(\d+)", re.IGNORECASE | re.MULTILINE)
+
+
+class Visitor(BoardEnd):
+    """An end of a connection that has no socket behind it. `has_news` is set whenever something arrives."""
+
+    def __init__(self, switch: StreamSwitch) -> None:
+        super().__init__(switch)
+        self.has_news = asyncio.Event()
+        self.is_connected = False
+        self.page = b""
+        self._received_bytes = 0
+        self._linger_timer: asyncio.TimerHandle | None = None
+
+    def write(self, data: bytes) -> None:
+        self.has_news.set()
+        if not self.is_connected:  # the switch's "+"
+            self.is_connected = True
+            return
+        self.page, self._received_bytes = (self.page + data)[:MAX_PAGE_BYTES], self._received_bytes + len(data)
+        head, has_body, _body = self.page.partition(b"\r\n\r\n")
+        length = CONTENT_LENGTH.search(head) if has_body else None
+        is_complete = length is not None and self._received_bytes >= len(head) + len(has_body) + int(length[1])
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
+        self._linger_timer = asyncio.get_running_loop().call_later(0 if is_complete else LINGER_S, self.close)
+
+    def close(self) -> None:
+        if not self.has_closed:
+            self.has_closed = True
+            self.has_news.set()
+            asyncio.get_running_loop().call_soon(self._switch.advance, self)
+
+    reset = close
+
+    def resume(self, reason: str) -> None:
+        """Does nothing: its request is too short to be paused."""
+
+
+async def visit(air: Air, switch: StreamSwitch, radio: Radio, port: int, path: str, timeout_s: float) -> dict[str, Any]:
+    """Asks for a page, or only connects if `path` is empty. Returns `error`, which may be empty, and `page`."""
+    if not (address := air.find_address_for_visitor(radio)):
+        return {"error": "the board is not on the network", "page": ""}
+    visitor, boot = Visitor(switch), radio.boot
+    request = f"GET {path} HTTP/1.1\r\nHost: {address}\r\nAccept: */*\r\nConnection: close\r\n\r\n" if path else ""
+    visitor.data_received(f"connect {HOST} {radio.board} {port}\n{request}".encode())
+    timer = asyncio.get_running_loop().call_later(timeout_s, visitor.close)
+    while not visitor.has_closed and (path or not visitor.is_connected):
+        visitor.has_news.clear()
+        await visitor.has_news.wait()
+    timer.cancel()
+    visitor.close()
+    # Many small servers send a page without a status line, which browsers show all the same.
+    status = STATUS_LINE.match(visitor.page)
+    if not visitor.is_connected:
+        error = "the connection was not accepted"
+    elif (path and not visitor.page) or radio.boot != boot:
+        error = "no page came"
+    else:
+        error = f"HTTP status {int(status[1])}" if status and int(status[1]) >= 400 else ""
+    radio.activity.was_visited |= not error
+    return {"error": error, "page": visitor.page.decode(errors="replace")}
