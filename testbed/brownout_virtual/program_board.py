@@ -25,7 +25,7 @@ from .flash_image import ROM
 # What a program finds free on the stock image of each platform. The same objects take 1 / 0.7 as much with 64 bits.
 FREE_BYTES_BY_PLATFORM = {"esp32": 140 * 1024, "rp2": 190 * 1024}
 SIZE_WITH_32_BITS = 0.7
-STAND_IN_HEAP_BYTES = 87 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
+STAND_IN_HEAP_BYTES = 93 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
 DEFAULT_HEAP_BYTES = 224 * 1024

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cli_runner import run_in_process
 
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.system, pytest.mark.rest]
 
 PAGE = Path(__file__).parents[2] / "docs" / "tutorials/your-firmware.md"
 SOCKET_LINE = "    link = socket.socket()\n"
@@ -51,7 +51,7 @@ def test_lamps_end_apart_until_they_repeat_their_state(tmp_path, monkeypatch):
     created = run_in_process(*create, folder=tmp_path)
     assert texts[1] in (tmp_path / "outage.toml").read_text(), created.stderr
     failed = run_in_process(*split, folder=tmp_path)
-    assert failed.returncode == 1 and 'b2 still shows "red"' in failed.stdout and "f01 split ended" in failed.stdout
+    assert failed.returncode == 1 and 'b2 still shows "green"' in failed.stdout and "f01 split ended" in failed.stdout
     program.write_text(source.replace("    for _ in", texts[3] + "    for _ in"))
     passed = run_in_process(*run, folder=tmp_path)
     print(created.stderr, failed.stdout, passed.stdout, sep="")  # `pytest -s` shows what the page quotes

@@ -77,8 +77,8 @@ def test_documented_example_is_valid_and_names_untried_kinds(tmp_path: Path) -> 
     assert "EN 303 645" in (folder / "report.html").read_text()
 
 
-@pytest.mark.long  # test_outage_chips.py plants them in an image, test_outage_checks.py in what boards showed
-def test_each_planted_bug_is_found_by_its_check(tmp_path: Path) -> None:
+@pytest.mark.parametrize("rig", ["sim", pytest.param("virtual", marks=pytest.mark.long)])
+def test_each_planted_bug_is_found_by_its_check(tmp_path: Path, rig: str) -> None:
     shutil.copytree(THERMOMETER_DIR, tmp_path / "app")
     source = "import os\n" + (tmp_path / "app" / "main.py").read_text()
     for original, buggy in PLANTED_BUGS:
@@ -86,7 +86,7 @@ def test_each_planted_bug_is_found_by_its_check(tmp_path: Path) -> None:
         source = source.replace(original, buggy)
     (tmp_path / "app" / "main.py").write_text(source)
     (tmp_path / "short.toml").write_text(CAMPAIGN)
-    verdict = run_brownout_json(tmp_path, "run", "short.toml", "--rig", "virtual", "--seed", "1")
+    verdict = run_brownout_json(tmp_path, "run", "short.toml", "--rig", rig, "--seed", "1")
     invalid_checks = [check for check in verdict["checks"] if check["verdict"] == "invalid"]
     invalid_details = {check["name"]: f"{check['detail']} {check['evidence']}" for check in invalid_checks}
     assert "b1 lost `count`" in invalid_details["remembers"]

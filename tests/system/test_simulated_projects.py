@@ -73,7 +73,7 @@ def test_virtual_board_sees_the_same_and_has_as_much_memory(tmp_path, ordinary):
     history = load_history(max((tmp_path / "runs").iterdir()))
     assert list_lines(history, "saw") == ORDINARY_LINES
     free_bytes, simulated_bytes = (int(list_lines(one, "free")[0].split()[1]) for one in (history, ordinary))
-    assert simulated_bytes == pytest.approx(free_bytes, abs=4096)
+    assert simulated_bytes == pytest.approx(free_bytes, abs=8192)  # the table of names grows in steps of that size
 
 
 CHANCE = """

@@ -34,7 +34,7 @@ ROM_LINK = ".rom"  # in the folder of the flash files; tracebacks show the simul
 WAIT, HALT = 0, 1
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
-STEPPED_HEAP_BYTES = 32 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
+STEPPED_HEAP_BYTES = 25 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
 
 
 @dataclass(frozen=True)

@@ -147,7 +147,7 @@ def test_each_key_of_a_fault_changes_the_plan(kind, source):
     protocols = ["adversary", "byzantine"] if KINDS[kind].handler == "malice" else ["vote", "hand_over", "recovery"]
     for name, key in keys.items():
         context = f"protocols = {protocols}\n" + SITES * (KINDS[kind].handler == "sites")
-        if kind in DEVICE_KINDS or (kind, name) in (("isolate", "way"), ("jump", "years")):
+        if kind in DEVICE_KINDS or (kind, name) in (("isolate", "way"), ("jump", "years"), ("roaming", "channel")):
             context = OUTAGE
         split = {"groups": [["b1"], ["b4"]]} if name == "groups" else {"shape": "halves"}
         document = tomllib.loads(HEAD + (PROGRAM if name == "body" else context))
