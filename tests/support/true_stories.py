@@ -23,7 +23,7 @@ def require_true_story(verdict, history):
         story = tell_story({**verdict, "checks": [check], "first": None}, history)
         assert story.kind
         assert all(step.fault or step.entry in story.proof for step in story.steps), "no step is made up"
-        assert not story.board or any(story.board in step.boards for step in story.steps), story
+        assert all(story.board in step.boards for step in story.steps if step.is_offence and step.boards), story
         _require_no_step_without_power(story, history)
         _require_labels_apart(story)
         if story.check == "linearizability":

@@ -136,7 +136,7 @@ def _check_opens_when_cut_off(run: Run, findings: Findings) -> int:
             if not _was_open_during_outage(run, board, outage):
                 duration_s = (outage.until_ns - outage.from_ns) / 1e9
                 detail = f"{board} was without a majority for {duration_s:.1f} s and never opened its breaker"
-                findings.wrong(detail, outage.applied)
+                findings.wrong(detail, outage.applied, board=board)
     return checked_count
 
 

@@ -135,7 +135,14 @@ def _check_all_boards_accepted(run: Run, accepted: dict[str, list[BoardEvent]], 
             description = f"{format_count(len(missing), 'key')}, {missing[0]!r} first"
             detail = f"{board} has not accepted {description}, {waited_ns / 1e9:.1f} s after"
             findings.overdue(
-                run, cutoff_ns, run.converge_ns, detail, accepted[missing[0]][0], setting="converge_within_s"
+                run,
+                cutoff_ns,
+                run.converge_ns,
+                detail,
+                accepted[missing[0]][0],
+                setting="converge_within_s",
+                board=board,
+                peers=[accepted[missing[0]][0].board],
             )
 
 

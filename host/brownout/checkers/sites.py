@@ -80,6 +80,7 @@ def _check_reroute(boot: Boot, outage: Outage, site: str, timeout_ns: int, findi
             outage.applied,
             *[event for event in events_in_window if event.kind in ("rerouted", "connected")],
             kind=FindingKind.LATE,
+            board=boot.board,
         )
 
 

@@ -206,7 +206,7 @@ def test_unstarted_run_has_no_valid_checks(has_started: bool) -> None:
         assert verdicts == {"telemetry": "unknown"}
         check = verdict["checks"][0]
         assert check["detail"] == "the run never began: board b1 has power, but no boot event came"
-        assert check["evidence"] == [{"said": "its log ends with:"}]
+        assert check["evidence"] == [{"said": "its log ends with:", "evidence_type": "note"}]
 
 
 def test_progress_that_starved_boards_made_counts() -> None:

@@ -228,7 +228,7 @@ def _find_start_of_delay(steps: Sequence[Step], board: str) -> float | None:
     deadline = next((step for step in steps if step.role is Role.DEADLINE), None)
     if deadline is None:
         return None
-    since_s = deadline.first_s - float(deadline.entry["limit_s"])
+    since_s = round(deadline.first_s - float(deadline.entry["limit_s"]), 6)
     own_steps = (step for step in steps if board in step.boards and step.is_event)
     return max((step.first_s for step in own_steps if step.first_s <= since_s), default=since_s)
 

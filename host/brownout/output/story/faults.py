@@ -111,4 +111,4 @@ def find_fault_before(
             span.from_s,
         )
 
-    return max((span for span in spans if round(span.from_s, 6) <= at_s), key=rank, default=None)
+    return max((span for span in spans if span.from_s <= at_s + 2 * ROUNDING_S), key=rank, default=None)

@@ -80,3 +80,11 @@ def test_shrunk_campaign_is_valid_once_the_bug_is_mended(tmp_path: Path) -> None
     write_campaign(tmp_path, SOUND_SOURCE)
     result = run_in_process("run", "minimal.toml", "--rig", "sim", "--seed", "1", folder=tmp_path)
     assert result.returncode == 0, result.stdout
+
+
+def test_stall_without_the_primary_names_the_weaker_promise(tmp_path: Path) -> None:
+    path = write_campaign(tmp_path, SOUND_SOURCE)
+    text = CAMPAIGN.replace("duration_s = 4", "duration_s = 9").replace("2.5\nfor_s = 1", "2.5\nfor_s = 6")
+    path.write_text(text + '[checks]\nprogress_needs = "majority"\nprogress_within_s = 2\n', encoding="utf-8")
+    remedy = find_check(run_on_sim(path), "majority")["earliest"]["remedy"]
+    assert "with b1 back" in remedy and 'progress_needs = "all"' in remedy
