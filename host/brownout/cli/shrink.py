@@ -142,7 +142,6 @@ class _ShrinkJob:
         from ..search.shrink import NotReproducedError, choose_check, shrink_on_rig, shrink_run
 
         recorded_run, target, deadline_s = self._recorded_run, self._target, time.monotonic() + time_limit_s
-        check, seed = choose_check(recorded_run, check), recorded_run.plan_json["seed"]
         with LiveProgress() as progress:
 
             def show_count(noun: str, plural: str, count: int) -> None:
@@ -162,6 +161,7 @@ class _ShrinkJob:
             except NotReproducedError:
                 if target is None or recorded_run.plan_json["rung"] == "sim":
                     raise
+            check, seed = choose_check(recorded_run, check), recorded_run.plan_json["seed"]
             oracle = RigOracle(
                 target,
                 check,
@@ -252,7 +252,7 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     tries = format_count(result.tries, "run" if result.runs_on_rig else "simulation")
     console.print(f"written   {file}, after {tries} in {result.seconds:.1f} s")
     # Use the run's firmware, since the campaign may pass with the installed firmware.
-    fails_on_rig = result.runs_on_rig or result.rate_on_model
+    fails_on_rig = result.rate_on_model or (result.rig and not result.needs)
     console.print(f"run it    {rerun_command.command_for_campaign(file, run, rig if fails_on_rig else 'sim')}")
 
 

@@ -48,6 +48,7 @@ class FailureOracle:
     on_smallest: Callable[[Campaign], None] = lambda _campaign: None
     on_simulation: Callable[[int], None] = lambda _count: None
     smallest: Campaign | None = None
+    milestones: list[Campaign] = field(default_factory=list)  # earlier ones, each at most half as large as the last
     _first_attempt: int = 0  # the index of the seed that is tried first
     _verdict_cache: dict[int, bool] = field(default_factory=dict)
     _failure_counts: dict[int, int] = field(default_factory=dict)  # the number of failing tries, once all have run
@@ -109,6 +110,8 @@ class FailureOracle:
     def record_smallest(self, campaign: Campaign) -> None:
         if campaign is not self.smallest:
             self.smallest = campaign
+            if not self.milestones or 2 * _count_steps(campaign) < _count_steps(self.milestones[-1]):
+                self.milestones.append(campaign)
             self.on_smallest(campaign)
 
     def count_failures(self, campaign: Campaign, *, stop_early: bool = False) -> int:
@@ -195,6 +198,10 @@ class FailureOracle:
             name: value for name, value in vars(rig.place).items() if value != getattr(self.rig.place, name)
         }
         return replace(campaign, chance={"seed": seed}, sim={**slower_times, **campaign.sim})
+
+
+def _count_steps(campaign: Campaign) -> int:
+    return len(campaign.faults) + len(campaign.workload.operations)
 
 
 def _cache_key(campaign: Campaign) -> int:

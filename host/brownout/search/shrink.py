@@ -37,8 +37,9 @@ from .explicit import (
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
 from .outage_shrinker import OutageShrinker
 from .record_shrinker import RecordShrinker
-from .reproduce.aim import aim_at_rig
+from .reproduce.aim import EXACT_TIMING, aim_at_rig
 from .reproduce.on_rig import RigOracle, RigShrinker
+from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
 from .windows import Window, cut_window, iter_windows
@@ -47,6 +48,7 @@ WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it de
 FIXED_SEED_COUNT = 10  # how many seeds are tried for [chance]
 OUTAGE_SEED_COUNT = 2
 TIME_SHARE_BEFORE_AIMING = 0.3  # of the time limit, if the result is then restated for a rig
+TRIAL_BOOTS = "the simulator's look at what a board would forget; no check has noticed that after a real restart"
 ON_RIG_ADVICE = "--rig RIG shrinks it on the rig itself"
 ROOT_CAUSE_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
 EXPLICIT_VARIANTS = ((False, False), (True, False), (True, True))  # (include_after_heal, spread_clients), in order
@@ -94,6 +96,8 @@ def shrink_run(
     """
     require_sim_spec(rig, "runs are shrunk on simulated boards")
     started_s = time.monotonic()
+    if target is not None and check is None:
+        run = show_by_real_restarts(run, rig)
     run_plan = read_plan(run.plan_json)
     check_name = choose_check(run, check)
     if reason := run_plan.subject.why_not_simulated:
@@ -107,28 +111,14 @@ def shrink_run(
         on_simulation=on_simulation,
     )
     # Users' own firmware has no messages by which a result could be aimed at a rig.
-    is_aimed = target is not None and run_plan.under_test is None
+    is_invisible = rests_on_trial_boots(run.history, check_name)
+    is_aimed = target is not None and run_plan.under_test is None and not is_invisible
     time_share = TIME_SHARE_BEFORE_AIMING if is_aimed else 1.0
     oracle.deadline_s = None if time_limit_s is None else started_s + time_share * time_limit_s
-    # With switches that take no time, faults fall between the messages of one exchange, and need their exact timing.
-    # Other runs often fail with any, which is worth more.
-    is_record = run_plan.rung == "sim" and run_plan.sim.get("switch_ms") == 0
-    campaign, window = None, None
-    if not is_record and run_plan.under_test is None:
-        campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
-            _first_failing_campaign(run, run_plan, rig, oracle, progress),
-            None,
-        )
-    if run_plan.under_test is not None:
-        campaign = _shrink_outages(run, run_plan, oracle, progress)
-    elif campaign is None:
-        campaign = _shrink_exact_record(run, run_plan, oracle, progress)
-    else:
-        oracle.record_smallest(campaign)
-        oracle.increase_required_failures(campaign)
-        CampaignShrinker(oracle, campaign, progress).run()
+    campaign, window = _shrink_in_simulator(run, run_plan, oracle, progress, is_aimed=is_aimed)
     end_reason = "time limit" if oracle.is_out_of_time else "smallest"
     smallest = _settle_chance(oracle, oracle.smallest or campaign)
+    smallest = oracle.pin_failing_try(smallest) if is_invisible else smallest
     on_smallest(smallest, check_name)
     before = _measure_size(oracle, campaign, run_plan.seed)
     result = ShrinkResult(smallest, check_name, 1.0, 0, 0.0, before, {}, end_reason, window)
@@ -137,8 +127,39 @@ def shrink_run(
         result = _aim_result(result, oracle, target, progress)
         result = replace(result, campaign=name_boards_for_rig(result.campaign, target))
         on_smallest(result.campaign, check_name)
+    elif target is not None:
+        needs = TRIAL_BOOTS if is_invisible else EXACT_TIMING if smallest.chance else ""
+        result = replace(result, rig=target.name, needs=needs)
     after = _measure_size(oracle, result.campaign, run_plan.seed)
     return replace(result, after=after, tries=oracle.simulation_count, seconds=time.monotonic() - started_s)
+
+
+def _shrink_in_simulator(
+    run: FailedRun,
+    run_plan: Plan,
+    oracle: FailureOracle,
+    progress: Callable[[str, dict[str, int]], None],
+    *,
+    is_aimed: bool,
+) -> tuple[Campaign, Window | None]:
+    """Leaves the result in `oracle.smallest`. Returns the campaign with which it began, and that one's window."""
+    if run_plan.under_test is not None:
+        return _shrink_outages(run, run_plan, oracle, progress), None
+    # With switches that take no time, faults fall between the messages of one exchange, and need their exact timing.
+    # Other runs often fail with any, which is worth more.
+    is_record = run_plan.rung == "sim" and run_plan.sim.get("switch_ms") == 0
+    campaign, window = None, None
+    if not is_record:
+        campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
+            _first_failing_campaign(run, run_plan, oracle.rig, oracle, progress, lists_noise=not is_aimed),
+            None,
+        )
+    if campaign is None:
+        return _shrink_exact_record(run, run_plan, oracle, progress), None
+    oracle.record_smallest(campaign)
+    oracle.increase_required_failures(campaign)
+    CampaignShrinker(oracle, campaign, progress).run()
+    return campaign, window
 
 
 def _aim_result(
@@ -239,12 +260,20 @@ def _find_failing_window(
 
 
 def _first_failing_campaign(
-    run: FailedRun, run_plan: Plan, rig: Rig, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
+    run: FailedRun,
+    run_plan: Plan,
+    rig: Rig,
+    oracle: FailureOracle,
+    progress: Callable[[str, dict[str, int]], None],
+    *,
+    lists_noise: bool = True,
 ) -> Campaign | None:
     """Returns an explicit campaign without network noise that violates the check; None if there is none.
 
     If the plain campaign does not fail, the operations after the last heal are added, since some runs fail only then.
     If that is not enough, they are spread over many clients, so that a missing answer delays few of them.
+
+    lists_noise: as a last resort, each message that the noise hit gets a fault. Restating for a rig does that better.
     """
     simulated = _resimulate_run(run, run_plan, rig, oracle)
     if simulated is not None and oracle.check in violated_checks(simulated):
@@ -253,7 +282,8 @@ def _first_failing_campaign(
     failing_campaign = _most_reliably_failing_campaign(
         campaigns, oracle, lambda size: progress("without network noise", size)
     )
-    if failing_campaign is None and simulated is not None and not run.noise.is_disabled and not oracle.is_out_of_time:
+    tries_noise = lists_noise and not run.noise.is_disabled
+    if failing_campaign is None and simulated is not None and tries_noise and not oracle.is_out_of_time:
         started_ns = int(simulated.history.manifest["began_ns"])
         faults = noise_to_faults(simulated.struck, started_ns, run_plan.duration_s)
         with_noise_faults = [replace(campaign, faults=(*campaign.faults, *faults)) for campaign in campaigns]

@@ -70,6 +70,7 @@ class _Aimer:
     def __init__(self, campaign: Campaign, sim_oracle: FailureOracle, rig: Rig, progress: Progress) -> None:
         self._campaign, self._progress = campaign, progress
         self._seed = campaign.chance.get("seed", sim_oracle.seeds[0])
+        self._larger = sim_oracle.milestones
         self._deadline_s = sim_oracle.deadline_s
         self._started_s, self._earlier_count = time.monotonic(), sim_oracle.simulation_count
         self._is_cut_short = False
@@ -116,7 +117,7 @@ class _Aimer:
     # Finding a draft.
 
     def _iter_drafts(self) -> Iterator[Campaign]:
-        drafts = iter_drafts(self._campaign, self._restatements, self._seed)
+        drafts = iter_drafts(self._campaign, self._restatements, self._larger, self._seed)
         return filter(None, (restrict_to_kinds(draft, self._kinds) for draft in drafts))
 
     def _find_best_draft(self) -> tuple[Campaign | None, int]:

@@ -49,12 +49,21 @@ def list_restatements(trace: Trace) -> list[Restatement]:
     return [restatement for restatement in restatements if len(restatement.phases) <= MAX_PHASES]
 
 
-def iter_drafts(campaign: Campaign, restatements: Sequence[Restatement], seed: int) -> Iterator[Campaign]:
-    """First the campaign itself at each pace, then scripts. seed: that of the boards' random numbers in the trace."""
+def iter_drafts(
+    campaign: Campaign, restatements: Sequence[Restatement], larger: Sequence[Campaign], seed: int
+) -> Iterator[Campaign]:
+    """First the campaign itself at each pace, then scripts.
+
+    larger: earlier stages of its shrinking, which may have ended on a coincidence that they do not need.
+    seed: that of the boards' random numbers in the trace.
+    """
     free = replace(campaign, chance={}, sim={}, timing={"seed": seed, **campaign.timing})
     settings = {slowdown: slow_down_boards(free, slowdown) for slowdown in SLOWDOWNS}
     drafts = [stretch_campaign(settings[slowdown], slowdown) for slowdown in sorted(SLOWDOWNS)[:-1]]
     yield from (draft for draft in drafts if draft is drafts[0] or draft.duration_s <= MAX_DURATION_S)
+    for stage in reversed(larger):
+        if not stage.sim and stage != campaign and stage.duration_s <= MAX_DURATION_S:
+            yield slow_down_boards(replace(stage, chance={}, checks=campaign.checks), 1.0)
 
     # Each list has its best guess first. Going by the sum of the places tries the good guesses of all lists early.
     choices = product(enumerate(STYLES), enumerate(SLOWDOWNS), enumerate(restatements))

@@ -13,6 +13,7 @@ from ...config.rig.file import Rig
 from ...contracts import LinkCount
 from ...execution.base_session import RunStoppedError
 from ...execution.session import RunSession
+from ...history.types import FORGOTTEN_KEY
 from ...labs.simulated import SimSpec
 from ...labs.simulated.runs import Simulated, simulate
 from ...labs.simulated.testbed import SimLinkSwitch, SimPowerSwitch, SimSwitchContext, SimTestbed
@@ -170,6 +171,10 @@ class _ModelTestbed(SimTestbed):
         super().__enter__()
         self.clock.sleep(self._draw_ms(self._model.start_ms) / 1000)
         return self
+
+    def last_facts(self) -> dict[str, Any]:
+        """Leaves out what trial boots have found, since a rig has none."""
+        return {key: value for key, value in super().last_facts().items() if key != FORGOTTEN_KEY}
 
     def facts(self) -> dict[str, Any]:
         """Names the boards' boot time as a bench does, so that a plan without a script gets the same pauses."""
