@@ -98,6 +98,8 @@ def shrink_run(
     started_s = time.monotonic()
     if target is not None and check is None:
         run = show_by_real_restarts(run, rig)
+        # Boards report only some of their observations, so any other check is surer to see the failure there.
+        run = replace(run, violated_checks=tuple(sorted(run.violated_checks, key=lambda name: name == "invariants")))
     run_plan = read_plan(run.plan_json)
     check_name = choose_check(run, check)
     if reason := run_plan.subject.why_not_simulated:

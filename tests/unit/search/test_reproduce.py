@@ -22,6 +22,7 @@ from brownout.search.reproduce.rig_model import RigModel, model_rig
 from brownout.search.reproduce.trace import Channel, TracedMessage
 from brownout.search.shrink import shrink_run
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
+from patched_firmware import copy_firmware_with_bug, run_with_firmware
 from sim_runner import SIM_RIG, run_on_sim
 
 VIRTUAL_RIG = load_rig("virtual")
@@ -160,3 +161,17 @@ def test_model_has_the_calibrated_latency(tmp_path):
     path, text = format_saved_delays(rig.source, replace(SIM_RIG.place, latency_ms=(20.0, 40.0)))
     path.write_text(text)
     assert model_rig(rig).hop_ms == (21.0, 45.0)
+
+
+@pytest.mark.long
+def test_loss_that_only_trial_boots_see_is_not_promised_for_boards(tmp_path):
+    firmware = copy_firmware_with_bug(tmp_path / "firmware", "merged-item-not-persisted")
+    (tmp_path / "calm.toml").write_text(
+        'campaign = { name = "calm", duration_s = 0.5, voters = 3, protocols = ["gossip"] }\n'
+        'operation = [{ at_s = 0.1, operation = "write", key = "g1" }]\n'
+    )
+    assert (
+        run_with_firmware(firmware, "run", "calm.toml", "--rig", "sim", "--seed", "1", folder=tmp_path).returncode == 1
+    )
+    assert "what a board would forget" in run_with_firmware(None, "shrink", "--rig", "virtual", folder=tmp_path).stdout
+    assert read_campaign(tmp_path / "minimal.toml").chance
