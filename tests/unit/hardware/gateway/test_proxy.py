@@ -268,6 +268,19 @@ def test_late_copy_outlives_its_rule_and_a_dropped_original(testbed):
 
 @system
 @needs_broker
+def test_kept_copy_arrives_when_its_rule_is_lifted(testbed):
+    b1, b2, _b3 = testbed.connect_all_boards()
+    testbed.apply_rule("duplicate", ["b1"], ["b2"], rule_id="copy", kinds=["precommit"], nth=2, keeps_copies=True)
+    testbed.apply_rule("drop", ["b1"], ["b2"], kinds=["precommit"])
+    for payload in (encode_precommit(1), encode_precommit(2), b"no precommit"):
+        b1.publish("bed/g/b1/b2", payload)
+    assert b2.next_message()[1] == b"no precommit"
+    testbed.clear_rules()
+    assert b2.next_message()[1] == encode_precommit(2)
+
+
+@system
+@needs_broker
 def test_stalled_board_is_unread_until_cleared(testbed):
     b1, b2, _b3 = testbed.connect_all_boards()
     testbed.apply_rule("stall", ["b1"], ["*"])
