@@ -151,7 +151,9 @@ def with_needed_protocols(mutant: Mutant) -> Mutant:
 
     loaded, module = load_campaign(find_campaign(mutant)).protocols, Path(mutant.file).stem
     if module in STANDALONE_PROTOCOLS:
-        needed = (module,)
+        needed: tuple[str, ...] = (module,)
+    elif module == "clock":  # only gossip orders its writes by it
+        needed = ("gossip",)
     else:
         needed = tuple(name for name in loaded if name != "gossip" and (name != "membership" or module == "breaker"))
     return mutant if needed == loaded else replace(mutant, protocols=needed)
@@ -197,10 +199,9 @@ def keep_protocols(campaign: Campaign, protocols: tuple[str, ...]) -> Campaign:
     if "vote" in campaign.protocols and "vote" not in protocols:
         document["workload"].pop("mix", None)
         document["checks"].pop("operations_at_least", None)
-        document["fault"] = [
-            fault | {"select": "one"} if fault.get("select") == "proposer" else fault
-            for fault in document.get("fault", ())
-        ]
+        for fault in document.get("fault", ()):
+            fault.pop("when", None)
+            fault.update({"select": "one"} if fault.get("select") == "proposer" else {})
     return parse_campaign(TomlTable(document, campaign.source))
 
 

@@ -86,6 +86,8 @@ def test_replaced_board_is_written_again(
         )
     assert [line.split()[-2] for line in log.read_text().splitlines()] == ["E660583883720001", "E660583883720002"]
     assert capsys.readouterr().out.count("b1           has it already") == 1
+    unplugged = f"b1={tmp_path}/usb-Pico_E660583883720002-if00"
+    assert main(["chip", "write", str(image), unplugged, "--chip", "rp2040", "--done", str(tmp_path / "d")]) == 4
 
     written_images = WrittenImages(tmp_path / "esp32")
     esp32_target = ImageTarget("b1", "/dev/ttyUSB0", "esp32", image)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from ..history.finding_kinds import Remedy
 from ..history.types import Check, Verdict
 from ..protocols.check_file import ALWAYS, CHECK, read_check_file
 from ..protocols.hooks import OBSERVED_EVENT
@@ -50,7 +51,7 @@ def _find_untried_faults(run: Run, check: Check) -> str:
 # fmt: off
 DEMANDS = (
     Demand(("fault", "nemesis", "churn", "outages"), "the campaign's faults", "faults", lambda _run: True,
-           "let the faults come before `until` holds, on a rig that has them", _find_untried_faults),
+           Remedy.LET_FAULTS_COME, _find_untried_faults),
     Demand(("checks.file",), "`always`", "invariants", _asks_for_rule,
            "give the protocol an `observe` whose values fit into a report, or use --rig sim"),
     # The next two checks know best why they could not test, and are then unknown by themselves.

@@ -73,7 +73,7 @@ def write(
     from dataclasses import asdict
 
     from ..hardware.flashing.boot_images import require_boot_image
-    from ..hardware.flashing.chip_image import RP2_CHIPS, ImageTarget, WrittenImages, write_images
+    from ..hardware.flashing.chip_image import RP2_CHIPS, ImageResult, ImageTarget, WrittenImages, write_images
 
     flash_offset = None if offset is None else _parse_int_option("--offset", offset, "0x200000")
     targets = []
@@ -93,8 +93,14 @@ def write(
         if flash_offset is None:
             require_boot_image(image, family)
         results = write_images(targets, jobs=jobs, progress=progress, written=WrittenImages(record) if record else None)
+    # A Pico that the record lists is not contacted, so its path is the only sign of it.
+    for index, argument in enumerate(boards):
+        name, _, port = argument.partition("=")
+        if family in RP2_CHIPS and results[index].skipped and port.startswith("/") and not Path(port).exists():
+            results[index] = ImageResult(name, f"board {name}: {port} does not exist; is the board plugged in?")
+    skipped_text = "has it already" + (", by the record; it was not asked" if family in RP2_CHIPS else "")
     rows = (
-        f"{result.board:12} {result.error or ('has it already' if result.skipped else 'written and verified')}"
+        f"{result.board:12} {result.error or (skipped_text if result.skipped else 'written and verified')}"
         + ("; remains of other firmware erased" if result.cleared else "")
         for result in results
     )

@@ -45,6 +45,7 @@ class Remedy(StrEnum):
     FREE_THE_HOST = "stop other work on this computer, use fewer boards, or use the simulator (--rig sim)"
     CHECK_SWITCHES = "check the rig with `brownout rig doctor`, and its switches with `brownout rig qualify`"
     MORE_LOAD = "raise `duration_s` or `operations_per_s` in the campaign"
+    LET_FAULTS_COME = "let the faults come sooner than the end of the campaign or `until`, on a rig that has them"
     ADD_A_CHECK = "add clients in [workload], or a rule in the file of [checks]; `brownout sweep` only needs metrics"
     CONNECT_CABLES = "connect each board's USB cable, so that its events do not depend on Wi-Fi, or lower the load"
     FEWER_OVERLAPS = "use more keys or fewer clients, so that fewer operations overlap on one key"

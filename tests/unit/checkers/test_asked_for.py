@@ -7,6 +7,7 @@ from brownout.config.campaign.file import list_campaign_tables
 from brownout.config.campaign.shared_state import STATE_KEYS
 from brownout.subjects.own_firmware.checks import demands
 from brownout.subjects.servers.verdict import ServerVerdict
+from cli_runner import run_brownout
 from server_runs import format_small_campaign
 from sim_runner import run_on_sim
 
@@ -88,6 +89,12 @@ def test_untested_demand_of_a_protocol(tmp_path, what, rig):
     else:  # on boards, `until` waits for the faults
         (tmp_path / "c.toml").write_text(text)
         assert run(read_campaign(tmp_path / "c.toml"), load_rig(rig), 1, tmp_path).document["judged"]["of_faults"] == 1
+
+
+def test_churn_that_draws_no_fault_is_untested_but_still_measured(tmp_path):
+    text = HEAD.format(2, 3) + "[churn]\nup_s = 9000\ndown_s = 1\n"
+    assert_only_untested(tmp_path, text, "sim", "the campaign's faults")
+    run_brownout("sweep", "c.toml", "--seeds", "1-2", "--jobs", "1", folder=tmp_path, code=0)
 
 
 IDLE_PROGRAM = """import sys

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from bench_files import FULL_BENCH_RIG as WITH_HUB
@@ -22,6 +26,7 @@ from brownout.hardware.gateway.connection import LocalGateway
 from brownout.labs.bench import BenchSpec
 from brownout.labs.bench.jig import Jig
 from brownout.labs.bench.power import BenchPower, PowerFeed, PowerSwitch
+from brownout.labs.bench.supply import AdjustablePower
 
 RIG_TOML = (
     WITH_HUB.replace("[power.hub]", "[power.own]")
@@ -193,3 +198,20 @@ def test_tool_error_includes_advice(
         PowerSwitch(LocalGateway("east"), outlets).run(outlets.switch([1], False)[0])
     assert tool_error in str(caught.value)
     assert advice in str(caught.value)
+
+
+def test_commands_to_one_hub_take_turns(tmp_path: Path) -> None:
+    meeting, overlaps = threading.Barrier(2, timeout=0.2), []
+
+    def run(_argv, **_options):
+        with suppress(threading.BrokenBarrierError):
+            overlaps.append(meeting.wait())
+        return SimpleNamespace(stdout="  Port 1: 0100 power\n  Port 2: 0100 power\n")
+
+    feeds = {f"b{number}": PowerFeed(f"b{number}", "hub", number) for number in (1, 2)}
+    outlets = {"hub": OutletsSpec("hub", "uhubctl", "east", "1", {})}
+    ledger = WearLedger(str(tmp_path / "rig.toml"), SafetySpec())
+    power = AdjustablePower(feeds, outlets, lambda _name: SimpleNamespace(run=run), Jig({}, {}, {}), bool, ledger)
+    with ThreadPoolExecutor(2) as pool:
+        assert all(pool.map(lambda board: power.state([board])[board].on, feeds))
+    assert not overlaps

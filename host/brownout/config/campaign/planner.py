@@ -62,6 +62,7 @@ COPIED_FIELDS = (
     "network",
     "sim",
 )
+NONE_DRAWN = ("the random faults (this seed has drawn none within `duration_s`)",)
 MIN_DRIFT_MS = 50  # a smaller drift is hard to tell from the errors of reading a clock
 
 
@@ -188,7 +189,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         workload=asdict(campaign.workload),
         checks=asdict(campaign.checks) | {"progress_needs": progress_needs(campaign)},
         faults=faults,
-        left_out=campaign.left_out,
+        left_out=campaign.left_out + (NONE_DRAWN if (campaign.nemesis or campaign.churn) and not faults else ()),
         noise=noise,
         waits=campaign.waits,
         needs_chance=bool(campaign.chance) and not rig.place.imports_firmware,

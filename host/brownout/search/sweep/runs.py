@@ -275,7 +275,10 @@ def _make_row(
     expects = run.cell.campaign.expects
     surprises = list_surprises(expects, verdict, checks)
     findings = surprises or list_surprises((), verdict, checks)
-    if not expects and [finding.get("remedy") for finding in findings] == [Remedy.ADD_A_CHECK]:
+    if not expects and [finding.get("remedy") for finding in findings] in (
+        [Remedy.ADD_A_CHECK],
+        [Remedy.LET_FAULTS_COME],
+    ):
         surprises = findings = []  # the study only measures; its summary says so once
     found = f"{findings[0]['name']}: {findings[0]['detail']}" if findings else ""
     own_values, own_details = read_own_metrics(checks)
