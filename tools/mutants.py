@@ -152,7 +152,7 @@ def with_needed_protocols(mutant: Mutant) -> Mutant:
     loaded, module = load_campaign(find_campaign(mutant)).protocols, Path(mutant.file).stem
     if module in STANDALONE_PROTOCOLS:
         needed: tuple[str, ...] = (module,)
-    elif module == "clock":  # only gossip orders its writes by it
+    elif module in ("clock", "repair"):  # only gossip relies on these
         needed = ("gossip",)
     else:
         needed = tuple(name for name in loaded if name != "gossip" and (name != "membership" or module == "breaker"))
