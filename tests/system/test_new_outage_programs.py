@@ -86,6 +86,14 @@ def run_outage(folder, kind, rig="sim"):
     return run_brownout_json(folder, "run", "outage.toml", "--rig", rig, "--seed", "1", "--outage", kind)["verdict"]
 
 
+def test_message_that_silently_stops_the_program_is_not_planned(tmp_path, monkeypatch):
+    reporting = "link.setblocking(False)\nwhile not link.read(1): link.write(b'\\x30\\x06\\0\\3lux7'), time.sleep(1)\n"
+    source = LOG_IN + SWITCH.partition("while")[0] + reporting + "time.sleep(9999)"
+    assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
+    under_test = load_campaign(str(tmp_path / "outage.toml")).under_test
+    assert (under_test.works, under_test.ask) == (("topic", "lux"), None)
+
+
 def test_copies_with_one_client_id_get_their_own(tmp_path, monkeypatch):
     source = (
         LOG_IN + "while True:\n    link.write(b'\\xc0\\0')\n    print('answer', link.read(2)[0])\n    time.sleep(1)"

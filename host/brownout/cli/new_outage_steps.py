@@ -63,7 +63,7 @@ def interview_with_notes(observations: OutputCapture, given_patterns: PatternOpt
             f" --alone {shlex.quote(line.health_check[1])}"
         )
     if observations.is_harmed_by_requests:
-        notes.append("each test message made the program raise an exception; put a message that it accepts in `ask`")
+        notes.append("each test message made the program raise or stop; put a message that it accepts in `ask`")
     if any(map(interview.under_test.works_by_delivery, observations.lines)):
         notes.append("a board shows no work, so the run checks only that the broker can pass it a message")
     if request := interview.under_test.ask:

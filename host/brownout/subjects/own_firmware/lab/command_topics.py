@@ -66,6 +66,8 @@ def add_requests(
         (topic for topic in topics if RESTART_WORDS.search(topic) and not DANGEROUS_WORDS.search(topic)), ""
     )
     default_topic = "" if capture.is_harmed_by_requests else next(iter(_rank_harmless_topics(topics)), "")
+    if capture.survey.presses:  # a project gets only what it was seen to survive
+        default_topic = ""
     if capture.request is not None:  # the topic that was tried, in the words of these settings
         board = next(iter(clients))
         tried = fill_in_names(capture.request.topic, {board: clients[board]})

@@ -69,6 +69,13 @@ class Survey:
     def list_lines(self, board: str) -> list[str]:
         return [one.text for one in self.sightings if (one.source, one.kind) == (board, LINE)]
 
+    def list_recurring_topics(self) -> set[str]:
+        """Those that came at the start, and again while nothing was pressed."""
+        at_start, later = (
+            {one.name for one in self.sightings if (one.kind, one.press) == (TOPIC, press)} for press in (-1, 0)
+        )
+        return at_start & later
+
     def list_common_outputs(self) -> list[str]:
         outputs = {(one.name, one.source) for one in self.sightings if one.kind == OUTPUT}
         return sorted({name for name, _ in outputs if all((name, board) in outputs for board in self.activities)})

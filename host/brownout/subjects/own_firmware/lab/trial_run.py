@@ -40,6 +40,7 @@ LAB_START_PROCESSOR_S = 3.0
 MAX_TRIED_TOPICS = 3
 STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
 OFFLINE_RULE, OFFLINE_MARGIN_S = "offline", 1.0
+SILENCED_S = 30.0  # a topic that recurred in the survey comes more often than this
 PEER_TIMEOUT_S = 10.0  # by then, a board has noticed that its peers are gone
 QUOTED_LINE_COUNT = 5  # of a program that has ended; a traceback is quoted whole
 # Without --listen: how long a boot may take to show each of these.
@@ -129,12 +130,20 @@ class TrialRun:
             self._capture.is_harmed_by_requests = True
 
     def _try_text(self, first_boot: OutputCapture, topic: str, text: str, is_enough: Callable[[float], bool]) -> bool:
-        """Returns whether the boards took it without an exception."""
+        """Returns whether the boards took it without an exception, and went on reporting."""
         capture = self._capture = deepcopy(first_boot)
         capture.request = PeriodicRequest(command_topics.REQUEST_PERIOD_S, text, topic)
         with suppress(ProgramEndedError):
-            self._boot(is_enough)
-            return not self._has_raised()
+            # A program may catch its error and stop working. Only simulated time is cheap enough to wait for that.
+            topics = (
+                self._options.survey.list_recurring_topics()
+                if self._lab.is_simulated and self._options.is_patient
+                else set()
+            )
+            self._boot(lambda elapsed_s: (not topics or elapsed_s > 2 * SILENCED_S) and is_enough(elapsed_s))
+            reports = (report for client in capture.clients.values() for report in client.topics)
+            silenced = topics - {name for at_s, name in reports if at_s > capture.ended_s - SILENCED_S}
+            return not (self._has_raised() or silenced)
         return False
 
     # When to stop listening. Each takes the seconds since the power came.
