@@ -33,6 +33,7 @@ from .analysis.timebase import CAMPAIGN_CLOCK, TimeConverter
 from .analysis.verdict_part import VerdictPart
 from .asked_for import require_what_was_asked_for
 from .evidence import summarise_check
+from .order import drop_doubts_beside_violation
 from .second_opinion import run_excusing_surroundings
 
 NOTHING_TESTED = (
@@ -109,7 +110,7 @@ def _add_remedy(run: Run, check: Check) -> Check:
 def require_tests(run: Run, checks: list[Check]) -> list[Check]:
     """Keeps a whole run from being `valid` unless all that its campaign asks for was tested, and anything at all."""
     if overall_verdict(checks) is Verdict.INVALID or not run.finished:
-        return downgrade_if_nothing_tested(checks)
+        return downgrade_if_nothing_tested(drop_doubts_beside_violation(checks))
     required = require_what_was_asked_for(run, checks)
     # A study that only measures has nothing that its faults could have tested.
     only_measures = not any(check.tested and check.name not in RUN_HEALTH_CHECKS for check in required)

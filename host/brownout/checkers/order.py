@@ -5,10 +5,12 @@ A run that missed them has not tested what the script was written for, so it is 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from ..history.finding_kinds import Remedy
 from ..history.manifest import WaitRecord
-from ..history.types import Check
-from ..util.plurals import format_count
+from ..history.types import Check, Verdict
+from ..util.plurals import format_count, join_names
 from .analysis.run import Run
 from .evidence import Findings
 
@@ -22,6 +24,11 @@ def check(run: Run) -> Check:
         findings.open(
             f"{NOT_REACHED}: it needs the exact timing that its [chance] fixes, which only the simulator has",
             remedy=Remedy.SHRINK_FOR_RIG,
+        )
+    if run.piece.is_last and (names := run.manifest.fails_in_simulator):
+        findings.open(
+            f"{NOT_REACHED}: in the simulator, the same code and campaign fail {join_names(names)}",
+            remedy=Remedy.NOT_MENDED,
         )
     if script is None or not run.piece.is_last:
         return findings.check("no step came late")
@@ -37,6 +44,14 @@ def check(run: Run) -> Check:
         if not run.limits.allow_idle_faults:
             findings.open(detail, remedy=Remedy.LONGER_WAIT)
     return findings.check(detail)
+
+
+def drop_doubts_beside_violation(checks: Sequence[Check]) -> list[Check]:
+    """A run that has failed needs no warning that it may have missed its failure."""
+    has_failed = any(check.verdict is Verdict.INVALID for check in checks)
+    return [
+        check for check in checks if not (has_failed and check.name == "order" and check.verdict is Verdict.UNKNOWN)
+    ]
 
 
 def _describe_unmet_wait(wait: WaitRecord) -> str:

@@ -183,7 +183,7 @@ def format_progress_note(result: ExplorationResult) -> str:
     novelty = result.novelty
     since_new_state_s = result.seconds - novelty.last_new_seconds
     return (
-        f"{result.tried} seeds, {seeds_per_s:.1f}/s; {novelty.state_count} states,"
+        f"{format_count(result.tried, 'seed')}, {seeds_per_s:.1f}/s; {novelty.state_count} states,"
         f" none new for {since_new_state_s:.0f} s"
     )
 

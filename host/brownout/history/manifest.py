@@ -130,6 +130,7 @@ class Manifest:
     ended_ns: int | None = None
     paused_s: float = 0.0  # what was added to the plan for slow switches and boots
     waited_s: float = 0.0  # how long the campaign's clock stood still while faults waited for real boards
+    fails_in_simulator: Sequence[str] = ()  # for a shrunk campaign on boards: the checks that its code fails there
     script: ScriptRecord | None = None  # only if its steps were carried out one by one
     finished: bool = False  # if not, it was stopped or is still going, and the boards may not have settled
     reason: str | None = None  # why it was stopped

@@ -48,7 +48,7 @@ def make_calm_trial(campaign: Campaign, options: ProtocolOptions, duration_s: fl
     trial = replace(campaign, options=options, workload=workload, checks=checks, duration_s=duration_s)
     trial = replace(trial, voters=min(TRIAL_VOTERS, campaign.voters), learners=0, serial_only=0, names=())
     trial = replace(trial, checker=None, sources=sources, chance={})
-    return replace(trial, faults=(), nemesis=None, churn=None, network=None, sites=None, as_written=None)
+    return replace(trial, faults=(), waits=(), nemesis=None, churn=None, network=None, sites=None, as_written=None)
 
 
 def _run_trial(campaign: Campaign, options: ProtocolOptions, duration_s: float) -> WaitLog:

@@ -63,6 +63,7 @@ class SwarmRun:
 def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     """Returns the run for this seed. The same campaign and seed always give the same run."""
     load_code_of(campaign)  # another process may have read the campaign
+    campaign = replace(campaign, waits=())  # they belong to the order of the script, which a seed draws anew
     random = Random(f"rarities {campaign.name}:{seed}")
     theme = themes.choose_theme(campaign, seed, random)
     if theme.name == themes.ADVERSARY_THEME:

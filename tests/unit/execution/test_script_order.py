@@ -8,7 +8,10 @@ from brownout import load_rig, plan
 from brownout.checkers import run_checks
 from brownout.config.campaign.plan_file import read_plan
 from brownout.errors import UsageError
+from brownout.labs.simulated.counterpart import list_simulated_violations
+from brownout.search.explore import try_seed
 from brownout.search.reproduce.rig_model import RigModel
+from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 
 SLOW_BENCH = RigModel(boot_ms=(1000, 3000), connect_ms=(500, 1500), power_ms=(500, 1500), link_ms=(5, 300))
@@ -105,6 +108,12 @@ def test_wait_in_vain_is_always_named(checks, verdict):
     assert "not reached: at 0.2 s it waited in vain for 9 times proposal" in find_check(run, "order")["detail"]
 
 
+@pytest.mark.parametrize("seed", range(1, 6))
+def test_search_draws_its_own_order(seed):
+    campaign = make_script('{ kind = "reset", at_s = 1 }', waits='{ at_s = 0.2, message = "proposal", count = 99 }')
+    assert try_seed(campaign, SIM_RIG, seed).verdict == "valid"
+
+
 def test_campaign_with_chance_is_not_valid_on_boards():
     campaign = replace(make_script(), chance={"seed": 3})
     run = run_on_sim(campaign)
@@ -126,3 +135,15 @@ def test_campaign_with_chance_is_not_valid_on_boards():
 def test_wrong_wait_is_refused(wait, problem):
     with pytest.raises(UsageError, match=problem):
         plan(make_script(waits=wait), SIM_RIG, 1)
+
+
+@pytest.mark.parametrize("has_bug", [True, False])
+def test_pass_on_boards_is_unknown_while_the_simulator_fails(has_bug, tmp_path):
+    faults = '{ kind = "drop", kinds = ["precommit"], at_s = 0, for_s = 2 }, { kind = "reset", at_s = 1 }'
+    campaign = make_script(faults, checks=", allow_idle_faults = true")
+    firmware = copy_firmware_with_bug(tmp_path / "firmware", "lock-not-persisted") if has_bug else None
+    names = list_simulated_violations(campaign, plan(campaign, load_rig("virtual"), 1), firmware)
+    assert ("promises" in names) == has_bug
+    passed = run_on_sim(campaign).history
+    checks = run_checks(replace(passed, manifest={**passed.manifest, "fails_in_simulator": names}))
+    assert [check.name for check in checks if check.verdict != "valid"] == ["order"] * has_bug

@@ -118,6 +118,7 @@ def test_restated_failure_needs_no_instants_and_passes_once_mended(bug_name, tmp
     assert len(faulty.faults) <= len(exact.faults) + 2
     failures = [check in violated_checks(run) for run in run_on_model(faulty, range(1000, 1010))]
     assert sum(failures) / 10 == pytest.approx(aim.rate, abs=0.11)
+    assert check in violated_checks(run_on_sim(faulty))
     mended = read_with_protocol(tmp_path, bug_name, text, is_planted=False)
     assert {run.verdict for run in run_on_model(mended, range(3))} == {"valid"}
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from ...config.campaign.slow_boots import restarts_boards
+from ...config.campaign.slow_boots import planned_end_s, restarts_boards
 from ...config.campaign.waits import ANSWERED, PROVEN, Wait, list_barrier_rules
 from ...config.faults.kinds import KEEPS_CONNECTIONS_KINDS, LINK_KINDS, SUPPLY_KINDS
 from ...config.faults.planned import PlannedFault
@@ -146,6 +146,8 @@ class ScriptInjector(FaultInjector):
     def _carry_out(self, moment: Moment) -> None:
         if moment.starts or moment.ends:
             self._wait_for_busy_clients()
+        if not moment.only_waits:
+            self._wait_for_ends(self._list_overdue_strikes(moment.at_s))
         link_ends = [fault for fault in moment.ends if fault.kind in LINK_KINDS]
         link_starts = [fault for fault in moment.starts if fault.kind in LINK_KINDS]
         is_first = moment is self._moments[0]  # the testbed has raised the barrier before it started the boards
@@ -181,6 +183,14 @@ class ScriptInjector(FaultInjector):
         if moment is self._moments[-1] and self._spent_counter_ids:
             self._lift_rules([])
         self.script_record["steps"] += len(moment.starts) + len(moment.requests) + len(moment.waits)
+
+    def _list_overdue_strikes(self, at_s: float) -> list[PlannedFault]:
+        """The faults with a trigger that have struck, and were to be over by now. The others may need a request yet."""
+        return [
+            fault
+            for fault in list(self._unfinished.values())
+            if has_trigger(fault) and FaultStage.PROVEN in self._stages[fault.id] and planned_end_s(fault) <= at_s
+        ]
 
     def _lift_rules(self, rule_ids: Sequence[str]) -> None:
         """Takes the counters of past waits along, since a command of their own would delay the step after a wait."""

@@ -94,6 +94,7 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         drawn,
         duration_s=length_s + 2 * siege_s + 2 * longest_cut_s,
         faults=(),
+        waits=(),
         nemesis=None,
         churn=None,
         as_written=None,

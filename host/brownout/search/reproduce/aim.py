@@ -17,17 +17,18 @@ from dataclasses import dataclass, replace
 from ...config.campaign.file import Campaign
 from ...config.campaign.plan_part import PlanPart
 from ...config.campaign.planner import plan
+from ...config.campaign.waits import UP, Wait
 from ...config.rig.file import Rig
 from ...contracts import Support
 from ...labs.simulated.runs import simulate
 from ..failure_oracle import FailureOracle, violated_checks
 from ..shrinker import campaign_size
 from .drafts import iter_drafts, iter_variants, list_restatements, restrict_to_kinds
-from .model_oracle import ModelOracle
+from .model_oracle import PLAIN_SIMULATOR, ModelOracle
 from .needs import find_needed_speed
 from .rig_model import ScriptOnlySession, model_rig
 from .script_shrinker import ScriptShrinker
-from .slower_boards import slow_down_boards
+from .slower_boards import SEARCH_HASTE, slow_down_boards
 from .trace import trace_failure
 
 SAMPLE_SIZE = 20  # the seeds with which a failure rate is measured
@@ -74,7 +75,8 @@ class _Aimer:
         self._deadline_s = sim_oracle.deadline_s
         self._started_s, self._earlier_count = time.monotonic(), sim_oracle.simulation_count
         self._is_cut_short = False
-        self._unslowed_limits = slow_down_boards(campaign, 1.0).checks
+        users_pace = SEARCH_HASTE if campaign.workload.is_brief else 1.0
+        self._users_limit_s = slow_down_boards(campaign, users_pace).checks.progress_within_s
         self._fresh_seeds = itertools.count(SAMPLE_SIZE + 1)
         support = PlanPart.of(campaign.subject).fault_support(rig)
         self._kinds = frozenset(kind for kind in support if support[kind] is not Support.ABSENT)
@@ -156,7 +158,7 @@ class _Aimer:
 
     def _fails_by_slowness(self, draft: Campaign) -> bool:
         """Timeouts longer than the user's could break a protocol without any fault. That would be another failure."""
-        is_slowed = draft.checks != self._unslowed_limits
+        is_slowed = draft.checks.progress_within_s > self._users_limit_s
         calm = replace(draft, faults=(), waits=())
         return bool(is_slowed and self._campaign.faults) and not self.oracle.list_passing_seeds(calm, (1, 2, 3), 0)
 
@@ -170,8 +172,13 @@ class _Aimer:
         """
         oracle = self.oracle
         self._allow_time(1.0)
+        # The result is a regression test for the plain simulator too, which keeps a script's order once it has a wait.
+        if not (draft.waits or oracle.run_seed(draft, PLAIN_SIMULATOR).fails):
+            waiting = replace(draft, waits=(Wait(0.0, UP),))
+            draft = waiting if self._count_failures(waiting) >= failure_count else draft
         failing_seeds = (seed for seed in range(1, SAMPLE_SIZE + 1) if oracle.run_seed(draft, seed).fails)
         oracle.seeds, oracle.accepted = list(itertools.islice(failing_seeds, SHRINKING_SEED_COUNT)), [draft]
+        oracle.seeds += [PLAIN_SIMULATOR] if oracle.run_seed(draft, PLAIN_SIMULATOR).fails else []
         best = draft, failure_count / SAMPLE_SIZE if failure_count >= RELIABLE_COUNT else 0.0
         for attempt in range(MAX_ATTEMPTS):
             if attempt < MAX_SHRINKING_ATTEMPTS:

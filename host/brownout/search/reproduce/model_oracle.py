@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import Any
 
 from ...config.campaign.file import Campaign
 from ...config.campaign.fit import fit_times_to_pace
 from ...config.campaign.planner import plan
 from ...config.rig.file import Rig
 from ...errors import RigError, UsageError
+from ...execution.session import RunSession
 from ...history.manifest import Manifest, WaitRecord
 from ...history.types import NOTHING_TO_ACT_ON
+from ...labs.simulated.runs import simulate
 from ..failure_oracle import UNEXAMINED_CHECKS, FailureOracle, ShrinkTimeLimitError, violated_checks
-from .rig_model import RigModel
+from .rig_model import RigModel, ScriptOnlySession
+
+PLAIN_SIMULATOR = 0  # this seed is simulated with the simulator's own times, as `--rig sim` has them
 
 
 @dataclass(frozen=True)
@@ -77,13 +82,13 @@ class ModelOracle(FailureOracle):
         self.simulation_count += 1
         self.on_simulation(self.simulation_count)
         run_plan = plan(fit_times_to_pace(campaign, self.target, []), self.rig, seed)
-        simulated = self.model.simulate(
-            run_plan,
-            self.rig,
-            stops_after_script=self.stops_after_script,
-            examined=self.needs_examination and self.check not in UNEXAMINED_CHECKS,
-            progress=self.abort_at_time_limit,
-        )
+        is_examined = self.needs_examination and self.check not in UNEXAMINED_CHECKS
+        options: dict[str, Any] = {"examined": is_examined, "progress": self.abort_at_time_limit}
+        if seed == PLAIN_SIMULATOR:
+            session = ScriptOnlySession if self.stops_after_script else RunSession
+            simulated = simulate(run_plan, self.rig, traced=False, course=session, **options)
+        else:
+            simulated = self.model.simulate(run_plan, self.rig, stops_after_script=self.stops_after_script, **options)
         self.call_count += simulated.calls
         script = Manifest.of(simulated.history).script
         idle_ids = {record.id for record in simulated.history.faults if NOTHING_TO_ACT_ON in record.evidence}

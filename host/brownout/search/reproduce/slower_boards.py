@@ -38,7 +38,7 @@ def slow_down_boards(campaign: Campaign, factor: float) -> Campaign:
     def lengthen_limit(limit_s: float, default_s: float) -> float:
         """A search hurries the boards and may shorten the limits, but the usual limits are meant for unhurried ones."""
         if campaign.workload.is_brief:
-            return max(limit_s, default_s) * max(1.0, factor / SEARCH_HASTE)
+            return min(limit_s * factor, max(limit_s, default_s) * max(1.0, factor / SEARCH_HASTE))
         return limit_s * factor
 
     limits: dict[str, Any] = {

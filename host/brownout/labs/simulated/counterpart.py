@@ -1,0 +1,43 @@
+"""Simulates a shrunk campaign before it runs on boards, to tell mended code from a run that has missed its failure."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+
+from ...config.campaign.file import Campaign
+from ...config.campaign.planner import Plan, plan
+from ...config.campaign.toml_format import format_campaign
+from ...config.rig.file import load_rig
+from ...errors import RigError, UsageError
+from ...execution.recording.firmware import is_imported
+from .runs import simulate
+
+MAX_DURATION_S = 300.0  # a longer campaign would take too long to simulate
+
+
+def list_simulated_violations(campaign: Campaign, run_plan: Plan, firmware: Path | None) -> list[str]:
+    """The checks that the same code fails in the simulator. Empty too if it cannot be simulated."""
+    if not run_plan.subject.runs_in_this_process or campaign.duration_s > MAX_DURATION_S:
+        return []
+    campaign = replace(campaign, names=campaign.names or tuple(board.name for board in run_plan.boards))
+    if firmware is None or is_imported(firmware):
+        rig = load_rig("sim")
+        try:
+            checks = simulate(plan(campaign, rig, run_plan.seed), rig, traced=False).checks
+        except (RigError, UsageError):
+            return []
+    else:
+        # A process can import only one firmware, so another needs a process of its own.
+        with tempfile.TemporaryDirectory(prefix="brownout-") as folder:
+            for name, text in {**campaign.sources, "campaign.toml": format_campaign(campaign)}.items():
+                Path(folder, name).write_text(text, encoding="utf-8")
+            command = [sys.executable, "-m", "brownout", "run", str(Path(folder, "campaign.toml")), "--rig", "sim"]
+            command += ["--seed", str(run_plan.seed), "--firmware", str(firmware), "--out", folder, "--json"]
+            output = subprocess.run(command, capture_output=True, check=False).stdout
+        checks = json.loads(output or "{}").get("checks", [])
+    return [check["name"] for check in checks if check["verdict"] == "invalid"]
