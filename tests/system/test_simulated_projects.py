@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import csv
+import signal
 from pathlib import Path
 
 import pytest
 from brownout import load_campaign, load_rig, plan, read_campaign, simulate
+from brownout.checkers import run_checks
 from brownout.config.faults.outage_kinds import group_into_outages, name_outage
+from brownout.contracts import quiet
 from brownout.history.folder import load_history
+from brownout.labs.run_part import RunPart
+from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.search.outage_variations import draw_outage_campaign
 from cli_runner import run_brownout, run_brownout_json
 
@@ -116,6 +121,24 @@ def test_each_fault_is_proven_and_survived(tmp_path, fault):
     checks = simulate_campaign(read_campaign(tmp_path / "one.toml")).found
     assert next(check for check in checks if check.name == "faults").verdict == "valid", checks
     assert not [check for check in checks if check.verdict == "invalid"]
+
+
+def test_ctrl_c_inside_a_turn_does_not_hang_the_board(tmp_path):
+    source = "import time\nfor count in range(999): print('alive', count), time.sleep(1)"
+    campaign = write_campaign(tmp_path, source, '{ kind = "cycle", at_s = 1 }', boards=1, duration_s=60)
+    run_plan = plan(campaign, load_rig("sim"), 1)
+    recorder = InMemoryRunRecorder(run_plan)
+    session = RunPart.of(run_plan.subject).create_simulation(run_plan, load_rig("sim"), recorder, quiet)
+    session.testbed.observer.subscribe(
+        lambda events: events[0].fields.get("text") == "alive 9" and signal.raise_signal(signal.SIGINT)
+    )
+    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            session.run()
+    finally:
+        signal.signal(signal.SIGINT, previous_handler)
+    assert {check.verdict for check in run_checks(recorder.history())} == {"valid"}
 
 
 MQTT_5_LOGIN = r"""import socket
