@@ -155,7 +155,8 @@ def with_needed_protocols(mutant: Mutant) -> Mutant:
     elif module in ("clock", "repair"):  # only gossip relies on these
         needed = ("gossip",)
     else:
-        needed = tuple(name for name in loaded if name != "gossip" and (name != "membership" or module == "breaker"))
+        needs_membership = module == "breaker" or mutant.name == "quorum-of-the-living"  # these count who is alive
+        needed = tuple(name for name in loaded if name != "gossip" and (name != "membership" or needs_membership))
     return mutant if needed == loaded else replace(mutant, protocols=needed)
 
 
