@@ -10,6 +10,10 @@ from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.contracts import Support
 from brownout.labs.simulated.network import NetworkNoise
+from brownout.labs.virtual.switches import describe_rule
+from brownout.on_gateway.links.rule import LinkRule
+from brownout.on_gateway.links.rules import RuleBook
+from brownout.protocols.registry import MESSAGE_IDS
 from brownout.search.calibrate import format_saved_delays
 from brownout.search.explicit import FailedRun
 from brownout.search.failure_oracle import FailureOracle, violated_checks
@@ -121,6 +125,15 @@ def test_restated_failure_needs_no_instants_and_passes_once_mended(bug_name, tmp
     assert check in violated_checks(run_on_sim(faulty))
     mended = read_with_protocol(tmp_path, bug_name, text, is_planted=False)
     assert {run.verdict for run in run_on_model(mended, range(3))} == {"valid"}
+
+
+def test_proxy_of_a_bench_learns_the_messages_that_a_rule_names(tmp_path):
+    read_exact_failure(tmp_path, "decision-not-logged")
+    rule = LinkRule("f01.1", "drop", ("b1",), ("b2",), ("two_phase_done",))
+    book = RuleBook(["b1", "b2"], {250: (250, "two_phase_done", "")})  # as an earlier run has left it
+    book.apply(book.parse_rules([describe_rule(rule)]))
+    for kind, is_dropped in ((MESSAGE_IDS["two_phase_done"], True), (250, False)):
+        assert bool(book.evaluate_message("b1", "b2", bytes([0x86, 1, 1, 1, 1, 1, 24, kind]), 8, 0.0)) == is_dropped
 
 
 def test_result_uses_only_the_faults_of_the_rig(tmp_path):

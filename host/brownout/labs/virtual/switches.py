@@ -32,6 +32,7 @@ from ...errors import RigError
 from ...hardware.gateway.connection import open_gateway
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import are_all_resets
+from ...protocols.registry import PROTOCOLS, custom_protocols, protocol_module
 from ..weak_supply import CHIP_THRESHOLDS, NOMINAL_V, flash_error_rates
 
 COMMAND_TIMEOUT_S = 20.0
@@ -200,6 +201,14 @@ class VirtualSupply(_VirtualSwitch):
         return [f"supply back to {NOMINAL_V:g} V: {', '.join(changed_boards)}"] if changed_boards else []
 
 
+def describe_rule(rule: LinkRule) -> dict[str, Any]:
+    """A proxy that outlasts runs knows only the shipped messages, so a rule brings along those of users' protocols."""
+    own_protocols = custom_protocols(list(PROTOCOLS)) if rule.kinds else ()
+    own_rows = [row for name in own_protocols for row in getattr(protocol_module(name), "MESSAGES", ())]
+    named_rows = [list(row[:3]) for row in own_rows if row[1] in rule.kinds]
+    return rule.to_json() | ({"messages": named_rows} if named_rows else {})
+
+
 class VirtualLinkSwitch(_VirtualSwitch):
     """Implements contracts.Link. lease: how many seconds rules last unless renewed; empty means for ever."""
 
@@ -210,7 +219,7 @@ class VirtualLinkSwitch(_VirtualSwitch):
     def apply(self, rules: Sequence[LinkRule]) -> None:
         if not rules:
             return
-        rules_json = json.dumps([rule.to_json() for rule in rules])
+        rules_json = json.dumps([describe_rule(rule) for rule in rules])
         active_ids = {
             count.rule
             for count in self._parse_counts(self._control.request("link", "apply", rules_json, *self._lease_args))

@@ -156,7 +156,15 @@ class RuleBook:
         self._rules_by_pair: dict[tuple[str, str], list[tuple[ActiveRule, RulePairState]]] = {}
 
     def parse_rules(self, rules_json: Iterable[Mapping[str, Any]]) -> list[LinkRule]:
-        return [parse_rule(rule_json, self.boards, self._messages) for rule_json in rules_json]
+        """A rule may bring the rows of its own `messages`. They replace those of an earlier run's protocol."""
+        rules = []
+        for rule_json in rules_json:
+            values = dict(rule_json)
+            for kind, name, declaration in values.pop("messages", ()):
+                other_rows = {row[0]: row for row in self._messages.values() if row[1] != name}
+                self._messages = {**other_rows, kind: (kind, name, declaration)}
+            rules.append(parse_rule(values, self.boards, self._messages))
+        return rules
 
     def apply(self, rules: Iterable[LinkRule]) -> None:
         """Sets rules. A rule with an existing id replaces the old one, and its counts start from zero."""
