@@ -202,6 +202,7 @@ def test_explore_finds_a_tie_that_shrinks_and_that_its_twin_settles(tmp_path):
     assert "still shows" in run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=1).stdout
     shrunk = run_brownout_json(tmp_path, "shrink", allowed_codes=(1,))
     assert (shrunk["after"]["faults"], shrunk["after"]["inputs"]) == (1, 2)
+    assert 'program = "app"' in (tmp_path / "minimal.toml").read_text()
     run_brownout("run", "minimal.toml", "--rig", "sim", folder=tmp_path, code=1)
     write_campaign(tmp_path, f"COMPARED = 2{TIE}", SPLIT, TIE_KEYS)
     run_brownout("run", "minimal.toml", "--rig", "sim", folder=tmp_path, code=0)

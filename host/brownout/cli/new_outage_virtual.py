@@ -9,9 +9,8 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
-from ..config.campaign.file import load_campaign
+from ..config.campaign.file import CampaignPart, load_campaign
 from ..config.campaign.shared_state import OTHERS
 from ..config.campaign.under_test import UnderTest, is_index_url
 from ..config.rig.file import Rig, load_rig
@@ -56,12 +55,7 @@ def write_campaign(
         identity = {key: getattr(settings.board_overrides(name), key) for key in ("client_id", "mac", "address")}
         if (overrides := replace(interview.under_test.board_overrides(name), **identity)) != BoardOverrides():
             named_boards[name] = overrides
-    paths: dict[str, Any] = {
-        name: text if is_index_url(text) else os.path.relpath(text, path.parent)
-        for name in ("program", "library", "certificate", "key")
-        if (text := getattr(settings, name))
-    }
-    paths["programs"] = {board: os.path.relpath(text, path.parent) for board, text in settings.programs.items()}
+    paths = {name: getattr(settings, name) for name in ("program", "programs", "library", "certificate", "key")}
     under_test = replace(interview.under_test, boards=named_boards, files=settings.files, board=settings.board, **paths)
     if not options.night:
         under_test = replace(under_test, labs=_limit_labs(rig, under_test, observations))
@@ -94,6 +88,7 @@ def write_campaign(
     if rig_text is not None:
         write_text(RIG_FILE, rig_text)
     rig_name = "sim" if can_simulate else rig.name if settings.program else rig.source
+    campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, path.parent)
     write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
     print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
 

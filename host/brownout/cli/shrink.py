@@ -177,8 +177,10 @@ class _ShrinkJob:
         self._step, self._size_note = step, f"; the smallest so far has {_format_campaign_size(size)}"
 
     def _save(self, campaign: Campaign, check: str) -> None:
+        from ..config.campaign.file import CampaignPart
         from ..config.campaign.toml_format import format_campaign
 
+        campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, self._file.parent)
         for name, source in campaign.sources.items() if not self.is_written else ():
             write_text(self._file.parent / name, source)
         plan_json = self._recorded_run.plan_json

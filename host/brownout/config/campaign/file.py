@@ -250,6 +250,10 @@ class CampaignPart(SubjectPart):
         """The user's files that the boards run, apart from those in `Campaign.sources`."""
         return []
 
+    def with_paths_from(self, campaign: Campaign, folder: Path) -> Campaign:
+        """The campaign for a file in that folder, so that the file can move along with what it names."""
+        return campaign
+
     def for_study(self, campaign: Campaign) -> Campaign:
         """The campaign as a study runs it."""
         return campaign

@@ -60,6 +60,8 @@ def format_under_test(under_test: UnderTest) -> str:
     settings["files"] = {**under_test.files, **settings.pop("board_files")}
     settings |= {key: STATE_KEYS.values_of(sign) for key, sign in under_test.state_signs.items()}
     settings["inputs"] = [INPUT_KEYS.values_of(entry) for entry in under_test.inputs]
+    # The default patterns ask for no test, and a file that names them would seem to.
+    settings |= {key: "" for key in ("promised", "found", "saving") if settings[key] == getattr(UnderTest, key)}
     tables = {"[under_test]": settings} | {
         f"[under_test.boards.{name}]": overrides for name, overrides in overrides_by_board.items()
     }
@@ -77,4 +79,6 @@ def _under_test_toml_values(settings: Mapping[str, Any]) -> dict[str, Any]:
         return {**toml_values, "works": {"running": True}}
     if settings["works"] and settings["works"][0] == LINE and not settings["alone"]:
         return {"works": toml_values["works"], "alone": False, **toml_values}
+    if settings["alone"] and settings["alone"] == settings["works"] and settings["works"][0] == LINE:
+        del toml_values["alone"]  # a line serves as both by default
     return toml_values

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -12,7 +13,7 @@ from typing import Any
 from ...config.campaign.check_table import ALWAYS, RUN_HEALTH_ROWS, CheckRow, ChecksPart, Holds, Needs
 from ...config.campaign.file import Campaign, CampaignPart
 from ...config.campaign.plan_part import PlanPart
-from ...config.campaign.under_test import UNDER_TEST_KEYS, UnderTest
+from ...config.campaign.under_test import UNDER_TEST_KEYS, UnderTest, is_index_url
 from ...config.faults.kinds import WIRED_FAULTS
 from ...config.faults.outage_kinds import group_into_outages, name_outage
 from ...config.rig.file import Rig
@@ -83,6 +84,16 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
     def with_other_duration(self, campaign: Campaign) -> Campaign:
         """A duration is that of a single timeline, so there are no trials."""
         return replace(campaign, under_test=replace(self.under_test, by_kind=False))
+
+    def with_paths_from(self, campaign: Campaign, folder: Path) -> Campaign:
+        def relative(text: str) -> str:
+            return os.path.relpath(text, folder.resolve()) if text and not is_index_url(text) else text
+
+        paths: dict[str, Any] = {
+            name: relative(self._values[name]) for name in ("program", "library", "certificate", "key")
+        }
+        paths["programs"] = {board: relative(text) for board, text in self.under_test.programs.items()}
+        return replace(campaign, under_test=replace(self.under_test, **paths))
 
     def for_study(self, campaign: Campaign) -> Campaign:
         """Figures are measured on a single timeline, so the outages come one after the other."""
