@@ -30,7 +30,7 @@ FORMATS = ("test", *EXPORTER_MODULES)
     former_name="--as",
     type=click.Choice(FORMATS),
     required=True,
-    help="The format to write, as described above.",
+    help="The format to write.",
 )
 @click.option(
     "--out", type=PATH, help="The file to write; by default named after the run, or test_CAMPAIGN_CHECK.py for a test."

@@ -6,6 +6,7 @@ a user guesses a name that does not exist. Must not import the code that does a 
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Iterator, Mapping, Sequence
 
 import click
@@ -104,10 +105,13 @@ def iter_leaf_commands(
 
 
 def add_examples(name: str, command: click.Command) -> None:
+    """Puts the examples right after the first paragraph of each command's help."""
     for full_name, leaf_command in iter_leaf_commands(command, (name,)):
         if full_name in EXAMPLES:
             lines = (f"  brownout {full_name} {example}".rstrip() for example in EXAMPLES[full_name])
-            leaf_command.epilog = "\n".join(("\b", "Examples:", *lines))
+            examples = "\n".join(("\b", "Examples:", *lines))
+            summary, _, details = inspect.cleandoc(leaf_command.help or "").partition("\n\n")
+            leaf_command.help = f"{summary}\n\n{examples}\n\n{details}".rstrip()
 
 
 def write_command_sections(sections: Mapping[str, Sequence[click.Command]], formatter: click.HelpFormatter) -> None:
