@@ -51,7 +51,7 @@ PAGE_INTRO = """# Mutants
 
 These are bugs that real replicated systems have had, or easily could have. For each one, the table shows which checks
 caught it, and how many seeds the search needed (starting at 1).
-Each file in `tests/mutants/` names the publication that inspired its bug.
+The file `tests/mutants/NAME.toml` says what is wrong, and names the publication that inspired the bug.
 [Contributing](../../CONTRIBUTING.md#add-a-known-bug) says how to run it.
 
 """
@@ -329,9 +329,9 @@ def write_mutants_page(mutants: Sequence[Mutant], results: Sequence[HuntResult],
     for mutant in mutants:
         if (hunt := hunts.get(mutant.name)) is not None:
             found_by = ", ".join(hunt.found_by) or "**not found**"
-            cells = (mutant.summary, mutant.campaign, found_by, str(hunt.seeds))
+            cells = (mutant.campaign, found_by, str(hunt.seeds))
             rows[mutant.name] = f"| `{mutant.name}` | {' | '.join(cell.replace('|', '/') for cell in cells)} |"
-    headers = ("mutant", "what is wrong", "campaign", "found by", "seeds")
+    headers = ("mutant", "campaign", "found by", "seeds")
     lines = [f"| {' | '.join(headers)} |", "|" + " --- |" * len(headers)]
     lines += [rows[mutant.name] for mutant in mutants if mutant.name in rows]
     page.write_text(PAGE_INTRO + "\n".join(lines) + "\n" + heading + rest, encoding="utf-8")

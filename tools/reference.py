@@ -39,6 +39,11 @@ def markdown_table(headers: Sequence[str], rows: Iterable[Sequence[object]]) -> 
     return "".join("| " + " | ".join(str(cell).replace("|", "\\|") for cell in line) + " |\n" for line in lines)
 
 
+def table_without_empty_columns(headers: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
+    used = [index for index in range(len(headers)) if any(row[index] for row in rows)]
+    return markdown_table([headers[index] for index in used], [[row[index] for index in used] for row in rows])
+
+
 def inline_code(text: object) -> str:
     return f"`{text}`" if str(text) else ""
 
@@ -169,6 +174,7 @@ def schema_page() -> str:
 # Faults.
 
 
+SPLIT_KEYS = ". It takes a [`shape`](#notes-on-individual-faults), or [`groups`](campaign-file.md#fault)"
 FAULT_KEY_HEADERS = ("kind", "key", "allowed values", "default", "meaning")
 
 
@@ -182,17 +188,16 @@ def fault_tables() -> str:
         rows = [
             (
                 inline_code(kind.name),
-                kind.summary,
+                kind.summary + (SPLIT_KEYS if kind.name == "split" else ""),
                 inline_code(kind.default_selector) if kind.default_selector else "not allowed",
                 _format_fault_duration(kind),
-                _format_fault_keys(kind),
             )
             for kind in kinds.KINDS.values()
             if kind.group == group
         ]
         tables.append(
             f"### {group.capitalize()}\n\n"
-            + markdown_table(("kind", "what happens", "default `select`", "default `for_s`", "other keys"), rows)
+            + markdown_table(("kind", "what happens", "default `select`", "default `for_s`"), rows)
         )
         if key_rows := fault_key_rows(group):
             tables.append(markdown_table(FAULT_KEY_HEADERS, key_rows))
@@ -204,12 +209,6 @@ def fault_tables() -> str:
             f"{', '.join(map(inline_code, kinds.NEMESIS_KINDS))}.\n",
         )
     )
-
-
-def _format_fault_keys(kind: Any) -> str:
-    if kind.name == "split":
-        return "either a [`shape`](#notes-on-individual-faults), or `groups`: a list of board names for each side"
-    return ", ".join(inline_code(parameter.name) for parameter in kind.parameters) or "none"
 
 
 def configuration_table() -> str:
@@ -287,8 +286,8 @@ def raft_bug_table() -> str:
 
 FILE_INTRODUCTION = """
 A key whose unit is s or ms takes a number, or a text with its own unit, such as `"90s"`, `"500ms"` or `"2h"`.
-Relative paths start at the folder of the file. A key with an empty default may be left out, unless its row or the
-text above its table says otherwise.
+Relative paths start at the folder of the file. A key without a default may be left out, unless its row or the
+text above its table says otherwise. A key has no effect without what its row says that it needs.
 """
 RIG_INTRODUCTION = """\
 A rig file describes the boards that a campaign runs on. It has one of these tables: `[[board]]` for real boards,
@@ -349,7 +348,7 @@ def _format_key_tables(file: str) -> str:
 
 def _format_keys(table: Any) -> str:
     rows = [_key_row(name, key, table.unit_of(name)) for name, key in table.keys.items()]
-    return markdown_table(FAULT_KEY_HEADERS[1:], rows)
+    return table_without_empty_columns(FAULT_KEY_HEADERS[1:], rows)
 
 
 SHORT_LIMITS = {str(10**8): "10⁸", str(10**9): "10⁹", str(2**31): "2³¹", str(2**63 - 1): "2⁶³ - 1"}
@@ -368,7 +367,7 @@ def _key_row(name: str, key: Any, unit: str) -> tuple[str, ...]:
         low, high = map(_format_number, key.type.limits)
         allowed += f", {low} to {SHORT_LIMITS.get(high, high)} {UNIT_SPELLINGS.get(unit, unit)}".rstrip()
     allowed += {TIME: "; stretched", LOAD: "; lowered"}.get(key.stretch, "")
-    meaning = key.meaning + (f". To take effect, the key needs {key.needs.description}" if key.needs else "")
+    meaning = key.meaning + (f". It needs {key.needs.description}" if key.needs else "")
     return inline_code(name), allowed, _format_key_default(key.default), meaning
 
 
@@ -529,17 +528,25 @@ def drivers_page() -> str:
 
 CLI_TERMS = """
 The [glossary](../concepts/how-a-run-works.md#glossary) explains the terms. RUN is the folder that one run wrote, by
-default the newest in `runs`.
+default the newest in `runs`. Each command's `--help` begins with examples.
 
 ## Common options
 
 Each command lists after "Also" which of these it takes.
-Without `--rig`, a command says on standard error which rig it has chosen.
+Without `--rig`, a command says on standard error which rig it has chosen. Where "Also" has `--rig FILE`, that is a
+rig file, by default this folder's only one with real boards. The FOLDER of `--firmware` is a copy of Brownout's
+`firmware/`, or a run that recorded its firmware.
 
 """
 MIN_COMMON_USES = 3
-OPTION_HEADERS = ("option", "what it does", "default")
-OptionRow = tuple[str, str, str]
+OPTION_HEADERS = ("option", "what it does")
+OptionRow = tuple[str, str]
+# Many commands repeat these two in their help. The page has them once, in CLI_TERMS.
+FIRMWARE_SENTENCE = " FOLDER is a copy of Brownout's `firmware/`, or a run that recorded its firmware."
+RIG_FILE_ROW = (
+    "`--rig TEXT`",
+    "The rig file that describes the boards. Default: this folder's only rig file with real boards.",
+)
 
 
 def cli_page() -> str:
@@ -553,7 +560,7 @@ def cli_page() -> str:
     return (
         f"{header}{_format_command_help(brownout)}\n{brownout.epilog or ''}\n{CLI_TERMS}"
         + markdown_table(OPTION_HEADERS, sorted(common_rows.values()))
-        + "".join(_command_sections(brownout, "brownout", set(common_rows.values())))
+        + "".join(_command_sections(brownout, "brownout", {*common_rows.values(), RIG_FILE_ROW}))
         + former_names_section()
     )
 
@@ -609,27 +616,25 @@ def _command_sections(group: Any, prefix: str, common_rows: set[OptionRow]) -> I
         if command.hidden:
             continue
         title = f"{prefix} {name}"
+        if isinstance(command, click.Group):
+            yield from _command_sections(command, title, common_rows)
+            continue
         yield f"\n## {title}\n\n"
+        yield _format_command_help(command).partition("\n")[0] + "\n"  # --help has the rest
         if any(parameter.param_type_name == "argument" for parameter in command.params):
-            yield f"`{_usage_line(command, title)}`\n\n"
-        yield _format_command_help(command).partition("\n")[0] + "\n\n"  # --help has the rest
-        if command.epilog:  # examples
-            lines = [line.strip() for line in command.epilog.splitlines() if line.startswith("  ")]
-            yield "```text\n" + "\n".join(lines) + "\n```\n"
+            yield f"\n`{_usage_line(command, title)}`\n"
         rows = _option_rows(command)
         if own_rows := [row for row in rows if row not in common_rows]:
             yield "\n" + markdown_table(OPTION_HEADERS, own_rows)
-        if names := [row[0] for row in rows if row in common_rows]:
+        if names := ["`--rig FILE`" if row == RIG_FILE_ROW else row[0] for row in rows if row in common_rows]:
             yield f"\nAlso: {', '.join(names)}.\n"
-        if isinstance(command, click.Group):
-            yield from _command_sections(command, title, common_rows)
 
 
 def _usage_line(command: Any, title: str) -> str:
     import click
 
     context = click.Context(command, info_name=title)
-    return " ".join([title, *command.collect_usage_pieces(context)])
+    return " ".join([title, *command.collect_usage_pieces(context)]).replace(" [OPTIONS]", "")
 
 
 def _format_command_help(command: Any) -> str:
@@ -643,7 +648,7 @@ def _format_command_help(command: Any) -> str:
     return "\n\n".join(paragraphs) + "\n"
 
 
-def _option_row(option: Any) -> tuple[str, str, str]:
+def _option_row(option: Any) -> OptionRow:
     names, text = ", ".join([*option.opts, *option.secondary_opts]), option.help or ""
     choices = getattr(option.type, "choices", ())
     if choices:
@@ -655,12 +660,14 @@ def _option_row(option: Any) -> tuple[str, str, str]:
     if getattr(option.type, "max", None) is not None:
         lowest = f"{'above ' * option.type.min_open}{_format_number(option.type.min)}"
         text += f" Range: {lowest} to {_format_number(option.type.max)}."
-    return inline_code(names), text, _format_option_default(option)
+    if option.required:
+        text += " Required."
+    elif default := _format_option_default(option):
+        text += f" Default: {default}."
+    return inline_code(names), text.replace(FIRMWARE_SENTENCE, "")
 
 
 def _format_option_default(option: Any) -> str:
-    if option.required:
-        return "required"
     if isinstance(option.show_default, str):
         return option.show_default
     if option.is_flag or option.show_default is False:

@@ -22,7 +22,7 @@ MAX_SEEDS = 2000
 def iter_seeds(name):
     """The seed on the page of known bugs comes first, which usually saves the search."""
     row = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text(encoding="utf-8"))[name]
-    yield int(row.split("|")[5])
+    yield int(row.split("|")[-2])
     yield from range(1, MAX_SEEDS)
 
 

@@ -83,7 +83,7 @@ def run_known_bug(name: str, folder: Path) -> list[str]:
     if own_campaign.exists():
         (folder / own_campaign.name).write_text(own_campaign.read_text())
     campaign = own_campaign.name if own_campaign.exists() else mutant.campaign
-    seed = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text())[name].split("|")[5].strip()
+    seed = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text())[name].split("|")[-2].strip()
     exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
     if exit_code != 1:  # the page of known bugs is older than the search
         seed = str(mutants.hunt_until_confirmed(mutant, 10_000, 240).seeds)

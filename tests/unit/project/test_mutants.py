@@ -147,7 +147,7 @@ def test_every_mutant_is_documented() -> None:
     rows = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text(encoding="utf-8"))
     assert sorted(rows) == sorted(mutant.name for mutant in CATALOGUE)
     for mutant in CATALOGUE:
-        assert f"| {mutant.summary} | {mutant.campaign} |" in rows[mutant.name], f"{mutant.name}: make mutants"
+        assert f"| {mutant.campaign} |" in rows[mutant.name], f"{mutant.name}: make mutants"
         assert "**not found**" not in rows[mutant.name]
 
 

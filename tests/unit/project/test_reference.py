@@ -41,8 +41,8 @@ def test_every_schema_row_is_documented(root: Path) -> None:
 def test_options_show_choices_and_defaults() -> None:
     page = reference.cli_page()
     assert "CHOICE" not in page and " RANGE`" not in page
-    assert "One of `rp2040`, `rp2350`. | required |" in page
-    assert "| `calibrated.toml` |" in page and "| studies/CAMPAIGN |" in page
+    assert "One of `rp2040`, `rp2350`. Required. |" in page
+    assert "Default: `calibrated.toml`." in page and "Default: studies/CAMPAIGN." in page
 
 
 def test_unknown_argument_is_usage_error() -> None:
