@@ -56,32 +56,13 @@ This page lists what Brownout's own firmware sends and stores. *Messages* travel
 the host (your computer). *Events* are a board's reports to the host, from which a run is judged. Messages, events and
 operations are numbered separately, so the same id can appear in each table. A later release never reuses an id.
 
-Boards keep two key-value stores. The *gossip store* accepts a write on any board and spreads it afterwards. The *voted
-store* changes through a log, on whose entries the boards vote; a `height` is a position in that log. Each board
-keeps its state in its *journal*, an area of its flash. Settings such as `tick_ms`, `suspicion_ms` and `gossip_feedback`
-come from the [campaign file](../reference/campaign-file.md#timing).
+The *gossip store* and the *voted store* are the boards' [two kinds of data](../concepts/protocols.md). Settings such as
+`tick_ms` come from the [campaign file](../reference/campaign-file.md#timing).
 
-By default, the protocol `vote` keeps the log, as follows.
-A log entry is a *batch* of client commands, and is decided in one or more *rounds*. In each round, one board proposes a
-batch, and the *voters* (the boards that have a voting weight) vote on it twice: a *prevote*, then a *precommit*. A
-*quorum* is more than half of the total weight. A board precommits a batch only after a quorum has prevoted for it, and
-then *locks* on it: at this height, it prevotes for another batch only if that one got a quorum in a later round.
+[Algorithms](algorithms.md) explains rounds, prevotes, precommits and locks.
 
-A meaning that begins with a name in brackets belongs to one of these optional protocols:
-
-| protocol | purpose |
-| --- | --- |
-| `adversary` | Makes a board withhold, delay, repeat or forge messages, when a fault tells it to. |
-| `breaker` | A circuit breaker in software: a board that cannot serve requests *opens* it, and refuses writes. |
-| `byzantine` | A voted log that tolerates liars, with four votes per round (*view*). A quorum is over 2/3 by weight. |
-| `commit` | All-or-nothing transfers between accounts on two boards. The board that a client asks *coordinates*. |
-| `hand_over` | Lets a board pass its turns to propose to other boards, before a planned power cut. |
-| `lifeguard` | Detects dead boards in a way that makes a slow board less likely to suspect healthy ones. |
-| `mirror` | Counters, sets and registers that every board may change without a vote. |
-| `recovery` | Restores the voted store from a backup. |
-| `sampling` | Boards agree on a value for each key by repeatedly polling a few random others. |
-| `stake` | A voted log in which clients can change each voter's voting weight, its *stake*. |
-| `work` | A chain of blocks that the boards mine by proof of work. |
+A meaning that begins with a name in brackets belongs to that [optional protocol](../README.md#optional-protocols).
+The protocol `adversary` makes a board withhold, delay, repeat or forge messages, when a fault tells it to.
 
 """
 
@@ -287,16 +268,14 @@ def raft_bug_table() -> str:
 FILE_INTRODUCTION = """
 A key whose unit is s or ms takes a number, or a text with its own unit, such as `"90s"`, `"500ms"` or `"2h"`.
 Relative paths start at the folder of the file. A key without a default may be left out, unless its row or the
-text above its table says otherwise. A key has no effect without what its row says that it needs.
+text above its table says otherwise. Where a row says "It needs", the key has no effect without that.
 """
 RIG_INTRODUCTION = """\
 A rig file describes the boards that a campaign runs on. It has one of these tables: `[[board]]` for real boards,
 `[sim]` for simulated ones, `[virtual]` or `[lab]` for processes on your computer, or `[chip]` for emulated Picos.
 `brownout rig new` writes a rig file for real boards.
 
-There are two kinds of rig with real boards. If the file has a `[links]` table, the rig is a *bench*: its MQTT broker
-runs permanently on a *gateway*, a Linux machine that is reached over SSH. Otherwise it is a *desk*: each run starts a
-broker on your computer.
+A rig with real boards is a *bench* if its file has a `[links]` table, and otherwise a *desk*.
 
 The [glossary](../concepts/how-a-run-works.md#glossary) explains the terms. A rig with `[sim]` or `[virtual]` may have a
 [`[sites]` table](campaign-file.md#sites), which applies to campaigns that have none.
@@ -338,17 +317,34 @@ def declared_tables() -> list[Any]:
 
 
 def _format_key_tables(file: str) -> str:
+    tables = declared_tables()
     return "".join(
         f"\n## `{table.header}`\n\n{table.summary}\n"
-        + ("\n" + _format_keys(table) if table.keys and table.header != "[faults]" else "")
-        for table in declared_tables()
+        + ("\n" + _format_keys(table, tables) if table.keys and table.header != "[faults]" else "")
+        for table in tables
         if table.file == file
     )
 
 
-def _format_keys(table: Any) -> str:
-    rows = [_key_row(name, key, table.unit_of(name)) for name, key in table.keys.items()]
-    return table_without_empty_columns(FAULT_KEY_HEADERS[1:], rows)
+# Header -> the table that explains some of its keys, and the link to that.
+SHARED_KEYS = {
+    "[gateway.NAME]": ("[board.ssh]", "#boardssh"),
+    "[[board]]": ("[under_test.boards.NAME]", "campaign-file.md#under_testboardsname"),
+}
+
+
+def _format_keys(table: Any, all_tables: Sequence[Any]) -> str:
+    other_header, link = SHARED_KEYS.get(table.header, ("", ""))
+    other_rows = [row for other in all_tables if other.header == other_header for row in _key_rows(other)]
+    rows = _key_rows(table)
+    text = table_without_empty_columns(FAULT_KEY_HEADERS[1:], [row for row in rows if row not in other_rows])
+    if names := [row[0] for row in rows if row in other_rows]:
+        text += f"\nIt also takes these keys of [`{other_header}`]({link}): {', '.join(names)}.\n"
+    return text
+
+
+def _key_rows(table: Any) -> list[tuple[str, ...]]:
+    return [_key_row(name, key, table.unit_of(name)) for name, key in table.keys.items()]
 
 
 SHORT_LIMITS = {str(10**8): "10⁸", str(10**9): "10⁹", str(2**31): "2³¹", str(2**63 - 1): "2⁶³ - 1"}
@@ -395,8 +391,7 @@ def rig_file_page() -> str:
         )
         command = f"chip uf2 {model.image}.uf2" if model.platform == "rp2" else f"chip write {model.image}.bin"
         writing = model.chip and inline_code(command + ("" if model.platform == "rp2" else f" --chip {model.chip}"))
-        banner = model.machine and inline_code(model.machine)
-        rows.append((inline_code(model.name), model.description, banner, writing, resets, f"{model.boots_within_s:g}"))
+        rows.append((inline_code(model.name), model.description, writing, resets, f"{model.boots_within_s:g}"))
     return (
         f"# Rig files\n\n{GENERATED_NOTE}\n<!-- Source: each `TableKeys` in host/brownout/. -->\n\n"
         f"{RIG_INTRODUCTION}{FILE_INTRODUCTION}"
@@ -405,9 +400,7 @@ def rig_file_page() -> str:
         "These are the values of a board's `model`. `brownout rig new` recognises it by the end of MicroPython's "
         "banner. The images are at micropython.org/download. A reset by RTS needs `reset` in `[jig]`, which "
         "`rig new --bench` writes; without it, every board is reset at its prompt.\n\n"
-        + markdown_table(
-            ("`model`", "boards", "banner matches", "written with", "USB port: reset", "boots within, s"), rows
-        )
+        + markdown_table(("`model`", "boards", "written with", "USB port: reset", "boots within, s"), rows)
         + "\nEach model is defined by a file in `host/brownout/subjects/bundled/models/`, with this table:\n"
         + _format_key_tables(MODEL_FILE).replace("\n## ", "\n### ")
     )
@@ -463,9 +456,8 @@ def heap_needs_table() -> str:
 
 
 DRIVERS_INTRODUCTION = """\
-A driver operates one type of power switch. You choose it in a `[power.NAME]` table of the [rig file](rig-file.md),
-which describes your boards and their wiring. In that table, `gateway` names the Linux machine that runs the switch's
-commands, and `device` identifies the switch. The examples below show each driver's extra keys; `volts` is the normal
+A driver operates one type of power switch. You choose it in a `[power.NAME]` table of the [rig file](rig-file.md).
+The examples below show each driver's extra keys; `volts` is the normal
 voltage of an adjustable supply.
 
 The column "reads back" says what Brownout can ask the switch, to confirm that an outlet is on or off. The driver
@@ -568,7 +560,7 @@ def cli_page() -> str:
 FORMER_NAMES = """
 ## Former names
 
-Earlier releases used other names for some things. They all keep working.
+These names of earlier releases keep working.
 
 | former name | name now |
 | --- | --- |
@@ -634,7 +626,7 @@ def _usage_line(command: Any, title: str) -> str:
     import click
 
     context = click.Context(command, info_name=title)
-    return " ".join([title, *command.collect_usage_pieces(context)]).replace(" [OPTIONS]", "")
+    return " ".join([title, *command.collect_usage_pieces(context)])
 
 
 def _format_command_help(command: Any) -> str:

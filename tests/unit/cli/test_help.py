@@ -104,7 +104,7 @@ def test_every_command_help_shows_examples(capsys: pytest.CaptureFixture[str]) -
         assert main([*command_name.split(), "--help"]) == 0
         help_lines = capsys.readouterr().out.splitlines()
         for example in examples:
-            assert f"    brownout {command_name} {example}".rstrip() in help_lines
+            assert f"    brownout {command_name} {example}".rstrip() in help_lines[: help_lines.index("Options:")]
 
 
 def test_every_example_parses(example_dir: Path) -> None:

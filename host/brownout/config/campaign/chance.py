@@ -20,7 +20,8 @@ def _read_percents(table: TomlTable, name: str) -> dict[str, float]:
 # All keys but `seed` are the fields of the simulator's NetworkNoise.
 CHANCE_KEYS = TableKeys(CAMPAIGN_FILE, "[chance]",
     "Makes every simulated run of the campaign the same. `shrink` writes this table if a failure needs exact timing;"
-    " other rigs ignore it. The keys after `seed` repeat the random network faults of a run that `explore` drew.", {
+    " on other rigs, such a campaign is never `valid`."
+    " The keys after `seed` repeat the random network faults of a run that `explore` drew.", {
     "seed": Key(integer_in(0, MAX_SEED), "the seed that the simulator uses in place of the run's own"),
     "loss_percent": Key(PERCENT, "the share of the messages between boards that is lost", None),
     "duplicate_percent": Key(PERCENT, "the share that arrives twice", None),

@@ -123,17 +123,14 @@ FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
         "delays the fault beyond `at_s`, by up to 5 s, until the boards are in the middle of a vote: a log entry has"
         " been proposed but not yet decided", None),
     "instead": Key(one_of((*FALLBACK_KINDS, "nothing")),
-        "what to do if the rig (the boards and their equipment) cannot cause this kind of fault. `reset` resets the"
+        "what to do if the rig cannot cause this kind of fault. `reset` resets the"
         " selected boards, `isolate` cuts their network for `for_s`, `link_flap` cuts it three times within `for_s`,"
         " and `nothing` skips the fault. Without this key, such a rig refuses the campaign", None),
     kinds.FOR_GOOD: Key(BOOLEAN,
         "the fault [is never healed](../guides/field-failures.md), and the survivors are judged. Only for the kinds"
         f" `{'`, `'.join(kinds.LASTING_KINDS)}`", False),
     "shape": Key(one_of(kinds.SHAPES),
-        "how the fault `split` partitions the network. `halves`: two groups of about equal size. `majority-minority`:"
-        " a bare majority of the voters, and the rest. `ring`: the voters form a circle, and each reaches just enough"
-        " neighbours on both sides for a majority. `chain`: that circle, cut open into a line. `bridge`: two groups"
-        " that only one voter connects. `star`: one central voter reaches all others, which cannot reach each other. A"
+        "how the fault `split` [partitions the network](faults.md#notes-on-individual-faults). A"
         " `split` needs either this key or `groups`", None),
     "groups": Key(ValueType("list of lists", TomlTable.get_board_groups),
         "for the fault `split`, in place of `shape`: one list of board names for each side of the partition. A board"

@@ -94,8 +94,8 @@ class BoardModel:
         "the kinds of USB port that such boards have: `bridge`, `serial-jtag`, `otg` or `rp2`", ())
     slower: float = declare(number_in(1, 100),
         "the factor by which a campaign's times are stretched on slow real boards. The largest value among a rig's"
-        " models applies; if that is 1, the boards' measured speed decides. A campaign is not stretched if it sets a"
-        " time in `[timing]`, or tests your own firmware (`[under_test]`)", 1.0)
+        " models applies; if that is 1, the boards' measured speed decides. A campaign is not stretched if it sets"
+        " every time in `[timing]`, or tests your own firmware (`[under_test]`)", 1.0)
     # fmt: on
 
 

@@ -32,8 +32,7 @@ LINK_KEYS = TableKeys(RIG_FILE, "[links]",
         "(`nftables-port`), or the Wi-Fi access point (`hostapd`)", "proxy"),
     **{
         kind: Key(one_of(("proxy", "tc")),
-            f"what causes the fault `{kind}`: the link proxy (`proxy`), or Linux's traffic control (`tc`) for the "
-            "traffic to the selected boards, if each has a `device` that no other `tc` fault is using", "proxy")
+            f"[what causes](../guides/bench.md#choose-what-cuts-a-link) the fault `{kind}`", "proxy")
         for kind in TC_FAULT_KINDS
     },
     "lease_s": Key(number_in(2, 3600),
