@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from .config.rig.file import read_rig as read_rig
     from .errors import RigError as RigError
     from .errors import UsageError as UsageError
+    from .history.observation_reports import LeftOutError as LeftOutError
     from .history.study_folder import read_study as read_study
     from .history.types import BoardEvent as BoardEvent
     from .history.types import Check as Check
@@ -73,6 +74,7 @@ MODULE_BY_NAME = {
         "checkers.evidence": "Findings fault operation step",
         "checkers.library": "agree durable grows linearizable",
         "errors": "RigError UsageError",
+        "history.observation_reports": "LeftOutError",
         "history.study_folder": "read_study",
         "history.types": "BoardEvent Check FaultRecord FaultStage Gap History Operation Outcome Verdict",
         "config.rig.file": "Rig load_rig read_rig",

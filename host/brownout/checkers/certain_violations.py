@@ -5,7 +5,8 @@ true order may have been another. It is certain if the rule fails for every comb
 boards may have been at one instant. Only the values that the rule reads make two states differ for this.
 
 A rule may also fail because of what its own variables remember. That counts if it fails in every other order
-that is tried, always for the same few reports, and, if reports were skipped, is shown not to mind that.
+that is tried: in a sample, always for the same few reports, or else in all that are possible. If reports were skipped,
+it must also be shown not to mind that.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from .analysis.reported_states import ReportedStates, StateChange
 
 MAX_COMBINATIONS = 512  # of states, for one instant
 DRAWN_ORDER_COUNT = 100
+MAX_ORDERED_CHANGES = 100_000  # in all orders together, when every possible one is tried
 LIKELY_ERROR_SHARE = 0.1  # estimates are mostly far better than their bounds, so half of the orders stay this close
 THINNING_COUNT, KEPT_SHARE = 8, 0.7  # a rule is tried so often on a share of the reports, to see if it needs them all
 MAX_DOUBT_NS = 1_000_000_000  # a failure that lasts longer is not dismissed as too close to tell
@@ -253,7 +255,7 @@ class ViolationSearch:
                 return Certainty.MAY_HAVE_HELD, ""
             failing.append(first)
         # Of reports that contradict each other, the last one fails. A rule about their order fails here and there.
-        if len({*map(id, failing)}) > len({one.board for one in failing}) + 1:
+        if len({*map(id, failing)}) > len({one.board for one in failing}) + 1 and not self._fails_in_every_order():
             return Certainty.UNKNOWN, doubt + "the order of the changes is not certain"
         earlier = self._in_order[: bisect_left(self._in_order, min(map(LATEST, failing)), key=LATEST)]
         if any(one.skipped is not None for one in (*earlier, *failing)):
@@ -263,6 +265,30 @@ class ViolationSearch:
                 ):
                     return Certainty.UNKNOWN, doubt + "not every change was reported"
         return Certainty.FAILED, ""
+
+    def _fails_in_every_order(self) -> bool:
+        """Follows each order that the times allow up to its first failure. False also if there are too many."""
+        # An untried order is the start of a tried one, given by its length, and then another change.
+        untried: list[tuple[list[StateChange], int, list[StateChange]]] = [([], 0, [])]
+
+        def extend(order: list[StateChange]) -> Iterator[StateChange]:
+            yield from order
+            counts = Counter(change.board for change in order)
+            while heads := [own[counts[board]] for board, own in self._changes.items() if counts[board] < len(own)]:
+                first, *others = sorted(heads, key=LATEST)
+                untried.extend((order, len(order), [one]) for one in others if one.earliest_ns <= first.latest_ns)
+                order.append(first)
+                counts[first.board] += 1
+                yield first
+
+        change_count = 0
+        while untried and change_count < MAX_ORDERED_CHANGES:
+            tried, length, branch = untried.pop()
+            order = tried[:length] + branch
+            if self._find_first_failure(extend(order)) is None:
+                return False
+            change_count += len(order)
+        return not untried
 
     def _iter_clock_settings(self, board: str, random: Random) -> Iterator[dict[str, float]]:
         """Yields board -> by which share of their errors its changes come earlier. First both limits for this board."""

@@ -15,7 +15,6 @@ from ..history.evidence_types import CHANGE_KEY
 from ..history.manifest import ObservedRun
 from ..history.observation_reports import SETTLED_NS, LeftOutError, ReportedObservation
 from ..history.types import Check
-from ..protocols.check_file import CHECK, list_check_parts
 from ..protocols.hooks import OBSERVED_EVENT, find_hook_use
 from ..protocols.observation_rules import ALLOWED_RESULTS, ObservationRules
 from ..util.plurals import format_count
@@ -123,10 +122,9 @@ def _judge_always(run: Run, rules: ObservationRules, findings: Findings) -> tupl
     ]
     if outcome.left_out:
         findings.metrics[LEFT_OUT_KEY] = sorted(outcome.left_out)
-    held_count = outcome.call_count - outcome.left_out.total() - outcome.close_count
-    # Beside check(run), which is how a file judges large states on boards, any whole call of the rule will do.
-    has_check = CHECK in list_check_parts(rules.file, run.plan.sources)
-    if not held_count or (held_count < outcome.left_out.total() and not has_check):
+    held_count = outcome.call_count - outcome.close_count
+    # A call that ended at a missing value may have been the one to fail, however many others were whole.
+    if outcome.left_out or not held_count:
         return "", untested or ["`always`, since its boards changed too close together"]
     share = states.measure_unsure_share(run.zero_ns, run.ended_ns)
     held = (

@@ -144,3 +144,22 @@ def test_stopped_leader_is_not_accused(tmp_path, kind, until_ms, verdict):
     fault = f'{{ kind = "{kind}", select = ["b1"], at_s = 0.3, for_s = 1.2 }}'
     turns = [(1, 1, 100, until_ms), (2, 2, 700, 2400)]
     assert judge_as_on_boards(tmp_path, ONE_LEADER, turns, 5000, faults=fault)[1].verdict == verdict
+
+
+def test_contradiction_counts_whichever_report_reveals_it(tmp_path):
+    rule = """
+terms = set()
+def always(boards):
+    terms.update(board["term"] for board in boards.values() if board["leads"])
+    assert len(terms) < 2
+"""
+    turns = [(1, 1, 900, 902), (2, 1, 904, 1500), (3, 2, 900, 902), (4, 2, 904, 1500)]
+    assert judge_as_on_boards(tmp_path, rule, turns, 5000)[1].verdict == "invalid"
+
+
+@pytest.mark.parametrize("own_check", ["", "import brownout\ncheck = lambda run: brownout.Findings('own').check('ok')"])
+def test_rule_is_untested_if_a_value_was_ever_too_large(tmp_path, own_check):
+    rule = f"def always(boards):\n    assert not any(board['term'] for board in boards.values())\n{own_check}"
+    run, check = judge_as_on_boards(tmp_path, rule, [("long" * 100, 1, 2300, 2400)], 100)
+    assert "violation" in run.manifest.observed
+    assert not check.tested and "too large" in check.detail
