@@ -25,7 +25,6 @@ boards = {boards}
 works = {{ topic = "dev/{{board}}/reading" }}
 every_s = 1.5
 back_within_s = 7
-staggered = true
 {settings}
 """
 ASK = 'ask = { every_s = 0.5, text = "{count}", topic = "dev/{board}/set" }'
@@ -83,7 +82,8 @@ def test_faulty_board_is_blamed_and_its_twin_is_not(tmp_path, bug):
 @pytest.mark.parametrize(("bug", "expected_verdict"), [("lockstep", "invalid"), ("none", "valid")])
 @pytest.mark.repeats(keep=1)
 def test_fleet_must_not_retry_in_lockstep(tmp_path, bug, expected_verdict):
-    verdict, checks = run_campaign(tmp_path, f"{PAHO_COMMAND} {bug}", ['kind = "broker_refuse"\nfor_s = 4'], boards=4)
+    faults, settings = ['kind = "broker_refuse"\nfor_s = 4'], f"{ASK}\nstaggered = true"
+    verdict, checks = run_campaign(tmp_path, f"{PAHO_COMMAND} {bug}", faults, settings=settings, boards=4)
     assert verdict["verdict"] == expected_verdict, checks
     assert ("4 boards retry in lockstep" in checks["reconnects"]["detail"]) == (bug == "lockstep")
     assert any("lockstep" in reason for reason in verdict["provisions"][2]["why"]) == (bug == "lockstep")
@@ -113,7 +113,7 @@ def test_new_outage_plans_every_outage_and_offers_topics(tmp_path, monkeypatch):
         *campaign.kinds
     }
     assert campaign.under_test.by_kind
-    assert campaign.under_test.staggered
+    assert not campaign.under_test.staggered  # two boards cannot show a lockstep
     assert campaign.under_test.ask.topic == "dev/{board}/set"
     (command,) = (fault for fault in campaign.faults if fault.kind == "retained_command")
     assert command.parameters == {"topic": "dev/{board}/restart", "text": "1"}

@@ -72,7 +72,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
 
     def add_to_verdict(self, document: VerdictDocument, run: Run, checks: list[Check]) -> None:
         if lost_values := [text for check in checks for text in check.metrics.get(agreement.LOST_VALUES_KEY, ())]:
-            document["notes"] = [f"{lost_values[0]}; `lasts = true` in `state` forbids that"]
+            document["notes"] = [f"{lost_values[0]}; `lasts = true` in `state` would forbid that"]
         document["outages"] = kind_results.summarise_outages(run, checks)
         document["provisions"] = provisions.build_provision_rows(checks, document["outages"])
 

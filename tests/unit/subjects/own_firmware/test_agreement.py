@@ -289,3 +289,23 @@ def test_failover_is_that_of_the_board_that_still_led():
     script = elect_on_both_sides().say(12.5, "b2", "following").cut(20, 26, "b1").say(21.5, "b3", "leading")
     failover = check_history(script.history())["metrics"]["failover"]
     assert (failover["cuts"], failover["takeover_ms"]["max"]) == (1, 1500)
+
+
+@pytest.mark.parametrize(
+    ("value_count", "step_of_b2", "is_sound"),
+    [
+        pytest.param(2, lambda at_s: at_s / 1.7, False, id="own pace"),
+        pytest.param(3, lambda at_s: -at_s, False, id="backwards"),
+        pytest.param(2, lambda at_s: Random(int(at_s + 0.5)).randrange(2), False, id="at random"),
+        pytest.param(2, lambda at_s: at_s - 0.5, True, id="lags"),
+        pytest.param(3, lambda at_s: at_s // 1.7 * 1.7, True, id="polls"),
+    ],
+)
+def test_values_that_often_coincide_agree_only_if_one_board_follows(value_count, step_of_b2, is_sound):
+    script = ClusterScript(50, 2, state=COLOUR).split(2, 4, "b1", "b2").say(0, "b1 b2", "colour 0")
+    for board, step_at in (("b1", float), ("b2", step_of_b2)):
+        values = [int(step_at(tick / 10)) % value_count for tick in range(500)]
+        for tick, (before, value) in enumerate(pairwise(values), 1):
+            if value != before:
+                script.say(tick / 10, board, f"colour {value}")
+    assert script.judge()[0] == ("valid" if is_sound else "unknown")

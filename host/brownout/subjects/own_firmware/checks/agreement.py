@@ -21,7 +21,7 @@ from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 from ....util.plurals import format_count, join_names
 from .company import PARTITION_KINDS, Company, describe_end
-from .differences import Difference, find_boot, find_shown
+from .differences import Difference, find_boot, find_shown, iter_coincidences
 from .lost_values import Restart, find_restarts
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
@@ -32,6 +32,7 @@ ADD_INPUTS = "let `inputs` in [under_test] change it, with `each_fault = true`"
 MEND_INPUTS = (
     "compare the `text`, `topic` or `pin` of `inputs` with what the firmware expects, and `state` with what it shows"
 )
+LET_STATE_REST = "let the state rest for `converge_within_s` after each fault, or show a count of its changes with it"
 KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
 # Among the check's metrics.
 LOST_VALUES_KEY, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "restarts_with_a_value", "partitions_untested"
@@ -56,6 +57,13 @@ def check(run: Run) -> Check:
     differences = run.store.differences if isinstance(run.store, ShownStateMeter) else []
     for difference in differences:
         reporter.report(difference)
+    if chance := next(iter_coincidences(run, states, company), None):
+        findings.open(
+            f"{join_names(chance.boards)} kept changing from {run.moment(chance.from_ns)}, and neither followed the"
+            " other, so their values may have met only by chance",
+            {"board": chance.boards[1], "at_s": chance.from_ns / 1e9},
+            remedy=LET_STATE_REST,
+        )
     restarts = find_restarts(run, states)
     _report_lost_values(run, restarts, findings, is_forbidden=sign.lasts)
     faults = [fault for fault in run.stretches.excuses(None, causes=FAULTS) if fault.is_proven]

@@ -20,7 +20,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from functools import cache
-from itertools import combinations
+from itertools import combinations, pairwise, product
 from typing import NamedTuple
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -35,6 +35,8 @@ MIN_MEETING_SHARE = 1 / 4  # of the differences before and after it; in a shorte
 USUAL_LAG_FACTOR = 1.25  # a lag that the boards are known to have may vary by this much
 MIN_SEQUENCE_LENGTH = 3  # so many values in common show that one board follows the other
 MIN_IGNORED_CHANGES = 3  # a board that lets so many changes of the other pass, one after the other, is stuck
+MIN_APART_SHARE = 1 / 4  # boards that differ for so much of the time have to show that one follows the other
+MIN_TAKEN_SHARE = 0.9  # of a follower's changes, so many are to a value of the other board
 
 
 class Difference(NamedTuple):
@@ -74,6 +76,16 @@ def find_differences(run: Run, states: ShownStates, company: Company) -> list[Di
             for stretch in company.stretches(*pair):
                 differences += [Difference(key, pair, *span, stretch) for span in comparison.find_spans(stretch)]
     return sorted(differences, key=lambda difference: difference.from_ns)
+
+
+def iter_coincidences(run: Run, states: ShownStates, company: Company) -> Iterator[Difference]:
+    """The times in which two boards kept changing, and may have met only by chance."""
+    list_showings = cache(lambda board, key: _list_showings(states.series(board, key)))
+    for pair, key in product(combinations(states.showing_boards, 2), states.keys):
+        comparison = PairComparison(run, states, {board: list_showings(board, key) for board in pair})
+        for stretch in company.stretches(*pair):
+            if span := comparison.find_coincidence(stretch):
+                yield Difference(key, pair, *span, stretch)
 
 
 def _list_showings(series: Sequence[Report]) -> list[Showing]:
@@ -129,6 +141,46 @@ class PairComparison:
                 since_ns = next_since_ns
         spans += [(since_ns, stretch[1])] if since_ns < stretch[1] else []
         return spans if self._states.sign.tolerance else self._join_ignored_changes(spans)
+
+    def find_coincidence(self, stretch: Span) -> Span | None:
+        """The time since they last rested on one value, if they often differed in it and neither followed the other."""
+        meetings, until_ns = self._find_meetings(stretch), stretch[1]
+        from_ns = max((end for start, end in meetings if end - start >= self._limit_ns), default=stretch[0])
+        marks = [(from_ns, from_ns), *(one for one in meetings if one[0] >= from_ns), (until_ns, until_ns)]
+        apart_ns = sum(max(0, start - end - self._states.error_ns) for (_, end), (start, _) in pairwise(marks))
+        if apart_ns <= max(self._limit_ns, MIN_APART_SHARE * (until_ns - from_ns)):
+            return None
+        for board, other in (self._showings, reversed(self._showings)):
+            # At first they may still be catching up, and the last changes need not have arrived.
+            changes = self._list_changes(board, from_ns + self._limit_ns, until_ns - self._limit_ns)
+            recurring_count = sum(one.cycle_ns < until_ns - from_ns for one in changes)
+            if recurring_count < MIN_SEQUENCE_LENGTH or self._shows_sequence(other, changes):
+                return None
+            if sum(self._is_taken_from(other, one) for one in changes) >= MIN_TAKEN_SHARE * len(changes):
+                return None
+        return from_ns, until_ns
+
+    def _shows_sequence(self, board: str, changes: Sequence[Showing]) -> bool:
+        """Whether the board went through the very same values, each within the limit."""
+        own = self._list_changes(board, _start_ns(changes[0]) - self._limit_ns, _start_ns(changes[-1]) + self._limit_ns)
+        return any(
+            all(
+                self._states.agree(own[index].report, change.report)
+                and abs(_start_ns(own[index]) - _start_ns(change)) <= self._limit_ns
+                for index, change in enumerate(changes, first)
+            )
+            for first in range(len(own) - len(changes) + 1)
+        )
+
+    def _is_taken_from(self, board: str, change: Showing) -> bool:
+        """Whether the board showed that value then or just before. A follower that polls may skip other values."""
+        showings, at_ns = self._showings[board], _start_ns(change)
+        first = bisect_left(showings, at_ns - self._limit_ns, key=lambda showing: showing.until_ns)
+        return any(
+            self._states.agree(one.report, change.report)
+            and at_ns - one.until_ns <= MAX_LAG_SHARE * one.cycle_ns + self._states.error_ns
+            for one in showings[first : bisect_right(showings, at_ns + self._states.error_ns, key=_start_ns)]
+        )
 
     def _list_changes(self, board: str, from_ns: int, until_ns: int) -> list[Showing]:
         first, end = (bisect_right(self._showings[board], at_ns, key=_start_ns) for at_ns in (from_ns, until_ns))

@@ -18,6 +18,7 @@ from ....config.rig.health_checks import HTTP, LINE, RUNNING_SIGN, TOPIC, BoardO
 from ....contracts import Support
 from ....errors import RigError, UsageError
 from ....util.patterns import TimeLimitedPattern
+from ..checks.lockstep import MIN_BOARDS
 from ..projects.imitated_links import list_imitated_links
 from . import cluster_interview, field_outages, storage_patterns, suggestions
 from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
@@ -109,7 +110,7 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
         every_s=min(every_s, MAX_TIME_S),
         back_within_s=min(max(UnderTest.back_within_s, 2 * every_s), MAX_TIME_S),
         boards={board: overrides for board, overrides in overrides_by_board.items() if overrides != BoardOverrides()},
-        staggered=len(clients) > 1,
+        staggered=len(clients) >= MIN_BOARDS,
         ask=capture.request if needs_requests else None,
         backoff_s=BACKOFF_S if clients else 0.0,
         notice_within_s=min(max(NOTICE_S, 2 * every_s), MAX_TIME_S) if clients else 0.0,
