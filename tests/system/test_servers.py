@@ -12,7 +12,7 @@ from brownout.subjects.servers.scaffold import create_starter_server
 from campaign_process import CampaignProcess
 from cli_runner import run_brownout
 from namespace_bench import NamespaceBench, bench_fixture
-from server_runs import TIMEOUT_S, list_processes_in, read_verdict, run_campaign
+from server_runs import TIMEOUT_S, format_small_campaign, list_processes_in, read_verdict, run_campaign
 
 pytestmark = [pytest.mark.system, pytest.mark.rest, pytest.mark.needs("etcd", "nft", "ip", "unshare", "nsenter")]
 bench = bench_fixture({"east": ["b1", "b2", "b3"]}, computers=("b1", "b2", "b3"), sudo_password="secret")
@@ -58,6 +58,14 @@ def list_loop_devices(folder):
 def run_nft(bench, board, script):
     argv = ["ip", "netns", "exec", bench.namespace(board), "nft", script]
     return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
+
+
+@pytest.mark.parametrize(("fault", "verdict"), [('"blackout"', "unknown"), ('"cut", select = ["b2"]', "valid")])
+def test_blackout_is_unproven_without_disks(tmp_path, fault, verdict):
+    text = format_small_campaign(tmp_path, faults=[f"{{ kind = {fault}, at_s = 0.3, for_s = 0.5 }}"], boards=2)
+    run_campaign(tmp_path, text, prefix=WITHOUT_ROOT)
+    check = read_verdict(tmp_path)[2]["faults"]
+    assert (check["verdict"], "no disks of their own" in check["detail"]) == (verdict, verdict == "unknown")
 
 
 def test_etcd_is_valid_on_virtual_boards_without_root(home):

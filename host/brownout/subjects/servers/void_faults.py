@@ -12,7 +12,7 @@ from ...checkers.analysis.run import Run
 from ...checkers.evidence import Findings
 from ...history.examination import all_operations
 from ...history.types import FaultStage, Operation
-from .manifest_keys import ASKS_OTHERS_KEY, HOST_FILES_KEY, NO_LEADER_KEY
+from .manifest_keys import ASKS_OTHERS_KEY, HOST_FILES_KEY, KEPT_CACHE_KEY, NO_LEADER_KEY
 from .subject import CUT_KINDS
 
 STOPPING_KINDS = ("pause", "cut", "cycle", "blackout")
@@ -49,10 +49,26 @@ def report_void_faults(run: Run, findings: Findings) -> list[str]:
                 outage.applied,
                 remedy="let the server keep its data in BROWNOUT_FOLDER",
             )
+        elif _needed_missing_disks(run, outage):
+            findings.open(
+                f"{problem}: all boards were off, but they have no disks of their own, so durability was not tested",
+                outage.applied,
+                remedy="run Brownout as root, on a computer with e2fsprogs and loop devices",
+            )
         else:
             continue
         fault_ids.append(outage.fault)
     return fault_ids
+
+
+def _needed_missing_disks(run: Run, outage: Outage) -> bool:
+    """A cut of some boards also tests how the others carry on. Once all are off, only their disks are under test."""
+    manifest = run.history.manifest
+    # Runs of earlier releases, which lack the list of the host's files, keep their verdict and its note.
+    if outage.kind not in CUT_KINDS or not manifest.get(KEPT_CACHE_KEY) or HOST_FILES_KEY not in manifest:
+        return False
+    periods = run.timeline.periods_between(outage.from_ns, run.undone_ns(outage))
+    return outage.boards.issuperset(run.boards) or any(not period.running for period in periods)
 
 
 def _has_missed_leader(run: Run, outage: Outage) -> bool:
