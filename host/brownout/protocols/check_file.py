@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from difflib import get_close_matches
 from functools import lru_cache, partial
 from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
@@ -53,12 +54,14 @@ class CheckFile:
 
     helpers: its functions that only have a rule's name.
     plain_rules: those of its rules that cannot be helpers, even if the boards turn out to have no observations.
+    misspelt_rules: (the name of a function that nothing uses, the missing rule that it resembles).
     """
 
     parts: frozenset[str]
     helpers: tuple[str, ...] = ()
     plain_rules: frozenset[str] = frozenset()
     holds_at_once: bool = False
+    misspelt_rules: tuple[tuple[str, str], ...] = ()
 
 
 def execute_check_file(file: str, source: str) -> dict[str, Any]:
@@ -115,7 +118,19 @@ def _inspect_module(file: str, source: str) -> CheckFile:
         parts.add(name)
         if not may_have_helpers or (is_named_as_rule and not has_other_use):
             plain_rules.add(name)
-    return CheckFile(frozenset(parts), tuple(helpers), frozenset(plain_rules), names.get("HOLDS_AT_ONCE") is True)
+    holds_at_once = names.get("HOLDS_AT_ONCE") is True
+    return CheckFile(frozenset(parts), tuple(helpers), frozenset(plain_rules), holds_at_once, _find_misspelt(names))
+
+
+def _find_misspelt(names: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
+    missing_rules = [rule for rule in ARGUMENT_COUNTS_BY_RULE if rule not in names]
+    used_names = _find_names_used_by([names.get(name) for name in (CHECK, *ARGUMENT_COUNTS_BY_RULE)], names)
+    return tuple(
+        (name, rule)
+        for name, value in names.items()
+        if isinstance(value, FunctionType) and name not in used_names
+        for rule in get_close_matches(name.lower(), missing_rules, n=1, cutoff=0.8)
+    )
 
 
 def _find_first_parameter(function: Callable[..., object]) -> str:

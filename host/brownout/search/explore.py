@@ -223,14 +223,18 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     inconclusive_checks = [check["name"] for check in checks if check["verdict"] == "unknown"]
     unknown_checks = tuple(name for name in inconclusive_checks if name != "faults")
     deciding_check = next((check for check in checks if check["name"] in (violated_checks or unknown_checks)), None)
+    detail = "" if deciding_check is None else str(deciding_check["detail"])
     acted = _effective_fault_kinds(simulated)
+    is_cut_short = simulated.history.manifest.get("ended_early") and campaign.kinds and not acted
+    if is_cut_short and deciding_check is None:
+        unknown_checks, detail = ("faults",), "`until` ended the campaign before any fault had an effect"
     remedies = (check["earliest"]["remedy"] for check in checks if "earliest" in check)
     return SeedResult(
         seed,
         "invalid" if violated_checks else "unknown" if unknown_checks else "valid",
         violated_checks,
         unknown_checks,
-        "" if deciding_check is None else str(deciding_check["detail"]),
+        detail,
         time.process_time() - started_s,
         simulated.calls,
         "faults" in inconclusive_checks,

@@ -91,6 +91,15 @@ def test_untested_demand_of_a_protocol(tmp_path, what, rig):
         assert run(read_campaign(tmp_path / "c.toml"), load_rig(rig), 1, tmp_path).document["judged"]["of_faults"] == 1
 
 
+def test_explore_objects_to_an_early_until_and_a_misspelt_rule(tmp_path):
+    (tmp_path / "still.py").write_text(PROTOCOL)
+    (tmp_path / "mine.py").write_text(PASSING_CHECK + "def until(boards): return True\ndef eventualy(boards): ...")
+    text = HEAD.format(3, 2) + 'protocols = ["still.py"]\n[checks]\nfile = "mine.py"\n'
+    (tmp_path / "c.toml").write_text(text + '[[fault]]\nkind = "reset"\nat_s = 1\n')
+    result = run_brownout("explore", "c.toml", "--seeds", "1-5", "--jobs", "1", folder=tmp_path, code=3)
+    assert "`until` ended the campaign" in result.stdout and "did you mean `eventually`?" in result.stderr
+
+
 def test_churn_that_draws_no_fault_is_untested_but_still_measured(tmp_path):
     text = HEAD.format(2, 3) + "[churn]\nup_s = 9000\ndown_s = 1\n"
     assert_only_untested(tmp_path, text, "sim", "the campaign's faults")
