@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from itertools import accumulate, combinations, pairwise
 
 from ...config.campaign.board_settings import BOUND_KEYS
@@ -20,6 +21,7 @@ from .restate import STEP_S
 FILTER_KEYS = ("kinds", "from", "to")
 MAX_MERGED_FAULTS = 10  # with more, trying each pair would take too long
 MAX_LISTED_KINDS = 2  # a fault that lists more is worth the tries that shorten its list
+PAUSES_S = (2.0, 8.0)
 WAIT_MARGIN = 2  # a wait gets at least this many times as long as it has ever taken
 
 
@@ -41,6 +43,9 @@ class ScriptShrinker(CampaignShrinker):
         self._stage("time", self._shorten_pauses)
         self._stage("simpler faults", self._shorten_lists_of_kinds)
         self._stage("timings", self._restore_defaults)
+        # A pause that is needed may still be too long, above all if the boards have got their own times back.
+        for short_s in PAUSES_S[::-1]:
+            self._stage("time", partial(self._shorten_pauses, short_s))
 
     def _list_waited_times_s(self, wait: Wait) -> list[float | None]:
         """How long the wait took with each of the oracle's seeds; None if it was in vain."""
@@ -84,11 +89,10 @@ class ScriptShrinker(CampaignShrinker):
             if len(fault.parameters.get("kinds", ())) > MAX_LISTED_KINDS:
                 minimal_failing_subset(fault.parameters["kinds"], accept_kinds, self._should_stop)
 
-    def _shorten_pauses(self) -> None:
+    def _shorten_pauses(self, short_s: float = 5 * STEP_S) -> None:
         """Finds the long pauses that the failure needs, and cuts the others short."""
         campaign, times_s = self.campaign, list_step_times(self.campaign)
         pauses_s = [later_s - earlier_s for earlier_s, later_s in pairwise(times_s)]
-        short_s = 5 * STEP_S
 
         def accept_long_pauses(indexes: list[int]) -> bool:
             new_pauses_s = (pause if index in indexes else min(pause, short_s) for index, pause in enumerate(pauses_s))
