@@ -27,7 +27,7 @@ def test_documents_keep_released_keys(group, tmp_path):
     missing = [
         f"{release}, {document}: {path}"
         for release, groups in RELEASED_KEYS.items()
-        for document, paths in groups[group].items()
+        for document, paths in groups.get(group, {}).items()
         for path in sorted(set(filter(None, paths.split("|"))) - set(keys.get(document, ())))
     ]
     assert len(RELEASED_KEYS) >= 2 and not missing, "\n".join(missing)
