@@ -1,5 +1,9 @@
 """Raft's five properties (figure 3 of the paper), for the entries that a board has not yet put into a snapshot."""
 
+from contextlib import suppress
+
+from brownout import LeftOutError
+
 leader_by_term = {}
 entry_by_place = {}  # (index, term) -> the entry
 committed_by_index = {}  # index -> (the entry, a term by which it was committed)
@@ -7,11 +11,12 @@ committed_by_index = {}  # index -> (the entry, a term by which it was committed
 
 def always(boards, before):
     for name, board in boards.items():
-        if board != before[name]:
-            entries = dict(enumerate(board["log"], board["base"] + 1))
-            check_entries(name, board, entries)
-            if board["leads"]:
-                check_leader(name, board, before[name], entries)
+        with suppress(LeftOutError):  # a log that is too large for a board's report is left to `check`
+            if board != before[name]:
+                entries = dict(enumerate(board["log"], board["base"] + 1))
+                check_entries(name, board, entries)
+                if board["leads"]:
+                    check_leader(name, board, before[name], entries)
 
 
 def check_entries(name, board, entries):
