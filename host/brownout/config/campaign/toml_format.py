@@ -91,8 +91,6 @@ def _list_step_tables(campaign: Campaign, is_compact: bool) -> dict[str, list[di
 def _list_defaults(campaign: Campaign) -> dict[str, Any]:
     """What the keys of [workload] and [checks] mean if this campaign lacks them, as far as that is certain."""
     defaults = {name: key.default for keys in (WORKLOAD_KEYS, CHECK_KEYS) for name, key in keys.keys.items()}
-    if campaign.subject_tables:  # a further subject may have defaults of its own
-        return {name: value for name, value in defaults.items() if not value}
     defaults["progress_needs"] = promised_progress(campaign.protocols)
     if "work" in campaign.protocols:
         del defaults["operation_timeout_s"], defaults["progress_within_s"]

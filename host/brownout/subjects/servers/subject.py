@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +54,10 @@ class Servers(Subject, CampaignPart, PlanPart, ChecksPart):
     def format_table(self) -> str:
         """It names the folder of the files, since the campaign may be saved in any folder."""
         return format_table("[server]", SERVER_KEYS.values_of(self.server))
+
+    def with_paths_from(self, campaign: Campaign, folder: Path) -> Campaign:
+        table = {**campaign.subject_tables["server"], "folder": os.path.relpath(self.server.folder, folder.resolve())}
+        return replace(campaign, subject_tables={"server": table})
 
     def describe_boards(self, campaign: Campaign) -> str:
         boards = format_count(campaign.boards, "board")
