@@ -14,8 +14,9 @@ SOURCES_OF_THE_TIMELINE = {"find_fault_excuses", "find_link_faults", "find_misha
 READERS = {
     "they judge or describe the faults themselves": "faults fault_timing lasting kind_results reconnects",
     "a proven fault makes boards owe something": "voting sites promises membership majority leaks lockstep wraps"
-    " retained_commands check_breaker check_hand_over",
+    " retained_commands check_breaker check_hand_over lost_values",
     "they ask whether the run had, or still has, any fault": "convergence liveness",
+    "they date the calm before a fault, or before its late copies": "differences shown_holdings eventually",
     "they show faults as evidence": "wrong_views lagging",
     "it counts the boards that ever were malicious": "check_byzantine",
     "it cuts the history short": "second_opinion",

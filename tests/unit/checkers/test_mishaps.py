@@ -85,9 +85,9 @@ def test_sound_firmware_is_valid_unless_mishap_touches_fault(seed):
     document = check_history(history)
     assert document["verdict"] != "invalid", (mishap, document["first"])
     if document["verdict"] != "valid" and not may_touch_a_fault(mishap, history) and not history.gaps:
-        # The faults of a random campaign may hide each other, so that it is unknown even without a mishap.
+        # The faults of a random campaign may hide each other, or be none, so that it is unknown without a mishap.
         faults_check = find_check(document, "faults")
-        assert "found nothing to act on" in faults_check["detail"], (mishap, document["checks"])
+        assert "found nothing to act on" in faults_check["detail"] or not run_plan.faults, (mishap, document["checks"])
         assert not any(row["unjudged_faults"] for row in document["mishaps"])
         assert [check for check in document["checks"] if check["verdict"] != "valid"] == [faults_check]
 

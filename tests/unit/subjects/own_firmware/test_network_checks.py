@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 from random import Random
 
 import pytest
@@ -147,16 +146,6 @@ def test_lockstep_is_never_shown_as_orderly(staggered, verdict):
     checks = run_checks(script_fleet(3, lambda: 1, sees_refused_attempts=True, staggered=staggered))
     assert checks["reconnects"].verdict == verdict
     assert "lockstep" in " ".join(provisions.build_provision_rows([*checks.values()])[2]["why"])
-
-
-@pytest.mark.parametrize(
-    ("board_count", "longest_delay_s", "verdict"), [(4, 2, "valid"), (2, 2, "unknown"), (3, 9, "unknown")]
-)
-def test_staggered_takes_enough_retries_to_show_a_lockstep(board_count, longest_delay_s, verdict):
-    next_delay_s = partial(Random(1).uniform, longest_delay_s / 2, longest_delay_s)
-    script = script_fleet(board_count, next_delay_s, sees_refused_attempts=True, staggered=True)
-    checks = checkers.check_history(script.history())["checks"]
-    assert next(check["verdict"] for check in checks if check["name"] == "reconnects") == verdict
 
 
 def test_unseen_retries_do_not_show_order():

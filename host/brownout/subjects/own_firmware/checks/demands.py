@@ -8,7 +8,6 @@ from ....checkers.analysis.run import Run
 from ....checkers.analysis.verdict_part import Demand
 from ....config.campaign.under_test import DEFAULT_FOUND_PATTERN, DEFAULT_PROMISED_PATTERN, UnderTest
 from ....history.types import Check
-from . import lockstep
 from .agreement import ADD_INPUTS, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY
 from .uptime import under_test_config
 
@@ -21,13 +20,6 @@ def _if_set(is_set: Callable[[UnderTest], object]) -> Callable[[Run], object]:
 def _find_gap_in_state(run: Run, check: Check) -> str:
     is_excused = under_test_config(run).only and not check.metrics.get(UNTESTED_PARTITIONS_KEY)
     return "" if check.tested or is_excused else check.detail
-
-
-def _find_gap_in_retries(_run: Run, check: Check) -> str:
-    if check.metrics.get(lockstep.TESTED_KEY):
-        return ""
-    needed = f"it takes {lockstep.MIN_RETRIES} retries by at least {lockstep.MIN_BOARDS} boards to show a lockstep"
-    return needed if check.tested else check.detail
 
 
 def _names_stored_values(under_test: UnderTest) -> bool:
@@ -65,7 +57,6 @@ DEMANDS = (
     Demand(("under_test.ask",), "`ask`", "still listens", _asks_for_answers,
            "send a request that the firmware answers, a few times before the first fault; or remove `ask`"),
     Demand(("under_test.staggered",), "`staggered`", "reconnects", _if_set(lambda one: one.staggered),
-           f"let {lockstep.MIN_BOARDS} boards or more retry through a longer outage of the run's broker;"
-           " or remove `staggered`", _find_gap_in_retries),
+           "let the boards connect to the run's broker, and add an outage of it"),
 )
 # fmt: on

@@ -15,7 +15,6 @@ from ....history.types import MqttEventKind
 from .uptime import event_time_ns, sorted_board_events
 
 FLEET_WIDE_KINDS = kinds_where(lambda kind: kind.fails_fast)
-TESTED_KEY = "lockstep_tested"  # among the metrics: whether there were enough retries to show it
 MIN_BOARDS = 3
 MIN_RETRIES = 8  # fewer may coincide by chance
 FIRST_ATTEMPT_NS = 300_000_000  # an attempt this soon after the loss is no retry

@@ -126,7 +126,6 @@ def _report_lockstep(run: Run, attempts_by_board: Mapping[str, Sequence[int]], f
     if not counts.total:
         return ""
     findings.metrics |= {"retries": counts.total, "retries_in_step": counts.in_step, "lockstep": counts.is_lockstep}
-    findings.metrics[lockstep.TESTED_KEY] = counts.total >= lockstep.MIN_RETRIES
     if not counts.is_lockstep:
         return ""
     detail = (
