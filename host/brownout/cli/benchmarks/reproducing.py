@@ -91,7 +91,7 @@ def reproduce_bug(bug: PlantedBug, rig: str, time_limit: str) -> str:
 def _run_command(folder: Path, *arguments: str) -> dict[str, Any]:
     """Each command has a process of its own, since a process can import only one firmware."""
     command = [sys.executable, "-m", "brownout", *arguments, "--json"]
-    output = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False).stdout
+    output = subprocess.run(command, cwd=folder, capture_output=True, encoding="utf-8", check=False).stdout
     document: dict[str, Any] = json.loads(output or "{}")
     return document
 
