@@ -36,7 +36,7 @@ REASONS_TO_ONLY_PARSE = {
     "root",
     "runs-by-itself",
 }
-SHORT_VALUES = {"--seeds": "1-1", "--for": "20s"}
+SHORT_VALUES = {"--seeds": "1-1", "--for": "60s"}
 JUDGING_COMMANDS = {"run", "explore", "check", "shrink"}
 MAX_WORDS_BEFORE_EXAMPLE = 150
 # No protocol survives the loss of all journals.
