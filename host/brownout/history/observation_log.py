@@ -95,6 +95,6 @@ class PartialObservation(Mapping[str, Any]):
 def iter_logged_observations(changes: Iterable[LoggedChange]) -> Iterator[tuple[int, str, PartialObservation]]:
     last: dict[str, dict[str, LoggedValue]] = {}
     for at_ns, board, texts in changes:
-        kept = {name: value for name, value in last.get(board, {}).items() if name not in texts}
-        last[board] = kept | {name: LoggedValue(text) for name, text in texts.items() if text is not None}
+        unchanged = {name: value for name, value in last.get(board, {}).items() if name not in texts}
+        last[board] = unchanged | {name: LoggedValue(text) for name, text in texts.items() if text is not None}
         yield at_ns, board, PartialObservation(last[board])

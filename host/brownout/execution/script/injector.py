@@ -148,6 +148,20 @@ class ScriptInjector(FaultInjector):
             self._wait_for_busy_clients()
         if not moment.only_waits:
             self._wait_for_ends(self._list_overdue_strikes(moment.at_s))
+        self._switch_faults(moment)
+        for index in moment.requests:
+            self._requests.send(index)
+        for index, board in moment.repeats:
+            self._requests.repeat(index, board)
+        if moment.starts or moment.requests:
+            self._note_outlasted_faults(moment)
+        self._carry_out_waits(moment.waits)
+        if moment is self._moments[-1] and self._spent_counter_ids:
+            self._lift_rules([])
+        self.script_record["steps"] += len(moment.starts) + len(moment.requests) + len(moment.waits)
+
+    def _switch_faults(self, moment: Moment) -> None:
+        """Starts and ends the faults of this moment, and begins to count the messages that its waits need."""
         link_ends = [fault for fault in moment.ends if fault.kind in LINK_KINDS]
         link_starts = [fault for fault in moment.starts if fault.kind in LINK_KINDS]
         is_first = moment is self._moments[0]  # the testbed has raised the barrier before it started the boards
@@ -172,17 +186,6 @@ class ScriptInjector(FaultInjector):
             if counters:
                 link.apply(counters)
             self._lift_rules([rule.id for rule in self._barrier])
-
-        for index in moment.requests:
-            self._requests.send(index)
-        for index, board in moment.repeats:
-            self._requests.repeat(index, board)
-        if moment.starts or moment.requests:
-            self._note_outlasted_faults(moment)
-        self._carry_out_waits(moment.waits)
-        if moment is self._moments[-1] and self._spent_counter_ids:
-            self._lift_rules([])
-        self.script_record["steps"] += len(moment.starts) + len(moment.requests) + len(moment.waits)
 
     def _list_overdue_strikes(self, at_s: float) -> list[PlannedFault]:
         """The faults with a trigger that have struck, and were to be over by now. The others may need a request yet."""

@@ -88,11 +88,7 @@ def shorten_names(modules: Mapping[str, bytes], entry_sources: Iterable[bytes] =
     }
     public_renames = _public_name_renames(all_modules, reserved)
     # An instance of a class derived from another module's class has the private fields of both.
-    # That also holds if a module has its class extended by a function of another, as protocols do with the hooks.
-    for path, module in names_by_path.items():
-        for function in _list_deriving_functions(module):
-            for user in (other for other in all_modules if function in other.imported_names | other.attributes):
-                user.base_modules.add(path.rsplit("/", 1)[-1].removesuffix(".py"))
+    _add_indirect_bases(names_by_path)
     family_fields = {
         path: _union(names_by_path[name].private_members for name in _inheritance_family(path, names_by_path))
         - INTERNED_NAMES
@@ -354,6 +350,16 @@ def _base_class_modules(nodes: Sequence[ast.AST]) -> set[str]:
                 if (alias.asname or alias.name) in base_names - local_classes:
                     modules |= {(node.module or alias.name).split(".")[-1], alias.name}
     return modules
+
+
+def _add_indirect_bases(names_by_path: Mapping[str, ModuleNames]) -> None:
+    """Counts a module as a base of those that have their class extended by its function, as with the hooks."""
+    for path, module in names_by_path.items():
+        for function in _list_deriving_functions(module):
+            for user in (
+                other for other in names_by_path.values() if function in other.imported_names | other.attributes
+            ):
+                user.base_modules.add(path.rsplit("/", 1)[-1].removesuffix(".py"))
 
 
 def _list_deriving_functions(module: ModuleNames) -> list[str]:

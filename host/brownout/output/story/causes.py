@@ -39,19 +39,19 @@ def tell_fault(span: FaultSpan, effects: Sequence[CauseStep], board: str, until_
 
 def add_path(steps: Sequence[Step], causes: Causes) -> list[Step]:
     """Adds what boards handled on the way, and puts their values in place of their digests."""
-    told = list(steps)
+    story_steps = list(steps)
     if values := causes["values"]:
-        told = [step for step in told if step.is_event or "digest" not in step.entry]
-        told += [Step(Role.EVENT, causes["at_s"], (board,), f"had {text}", text) for board, text in values.items()]
+        story_steps = [step for step in story_steps if step.is_event or "digest" not in step.entry]
+        story_steps += [
+            Step(Role.EVENT, causes["at_s"], (board,), f"had {text}", text) for board, text in values.items()
+        ]
     # The network's random noise makes copies too, and those belong to no fault.
-    noise = [effect for effect in causes["effects"] if effect["is_copy"] and effect["changes"] and not effect["fault"]][
-        :1
-    ]
-    for distance, cause in enumerate((causes["offence"], *noise, *causes["path"])):
+    noise = [effect for effect in causes["effects"] if effect["is_copy"] and effect["changes"] and not effect["fault"]]
+    for distance, cause in enumerate((causes["offence"], *noise[:1], *causes["path"])):
         is_needless = distance and cause and cause["fault"] and cause["fault"] not in causes["faults"]
-        if cause is not None and not is_needless and all(step.cause != cause for step in told):
-            told.append(replace(_build_step(cause, None), distance=distance))
-    return _merge_offence(told, causes["offence"])
+        if cause is not None and not is_needless and all(step.cause != cause for step in story_steps):
+            story_steps.append(replace(_build_step(cause, None), distance=distance))
+    return _merge_offence(story_steps, causes["offence"])
 
 
 def _merge_offence(steps: list[Step], cause: CauseStep | None) -> list[Step]:

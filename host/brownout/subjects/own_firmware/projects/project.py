@@ -145,20 +145,20 @@ def load_project(path: Path, library_source: str = "") -> Project:
 
 def _keep_what_fits(project: Project, sizes: Mapping[str, int]) -> None:
     """Reads the files that go onto the flash, and names the largest of the others."""
-    kept = {name for name, size in sizes.items() if size <= FLASH_BYTES}
-    if sum(sizes[name] for name in kept) > MAX_BYTES:
+    flash_names = {name for name, size in sizes.items() if size <= FLASH_BYTES}
+    if sum(sizes[name] for name in flash_names) > MAX_BYTES:
         source = project.source
         mentioned = {
-            name for name in kept if PurePosixPath(name).name in source or name.lower().startswith("readme.md")
+            name for name in flash_names if PurePosixPath(name).name in source or name.lower().startswith("readme.md")
         }
-        kept = set(project.modules)
-        free_bytes = FLASH_BYTES - sum(sizes[name] for name in kept)
+        flash_names = set(project.modules)
+        free_bytes = FLASH_BYTES - sum(sizes[name] for name in flash_names)
         # Other projects below the folder may have files of the same names, so the nearest come first.
-        for name in sorted(mentioned - kept, key=lambda name: (name.count("/"), sizes[name], name)):
+        for name in sorted(mentioned - flash_names, key=lambda name: (name.count("/"), sizes[name], name)):
             if sizes[name] <= free_bytes:
-                kept.add(name)
+                flash_names.add(name)
                 free_bytes -= sizes[name]
-    project.files = {name: project.files[name] for name in sizes if name in kept or name in project.modules}
+    project.files = {name: project.files[name] for name in sizes if name in flash_names or name in project.modules}
     if left_out := sorted(sizes.keys() - project.files.keys(), key=lambda name: (-sizes[name], name)):
         others = f" and {len(left_out) - MAX_NAMED_FILES} more" if len(left_out) > MAX_NAMED_FILES else ""
         project.left_out_note = f"a board's flash has no room for {', '.join(left_out[:MAX_NAMED_FILES])}{others}"
