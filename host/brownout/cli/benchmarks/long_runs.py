@@ -16,7 +16,7 @@ import duckdb
 
 from ...history import integrity, table_files
 from ...history.folder import EVENT_COLUMNS, EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_object
-from ...history.types import EXAMINATION_KEY
+from ...history.types import ANNOUNCED_RESTART, EXAMINATION_KEY
 
 # Field -> the counter that it belongs to.
 COUNTER_BY_FIELD = {
@@ -88,6 +88,11 @@ def _write_repeated_events(
             f"CASE WHEN {value} <> '' THEN regexp_replace({fields_sql}, '\"{name}\":[0-9]+',"
             f" {shifted_sql}) ELSE {fields_sql} END"
         )
+    # All boards restart where a repetition begins. No fault explains that, so it must be a restart that they announce.
+    fields_sql = (
+        f"""regexp_replace({fields_sql}, '"reset_cause":"[^"]*"',"""
+        f""" CASE WHEN turn > 0 AND boot = 1 THEN '"reset_cause":"{ANNOUNCED_RESTART}"' ELSE '\\0' END)"""
+    )
     columns = {
         **{name: name for name in EVENT_COLUMNS},
         "boot": "boot + turn * boots",
