@@ -1,6 +1,7 @@
 """Every JSON document still has the keys of earlier releases. tests/support/json_documents.py makes them."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,11 @@ from sim_runner import find_check, parse_campaign_text, run_on_sim
 RELEASED_KEYS = {
     file.parent.name: json.loads(file.read_text()) for file in Path(__file__).parent.glob("data/*/keys.json")
 }
+
+
+def mask_drawn_kinds(paths):
+    """`acted` counts the kinds of fault that the seeds drew, and each release's search draws in its own way."""
+    return {re.sub(r"^\.acted\.\w+$", ".acted.*", path) for path in paths if path}
 
 
 @pytest.mark.parametrize(
@@ -28,7 +34,7 @@ def test_documents_keep_released_keys(group, tmp_path):
         f"{release}, {document}: {path}"
         for release, groups in RELEASED_KEYS.items()
         for document, paths in groups.get(group, {}).items()
-        for path in sorted(set(filter(None, paths.split("|"))) - set(keys.get(document, ())))
+        for path in sorted(mask_drawn_kinds(paths.split("|")) - mask_drawn_kinds(keys.get(document, ())))
     ]
     assert len(RELEASED_KEYS) >= 2 and not missing, "\n".join(missing)
 
