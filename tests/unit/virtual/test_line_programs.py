@@ -12,16 +12,16 @@ import pytest
 from brownout import load_rig, read_campaign, run
 from brownout.util.resources import sample_node_programs
 
-pytestmark = pytest.mark.rest
+pytestmark = [pytest.mark.rest, pytest.mark.system]
 
 
-def run_shell_program(folder: Path, script: str, checks: str = "") -> dict[str, Any]:
+def run_shell_program(folder: Path, script: str, tables: str = "", duration_s: float = 1.6) -> dict[str, Any]:
     """What comes of three boards that run a shell's script, through a cut of one and a blackout."""
     path = folder / "lines.toml"
     path.write_text(f"""
 [campaign]
 name = "lines"
-duration_s = 1.6
+duration_s = {duration_s}
 voters = 3
 [program]
 run = {json.dumps(["sh", "-c", script])}
@@ -29,7 +29,7 @@ run = {json.dumps(["sh", "-c", script])}
 model = "lin-kv"
 operations_per_s = 40
 operation_timeout_s = 1
-full_s = 1.6
+full_s = {duration_s}
 [[fault]]
 kind = "cut"
 select = ["b1"]
@@ -39,7 +39,7 @@ for_s = 0.2
 kind = "blackout"
 at_s = 1.1
 for_s = 0.2
-{checks}
+{tables}
 """)
     return run(read_campaign(path), load_rig("virtual"), 1, folder / "runs").document
 
@@ -84,9 +84,11 @@ def test_suspended_computer_is_reported(tmp_path: Path, monkeypatch) -> None:
 
 def test_suspended_program_is_reported_and_not_blamed(tmp_path: Path) -> None:
     marker = tmp_path / "was-suspended"
-    suspend_later = "(sleep 0.1; kill -STOP $$; sleep 2; kill -CONT $$) &"
+    suspend = "(sleep 2; kill -CONT $$) & kill -STOP $$;"
     # Its first boot ends in the blackout. The second one, in the same folder, suspends itself.
-    script = f"case $PWD in */b2) [ -e {marker} ] && {{ {suspend_later} }}; touch {marker};; esac"
-    report = run_shell_program(tmp_path, f"{script}; exec python3 {sample_node_programs()['registers.py']}")
+    script = f"case $PWD in */b2) [ -e {marker} ] && {{ {suspend} }}; touch {marker};; esac"
+    # A standstill leaves only those faults unjudged that it overlaps. The blackout may be over by then; this is not.
+    split = '[[fault]]\nkind = "split"\ngroups = [["b1"], ["b2", "b3"]]\nat_s = 1.4\nfor_s = 3'
+    report = run_shell_program(tmp_path, f"{script}; exec python3 {sample_node_programs()['registers.py']}", split, 4.5)
     assert report["verdict"] == "unknown", report["checks"]
     assert "b2 was at a standstill from" in json.dumps(report["checks"])

@@ -15,7 +15,7 @@ from brownout.execution import edge_cases
 from brownout.subjects.programs.maelstrom_testbed import MaelstromTestbed
 from brownout.subjects.programs.scaffold import MaelstromTestSettings, maelstrom_campaign_text
 
-pytestmark = pytest.mark.rest
+pytestmark = [pytest.mark.rest, pytest.mark.system]
 
 VIRTUAL_RIG = load_rig("virtual")
 NODE_SCRIPT = Path(__file__).parents[2] / "support" / "maelstrom_node.py"
