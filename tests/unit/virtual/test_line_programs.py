@@ -14,6 +14,8 @@ from brownout.util.resources import sample_node_programs
 
 pytestmark = [pytest.mark.rest, pytest.mark.system]
 
+OPERATION_COUNT = 64  # in a run of any length; the program retries each for ever, so a long backlog would swamp it
+
 
 def run_shell_program(folder: Path, script: str, tables: str = "", duration_s: float = 1.6) -> dict[str, Any]:
     """What comes of three boards that run a shell's script, through a cut of one and a blackout."""
@@ -27,7 +29,7 @@ voters = 3
 run = {json.dumps(["sh", "-c", script])}
 [workload]
 model = "lin-kv"
-operations_per_s = 40
+operations_per_s = {OPERATION_COUNT / duration_s}
 operation_timeout_s = 1
 full_s = {duration_s}
 [[fault]]
@@ -88,7 +90,7 @@ def test_suspended_program_is_reported_and_not_blamed(tmp_path: Path) -> None:
     # Its first boot ends in the blackout. The second one, in the same folder, suspends itself.
     script = f"case $PWD in */b2) [ -e {marker} ] && {{ {suspend} }}; touch {marker};; esac"
     # A standstill leaves only those faults unjudged that it overlaps. The blackout may be over by then; this is not.
-    split = '[[fault]]\nkind = "split"\ngroups = [["b1"], ["b2", "b3"]]\nat_s = 1.4\nfor_s = 3'
+    split = '[[fault]]\nkind = "split"\ngroups = [["b2"], ["b1", "b3"]]\nat_s = 1.4\nfor_s = 3'
     report = run_shell_program(tmp_path, f"{script}; exec python3 {sample_node_programs()['registers.py']}", split, 4.5)
     assert report["verdict"] == "unknown", report["checks"]
     assert "b2 was at a standstill from" in json.dumps(report["checks"])
