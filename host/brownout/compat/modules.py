@@ -157,6 +157,7 @@ MODULES = expand_rows(
         " checkers.sampling=check_sampling checkers.stake=check_stake checkers.work=check_work"
         " operations protocols=registry skeleton",
         "util": "cached=disk_cache cli.visible=terminal_escape clock document=toml_reader pace=clock"
+        " search.ddmin"
         " replacing=atomic_write resources texts=text_decoding visible=terminal_escape write_toml=toml_writer",
     }
 )

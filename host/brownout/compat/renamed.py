@@ -875,7 +875,7 @@ RENAMED = {
     " SimDelays.times=scaled_by Times=SimDelays kolmogorov_smirnov=kolmogorov_smirnov_distance"
     " kolmogorov_smirnov_distance(one=sample,other=other_sample) read_run=read_reference_run"
     " rig_text=calibrated_rig_text samples=duration_samples",
-    "search.ddmin": "Part=Element minimal_failing_subset(parts=elements) minimise=minimal_failing_subset",
+    "util.ddmin": "Part=Element minimal_failing_subset(parts=elements) minimise=minimal_failing_subset",
     "search.exhaustive.board": "Board=ModelBoard CLUSTER=CLUSTER_ID"
     " InputOutcome(effects=effect_count,wrong=violation) InputOutcome.effects=effect_count"
     " InputOutcome.wrong=violation JOURNAL_BLOCKS=JOURNAL_BLOCK_COUNT"

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from ..config.campaign.file import FaultSpec
 from ..config.faults.outage_kinds import fault_end_s
-from .ddmin import minimal_failing_subset
+from ..util.ddmin import minimal_failing_subset
 from .reductions import remove_board, retime_events
 from .shrinker import CampaignShrinker
 

@@ -11,7 +11,7 @@ from ..config.campaign.check_table import SAFETY_CHECKS
 from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.shared_state import BoardInput
 from ..config.campaign.workload import PlannedOperation
-from .ddmin import minimal_failing_subset
+from ..util.ddmin import minimal_failing_subset
 from .failure_oracle import FailureOracle
 from .reductions import (
     hurry_campaign,

@@ -65,6 +65,7 @@ class MessageVerdict:
     overtakes: bool = False
     late_copies_ms: tuple[int, ...] = ()  # the delay of each further copy
     keeping_rules: tuple[str, ...] = ()  # for each copy that is kept, the rule that keeps it
+    dropping_rules: tuple[str, ...] = ()
 
 
 def parse_rule(rule_json: Mapping[str, Any], boards: Iterable[str], messages: Mapping[int, MessageRow]) -> LinkRule:
@@ -291,6 +292,7 @@ class RuleBook:
     ) -> None:
         if rule.action in ("drop", "loss"):
             verdict.drop = True
+            verdict.dropping_rules += (rule.id,)
         elif rule.action == "hold":
             verdict.holding_rules = (verdict.holding_rules or set()) | {rule.id}
         elif rule.action == "duplicate" and rule.keeps_copies:

@@ -16,7 +16,7 @@ from itertools import pairwise
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.faults.outage_kinds import fault_end_s
 from ...errors import RigError
-from ..ddmin import minimal_failing_subset
+from ...util.ddmin import minimal_failing_subset
 from ..failure_oracle import FailureOracle
 from ..reductions import retime_events
 from ..shrinker import READABLE_FAULT_COUNT, CampaignShrinker, campaign_size

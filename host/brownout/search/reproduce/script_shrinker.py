@@ -12,7 +12,7 @@ from ...config.campaign.file import Campaign, CheckLimits, FaultSpec
 from ...config.campaign.fit import TIME_KEYS
 from ...config.campaign.waits import Wait
 from ...config.campaign.workload import WorkloadPlan
-from ..ddmin import minimal_failing_subset
+from ...util.ddmin import minimal_failing_subset
 from ..reductions import list_step_times, move_steps
 from ..shrinker import CampaignShrinker, campaign_size
 from .model_oracle import ModelOracle
