@@ -12,6 +12,7 @@ from functools import partial
 from random import Random
 
 from ..config.campaign.file import Campaign, FaultSpec
+from ..config.campaign.ineffective import list_unread_settings
 from .reductions import find_effect_time_s, shorter_faults, simpler_faults, truncate_campaign
 from .shrinker import CampaignShrinker, campaign_size
 
@@ -25,6 +26,7 @@ FEW_FAULTS = 4  # no luck is needed to make a campaign with so few readable
 class RecordShrinker(CampaignShrinker):
     def run(self) -> None:
         self._luck_calls = 0
+        self._stage("timings", self._remove_idle_settings)
         self._stage("time", self._cut_off_end)
         self._stage("kinds of fault", self._remove_kinds_of_fault)
         self._stage("noise", self._remove_noise)
@@ -36,6 +38,15 @@ class RecordShrinker(CampaignShrinker):
         self._stage("how long faults last", partial(self._replace_each_fault, shorter_faults))
         self._remove_events()
         self._stage("timings", self._simplify_settings)
+
+    def _remove_idle_settings(self) -> None:
+        """A search also sets keys that these boards never read. They go first, so that no result draws a warning."""
+        campaign, workload = self.campaign, self.campaign.workload
+        unread_names = {*list_unread_settings(campaign)} - {"seed"}
+        timing = {name: value for name, value in campaign.timing.items() if name not in unread_names}
+        if not (workload.mix or workload.operations):
+            workload = replace(workload, operations_per_s=0.0)
+        self._accept_candidate_if_failing(replace(campaign, timing=timing, workload=workload))
 
     def _remove_events(self) -> None:
         previous_size = None

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from itertools import permutations, product
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -189,3 +190,26 @@ def test_loss_that_only_trial_boots_see_is_not_promised_for_boards(tmp_path):
     )
     assert "what a board would forget" in run_with_firmware(None, "shrink", "--rig", "virtual", folder=tmp_path).stdout
     assert read_campaign(tmp_path / "minimal.toml").chance
+
+
+def test_result_draws_no_warning_after_the_first_step(tmp_path):
+    check, exact = read_exact_failure(tmp_path, "decision-not-logged")
+    run = record_failure(replace(exact, timing={**exact.timing, "gossip_period_ms": 770}), check)
+    warnings = []
+
+    def stop_at_second_campaign(campaign, _check):
+        warnings.append(list_ineffective_settings(campaign, asks_micropython=False))
+        if len(warnings) == 2:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        shrink_run(run, SIM_RIG, on_smallest=stop_at_second_campaign)
+    assert warnings[0] and not warnings[1]
+
+
+@pytest.mark.rest
+def test_saved_run_repeats_a_find_whose_journal_has_an_unreadable_value(tmp_path):
+    firmware = copy_firmware_with_bug(tmp_path / "firmware", "torn-transaction-accepted")
+    campaign = str(Path(__file__).parents[2] / "mutants" / "campaigns" / "big-batches.toml")
+    for options in (("--seeds", "14-14", "--jobs", "1"), ("--seed", "14")):
+        assert run_with_firmware(firmware, "explore", campaign, *options, folder=tmp_path).returncode == 1

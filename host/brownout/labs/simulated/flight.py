@@ -11,10 +11,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from brownout_node.core.errors import JournalError
+from brownout_node.core.node import Node
+
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...execution.recording.tap import RecordedSimNode, RecordingWriter
 from ...execution.recording.transcript import TranscriptWriter
+from ...protocols.programs.exit_reason import LineListener
 from .network import NetworkNoise
 from .testbed import SimTestbed
 from .transcript import BoardFactories
@@ -33,7 +37,14 @@ class RecordedSimTestbed(SimTestbed):
     def _recording_factories(self, config: Mapping[str, Any]) -> BoardFactories:
         self.recording_writer.add_board(config)
         listener = self.transcript.listener_for_board(config["name"]) if self.transcript else None
-        return BoardFactories(node=partial(RecordedSimNode, self.recording_writer, listener=listener))
+        return BoardFactories(node=partial(self._create_node, listener))
+
+    def _create_node(self, listener: LineListener | None, *arguments: Any) -> Node:
+        """The recorder reads the whole journal. If that fails, the boot goes on unrecorded, as it does in a search."""
+        try:
+            return RecordedSimNode(self.recording_writer, *arguments, listener=listener)  # type: ignore[misc]
+        except JournalError:
+            return Node(*arguments)
 
     def _release_resources(self) -> None:
         self.recording_writer.close()
