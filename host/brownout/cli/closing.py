@@ -31,6 +31,7 @@ Line = tuple[str, str]  # text, style
 SCREEN_LINES = 23  # of 24; the shell's prompt takes the last
 LABEL_WIDTH = 10
 MAX_HEADLINE_LINES, MAX_STEP_LINES, MAX_OMISSION_LINES = 5, 3, 2
+MAX_FULL_STEPS = 2  # so many of the traced steps before the offence are never cut to one line
 MAX_EVIDENCE_LINES = 5  # of a check that is listed in full; the report has all of them
 MAX_FAULTS_SHOWN, MAX_FOLDED_FAULTS_SHOWN = 10, 5
 MAX_ANOMALIES_SHOWN = 5
@@ -119,32 +120,37 @@ def _print_lines(lines: Sequence[Line]) -> None:
 
 
 def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
-    from ..output.story.steps import select_steps
+    from ..output.story.steps import rank_steps, select_steps
 
     headline = layout.wrap("", story.title.capitalize(), "bold red", 1) if story.title else []
     headline += layout.wrap("", f"{story.check}: {story.headline}", "bold", MAX_HEADLINE_LINES)
+    headline += layout.wrap("", story.enough_faults, "yellow", MAX_OMISSION_LINES) if story.enough_faults else []
+    # Before a step is left out, the lesser ones on the way to the offence are cut to one line.
+    ranked = [story.steps[index] for index in rank_steps(story.steps)]
+    leading = [step for step in ranked if step.distance and step.cause][:MAX_FULL_STEPS]
+    lesser = [step for step in story.steps if step.distance and step not in leading]
     for count in range(min(len(story.steps), max_lines), 0, -1):
         steps = select_steps(story.steps, count)
-        lines = [*headline, *_list_steps(story, steps, layout)]
-        if omitted := [step for step in story.steps if step not in steps]:
-            lines += layout.wrap("  ", _describe_omitted_steps(omitted, steps), "dim", MAX_OMISSION_LINES)
-        if len(lines) <= max_lines or count <= 2:
-            return lines
+        omission = _describe_omitted_steps(story, steps, layout)
+        for brief_steps in ([], lesser, [*lesser, *(step for step in leading[1:] if step is ranked[count - 1])]):
+            lines = [*headline, *_list_steps(story, steps, layout, brief_steps), *omission]
+            if len(lines) <= max_lines or count <= 2:
+                return lines
     return headline
 
 
-def _describe_omitted_steps(omitted: Sequence[Step], shown: Sequence[Step]) -> str:
+def _describe_omitted_steps(story: Story, shown: Sequence[Step], layout: Layout) -> list[Line]:
     """`and 5 more steps, in the report: split f01 f04, reset f02`."""
+    from ..output.story.causes import list_ids_by_kind
+
+    omitted = sorted((step for step in story.steps if step not in shown), key=lambda step: step.is_aside)
     shown_faults = [step.fault for step in shown]
-    ids_by_kind: dict[str, list[str]] = {}
-    for fault in dict.fromkeys(step.fault for step in omitted if step.fault and step.fault not in shown_faults):
-        ids_by_kind.setdefault(fault.kind.replace("_", " "), []).append(fault.id)
-    fewest_first = sorted(ids_by_kind.items(), key=lambda pair: len(pair[1]))
-    faults_text = ", ".join(" ".join((kind, *ids)) for kind, ids in fewest_first)
-    return ": ".join(filter(None, (f"and {format_count(len(omitted), 'more step')}, in the report", faults_text)))
+    faults_text = list_ids_by_kind([step.fault for step in omitted if step.fault and step.fault not in shown_faults])
+    text = ": ".join(filter(None, (f"and {format_count(len(omitted), 'more step')}, in the report", faults_text)))
+    return layout.wrap("  ", text, "dim", MAX_OMISSION_LINES) if omitted else []
 
 
-def _list_steps(story: Story, steps: Sequence[Step], layout: Layout) -> list[Line]:
+def _list_steps(story: Story, steps: Sequence[Step], layout: Layout, brief_steps: Sequence[Step]) -> list[Line]:
     times = ["" if step.shown_s is None else story.clock.format(step.shown_s) for step in steps]
     actors = [" ".join(step.boards) if len(step.boards) <= 5 else f"{len(step.boards)} boards" for step in steps]
     time_width = max(map(len, times))
@@ -155,7 +161,10 @@ def _list_steps(story: Story, steps: Sequence[Step], layout: Layout) -> list[Lin
         mark, style = (OFFENCE_MARK, "red") if step.is_offence else (" ", "yellow" if step.fault else "")
         column, text = ("", f"{actor} {step.text}") if " " in actor else (actor, step.text)
         head = f"{mark} " + "".join(f"{cell}  " for cell in (time.rjust(time_width), column.ljust(actor_width)) if cell)
-        lines += _wrap_unlike(lines, layout, head, text, style)
+        if column and step in brief_steps:
+            lines += layout.wrap(head, step.brief or text, style, 1)
+        else:
+            lines += _wrap_unlike(lines, layout, head, text, style)
     return lines
 
 

@@ -1,14 +1,20 @@
-"""The keys and types of causes.json, which says what led to the first violation of a simulated run."""
+"""The keys and types of causes.json, which says what led to the first violation of a run."""
 
 from __future__ import annotations
 
-from typing import TypedDict
+from collections.abc import Mapping
+from typing import Any, TypedDict
+
+from .verdict import VerdictDocument
 
 CAUSES_FILE = "causes.json"
-SHRUNK_PREFIX = "shrunk-"  # of the name that `brownout shrink` gives to its result, in which every fault matters
 
 
-class CauseStep(TypedDict):
+class PartedStep(TypedDict, total=False):
+    parted_by: str  # the id of the last fault that had kept messages between this board and the source
+
+
+class CauseStep(PartedStep):
     """A step of a board on the way to the violation. Times are seconds of the campaign."""
 
     board: str
@@ -23,7 +29,15 @@ class CauseStep(TypedDict):
     fault: str  # the id of the fault that made this boot or this copy; empty if none did
 
 
-class Causes(TypedDict):
+class FurtherCauses(TypedDict, total=False):
+    is_traced: bool  # False if all comes from the observations that boards have reported, which show only restarts
+    enough: list[str]  # the ids of faults with which alone a simulation broke the same rule
+    exposing: list[str]  # the ids of the faults that last kept messages from the boards of `path`, the closest first
+    losses: dict[str, str]  # by the id of a fault: what it kept from a board
+    random_loss: CauseStep | None  # the last message that the network's noise kept from such a board
+
+
+class Causes(FurtherCauses):
     check: str  # with `at_s`, it names the violation
     at_s: float
     faults: list[str]  # the ids of those that led to it
@@ -31,3 +45,11 @@ class Causes(TypedDict):
     offence: CauseStep | None  # the violating step
     path: list[CauseStep]  # earlier steps that led to that one, the closest first
     values: dict[str, str]  # by board: what it held when a time limit ran out
+
+
+def find_first_check(verdict: VerdictDocument) -> Mapping[str, Any] | None:
+    """The check whose violation causes can explain: the first that failed, if that has a time."""
+    first = verdict["first"]
+    if first is None or first["at_s"] is None:
+        return None
+    return next((one for one in verdict["checks"] if one["name"] == first["check"] and "earliest" in one), None)

@@ -35,6 +35,13 @@ def describe_differing_values(sides: Sequence[Mapping[str, Any]]) -> list[str]:
     return [", ".join(f"{name} {format_value(values[side])}" for name, *values in rows) for side in (0, 1)]
 
 
+def has_shrunk(old: object, new: object) -> bool:
+    """Whether a number has fallen, or a collection has lost items."""
+    if type(old) is int and type(new) is int:
+        return new < old
+    return isinstance(old, list | set | dict) and isinstance(new, list | set | dict) and len(new) < len(old)
+
+
 def format_value(value: Any) -> str:
     """A long one shows fewer of its items, and says how many it has."""
     short = _ShortRepr()

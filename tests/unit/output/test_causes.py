@@ -1,4 +1,6 @@
-"""A simulated failure's story has the faults that led to it, with what they did, and no others."""
+"""A simulated failure's story has the faults that led to it, with what they did."""
+
+import shutil
 
 import brownout
 import pytest
@@ -27,7 +29,7 @@ def failure(tmp_path_factory):
 
 def test_story_has_the_restart_and_the_copy(failure):
     story = read_story(failure.document, failure.folder)
-    steps = {step.fault.id: step for step in story.steps if step.fault}
+    steps = {step.fault.id: step for step in story.steps if step.fault and not step.is_aside}
     assert story.board == "b3" and not {"f04", "f06"} & {*steps}
     assert steps["f05"].text == "restarted (f05 reset): voted 1 → 0"
     copy = steps["f03"]
@@ -36,9 +38,25 @@ def test_story_has_the_restart_and_the_copy(failure):
     assert steps["f05"].text in (failure.folder / "report.html").read_text(encoding="utf-8")
 
 
-def test_shrunk_campaign_shows_every_fault(failure):
-    story = read_story({**failure.document, "campaign": "shrunk-poll"}, failure.folder)
-    assert len(story.fault_ids) == len(FAULTS)
+def test_story_says_what_is_enough_and_was_lost(failure):
+    story = read_story(failure.document, failure.folder)
+    assert "of its 6 faults" in story.enough_faults and "reset f05" in story.enough_faults
+    assert "f04" not in story.enough_faults and "f06" not in story.enough_faults
+    assert any(step.text.startswith("f01 drop") and step.text.endswith("b3 missed poll_ask") for step in story.steps)
+
+
+def test_small_campaign_shows_every_fault(failure, tmp_path):
+    untraced = shutil.copytree(failure.folder, tmp_path / "run", ignore=shutil.ignore_patterns(CAUSES_FILE))
+    for folder in (failure.folder, untraced):
+        assert len(read_story(failure.document, folder).fault_ids) == len(FAULTS)
+
+
+def test_large_campaign_leaves_needless_faults_out(tmp_path):
+    needless = [f'kind = "duplicate"; kinds = ["poll_beat"]; at_s = 1.0{digit}; for_s = 0.1' for digit in (1, 2, 3)]
+    faults = "".join("\n[[fault]]\n" + fault.replace("; ", "\n") for fault in (*FAULTS, *needless))
+    result = brownout.run(write_election(tmp_path, check=ONE_VOTE, more=faults), SIM_RIG, 5, tmp_path)
+    story = read_story({**result.document, "campaign": "shrunk-poll"}, result.folder)  # its name says nothing
+    assert {"f03", "f05"} <= story.fault_ids <= {"f01", "f02", "f03", "f05"}
 
 
 def test_damaged_causes_leave_the_plain_story(failure, tmp_path):

@@ -98,7 +98,8 @@ def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | N
     """For the macro `first_violation` of story.html."""
     if story is None:
         return None
-    steps = select_steps(story.steps, picture.MAX_CAUSAL_STEPS if story.has_all_faults else picture.MAX_STEPS)
+    has_many_faults = story.has_all_faults or any(step.is_aside for step in story.steps)
+    steps = select_steps(story.steps, picture.MAX_CAUSAL_STEPS if has_many_faults else picture.MAX_STEPS)
     place = "left out" if story.has_all_faults else "in the evidence"
     legend = [f"{format_count(len(story.steps) - len(steps), 'more step is', 'more steps are')} {place}"] * (
         len(steps) < len(story.steps)

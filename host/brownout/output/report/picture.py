@@ -117,7 +117,7 @@ class StoryPicture:
             earlier_events = [
                 (one, from_y)
                 for one, from_y in sources
-                if one.role is Role.EVENT and one.at_s is not None and not one.cause
+                if one.role is Role.EVENT and one.at_s is not None and not (one.cause or one.is_aside)
             ]
             arrows = [(one, from_y, _name_difference(one, step)) for one, from_y in earlier_events[-1:]]
             kind = "earlier"

@@ -15,13 +15,13 @@ from typing import Any
 
 from ...checkers.analysis.first_violation import rank_violation
 from ...history import stored_sentences
-from ...history.causes import SHRUNK_PREFIX
+from ...history.causes import Causes
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind
 from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
 from ...history.types import History
 from ...history.verdict import FindingFields, VerdictDocument
-from .causes import add_path, read_causes, tell_fault
+from .causes import add_path, describe_enough_faults, read_causes, tell_fault
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
@@ -36,6 +36,8 @@ KIND_TITLES = {
     FindingKind.REFUSAL: "no service",
     FindingKind.LATE: "missed deadline",
 }
+MAX_SMALL_CAMPAIGN_FAULTS = 8  # so many fit one screen
+MAX_REPORTED_RESTARTS = 3  # of those that changed an observed value, in a run without a trace
 MAX_CITED_FAULTS = 2  # besides the one before the violation
 
 
@@ -59,6 +61,7 @@ class Story:
     rules_out_loss: bool = False  # a check that would have seen lost data has seen none
     finding: FindingFields = field(default_factory=FindingFields)
     has_all_faults: bool = False  # its steps have every fault that led to the violation
+    enough_faults: str = ""  # a sentence on those with which alone the rule is broken; empty if that is not known
 
     @property
     def title(self) -> str:
@@ -99,71 +102,106 @@ def tell_story(verdict: VerdictDocument, history: History, folder: Path | None =
         return None
     summary: Mapping[str, Any] = verdict.get("first") or {}
     check = next((check for check in failed if check["name"] == summary.get("check")), failed[0])
-    first = check.get("first") or {}
-    sentence = str(summary.get("detail") or first.get("detail") or check["detail"])
-    board_names, clock = history.board_names(), RunClock.for_run(history.manifest, history.plan)
+    story = _tell_proof(check, summary, history)
 
+    causes = read_causes(folder)
+    if causes is not None and (causes["check"], causes["at_s"]) != (story.check, story.at_s):
+        causes = None  # the run has been judged again since, with another result
+    story = _add_faults(story, history, causes)
+    if causes is not None:
+        story = replace(story, steps=add_path(story.steps, causes))
+
+    return replace(
+        _prepare_for_reading(story, history),
+        later_checks=[other["name"] for other in failed if other is not check],
+        losing_checks=[one["name"] for one in failed if FindingKind.LOST in one.get("kinds", [one.get("kind")])],
+        rules_out_loss=any(other.get("rules_out_loss") for other in verdict["checks"]),
+    )
+
+
+def _tell_proof(check: Mapping[str, Any], summary: Mapping[str, Any], history: History) -> Story:
+    """The story as far as the check itself tells it. summary: the verdict's `first`."""
+    first, board_names = check.get("first") or {}, history.board_names()
+    sentence = str(summary.get("detail") or first.get("detail") or check["detail"])
     proof: Sequence[Mapping[str, Any]] = first.get("proof") or _guess_proof(check)
     if (finding := check.get("earliest")) is None:
         proof = stored_sentences.mark_offences(proof)
         finding = stored_sentences.read_finding(sentence, proof, board_names.values())
-    board = finding["board"]
-    named_boards = [name for name in (board, *finding["peers"]) if name]
-    cited_faults = [entry["fault"] for entry in proof if evidence_type(entry) is EvidenceType.FAULT]
     steps = [build_step(entry, board_names) for entry in proof if evidence_type(entry) is not EvidenceType.FAULT]
-    steps = _mark_offence(steps, board, finding["peers"])
+    return Story(
+        check=check["name"],
+        sentence=sentence,
+        when=str(summary.get("when") or ""),
+        at_s=first.get("at_s"),
+        board=finding["board"],
+        named_boards=[name for name in (finding["board"], *finding["peers"]) if name],
+        fault=None,
+        steps=_mark_offence(steps, finding["board"], finding["peers"]),
+        proof=proof,
+        later_checks=(),
+        names=ShortNames([], board_names),
+        clock=RunClock.for_run(history.manifest, history.plan),
+        kind=FindingKind(check["kind"]) if "kind" in check else None,
+        outage=summary.get("outage", ""),
+        finding=finding,
+    )
 
-    at_s = first.get("at_s")
-    spans = list_cited_spans(proof) if TRIALS_KEY in history.manifest else list_fault_spans(history)
-    fault, when = None, str(summary.get("when") or "")
-    causes = read_causes(folder)
-    if causes is not None and (causes["check"], causes["at_s"]) != (check["name"], at_s):
-        causes = None  # the run has been judged again since, with another result
-    is_shrunk = str(verdict.get("campaign")).startswith(SHRUNK_PREFIX)
-    has_all_faults = is_shrunk or causes is not None
-    if at_s is not None and spans:
-        fault, when = _relate_to_fault(spans, steps, at_s, board, named_boards)
-        if has_all_faults:
-            spans = [span for span in spans if is_shrunk or (causes and span.id in causes["faults"])]
-            effects = causes["effects"] if causes else []
-            steps += [tell_fault(span, effects, board, at_s) for span in spans if span.from_s <= at_s]
-            # The steps say more than the last fault would, which may not even be among them.
-            if fault is not None and spans != [fault]:
-                fault, when = None, ""
-        else:
-            steps += _tell_faults(spans, fault, [*cited_faults, *_list_restarts(spans, steps)], steps, at_s)
-    if causes is not None:
-        steps = add_path(steps, causes)
 
-    steps = order_steps(steps)
-    names = ShortNames([sentence, *(step.text for step in steps)], board_names)
+def _add_faults(story: Story, history: History, causes: Causes | None) -> Story:
+    """Adds the faults that a trace has found, or else those that are near. A small campaign shows its others too."""
+    spans = list_cited_spans(story.proof) if TRIALS_KEY in history.manifest else list_fault_spans(history)
+    if (at_s := story.at_s) is None or not spans:
+        return story
+    fault, when = _relate_to_fault(spans, story.steps, at_s, story.board, story.named_boards)
+    story = replace(story, fault=fault, when=when)
+    is_traced = causes is not None and causes.get("is_traced", True)
+    if causes is not None and is_traced:
+        story = _add_traced_faults(story, spans, causes)
+    else:
+        story = _add_nearby_faults(story, spans, causes, at_s)
+
+    # A longer script may have been shrunk too, and only a trace could tell which of its faults matter.
+    is_script = bool(history.plan.get("workload", {}).get("operations") or history.plan.get("waits"))
+    if len(spans) > MAX_SMALL_CAMPAIGN_FAULTS and (is_traced or not is_script):
+        return story
+    shown_ids = story.fault_ids
+    others = [span for span in spans if span.from_s <= at_s and span.id not in shown_ids]
+    asides = [replace(tell_fault(span, causes, story.board, at_s, story.clock), is_aside=True) for span in others]
+    return replace(story, steps=[*story.steps, *asides])
+
+
+def _add_traced_faults(story: Story, spans: Sequence[FaultSpan], causes: Causes) -> Story:
+    at_s = causes["at_s"]
+    causing = [span for span in spans if span.id in causes["faults"] and span.from_s <= at_s]
+    # The steps say more than the last fault would, which may not even be among them.
+    if story.fault is not None and causing != [story.fault]:
+        story = replace(story, fault=None, when="")
+    steps = [*story.steps, *(tell_fault(span, causes, story.board, at_s, story.clock) for span in causing)]
+    return replace(story, steps=steps, has_all_faults=True, enough_faults=describe_enough_faults(spans, causes))
+
+
+def _add_nearby_faults(story: Story, spans: Sequence[FaultSpan], causes: Causes | None, at_s: float) -> Story:
+    """Adds the fault before the violation, those within the proof, and restarts that changed what a board reported."""
+    cited_ids = [entry["fault"] for entry in story.proof if evidence_type(entry) is EvidenceType.FAULT]
+    steps = _tell_faults(spans, story.fault, [*cited_ids, *_list_restarts(spans, story.steps)], story.steps, at_s)
+    restarts = [span for span in spans if causes and span.id in causes["faults"][:MAX_REPORTED_RESTARTS]]
+    steps = [step for step in steps if step.fault and all(step.fault.id != span.id for span in restarts)]
+    steps += [tell_fault(span, causes, story.board, at_s, story.clock) for span in restarts]
+    if restarts and story.fault not in restarts:  # the last fault would draw the eye away from them
+        story = replace(story, fault=None, when="")
+    return replace(story, steps=[*story.steps, *steps])
+
+
+def _prepare_for_reading(story: Story, history: History) -> Story:
+    """Puts the steps in order, and writes hashes as letters and the moments of a long run as times of day."""
+    steps, sentence, clock = order_steps(story.steps), story.sentence, story.clock
+    names = ShortNames([sentence, *(step.text for step in steps)], history.board_names())
     if clock.zero_unix_s is not None:
         sentence = MOMENT_PATTERN.sub(lambda match: f"{match[1]} {clock.format(float(match[2]), 1)}", sentence)
     shorten = names.shorten
-    steps = [
-        replace(one, text=shorten(one.text), label=shorten(one.label), answer=shorten(one.answer)) for one in steps
-    ]
-    later_checks = [other["name"] for other in failed if other is not check]
-    return Story(
-        check["name"],
-        shorten(sentence),
-        when,
-        at_s,
-        board,
-        named_boards,
-        fault,
-        steps,
-        proof,
-        later_checks,
-        names,
-        clock,
-        FindingKind(check["kind"]) if "kind" in check else None,
-        [other["name"] for other in failed if FindingKind.LOST in other.get("kinds", [other.get("kind")])],
-        summary.get("outage", ""),
-        any(other.get("rules_out_loss") for other in verdict["checks"]),
-        finding,
-        has_all_faults,
-    )
+    steps = [replace(one, text=shorten(one.text), brief=shorten(one.brief)) for one in steps]
+    steps = [replace(one, label=shorten(one.label), answer=shorten(one.answer)) for one in steps]
+    return replace(story, sentence=shorten(sentence), steps=steps, names=names)
 
 
 def _guess_proof(check: Mapping[str, Any]) -> list[Mapping[str, Any]]:

@@ -32,6 +32,8 @@ def advise_on_violation(story: Story) -> str:
     """Empty unless the finding, or its kind, says where to look."""
     if story.finding.get("cause"):
         return ""  # its sentence ends with the remedy
+    if story.has_all_faults and story.kind is not FindingKind.LOST:
+        return story.finding.get("remedy", "")  # the traced steps say more, and may lead to another board
     advice = ADVICE_BY_KIND.get(story.kind, "") if story.kind else ""
     return story.finding.get("remedy") or advice.format(board=story.board or "the board")
 

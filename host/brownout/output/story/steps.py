@@ -45,6 +45,9 @@ class Step:
     is_ahead: bool = False  # it shows a board that had what the offender lacked when a deadline passed
     cause: CauseStep | None = None  # if it comes from the trace of the run
     distance: int = 0  # above 0 for a step that is only on the way to the offence; the farthest is left out first
+    is_on_path: bool = False  # it is one of the few traced steps that are closest to the offence
+    is_aside: bool = False  # nothing shows that it matters, so it is told only if there is room
+    brief: str = ""  # the text without the fields of its message, for a crowded screen
 
     @property
     def is_event(self) -> bool:
@@ -148,37 +151,50 @@ def _are_twins(earlier: Step, later: Step) -> bool:
 
 def select_steps(steps: Sequence[Step], count: int) -> list[Step]:
     """At most so many of the steps, in their order."""
-    latest_first = list(reversed(range(len(steps))))
+    return [steps[index] for index in sorted(rank_steps(steps)[:count])]
+
+
+def rank_steps(steps: Sequence[Step]) -> list[int]:
+    """Their indexes, the most important first."""
+    all_indexes = list(reversed(range(len(steps))))
+    latest_first = [index for index in all_indexes if not steps[index].is_aside]
     proof = [index for index in latest_first if steps[index].role not in FAULT_ROLES and not steps[index].distance]
     # One request without an answer says as much as several.
     unanswered = [index for index in proof if steps[index].role is Role.OPERATION and steps[index].until_s is None]
     on_the_way = sorted((index for index in latest_first if steps[index].distance), key=lambda i: steps[i].distance)
     effects = [index for index in on_the_way if steps[index].fault and steps[index].has_changes]
-    path = [index for index in on_the_way if not steps[index].fault]
-    starts = [index for index in latest_first if steps[index].role is Role.FAULT_START]
+    path = [index for index in on_the_way if steps[index].is_on_path]
+    # Faults that kept messages from the boards on the path come before the others.
+    exposing = [index for index in on_the_way if steps[index].role is Role.FAULT_START]
+    starts = [*exposing, *(index for index in latest_first if steps[index].role is Role.FAULT_START)]
     by_importance = [
         *(index for index in latest_first if steps[index].is_offence),
         *find_contradicted_step(steps),
         *(index for index in proof if steps[index].cause),
         *(index for index in (*effects[:1], *path[:1]) if (cause := steps[index].cause) and cause.get("is_setback")),
-        *effects[:1],
         *starts[:1],
+        *(index for index in path if index in effects),
+        *(index for index in effects[:1] if len(effects) <= MAX_LEADING_EFFECTS),
         *(index for index in proof if index not in unanswered[:-1]),
         *path[:1],
+        *effects[:1],
+        *exposing,
         *effects[:MAX_LEADING_EFFECTS],
         *starts,
         *effects,
         *(index for index in on_the_way if steps[index].fault),
         *path,
-        *proof,
-        *latest_first,
+        *(index for index in latest_first if index not in unanswered),
+        *(index for index in all_indexes if steps[index].is_aside),
+        *unanswered,
     ]
-    return [steps[index] for index in sorted(list(dict.fromkeys(by_importance))[:count])]
+    return list(dict.fromkeys(by_importance))
 
 
 def find_contradicted_step(steps: Sequence[Step]) -> list[int]:
     """Its index: the last answer before an offending request was sent, or else the first step of the proof."""
     indexes = [index for index, step in enumerate(steps) if not (step.fault or step.cause or step.is_offence)]
+    indexes = [index for index in indexes if not steps[index].is_aside]
     request = next((step for step in steps if step.is_offence and step.role is Role.OPERATION), None)
     answered = [index for index in indexes if request and (steps[index].until_s or math.inf) <= request.first_s]
     return answered[-1:] or indexes[:1]

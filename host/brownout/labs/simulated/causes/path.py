@@ -16,11 +16,12 @@ from ....history.causes import CauseStep
 from ....history.evidence_types import EvidenceType, acting_board, evidence_time_s, evidence_type
 from ....history.types import FaultStage, History
 from ....protocols.registry import MESSAGES, OPERATIONS
-from ....util.value_changes import describe_differing_values, describe_value_changes, format_value
-from .trace import Trace, TracedStep, Values
+from ....util.value_changes import describe_differing_values, describe_value_changes, format_value, has_shrunk
+from .trace import LostMessage, Trace, TracedStep, Values
 
 ROUNDING_NS = 1000  # of the times in evidence
 MAX_BUSY_NS = 60_000_000  # a message may wait so long for a board that is erasing its flash
+MAX_LOST_KINDS = 2  # so many kinds of message are named for a fault
 MAX_SENDERS = 2  # the path shows so many of the messages that led to each other
 
 
@@ -39,6 +40,7 @@ class CausalPath:
         self.offence = None if self._is_overdue or last_entry is None else self._find_step(last_entry)
         until_ns = self.offence.at_ns if self.offence else self._to_ns(check["first"]["at_s"])
         self._earlier_steps = [step for step in trace.steps if step.at_ns <= until_ns]
+        self._losses = [loss for loss in trace.losses if loss.at_ns <= until_ns]
         # Where something did not happen, any board may be the reason.
         boards = {*map(acting_board, proof)} if self.offence else {*history.board_names().values()}
         self.steps = self._list_causal_past(boards)
@@ -88,10 +90,10 @@ class CausalPath:
 
     def _is_setback(self, step: TracedStep) -> bool:
         observed = self._trace.observed_names.intersection(step.changed_names)
-        return any(_has_shrunk(step.old[name], step.new[name]) for name in observed)
+        return any(has_shrunk(step.old[name], step.new[name]) for name in observed)
 
     def _describe_sort(self, step: TracedStep) -> tuple[object, ...]:
-        changes = ((name, _has_shrunk(step.old[name], step.new[name])) for name in self._trace.list_changes(step))
+        changes = ((name, has_shrunk(step.old[name], step.new[name])) for name in self._trace.list_changes(step))
         return _read_message(step.trigger)[0], *changes
 
     @cached_property
@@ -124,16 +126,63 @@ class CausalPath:
                 waits_ns[fault.id] = step.at_ns - due_ns - late_ns
         return min(waits_ns, key=waits_ns.__getitem__, default="")
 
+    # The messages that did not come.
+
+    def list_exposing_faults(self, ids: Collection[str]) -> list[str]:
+        """For each of the closest steps: the last of these faults that kept a message from its board or its sender."""
+        exposing_ids = []
+        for step in filter(None, (*self.closest_steps[:1], self.offence, *self.closest_steps[1:])):
+            boards = step.board, (step.sender or step).board
+            hits = (loss.fault for loss in self._list_losses_before(step, ids) if loss.target in boards)
+            exposing_ids.append(self.find_parting_fault(step, ids) or next(hits, ""))
+        return list(dict.fromkeys(filter(None, exposing_ids)))
+
+    def find_parting_fault(self, step: TracedStep, ids: Collection[str]) -> str:
+        """The last of these faults that lost a message between the step's board and its sender; empty if none did."""
+        pair = {step.board, (step.sender or step).board}
+        return next((one.fault for one in self._list_losses_before(step, ids) if {one.source, one.target} == pair), "")
+
+    def _list_losses_before(self, step: TracedStep, ids: Collection[str]) -> list[LostMessage]:
+        """The latest first."""
+        return [one for one in reversed(self._losses) if one.fault and one.fault in ids and one.at_ns <= step.at_ns]
+
+    def describe_losses(self) -> dict[str, str]:
+        """By fault: `b2 missed vote, decide`, for the board that is closest to the violation. Rare kinds come first."""
+        kind_counts = Counter(_read_message(step.trigger)[0] for step in self._earlier_steps if step.sender)
+        texts = {}
+        for fault in dict.fromkeys(loss.fault for loss in self._losses if loss.fault):
+            losses = self._select_closest_losses(fault)
+            kinds = sorted(dict.fromkeys(_read_message(loss.data)[0] for loss in losses), key=kind_counts.__getitem__)
+            more = " and more" if len(kinds) > MAX_LOST_KINDS else ""
+            texts[fault] = f"{losses[0].target} missed {', '.join(kinds[:MAX_LOST_KINDS])}{more}"
+        return texts
+
+    def describe_random_loss(self) -> CauseStep | None:
+        if not (losses := self._select_closest_losses("")):
+            return None
+        last = losses[-1]
+        missed_step = TracedStep(-1, last.target, last.at_ns, last.data, {}, {}, (0, 0), has_output=False)
+        return {**self.describe(missed_step), "source": last.source}
+
+    def _select_closest_losses(self, fault: str) -> list[LostMessage]:
+        """The fault's losses on the way to one board: the closest to the violation that it has hit."""
+        losses = [loss for loss in self._losses if loss.fault == fault]
+        targets = [loss.target for loss in losses]
+        boards = [*(step.board for step in self.closest_steps[:1]), self._finding["board"], *targets]
+        closest = next((board for board in boards if board in targets), None)
+        return [loss for loss in losses if loss.target == closest]
+
     # The steps that are worth telling.
 
-    def list_closest_steps(self) -> list[CauseStep]:
+    @cached_property
+    def closest_steps(self) -> list[TracedStep]:
         """The rarest setback, the step that last set what the offence changes, and those whose messages led to it."""
         list_changes = self._trace.list_changes
         own_steps = [step for step in self.steps if step.board == self._finding["board"]]
         setbacks = (step for step in self.steps if step.trigger and self._is_setback(step))
         closest = sorted(setbacks, key=self._rank_by_rarity)[:1]
         if self.offence is None:
-            return [self.describe(step) for step in closest]
+            return closest
         # Of several values, the one that changes most rarely says most.
         own_steps = [step for step in own_steps if step.index < self.offence.index]
         counts = Counter(name for step in own_steps for name in step.changed_names)
@@ -144,7 +193,7 @@ class CausalPath:
             if sender is not None:
                 closest.append(sender)
                 sender = sender.sender
-        return [self.describe(step) for step in dict.fromkeys(closest) if step.sender or list_changes(step)]
+        return [step for step in dict.fromkeys(closest) if step.sender or list_changes(step)]
 
     def describe_values(self) -> dict[str, str]:
         """For a time limit that ran out: what the late board showed then, as far as it differs from its peer's."""
@@ -186,12 +235,6 @@ class CausalPath:
             "is_setback": self._is_setback(step),
             "fault": fault,
         }
-
-
-def _has_shrunk(old: object, new: object) -> bool:
-    if type(old) is int and type(new) is int:
-        return new < old
-    return isinstance(old, list | set | dict) and isinstance(new, list | set | dict) and len(new) < len(old)
 
 
 def _read_message(trigger: bytes | str) -> tuple[str, str]:

@@ -5,7 +5,7 @@ This is too slow for every run, so a run that has failed is simulated again with
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,6 +15,7 @@ from brownout_node.core.node import Node
 
 from ....execution.session import RunSession
 from ....protocols.registry import custom_protocols
+from ..network import Packet
 from ..observer import copy_plain_value
 from ..testbed import SimTestbed
 from ..transcript import BoardFactories
@@ -38,11 +39,23 @@ class TracedStep:
     changed_names: list[str] = field(default_factory=list)
 
 
+@dataclass(frozen=True)
+class LostMessage:
+    """A message between boards that was dropped, or held back."""
+
+    fault: str  # its id; empty for the network's random noise
+    at_ns: int
+    source: str
+    target: str
+    data: bytes
+
+
 class Trace:
     """Pass `make_factories` to `simulate` as `parts`, and `make_session` as `course`."""
 
     def __init__(self) -> None:
         self.steps: list[TracedStep] = []
+        self.losses: list[LostMessage] = []
         self.observed_names: set[str] = set()
         self.due_times_ns: dict[
             tuple[str, bytes | str], int
@@ -61,7 +74,14 @@ class Trace:
         assert isinstance(session.testbed, SimTestbed)
         self._plan, self._engine = session.plan, session.testbed.engine
         session.testbed.world.network.arrival_listener = self._on_arrival
+        session.testbed.world.network.loss_listener = self._on_loss
         return session
+
+    def _on_loss(self, packet: Packet, rule_ids: Collection[str]) -> None:
+        if packet.source in self._values and packet.target in self._values:
+            # The id of a fault's rule is that of the fault, a dot and a number.
+            for fault in sorted({rule_id.partition(".")[0] for rule_id in rule_ids}) or [""]:
+                self.losses.append(LostMessage(fault, self._engine.now_ns, packet.source, packet.target, packet.data))
 
     def _on_arrival(self, _source: str, target: str, data: bytes, _deliver: object) -> None:
         self.due_times_ns.setdefault((target, data), self._engine.now_ns)

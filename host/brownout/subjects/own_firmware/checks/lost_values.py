@@ -58,37 +58,62 @@ def _examine_restart(
     run: Run, states: ShownStates, uptimes: list[Uptime], booted: Report, cut_ns: int
 ) -> Restart | None:
     """uptimes: of all boards that one fault has restarted. None if there was nothing to lose, or no way to tell."""
-    # A board may tell the others before it prints anything, so the restart counts from the return of the power.
-    booted_ns = min(up.from_ns for up in uptimes)
-    returns_ns = (event.received_ns for event in run.of(POWER) if event.fields["there"])
-    back_ns = min((at_ns for at_ns in returns_ns if cut_ns <= at_ns <= booted_ns), default=cut_ns)
+    back_ns = _find_return_of_power(run, uptimes, cut_ns)
     series = {board: states.series(board, booted.key) for board in states.showing_boards}
     before = {board: [one for one in reports if one.at_ns < back_ns] for board, reports in series.items()}
 
     # The value is that of the boards that kept running, or else the last that all had shown.
     survivors = run.timeline.period_at(back_ns - 1).running.intersection(series) - {up.boot.board for up in uptimes}
     holders = sorted(survivors or series)
-    if not all(before[board] for board in (*holders, booted.board)):
+    agreed = _find_common_value(states, [before[board] for board in holders])
+    has_input_in_cut = any(cut_ns <= event.received_ns < back_ns for event in run.of(INPUT))
+    if agreed is None or not _can_be_lost(states, agreed, before[booted.board], booted, has_input_in_cut):
         return None
-    agreed, own_reports = before[holders[0]][-1], before[booted.board]
-    if not all(states.agree(agreed, before[board][-1]) for board in holders):
-        return None
-    if states.agree(agreed, own_reports[0]) and states.agree(agreed, booted):
-        return None  # it is the default
-    inputs_ns = [event.received_ns for event in run.of(INPUT)]
-    has_input_in_cut = any(cut_ns <= at_ns < back_ns for at_ns in inputs_ns)
-    if not has_input_in_cut and states.agree(booted, own_reports[-1]) and not states.agree(agreed, booted):
-        return None  # the state has only followed the board's absence, as a count of peers does
 
-    # What they settle on counts, before another input or fault can explain it.
-    causes_ns = [*inputs_ns, *(outage.from_ns for outage in run.outages)]
-    until_ns = min([booted.at_ns + run.converge_ns + states.error_ns, *(at for at in causes_ns if at > back_ns)])
+    until_ns = _find_end_of_settling(run, states, booted, back_ns)
     if until_ns <= booted.at_ns:
         return None
-    have_fallen_back = []
-    for board in (*holders, booted.board):
-        after = [one for one in series[board] if back_ns <= one.at_ns < until_ns]
-        changes = [is_same for is_same, _ in groupby(states.agree(one, booted) for one in after)]
-        has_other_value = any(not (states.agree(one, booted) or states.agree(one, agreed)) for one in after)
-        have_fallen_back.append(changes in ([True], [False, True]) and not has_other_value)
-    return Restart(agreed, booted, all(have_fallen_back) and not states.agree(agreed, booted))
+    after = [[one for one in series[board] if back_ns <= one.at_ns < until_ns] for board in (*holders, booted.board)]
+    have_fallen_back = all(_has_fallen_back(states, reports, agreed, booted) for reports in after)
+    return Restart(agreed, booted, have_fallen_back and not states.agree(agreed, booted))
+
+
+def _find_return_of_power(run: Run, uptimes: list[Uptime], cut_ns: int) -> int:
+    """A restart counts from then, since a board may tell the others before it prints anything."""
+    booted_ns = min(up.from_ns for up in uptimes)
+    returns_ns = (event.received_ns for event in run.of(POWER) if event.fields["there"])
+    return min((at_ns for at_ns in returns_ns if cut_ns <= at_ns <= booted_ns), default=cut_ns)
+
+
+def _find_common_value(states: ShownStates, reports_by_board: list[list[Report]]) -> Report | None:
+    """A report of the value that all these boards showed last; None if they differ, or one has shown nothing."""
+    if not all(reports_by_board):
+        return None
+    latest = [reports[-1] for reports in reports_by_board]
+    return latest[0] if all(states.agree(latest[0], report) for report in latest) else None
+
+
+def _can_be_lost(
+    states: ShownStates, agreed: Report, own_reports: list[Report], booted: Report, has_input_in_cut: bool
+) -> bool:
+    """own_reports: those of the restarted board, before its restart."""
+    if not own_reports:
+        return False
+    if states.agree(agreed, booted):
+        return not states.agree(agreed, own_reports[0])  # otherwise it is the default
+    # Without an input, the others' state may only have followed the board's absence, as a count of peers does.
+    return has_input_in_cut or not states.agree(booted, own_reports[-1])
+
+
+def _find_end_of_settling(run: Run, states: ShownStates, booted: Report, back_ns: int) -> int:
+    """What the boards settle on counts until the time limit, or until another input or fault can explain it."""
+    causes_ns = [*(event.received_ns for event in run.of(INPUT)), *(outage.from_ns for outage in run.outages)]
+    limit_ns = booted.at_ns + run.converge_ns + states.error_ns
+    return min([limit_ns, *(at_ns for at_ns in causes_ns if at_ns > back_ns)])
+
+
+def _has_fallen_back(states: ShownStates, reports: list[Report], agreed: Report, booted: Report) -> bool:
+    """Whether a board went straight from the agreed value to that of the boot, and stayed there."""
+    changes = [is_same for is_same, _ in groupby(states.agree(one, booted) for one in reports)]
+    has_other_value = any(not (states.agree(one, booted) or states.agree(one, agreed)) for one in reports)
+    return changes in ([True], [False, True]) and not has_other_value
