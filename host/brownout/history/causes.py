@@ -44,7 +44,7 @@ class Causes(FurtherCauses):
     effects: list[CauseStep]  # the boots and copies on the way, the most unusual first
     offence: CauseStep | None  # the violating step
     path: list[CauseStep]  # earlier steps that led to that one, the closest first
-    values: dict[str, str]  # by board: what it held when a time limit ran out
+    values: dict[str, str]  # by board: what it held at the violation
 
 
 def find_first_check(verdict: VerdictDocument) -> Mapping[str, Any] | None:

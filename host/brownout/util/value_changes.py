@@ -44,6 +44,8 @@ def has_shrunk(old: object, new: object) -> bool:
 
 def format_value(value: Any) -> str:
     """A long one shows fewer of its items, and says how many it has."""
+    if value is ...:
+        return "(too large to report)"
     short = _ShortRepr()
     text = short.repr(value)
     for count in (3, 2, 1):

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
+from ...config.faults.kinds import kind_named
 from ...history.causes import Causes, CauseStep, find_first_check
 from ...history.evidence_types import EvidenceType, evidence_type
 from ...history.observation_reports import ReportedObservation
@@ -15,6 +16,7 @@ from ...protocols.hooks import OBSERVED_EVENT
 from ...util.value_changes import describe_differing_values, describe_value_changes, has_shrunk
 from .run import Run
 
+MAX_OTHER_BOARDS = 4
 ROUNDING_NS = 1000  # of the times in evidence
 Reports = Mapping[str, Sequence[BoardEvent]]  # by board, in order
 
@@ -32,15 +34,17 @@ def find_reported_causes(history: History, verdict: VerdictDocument) -> Causes |
     if not reports:
         return None
     restarts = sorted(_iter_restarts(run, reports), key=lambda step: (not step["is_setback"], -step["at_s"]))
+    running = run.timeline.period_at(until_ns).running | {check["earliest"]["board"]}
+    latest = {board: events[-2:] for board, events in reports.items() if board in running}
     return {
         "check": check["name"],
         "at_s": at_s,
         "is_traced": False,
-        "faults": list(dict.fromkeys(step["fault"] for step in restarts if step["changes"])),
+        "faults": list(dict.fromkeys(step["fault"] for step in restarts if step["fault"] and step["changes"])),
         "effects": restarts,
         "offence": None,
         "path": [],
-        "values": _describe_values(check, reports),
+        "values": _describe_values(check, reports) or _describe_other_boards(check, latest),
     }
 
 
@@ -62,8 +66,7 @@ def _iter_restarts(run: Run, reports: Reports) -> Iterator[CauseStep]:
             stopping_ids = [
                 outage.fault
                 for outage in run.outages
-                for stop in outage.stops.get(board, ())
-                if from_ns <= stop.latest_ns and stop.earliest_ns <= at_ns
+                if kind_named(outage.kind).power_effect and board in outage.boards and outage.overlaps(from_ns, at_ns)
             ]
             old, new = _read_differences(earlier, later)
             yield {
@@ -88,3 +91,17 @@ def _describe_values(check: Mapping[str, Any], reports: Reports) -> dict[str, st
         return {}
     sides = _read_differences(*(reports[board][-1] for board in boards))
     return dict(zip(boards, describe_differing_values(sides), strict=True)) if sides[0] else {}
+
+
+def _describe_other_boards(check: Mapping[str, Any], reports: Reports) -> dict[str, str]:
+    """If the proof is one board's change: the values that it took and that others had too, such as two leaders."""
+    board, proof = check["earliest"]["board"], check["first"].get("proof", ())
+    if [entry.get("step") for entry in proof] != ["observed"] or len(reports.get(board, ())) < 2:
+        return {}
+    _old, taken = _read_differences(*reports[board][-2:])
+    texts = {}
+    for other in sorted(reports.keys() - {board}):
+        values = ReportedObservation(reports[other][-1]).known or {}
+        if shared := {name: value for name, value in taken.items() if value and values.get(name) == value}:
+            texts[other] = describe_value_changes(shared, shared)
+    return texts if len(texts) <= MAX_OTHER_BOARDS else {}
