@@ -7,7 +7,7 @@ import pytest
 from brownout.history.causes import CAUSES_FILE
 from brownout.output.story import read_story
 from sim_runner import SIM_RIG
-from small_election import ONE_VOTE, write_election
+from small_election import KEEPS_VOTE, ONE_VOTE, write_election
 
 # b1 and b2 both stand in term 1. b3 votes for b1, restarts, and then gets a copy of b2's request, which was dropped.
 FAULTS = [
@@ -57,6 +57,17 @@ def test_large_campaign_leaves_needless_faults_out(tmp_path):
     result = brownout.run(write_election(tmp_path, check=ONE_VOTE, more=faults), SIM_RIG, 5, tmp_path)
     story = read_story({**result.document, "campaign": "shrunk-poll"}, result.folder)  # its name says nothing
     assert {"f03", "f05"} <= story.fault_ids <= {"f01", "f02", "f03", "f05"}
+
+
+def test_offence_that_takes_a_value_back_is_told_once(tmp_path):
+    check = KEEPS_VOTE + '        assert board["voted"] >= before[name]["voted"] or not before[name]["leads"]\n'
+    isolations = [f'kind = "isolate"; select = ["b{one}"]; at_s = {one * 0.7:.1f}; for_s = 0.69' for one in (1, 2, 3)]
+    faults = "".join("\n[[fault]]\n" + fault.replace("; ", "\n") for fault in isolations)
+    result = brownout.run(write_election(tmp_path, check=check, more=faults), SIM_RIG, 5, tmp_path)
+    steps = read_story(result.document, result.folder).steps
+    (offence,) = (step for step in steps if step.is_offence)
+    assert offence.cause["is_setback"] and offence.cause["source"]
+    assert [step for step in steps if (step.at_s, step.boards) == (offence.at_s, offence.boards)] == [offence]
 
 
 def test_damaged_causes_leave_the_plain_story(failure, tmp_path):

@@ -14,12 +14,12 @@ from markupsafe import Markup
 from ...history.finding_kinds import FindingKind
 from ..story import Story
 from ..story.causes import SAME_STEP_S
-from ..story.steps import Role, Step, find_contradicted_step, format_elapsed
+from ..story.steps import FAULT_ROLES, Role, Step, find_contradicted_step, format_elapsed
 from . import svg
 from .timelines import fault_css_class
 
 WIDTH, LEFT, RIGHT = 460, 30, 8
-TOP, ROW_HEIGHT = 52, 36
+TOP, ROW_HEIGHT, FAULT_ROW_HEIGHT = 52, 36, 22
 MAX_STEPS, MAX_BOARDS = 10, 7
 MAX_CAUSAL_STEPS = 16  # of a story that has every fault that matters
 LETTER_WIDTH = 6.9
@@ -47,10 +47,14 @@ class StoryPicture:
         rows = [Row(step.first_s, False, i) for i, step in enumerate(steps)]
         rows += [Row(step.until_s, True, index) for index, step in enumerate(steps) if step.until_s is not None]
         self._row_y: dict[tuple[int, bool], int] = {}
-        y = TOP
+        y, follows_fault = TOP, False
         for row in sorted(rows):
-            self._row_y[row.step_index, row.is_answer] = y
             step = steps[row.step_index]
+            # A fault's label is above its line, so faults that follow each other need less room.
+            if follows_fault and step.role in FAULT_ROLES:
+                y -= ROW_HEIGHT - FAULT_ROW_HEIGHT
+            follows_fault = step.role in FAULT_ROLES
+            self._row_y[row.step_index, row.is_answer] = y
             has_label_below = step.role is Role.DEADLINE or (step.role is Role.EVENT and step.is_offence)
             y += ROW_HEIGHT + (ROW_HEIGHT // 2 if has_label_below else 0)
         self._bottom = y - 8

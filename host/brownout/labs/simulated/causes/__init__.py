@@ -46,7 +46,7 @@ def find_causes(
     closest = [path.describe(step) for step in path.closest_steps]
     # In the trials, other faults may have stood in for those of this run. So the closest steps keep theirs.
     ids = _select_fault_ids(plan.faults, enough, effects) | {step["fault"] for step in (offence, *closest) if step}
-    if closest and not closest[0]["is_copy"] and closest[0]["source"]:
+    if closest and closest[0] != offence and not closest[0]["is_copy"] and closest[0]["source"]:
         closest[0]["parted_by"] = path.find_parting_fault(path.closest_steps[0], ids)
     return {
         "check": check["name"],
