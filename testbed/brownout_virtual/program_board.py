@@ -107,6 +107,7 @@ class ProgramBoard(Chip):
         self._clock_file.write_bytes(bytes(8))
         self._settings |= {"surroundings_file": str(self._surroundings_file), "clock_file": str(self._clock_file)}
         self.on_radio: Callable[[Mapping[str, Any] | None], None] = lambda _report: None  # None: the program stopped
+        self.on_read: Callable[[str], None] = lambda _mac: None  # the program has read a frame from there
         self.used_links: set[str] = set()  # those that have had another board at their far end
         self._stand_ins: set[str] = set()
         self.platform: str = settings["platform"]
@@ -174,6 +175,9 @@ class ProgramBoard(Chip):
     def _handle_rom_request(self, request: str, argument: str) -> None:
         if request == "uses":
             self._stand_ins.add(argument)
+            self.activity.uses_web |= LINKS_BY_STAND_IN.get(argument) == "HTTP"
+        elif request == "reads":
+            self.on_read(argument)
         elif request == "meets":
             self.activity.facts.add(argument)
         elif request == "spins":

@@ -28,6 +28,8 @@ from brownout.on_gateway.links.rules import HOST, RuleBook
 from brownout.subjects.own_firmware.projects.activity import Activity
 from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM, OTHER_CHANNEL, SEARCHING
 
+from .witness import Witness
+
 ROUTER = ""  # as the name of a network; the others are named after the board that offers them
 NETMASK = "255.255.255.0"
 DEFAULT_SUBNET, DEFAULT_CHANNEL = "192.0.2", 1
@@ -87,6 +89,7 @@ class Radio:
     settings: RadioSettings = RadioSettings()
     boot: int = 0  # grows whenever its program stops
     has_wifi: bool = True
+    has_given_up: bool = False  # its tries were used up before the router returned, though it has not said so yet
     has_uplink: bool = True
     network: str | None = None
     leases: dict[str, str] = field(default_factory=dict)  # station -> its address at this board's access point
@@ -116,8 +119,9 @@ class Air:
         self.visitor = Radio(HOST, cast("Antenna", None), "")  # the host, when it asks a board for a page
         self._random = Random(f"{seed}:air")
         self._has_router_moved = False
-        self.rules = rules
+        self.rules, self.witness = rules, Witness()
         self.radios: dict[str, Radio] = {}
+        self.senders_by_mac: dict[str, str] = {}  # kept, since a sender may be asleep when its frame is read
         self.used_links: set[str] = set()
         self.unknown_peers: set[str] = set()
         self.expects_broker = True
@@ -136,12 +140,18 @@ class Air:
     def set_radio(self, board: str, document: Mapping[str, Any] | None) -> None:
         """Takes a board's report of its settings; None if its program has stopped."""
         radio = self.radios[board]
-        radio.settings = RadioSettings() if document is None else RadioSettings.from_json(document)
+        before = radio.settings
+        radio.settings = after = RadioSettings() if document is None else RadioSettings.from_json(document)
+        if (before.station, before.is_joined, before.search_ms) != (after.station, after.is_joined, after.search_ms):
+            radio.has_given_up = False
         radio.reported_s = asyncio.get_running_loop().time()
         radio.activity.offers_network |= radio.settings.access_point.is_active
         if document is None:
+            self.witness.note_departure(board, is_loss=radio.activity.needs_router and not radio.activity.sleeps)
             radio.boot, radio.network = radio.boot + 1, None
             radio.leases.clear()
+        elif after.is_joined and not before.is_joined:
+            self.witness.confirm_join(board)
         if radio.settings.access_point.is_active and radio.settings.access_point.name and len(self.radios) > 1:
             self.own_names.add(radio.settings.access_point.name)
         self._refresh_soon()
@@ -151,6 +161,9 @@ class Air:
         if radio := self.radios.get(board):
             if radio.has_wifi and not is_there:
                 radio.wifi_lost_s = asyncio.get_running_loop().time()
+                self.witness.note_departure(board, is_loss=radio.activity.needs_router)
+            elif is_there and not radio.has_wifi:
+                radio.has_given_up |= self._find_search_s(radio)[1] <= asyncio.get_running_loop().time()
             for channel in self.rules.list_amounts("reset"):
                 self.router_channel, self._has_router_moved = int(channel), True
             radio.has_wifi, radio.has_uplink = is_there, has_uplink
@@ -172,6 +185,10 @@ class Air:
         hosts = [radio for radio in self.radios.values() if radio.settings.access_point.is_active and radio.has_wifi]
         for radio in self.radios.values():
             self._associate(radio, hosts)
+            if radio.network == ROUTER:
+                self.witness.note_arrival(radio.board)
+            else:
+                self.witness.note_departure(radio.board, is_loss=False)
             if addresses := self.list_addresses(radio):
                 self._last_addresses[radio.board] = list(addresses.values())
         neighbours = {radio.router_address for radio in self.radios.values()}.union(*self._last_addresses.values())
@@ -200,7 +217,7 @@ class Air:
     def _associate(self, radio: Radio, hosts: list[Radio]) -> None:
         name, old_network = radio.settings.station.name, radio.network
         if name not in self.own_names:
-            radio.network = ROUTER if radio.has_wifi and name is not None else None
+            radio.network = ROUTER if radio.has_wifi and name is not None and not radio.has_given_up else None
             if name is not None and not radio.activity.joins_router:
                 radio.activity.joins_router, radio.activity.channel = True, self.router_channel
             radio.antenna.set_wifi(radio.has_wifi, radio.has_uplink)
@@ -269,14 +286,20 @@ class Air:
         return is_tuned
 
     def _is_searching(self, radio: Radio) -> bool:
-        settings = radio.settings
-        if radio.has_wifi or settings.station.name is None:
+        if radio.has_wifi or radio.settings.station.name is None:
             return False
+        from_s, until_s = self._find_search_s(radio)
+        return from_s <= asyncio.get_running_loop().time() < until_s
+
+    def _find_search_s(self, radio: Radio) -> tuple[float, float]:
+        """From when until when a station looks for a router that is gone."""
+        settings = radio.settings
         # A station that had the router first has to notice the loss, whether or not its program has asked since.
         had_router = settings.is_joined or radio.reported_s < radio.wifi_lost_s
         from_s = radio.wifi_lost_s + NOTICE_S_BY_PLATFORM[radio.platform] if had_router else radio.reported_s
-        until_s = inf if settings.search_ms < 0 else from_s + settings.search_ms / 1000
-        return from_s <= asyncio.get_running_loop().time() < until_s
+        is_endless = settings.search_ms < 0 or (had_router and radio.platform == "rp2")
+        until_s = inf if is_endless else from_s + settings.search_ms / 1000
+        return from_s, until_s
 
     def find_address_for_visitor(self, radio: Radio) -> str:
         """A board that belongs on the router's network is looked for only there, and not in a setup portal."""
@@ -317,6 +340,9 @@ class Air:
             self.used_links.add(link)
             source.activity.peers.add(target.board)
             target.activity.peers.add(source.board)
+
+    def note_frame_read(self, board: str, from_mac: str) -> None:
+        self.witness.note_heard(board, self.senders_by_mac[from_mac])
 
     def note_unknown_peer(self, source: Radio, peer: str) -> None:
         """peer: a MAC or an address at which a message has found no board."""

@@ -52,8 +52,8 @@ class Endpoint:
     kind: str = ""
     port: int = 0
     groups: set[str] = field(default_factory=set)
-    unread_count: int = 0  # of UDP datagrams
-    overflow: deque[tuple[float, str, bytes]] = field(default_factory=deque)  # with the times of their arrival
+    unread_senders: deque[str] = field(default_factory=deque)  # a board for each UDP datagram in its queue
+    overflow: deque[tuple[float, str, str, bytes]] = field(default_factory=deque)  # arrival, sender, line, data
 
     def send(self, line: str, data: bytes = b"") -> None:
         with suppress(OSError):  # its queue is full, or its board has gone
@@ -124,7 +124,7 @@ class DatagramSwitch:
         elif request == "frame":
             endpoint.send(str(int(self._send_frame(endpoint.radio, words[0], words[1], words[2], data))))
         elif request == "took":
-            endpoint.unread_count -= 1
+            self._air.witness.note_heard(endpoint.radio.board, endpoint.unread_senders.popleft())
             self._fill_queue(endpoint.radio, endpoint)
         elif request == "join":
             endpoint.groups.add(words[0])
@@ -165,7 +165,8 @@ class DatagramSwitch:
         for route in routes:
             if self._find_endpoint(route.target, "udp", port):
                 air.note_contact(source, route.target, UDP)
-            arrive = partial(self._deliver_datagram, route.target, port, f"{route.source_address} {sender.port}", data)
+            line = f"{route.source_address} {sender.port}"
+            arrive = partial(self._deliver_datagram, route.target, port, line, data, source)
             air.transmit(source.board, route.target.board, len(data), arrive)
 
     def _send_to_stranger(self, source: Radio, sender: Endpoint, address: str, port: int) -> None:
@@ -177,25 +178,28 @@ class DatagramSwitch:
         elif port not in (NTP_PORT, DNS_PORT):
             self._air.note_unknown_peer(source, address)
 
-    def _deliver_datagram(self, radio: Radio, port: int, line: str, data: bytes) -> None:
+    def _deliver_datagram(self, radio: Radio, port: int, line: str, data: bytes, source: Radio | None = None) -> None:
+        """source: None for the router's answer, which counts as the board's own."""
         if endpoint := self._find_endpoint(radio, "udp", port):
             if len(endpoint.overflow) < MAX_OVERFLOW:
-                endpoint.overflow.append((self._loop.time(), line, data))
+                endpoint.overflow.append((self._loop.time(), (source or radio).board, line, data))
             self._fill_queue(radio, endpoint)
 
     def _fill_queue(self, radio: Radio, endpoint: Endpoint) -> None:
         while endpoint.overflow and endpoint.overflow[0][0] < self._loop.time() - OVERFLOW_WAIT_S:
             endpoint.overflow.popleft()
             radio.activity.facts.add(SHORT_QUEUE)
-        while endpoint.overflow and endpoint.unread_count < DATAGRAMS_BY_PLATFORM[radio.platform]:
-            endpoint.unread_count += 1
-            endpoint.send(*endpoint.overflow.popleft()[1:])
+        while endpoint.overflow and len(endpoint.unread_senders) < DATAGRAMS_BY_PLATFORM[radio.platform]:
+            _arrived_s, sender, line, data = endpoint.overflow.popleft()
+            endpoint.unread_senders.append(sender)
+            endpoint.send(line, data)
 
     # ESP-NOW.
 
     def _send_frame(self, source: Radio, to_mac: str, from_mac: str, key: str, data: bytes) -> bool:
         """Returns whether the frame counts as acknowledged. One to a group always does."""
         air = self._air
+        air.senders_by_mac[from_mac] = source.board
         is_for_group = is_acknowledged = bool(int(to_mac[:2], 16) & 1)
         for target in air.radios.values():
             interfaces = (target.settings.station, target.settings.access_point)

@@ -44,6 +44,7 @@ class DirectLinks:
     def __init__(self, proxy: DeviceProxy, identities: Mapping[str, Mapping[str, str]], seed: int) -> None:
         rules = proxy.rules
         self.air, self._proxy = Air(rules, seed), proxy
+        self.air.witness.record = proxy.record_radio_event
         self._identities = identities
         chosen = {board: identity["address"] for board, identity in identities.items() if identity.get("address")}
         self._addresses = assign_addresses(rules.boards, chosen)
@@ -88,6 +89,7 @@ class DirectLinks:
         self._proxy.wifi_notice_s[board.name] = NOTICE_S_BY_PLATFORM[board.platform]
         self._proxy.client_id_suffixes[board.name] = self._identities.get(board.name, {}).get("client_id", "")
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
+        board.on_read = partial(air.note_frame_read, board.name)
         if len(channels := set(CHANNEL.findall(source))) == 1 and "espnow" in source:
             air.router_channel = int(channels.pop())
         self._uses_mqtt |= "mqtt" in source.lower()

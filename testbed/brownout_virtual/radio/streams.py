@@ -212,6 +212,8 @@ class StreamSwitch:
             self._reset(sender)
             return
         data, sender.unsent = sender.unsent, b""
+        if data and not receiver.has_closed and self._air.visitor.board not in pair:
+            self._air.witness.note_heard(receiver.radio.board, sender.radio.board)
         sender.resume("no way")
         sender.stream.forward(data)
         if sender.has_closed:

@@ -131,6 +131,7 @@ class BoardInput:
     for_s: float = declare(seconds_in(0, 3600), "how long `pin` is driven; with 0, it keeps its level", 0.3)
     times: tuple[int, ...] = declare(ValueType("list of integers", _read_press_counts),
         "how often `pin` is driven in a row, by default once. Boards take turns with the entries, as with `text`", ())
+    throughout: bool = declare(BOOLEAN, "with `every_s`: the input goes on while the run waits for boards", False)
     # fmt: on
 
     @classmethod
@@ -188,6 +189,8 @@ def _read_input(table: TomlTable) -> BoardInput:
         raise table.make_error(
             "each_fault" if has_time else "at_s", problem, "`at_s`, `every_s`, or `each_fault = true`"
         )
+    if entry.throughout and not entry.every_s:
+        raise table.make_error("throughout", "the input is not repeated", "`every_s` beside it")
     if (entry.pin is None) != bool(entry.text):
         raise table.make_error("text", "given beside `pin`" if entry.text else "missing", "either `text` or `pin`")
     for key in ("level", "for_s", "times") if entry.pin is None else ("topic",):

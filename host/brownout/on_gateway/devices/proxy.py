@@ -176,6 +176,11 @@ class DeviceProxy(LinkProxy):
         self._events.append((loop_time_s(), {"board": session.board, "kind": kind, "fields": fields, "client": client}))
         self.on_event()
 
+    def record_radio_event(self, board: str, kind: str, fields: dict[str, Any]) -> None:
+        """For a lab that also sees what its boards do away from the broker."""
+        self._events.append((loop_time_s(), {"board": board, "kind": kind, "fields": fields, "client": None}))
+        self.on_event()
+
     def record_feature(self, session: DeviceSession, feature: str) -> None:
         """Called when a client uses a part of MQTT 5 that iotcore gets wrong."""
         if self._iotcore_mqtt5_port is not None:

@@ -7,6 +7,7 @@ import binascii
 import io
 import select
 
+import brownout_rom
 from stock import clock, host_time, radio, rest, schedule, sockets, surroundings, timers, use, wifi
 
 MAX_DATA_LEN, ADDR_LEN, KEY_LEN, MAX_TOTAL_PEER_NUM, MAX_ENCRYPT_PEER_NUM = 250, 6, 16, 20, 6
@@ -248,6 +249,8 @@ class ESPNow(io.IOBase):
         buffers[1][: None if isinstance(buffers[1], bytearray) else len(data)] = data
         if len(buffers) >= 4:
             buffers[2], buffers[3] = wifi.RSSI, at_ms
+        if _driver.peers_table.get(mac, (0, -1))[1] // 1000 != at_ms // 1000:  # once a second is enough for the lab
+            brownout_rom.power.write("reads %s\n" % mac.hex())
         _driver.peers_table[mac] = [wifi.RSSI, at_ms]
         return len(data)
 

@@ -15,11 +15,13 @@ from dataclasses import dataclass
 from ....checkers.analysis.run import Run
 from ....config.campaign.under_test import TOPIC, UnderTest
 from ....history.types import BoardEvent, MqttEventKind
+from ..projects.activity import JOINED_WIFI, LOST_WIFI
 from .answers import AnswerChannel, AnswerFinder
 from .uptime import NETWORK, POWER, event_time_ns, max_work_pause_ns, sorted_board_events, under_test_config
 from .work_timeline import OutagePeriod, WorkTimeline, merge_periods
 
 CONNECT, ANSWER, ONLINE, ALL_CONNECTIONS, CONFIGURATION = "connect", "answer", "online", "connections", "configuration"
+JOIN = "join"  # Wi-Fi, for a board whose login at a broker does not show that
 # Retained topics that describe a device, as Home Assistant's discovery and Homie have them. Its state is not meant.
 CONFIGURATION_TOPIC = re.compile(r"(?:^|/)(?:config|discovery)$|/discovery/|/\$(?:homie|description|nodes)$")
 # A device that listens here publishes its configuration when Home Assistant asks for it, which the host does not.
@@ -27,7 +29,7 @@ BIRTH_TOPIC = re.compile(r"(?:homeassistant|hass|ha)/status")
 # `back_within_s` is about the sign of work. If that needs no broker, reconnecting may take as long as a usual back-off.
 MIN_RECONNECT_TIMEOUT_S = 120
 OUTPUT_KINDS = ("asked", "boot", "line", "message")
-EVENT_KINDS = frozenset((POWER, NETWORK, *OUTPUT_KINDS, *MqttEventKind))
+EVENT_KINDS = frozenset((POWER, NETWORK, JOINED_WIFI, LOST_WIFI, *OUTPUT_KINDS, *MqttEventKind))
 
 
 @dataclass(eq=False)
@@ -59,9 +61,11 @@ class ExpectationTracker:
         works_by_broker = under_test.health_checks(board)["works"][0] == TOPIC
         self._timeouts_ns = {
             CONNECT: timeout_ns if works_by_broker else max(timeout_ns, MIN_RECONNECT_TIMEOUT_S * 10**9),
+            JOIN: max(timeout_ns, MIN_RECONNECT_TIMEOUT_S * 10**9),
             ANSWER: timeout_ns + int(3e9 * under_test.ask.every_s if under_test.ask else 0),
             **dict.fromkeys((ONLINE, ALL_CONNECTIONS, CONFIGURATION), timeout_ns),
         }
+        self._works_by_network = under_test.needs_network(board)
         self._answer_finder = under_test.ask and AnswerFinder(under_test.ask)
         self._all: list[Expectation] = []
         self._unmet: dict[tuple[str, AnswerChannel | str | None], Expectation] = {}
@@ -85,6 +89,8 @@ class ExpectationTracker:
     def feed(self, event: BoardEvent) -> None:
         if event.kind in (POWER, NETWORK):
             self._on_supply_change(event)
+        elif event.kind in (JOINED_WIFI, LOST_WIFI):
+            self._on_wifi_change(event)
         elif event.kind == MqttEventKind.CUT:
             self._expect(CONNECT, event)
             self._expect_answers(event)
@@ -113,6 +119,12 @@ class ExpectationTracker:
             self._expect(ONLINE, event)
         elif self._answer_finder:
             self._follow_answers(self._answer_finder, event)
+
+    def _on_wifi_change(self, event: BoardEvent) -> None:
+        if event.kind == JOINED_WIFI:
+            self._meet(JOIN, event_time_ns(event))
+        elif not (self._connects_at_boot or self._works_by_network):
+            self._expect(JOIN, event)
 
     def _on_supply_change(self, event: BoardEvent) -> None:
         supply = POWER if event.kind == POWER else event.fields["why"]

@@ -32,7 +32,7 @@ from ..projects import chip_facts
 from .agreement import UNTESTED_PARTITIONS_KEY
 from .causes import describe_uncaught_exception, list_planned_faults
 from .company import PARTITION_KINDS
-from .expectations import CONNECT, BoardExpectations
+from .expectations import CONNECT, JOIN, BoardExpectations
 from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
 from .uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
@@ -112,37 +112,59 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
             yield KindResult(name_outage(faults), NOT_TRIED, "the run ended before it")
     starts.sort()
     boards = [BoardRecoveries(run, board) for board in run.boards] if starts else []
-    partition_names = {name_outage([fault]) for fault in list_planned_faults(run) if fault.kind in PARTITION_KINDS}
-    doubtful = (check for check in checks if check.verdict is Verdict.UNKNOWN)
-    untested = next((check for check in doubtful if UNTESTED_PARTITIONS_KEY in check.metrics), None)
-    is_trial = bool(under_test_config(run).only)
     for index, (from_ns, kind, is_proven) in enumerate(starts):
         until_ns = starts[index + 1][0] if index + 1 < len(starts) else run.ended_ns + ROUNDING_NS
-        result = max((board.measure(kind, from_ns, until_ns) for board in boards), key=lambda result: result.severity)
-        since_ns = 0 if is_trial and not index else from_ns
-        if violations := _find_findings(checks, Verdict.INVALID, since_ns, until_ns, with_undated=is_trial):
-            rules = {finding.get("rule") for finding in violations.values()}
-            if "still listens" in violations and Rule.IDLE_AFTER_LOGIN in rules:
-                del violations["comes back"]  # it only guesses what the other has seen
-            crash_text = _explain_crash(run, kind, since_ns, until_ns) if "crashes" in violations else ""
-            if Rule.LEAK in rules:  # a crash or a silence only follows from that
-                crash_text = _shorten_finding(("reconnects", violations["reconnects"]))
-            detail = crash_text or ". Also: ".join(dict.fromkeys(map(_shorten_finding, violations.items())))
-            if result.has_ended and "crashes" not in violations and not crash_text:
-                detail = "the program ended by itself; keep trying to connect instead of giving up"
-            facts_by_board = run.history.manifest.get(chip_facts.MANIFEST_KEY, {})
-            fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
-            detail += chip_facts.describe_likeliest_fact(facts_by_board, fault_kinds)
-            yield replace(result, result="invalid", detail=detail)
-        elif doubts := _find_findings(checks, Verdict.UNKNOWN, since_ns, until_ns, with_undated=is_trial):
-            yield replace(result, result="unknown", detail=next(iter(doubts.values()))["detail"])
-        elif kind in partition_names and untested:
-            yield replace(result, result="unknown", detail=untested.detail)
-        elif not is_proven or result.waited_s is not None:
-            reason = "the run did not see a recovery" if is_proven else "its faults were not proven"
-            yield replace(result, result="unknown", detail=reason)
-        else:
-            yield replace(result, detail=_describe_extent(run, kind, checks) if is_trial else "")
+        slowest = max((board.measure(kind, from_ns, until_ns) for board in boards), key=lambda result: result.severity)
+        # A trial has only one kind of outage, so its first is also answerable for what came before it.
+        since_ns = 0 if under_test_config(run).only and not index else from_ns
+        yield _add_findings(run, checks, slowest, since_ns, until_ns, is_proven=is_proven)
+
+
+def _add_findings(
+    run: Run, checks: Sequence[Check], result: KindResult, from_ns: int, until_ns: int, *, is_proven: bool
+) -> KindResult:
+    """Gives a measured recovery its result and its detail, from what the checks found in that time."""
+    is_trial = bool(under_test_config(run).only)
+    if violations := _find_findings(checks, Verdict.INVALID, from_ns, until_ns, with_undated=is_trial):
+        fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
+        fact = chip_facts.describe_likeliest_fact(run.history.manifest.get(chip_facts.MANIFEST_KEY, {}), fault_kinds)
+        detail = _explain_violations(run, result, violations, from_ns, until_ns)
+        return replace(result, result="invalid", detail=detail + fact)
+    if doubts := _find_findings(checks, Verdict.UNKNOWN, from_ns, until_ns, with_undated=is_trial):
+        return replace(result, result="unknown", detail=next(iter(doubts.values()))["detail"])
+    if untested := _explain_untested_partition(run, checks, result.outage):
+        return replace(result, result="unknown", detail=untested)
+    if not is_proven:
+        return replace(result, result="unknown", detail="its faults were not proven")
+    if result.waited_s is not None:
+        return replace(result, result="unknown", detail="the run did not see a recovery")
+    return replace(result, detail=_describe_extent(run, result.outage, checks) if is_trial else "")
+
+
+def _explain_violations(
+    run: Run, result: KindResult, violations: dict[str, FindingDocument], from_ns: int, until_ns: int
+) -> str:
+    """Names the cause from which the other findings follow, if there is one. violations: by check."""
+    rules = {finding.get("rule") for finding in violations.values()}
+    if Rule.LEAK in rules:
+        return _shorten_finding(("reconnects", violations["reconnects"]))
+    if "crashes" in violations and (crash := _explain_crash(run, result.outage, from_ns, until_ns)):
+        return crash
+    if result.has_ended and "crashes" not in violations:
+        return "the program ended by itself; keep trying to connect instead of giving up"
+    if "still listens" in violations and Rule.IDLE_AFTER_LOGIN in rules:
+        # `comes back` only guesses what the other check has seen.
+        violations = {check: finding for check, finding in violations.items() if check != "comes back"}
+    return ". Also: ".join(dict.fromkeys(map(_shorten_finding, violations.items())))
+
+
+def _explain_untested_partition(run: Run, checks: Sequence[Check], kind: str) -> str:
+    """Empty unless this kind of outage is a partition, and the state changed during none."""
+    for check in checks:
+        if check.verdict is Verdict.UNKNOWN and UNTESTED_PARTITIONS_KEY in check.metrics:
+            partitions = (fault for fault in list_planned_faults(run) if fault.kind in PARTITION_KINDS)
+            return check.detail if any(name_outage([fault]) == kind for fault in partitions) else ""
+    return ""
 
 
 def _find_findings(
@@ -203,7 +225,8 @@ def _describe_extent(run: Run, kind: str, checks: Sequence[Check]) -> str:
 class BoardRecoveries:
     def __init__(self, run: Run, board: str) -> None:
         expectations = BoardExpectations(run, board)
-        self._silences, self._connects = expectations.timeline.silences, expectations.of(CONNECT)
+        self._silences = expectations.timeline.silences
+        self._connects = [*expectations.of(CONNECT), *expectations.of(JOIN)]
         self._expiries = sorted_board_events(run, board, MqttEventKind.EXPIRED)
         self._works_ns = [event.received_ns for event in sorted_board_events(run, board, "works")]
         self._restorations_ns = [

@@ -17,7 +17,7 @@ from ....config.faults.kinds import kind_named, kinds_where
 from ....history.types import Check, MqttEventKind
 from ....util.plurals import format_count
 from ..projects.imitated_links import IMITATED_LINK_NOTE, describe_unknown_peers, list_imitated_links
-from . import lockstep
+from . import in_touch, lockstep
 from .causes import (
     advise,
     advise_on_futile_attempts,
@@ -32,8 +32,8 @@ from .restless import report_restless_connections
 from .uptime import event_time_ns, sorted_board_events, under_test_config
 
 WRONG = (
-    "a board did not connect to its broker again, never stopped reconnecting, lost memory with each reconnect, or "
-    "retried too fast or in lockstep"
+    "a board did not connect to its broker, Wi-Fi or peers again, never stopped reconnecting, lost memory with each "
+    "reconnect, or retried too fast or in lockstep"
 )
 SECOND_NS = 1_000_000_000
 PORT_CLOSING_KINDS = frozenset(kinds_where(lambda kind: kind.closes_port))
@@ -45,6 +45,8 @@ def _is_visited(run: Run) -> bool:
 
 def check(run: Run) -> Check:
     findings = Findings("reconnects")
+    in_touch.report_missing_joins(run, findings)
+    in_touch.report_lost_contacts(run, findings)
     attempts_by_board = {
         board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
         for board in run.boards
@@ -69,6 +71,10 @@ def check(run: Run) -> Check:
                 f" limit: {max_attempts}",
                 {"board": board, "at_s": round(from_ns / 1e9, 6), "attempts": attempt_count},
                 rule="too many attempts",
+            )
+        if times_ns and under_test_config(run).program and not sorted_board_events(run, board, MqttEventKind.LOGIN):
+            findings.open(
+                f"{board} called the broker but never logged in, so that link was not tested", {"board": board}
             )
         _report_missing_connections(run, board, findings)
         report_restless_connections(run, board, findings)

@@ -25,10 +25,10 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
     assert plan.under_test is not None
     _require_projects_where_needed(plan.under_test, rig)
     quiet_count = len(list_quiet_boards(plan.under_test, [board.name for board in plan.boards]))
-    if quiet_count and not (runs_projects(rig) and (plan.under_test.state_signs or quiet_count < len(plan.boards))):
+    if quiet_count and not (runs_projects(rig) and (plan.under_test.state_signs or len(plan.boards) > 1)):
         raise UsageError(
-            "`running` in `works` needs virtual MicroPython boards, and `state` or `leads` in [under_test]; otherwise"
-            " name a line or a topic that shows the boards at work"
+            "`running` in `works` needs virtual MicroPython boards, and `state` or `leads` in [under_test], or several"
+            " boards that hear each other; otherwise name a line or a topic that shows the boards at work"
         )
     if plan.under_test.search_s:
         command_for_search(rig)

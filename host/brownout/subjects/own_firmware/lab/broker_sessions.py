@@ -16,7 +16,9 @@ from paho.mqtt.client import topic_matches_sub
 from ....config.campaign.under_test import UnderTest
 from ....history.types import DEAD_CONNECTION, MqttEventKind
 from ..checks.expectations import CONFIGURATION_TOPIC
+from ..projects.activity import HEARD
 
+MAX_DELIVERY_NS = 2_000_000_000  # a message is taken to come from the boards that published on its topic this recently
 MAX_WILL_TEXTS = 16  # a will may differ from one connection to the next
 MAX_TOPICS = 1000  # for each board
 
@@ -35,7 +37,8 @@ class EventRecorder(Protocol):
 class BoardSession:
     request_filter: str  # matches the topics of the campaign's `ask`
     command_topics: set[str] = field(default_factory=set)  # where faults have left retained commands
-    topics: set[str] = field(default_factory=set)  # where it has published
+    topics: dict[str, int] = field(default_factory=dict)  # where it has published, and when it last did
+    heard_seconds: dict[str, int] = field(default_factory=dict)  # another board -> when it last got a message of it
     will_topic: str = ""
     will_texts: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_WILL_TEXTS))
     notice_by_ns: int | None = None  # while it holds a dead connection
@@ -77,6 +80,10 @@ class BrokerSessions:
         for event in events:
             if event["kind"] == MqttEventKind.UNSUPPORTED:
                 self.unsupported_protocols[event["fields"]["protocol"]] = None
+            if event["kind"] == HEARD and self._under_test.state_signs:
+                continue  # their state shows more
+            if event["kind"] == MqttEventKind.DELIVERY and event["board"] in self._sessions:
+                self._record_senders(event, now_ns)
             if event["board"] in self._sessions:
                 self._on_link_event(
                     event["board"], event["kind"], {**event["fields"], "ago_ms": event["ago_ms"]}, now_ns
@@ -85,13 +92,25 @@ class BrokerSessions:
             if session.notice_by_ns is not None and now_ns > session.notice_by_ns:
                 self.end_dead_connection(board)
 
+    def _record_senders(self, delivery: Mapping[str, Any], now_ns: int) -> None:
+        """Records which other board a board has heard through the broker, at most once a second."""
+        board, topic, second = delivery["board"], delivery["fields"]["topic"], now_ns // 1_000_000_000
+        if self._under_test.state_signs or self.is_host_topic(board, topic):
+            return
+        heard_seconds = self._sessions[board].heard_seconds
+        for sender, session in self._sessions.items():
+            is_recent = topic in session.topics and now_ns - session.topics[topic] <= MAX_DELIVERY_NS
+            if is_recent and sender != board and heard_seconds.get(sender) != second:
+                heard_seconds[sender] = second
+                self._recorder.record_mqtt_event(board, HEARD, {"sender": sender, "ago_ms": delivery["ago_ms"]})
+
     def _on_link_event(self, board: str, kind: str, fields: dict[str, Any], now_ns: int) -> None:
         session = self._sessions[board]
         if kind == MqttEventKind.ATTEMPT:
             self.broker_users.add(board)
         if kind == MqttEventKind.PUBLISH:
-            if len(session.topics) < MAX_TOPICS:
-                session.topics.add(fields["topic"])
+            if len(session.topics) < MAX_TOPICS or fields["topic"] in session.topics:
+                session.topics[fields["topic"]] = now_ns
                 if not self.is_host_topic(board, fields["topic"]):
                     self.last_publishers[fields["topic"]] = board
             if not (fields.get("retained") and CONFIGURATION_TOPIC.search(fields["topic"])):

@@ -10,6 +10,7 @@ from ....config.campaign.under_test import UnderTest
 from ....config.faults.kinds import ROAMING
 from ....config.faults.outage_kinds import MANY_RECONNECTS, RETAINED_COMMAND, fault_end_s
 from ....contracts import Support
+from ..checks.contacts import MIN_HABIT_CONTACTS, MIN_HABIT_S
 
 PAUSE_S = 3.0  # between two outages; each also waits until the boards have recovered from the last
 POWER_OFF_S = 2.0
@@ -63,6 +64,7 @@ class FaultTargets:
     sleeps: bool = False
     joined: Collection[str] = ()
     shared_channel: int = 0
+    contact_period_s: float = 0.0  # how often they hear each other if nobody touches them
 
     def supports(self, kind: str) -> bool:
         return self.support[kind] is not Support.ABSENT
@@ -96,10 +98,14 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
 
 
 def _warm_up_s(under_test: UnderTest, targets: FaultTargets) -> float:
-    """How long boards need to show what they do if nothing happens: answer, store, and hold a connection."""
+    """How long boards need to show what they do if nothing happens: answer, store, talk, and hold a connection."""
     answering_s = WARM_UP_REQUESTS * under_test.ask.every_s if under_test.ask else 0
     holding_s = 2 * targets.keep_alive_s + 4 if _may_be_restless(targets) else 0
-    return float(round(max(under_test.writes_within_s / 3 + 1, answering_s, holding_s)))
+    talking_s = 0.0
+    if targets.is_cluster and not under_test.state_signs:
+        period_s = max(targets.period_s, targets.contact_period_s, *(entry.every_s for entry in under_test.inputs))
+        talking_s = targets.connect_s + MIN_HABIT_S + MIN_HABIT_CONTACTS * period_s
+    return float(round(max(under_test.writes_within_s / 3 + 1, answering_s, holding_s, talking_s)))
 
 
 def _find_inapplicable_kinds(targets: FaultTargets) -> dict[str, str]:
@@ -133,7 +139,7 @@ def _plan_power_cuts(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
 
 def _plan_partitions(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
     """The first board and the last get the inputs, and each its turn alone. The inputs differ between the splits."""
-    boards, for_s = tuple(targets.boards), PARTITION_S + 2 * targets.period_s
+    boards, for_s = tuple(targets.boards), PARTITION_S + 2 * max(targets.period_s, targets.contact_period_s)
     for place in (len(boards) - 1, 1):
         yield [replace(_make_fault("split", for_s), groups=(boards[:place], boards[place:]))]
     yield [_make_fault("one_way", for_s, **{"from": boards[:1], "to": boards[1:]})]

@@ -16,8 +16,10 @@ from ....config.faults.kinds import KINDS, POWERS_OFF
 from ....config.faults.planned import PlannedFault
 from ....execution.faults.injector import POLL_INTERVAL_S, FaultInjector
 from ....history.types import FaultRecord
+from ..checks.company import PARTITION_KINDS
 from ..checks.work_timeline import DISTURBING_KINDS
 from .agreement_monitor import AgreementMonitor
+from .contact_monitor import ContactMonitor
 from .recovery_monitor import RecoveryMonitor
 
 POWER_OFF_TIMEOUT_NS = SWITCHING_TIMEOUT_NS = 5_000_000_000
@@ -46,6 +48,7 @@ class RecoveryAwareInjector(FaultInjector):
         self.skipped_fault_ids: list[str] = []  # ids of those that `skip_pending_faults` has dropped
         self.next_write_timeout_s = self.testbed.under_test.writes_within_s
         self.recovery = RecoveryMonitor(self.testbed.observer, self.testbed.names, self.testbed.under_test)
+        self.contacts = ContactMonitor(self.testbed.observer, self.testbed.under_test)
         self._lock = threading.Lock()
 
     def skip_pending_faults(self) -> None:
@@ -107,6 +110,7 @@ class RecoveryAwareInjector(FaultInjector):
             if healthy_since_ns is None:
                 healthy_since_ns = self.testbed.now_ns() - int(self.testbed.under_test.every_s * 1e9)
             must_wait = bool(self.watch.obstacle) or self._is_blocked_by_overdue_fault(fault)
+            must_wait = must_wait or (not self._active_faults and self.contacts.is_undecided())
             if self.agreement is None or self._active_faults or must_wait:
                 must_wait = must_wait or self.recovery.is_any_board_undecided(boards, healthy_since_ns)
             elif not (must_wait := self.recovery.is_any_board_undecided(self.testbed.names, healthy_since_ns)):
@@ -158,6 +162,8 @@ class RecoveryAwareInjector(FaultInjector):
                 self.recovery.expect_recovery(fault.boards, self._started_ns[fault.id])
             self.recovery.expect_recovery(self._list_dependants(fault), self._started_ns[fault.id])
             with self._lock:
+                first_fault_ns = min(self._started_ns.values())
+                self.contacts.expect_contacts(first_fault_ns, is_partition=fault.kind in PARTITION_KINDS)
                 self._last_end_ns = self.testbed.now_ns()
                 self._active_faults.remove(fault)
 

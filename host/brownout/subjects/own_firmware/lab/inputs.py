@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import count, takewhile
+from math import inf
 from typing import Any, NamedTuple
 
 from ....config.campaign.shared_state import BoardInput
@@ -27,9 +28,9 @@ class DueInput(NamedTuple):
 
 
 def iter_due_inputs(
-    inputs: Sequence[BoardInput], faults: Sequence[TimedFault], duration_s: float
+    inputs: Sequence[BoardInput], faults: Sequence[TimedFault], duration_s: float, *, throughout: bool = False
 ) -> Iterator[DueInput]:
-    """In order of time."""
+    """In order of time. throughout: which of the two sorts of input."""
     middles_s = [(outage[0].at_s + max(map(fault_end_s, outage))) / 2 for outage in group_into_outages(faults)]
 
     def iter_own(index: int, entry: BoardInput) -> Iterator[DueInput]:
@@ -38,7 +39,17 @@ def iter_due_inputs(
         times_s = middles_s if entry.each_fault else repeats_s if entry.every_s else [min(first_s, duration_s)]
         return (DueInput(at_s, index, number) for number, at_s in enumerate(times_s, 1))
 
-    return heapq.merge(*(iter_own(index, entry) for index, entry in enumerate(inputs)))
+    return heapq.merge(
+        *(iter_own(index, entry) for index, entry in enumerate(inputs) if entry.throughout == throughout)
+    )
+
+
+def start_endless_inputs(testbed: Any) -> None:
+    """Those with `throughout` go by the run's clock, since the campaign's stands still while boards recover."""
+    inputs, started_ns = testbed.under_test.inputs, testbed.now_ns()
+    if any(entry.throughout for entry in inputs):
+        due_inputs = iter_due_inputs(inputs, (), inf, throughout=True)
+        InputGiver(testbed, due_inputs, lambda at_s: testbed.now_ns() >= started_ns + at_s * 1e9)
 
 
 class InputGiver:

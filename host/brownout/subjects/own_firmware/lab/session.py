@@ -18,9 +18,10 @@ from ....execution.faults.injector import FaultInjector
 from ....util.clock import Signal
 from ....util.plurals import format_count
 from .agreement_monitor import AgreementMonitor
+from .contact_monitor import ContactMonitor
 from .health import require_capable_broker
 from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
-from .inputs import InputGiver, iter_due_inputs
+from .inputs import InputGiver, iter_due_inputs, start_endless_inputs
 from .recovery_monitor import RecoveryMonitor
 
 PROGRESS_INTERVAL_S = 600.0
@@ -35,6 +36,7 @@ class OutageSession(BaseSession):
     announces_end = False
     was_interrupted = False  # whether Ctrl-C ended the campaign early
     _recovery: RecoveryMonitor
+    _contacts: ContactMonitor
     _inputs: InputGiver | None = None
     _agreement: AgreementMonitor | None = None
 
@@ -75,6 +77,7 @@ class OutageSession(BaseSession):
         if testbed.under_test.inputs:
             due_inputs = iter_due_inputs(testbed.under_test.inputs, plan.faults, plan.duration_s)
             self._inputs = InputGiver(testbed, due_inputs, injector.has_reached)
+            start_endless_inputs(testbed)
 
     def wait_for_campaign_duration(self, start_ns: int) -> None:
         """Also reports the number of power cuts and crashes periodically, for users who watch an overnight run."""
@@ -116,7 +119,7 @@ class OutageSession(BaseSession):
     def end_faults(self, injector: FaultInjector) -> None:
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
         assert isinstance(injector, RecoveryAwareInjector)
-        self._recovery = injector.recovery
+        self._recovery, self._contacts = injector.recovery, injector.contacts
         while injector.pending_fault_count or injector.has_open_ended_fault:
             with self._catch_first_interrupt():
                 if self.was_interrupted:
@@ -170,7 +173,7 @@ class OutageSession(BaseSession):
                 self._wait_for_recovery(since_ns=0)
 
     def _wait_for_recovery(self, since_ns: int) -> None:
-        while self._recovery.is_any_board_undecided(self.testbed.names, since_ns):
+        while self._recovery.is_any_board_undecided(self.testbed.names, since_ns) or self._contacts.is_undecided():
             self.raise_background_error()
             self.testbed.clock.sleep(POLL_INTERVAL_S)
 

@@ -19,7 +19,7 @@ from ....contracts import Support
 from ....errors import RigError, UsageError
 from ....util.patterns import TimeLimitedPattern
 from ..checks.lockstep import MIN_BOARDS
-from ..projects.imitated_links import list_imitated_links
+from ..projects.activity import Activity
 from . import cluster_interview, field_outages, storage_patterns, suggestions
 from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
 from .field_outages import FaultTargets
@@ -301,7 +301,7 @@ def _choose_local_work(
         return dict.fromkeys(suggestion_by_board, (LINE, options.alone))
     signs: dict[str, HealthCheckSpec | None] = {}
     for board, work in suggestion_by_board.items():
-        if board not in clients and not _works_through_router(capture, board):
+        if board not in clients and not capture.survey.activities.get(board, Activity()).needs_router:
             is_line = work.health_check[0] == LINE and work.health_check != RUNNING_SIGN
             signs[board] = work.health_check if is_line and not clients else None
             continue
@@ -314,14 +314,6 @@ def _choose_local_work(
         offline_lines = capture.offline_lines.get(board, ())
         signs[board] = next((sign for sign in candidates if _is_repeated(sign[1], offline_lines)), None)
     return signs
-
-
-def _works_through_router(capture: OutputCapture, board: str) -> bool:
-    """ESP-NOW needs no router, so a board that uses nothing else has no reason to stop without one."""
-    activity = capture.survey.activities.get(board)
-    if activity is None or not activity.joins_router:
-        return False
-    return activity.uses_sockets or not activity.uses_espnow or "HTTP" in list_imitated_links(capture.stand_ins)
 
 
 def _is_repeated(expression: str, lines: Sequence[str]) -> bool:

@@ -6,6 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+# Kinds of event. HEARD has the field `sender`, which is another board.
+JOINED_WIFI, LOST_WIFI, HEARD = "joined_wifi", "lost_wifi", "heard"
+
 
 @dataclass
 class Activity:
@@ -13,6 +16,7 @@ class Activity:
     offers_network: bool = False  # it has opened an access point of its own
     channel: int = 0  # of the router, when it first joined
     uses_espnow: bool = False
+    uses_web: bool = False  # it has sent a request to the internet
     broadcasts: bool = False
     was_visited: bool = False  # by the host, at a port or a page
     sleeps: bool = False  # deeply, which restarts it
@@ -28,6 +32,11 @@ class Activity:
     def uses_sockets(self) -> bool:
         """For anything but the broker and the internet."""
         return bool(self.tcp_ports or self.udp_ports or self.called_ports)
+
+    @property
+    def needs_router(self) -> bool:
+        """ESP-NOW needs none, so a board that uses nothing else may have joined only to find the channel."""
+        return self.joins_router and (self.uses_sockets or self.uses_web or not self.uses_espnow)
 
     def to_json(self) -> dict[str, Any]:
         return {name: sorted(value) if isinstance(value, set) else value for name, value in vars(self).items()}

@@ -98,6 +98,8 @@ class Station(Interface):
 
     def count_tries_left(self):
         """How often it will look for an access point that is gone; negative if there is no limit."""
+        if IS_PICO:
+            return 1 if self.state == JOINING and not self._is_rejoining else -1
         return -1 if self.reconnects < 0 else max(0, self.reconnects - self._failure_count + (self.state == JOINING))
 
     def _fail(self, at_ms):

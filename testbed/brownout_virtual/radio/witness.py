@@ -1,0 +1,52 @@
+"""Tells the host when a board joins or loses the router, and when it hears another board. Must not judge."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from brownout.subjects.own_firmware.projects.activity import HEARD, JOINED_WIFI, LOST_WIFI
+
+# A station works out its state only when its program asks. One that is still trying after this time has joined.
+MAX_JOIN_S = 3.5
+MIN_STAY_S = 3.0  # a board that has been on the network for less may have come only to set its clock
+
+
+class Witness:
+    def __init__(self) -> None:
+        self.record: Callable[[str, str, dict[str, Any]], None] = lambda _board, _kind, _fields: None
+        self._arrived_s: dict[str, float] = {}  # for the boards that are at the router, or on their way
+        self._join_timers: dict[str, asyncio.TimerHandle] = {}
+        self._residents: set[str] = set()  # those that have stayed, and have not left by themselves since
+        self._heard_second: dict[tuple[str, str], int] = {}
+
+    def note_arrival(self, board: str) -> None:
+        if board not in self._arrived_s:
+            loop = asyncio.get_running_loop()
+            self._arrived_s[board] = loop.time()
+            self._join_timers[board] = loop.call_later(MAX_JOIN_S, self.confirm_join, board)
+
+    def confirm_join(self, board: str) -> None:
+        if timer := self._join_timers.pop(board, None):
+            timer.cancel()
+            self.record(board, JOINED_WIFI, {})
+
+    def note_departure(self, board: str, *, is_loss: bool) -> None:
+        """is_loss: the board needs the router, and has not left it by itself."""
+        if (arrived_s := self._arrived_s.pop(board, None)) is None:
+            return
+        if timer := self._join_timers.pop(board, None):
+            timer.cancel()
+        if not is_loss:
+            self._residents.discard(board)
+        elif board in self._residents or asyncio.get_running_loop().time() - arrived_s >= MIN_STAY_S:
+            self._residents.add(board)
+            self.record(board, LOST_WIFI, {})
+
+    def note_heard(self, receiver: str, sender: str) -> None:
+        """Records at most one message a second for each pair."""
+        second = int(asyncio.get_running_loop().time())
+        if receiver != sender and self._heard_second.get((receiver, sender)) != second:
+            self._heard_second[receiver, sender] = second
+            self.record(receiver, HEARD, {"sender": sender})
