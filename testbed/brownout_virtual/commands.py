@@ -44,7 +44,7 @@ supply set MILLIVOLTS WEAKNESS BOARD...      set the voltage; WEAKNESS: `reset`,
 supply state BOARD...                        read it back
 reset BOARD...                               pull the reset pin
 pin PIN PERCENT|free BOARD...                drive an input of boards that run a user's project, or let it go
-visit BOARD PORT MILLISECONDS [PATH]         ask such a board for a page within that time; without PATH, only connect
+visit BOARD PORT MILLISECONDS [PATH [FORM]]  ask such a board for a page within that time; without PATH, only connect
 link apply JSON | clear [ID...] | counts     rules on the links: a list of {id, action, sources, targets, ...}
 link changes                                 when the latest rules were applied or cleared, by the monotonic clock
 link events                                  what users' own firmware has done at the broker since the last query
@@ -188,11 +188,13 @@ class Commands:
 
     async def _run_visit_command(self, args: Sequence[str]) -> Any:
         links = self._lab.direct_links
-        if links is None or len(args) not in (3, 4):
-            raise CommandError("visit takes BOARD PORT MILLISECONDS [PATH], and a board that runs a user's project")
+        if links is None or len(args) not in (3, 4, 5):
+            raise CommandError(
+                "visit takes BOARD PORT MILLISECONDS [PATH [FORM]], and a board that runs a user's project"
+            )
         radio = links.air.radios[self._resolve_boards(args[:1])[0].name]
         port, timeout_ms = map(_parse_unsigned, args[1:3])
-        return await visit(links.air, links.streams, radio, port, "".join(args[3:]), timeout_ms / 1000)
+        return await visit(links.air, links.streams, radio, port, "".join(args[3:4]), timeout_ms / 1000, *args[4:])
 
     def _arm_cut_mid_write(self, args: Sequence[str]) -> Any:
         if len(args) != 3:

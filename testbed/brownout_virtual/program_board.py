@@ -180,6 +180,8 @@ class ProgramBoard(Chip):
             self.on_read(argument)
         elif request == "meets":
             self.activity.facts.add(argument)
+        elif request == "listens":
+            self.activity.reads_console = True
         elif request == "spins":
             self.activity.spins = True
         elif request == "radio":

@@ -87,10 +87,18 @@ def _describe_cluster(interview: Interview) -> list[str]:
     ]
     if under_test.state is None:
         notes.append("without `state` in [under_test], the run does not check that the boards agree")
-    elif under_test.inputs:
-        press = under_test.inputs[0]
-        notes.append(f"during each fault, pin {press.pin} of {' and '.join(press.boards)} is pressed (`inputs`)")
-    else:
+    for entry in under_test.inputs:
+        when, boards = (
+            f"every {entry.every_s:g} s" if entry.every_s else "during each fault",
+            " and ".join(entry.boards),
+        )
+        if entry.pin is None:
+            notes.append(f"{when}, {entry.text[0]!r} is sent to {entry.topic or boards} (`inputs`)")
+        else:
+            notes.append(
+                f"{when}, pin {entry.pin} of {boards} is {'pressed' if entry.for_s else 'switched'} (`inputs`)"
+            )
+    if under_test.state and not under_test.inputs:
         example = '{ each_fault = true, boards = [...], text = "set {count}" }'
         notes.append(f"unless the state changes by itself, add `inputs = [{example}]`, with boards on both sides")
     return notes
@@ -121,6 +129,7 @@ def adapt_fault_targets(
         holds_connection=all(client.holds_connection for client in clients),
         subscribes=any(client.subscriptions for client in clients),
         period_s=interview.period_s,
+        contact_period_s=0 if interview.under_test.state_signs else round(observations.survey.contact_period_s),
         is_cluster=interview.is_cluster,
         sleeps=any(activity.sleeps for activity in activities.values()),
         joined=[*joined],

@@ -56,6 +56,7 @@ def write_campaign(
         if (overrides := replace(interview.under_test.board_overrides(name), **identity)) != BoardOverrides():
             named_boards[name] = overrides
     paths = {name: getattr(settings, name) for name in ("program", "programs", "library", "certificate", "key")}
+    paths["board_files"] = settings.board_files
     under_test = replace(interview.under_test, boards=named_boards, files=settings.files, board=settings.board, **paths)
     if not options.night:
         under_test = replace(under_test, labs=_limit_labs(rig, under_test, observations))

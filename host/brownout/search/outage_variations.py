@@ -113,4 +113,7 @@ def _vary_input(
         for margin_s in (0.0, *[INPUT_MARGIN_S] * random.randint(0, MAX_EXTRA_INPUTS)):
             at_s = round(random.uniform(max(0.0, start_s - margin_s), end_s + margin_s), 3)
             text = (random.choice(entry.text),) if entry.text else ()
-            yield replace(entry, each_fault=False, at_s=at_s, boards=(random.choice(targets),), text=text, times=())
+            level = random.choice((entry.level, 1 - entry.level)) if entry.flips else entry.level
+            yield replace(
+                entry, level=level, each_fault=False, at_s=at_s, boards=(random.choice(targets),), text=text, times=()
+            )

@@ -65,6 +65,7 @@ class RadioSettings:
     station: Interface = Interface()
     access_point: Interface = Interface()
     channel: int = DEFAULT_CHANNEL
+    chosen_channel: int = 0  # the last that the program has named, for itself or for a peer
     hostname: str = ""
     is_joined: bool = False
     search_ms: int = -1  # for how long it would look for an access point that is gone; negative: for ever
@@ -112,19 +113,17 @@ class Air:
     """used_links: those over which a board has addressed another, such as "UDP".
 
     unknown_peers: the MACs and addresses to which boards have sent, and which no board has had.
-    expects_broker: whether a connection to an address that no board has is meant for the broker.
     """
 
     def __init__(self, rules: RuleBook, seed: int) -> None:
         self.visitor = Radio(HOST, cast("Antenna", None), "")  # the host, when it asks a board for a page
         self._random = Random(f"{seed}:air")
-        self._has_router_moved = False
+        self._has_router_moved = self._is_channel_chosen = False
         self.rules, self.witness = rules, Witness()
         self.radios: dict[str, Radio] = {}
         self.senders_by_mac: dict[str, str] = {}  # kept, since a sender may be asleep when its frame is read
         self.used_links: set[str] = set()
         self.unknown_peers: set[str] = set()
-        self.expects_broker = True
         self.router_channel = DEFAULT_CHANNEL
         self.own_names: set[str] = set()  # of the networks that boards offer, or will
         self.on_change: Callable[[], None] = lambda: None
@@ -144,6 +143,8 @@ class Air:
         radio.settings = after = RadioSettings() if document is None else RadioSettings.from_json(document)
         if (before.station, before.is_joined, before.search_ms) != (after.station, after.is_joined, after.search_ms):
             radio.has_given_up = False
+        if after.chosen_channel:
+            self.note_chosen_channel(after.chosen_channel)
         radio.reported_s = asyncio.get_running_loop().time()
         radio.activity.offers_network |= radio.settings.access_point.is_active
         if document is None:
@@ -170,6 +171,13 @@ class Air:
             if not is_there:
                 self.rules.count_affected_connection("reset", board, HOST)
             self._refresh_soon()
+
+    def note_chosen_channel(self, channel: int) -> None:
+        """The router is on the first channel that a program asks for, as that of the program's author was."""
+        if not (self._is_channel_chosen or self._has_router_moved):
+            self.router_channel, self._is_channel_chosen = channel, True
+            for radio in self.radios.values():
+                radio.activity.channel = radio.activity.channel and channel
 
     def _refresh_soon(self) -> None:
         if not self._is_refresh_due:
@@ -206,7 +214,6 @@ class Air:
             "neighbours": sorted(neighbours) if len(self.radios) > 1 else [],
             "hostnames": hostnames,
             "own_names": sorted(self.own_names),
-            "expects_broker": self.expects_broker,
             "router_channel": self.router_channel,
         }
         for radio in self.radios.values():

@@ -15,7 +15,6 @@ from .air import DEFAULT_SUBNET, Air, Radio, subnet_of
 from .datagrams import SOCKET_NAME, DatagramServer, DatagramSwitch
 from .streams import StreamSwitch
 
-CHANNEL = re.compile(r"\b\w*channel\s*=\s*(?:const\()?(1[0-3]|[1-9])\b", re.IGNORECASE)
 OFFERED_NAME = re.compile(r"""\.config\([^)]*?\be?ssid\s*=\s*(?:b?["']([^"'\n]+)["']|(?:\w+\.)*(\w+))""")
 
 
@@ -52,7 +51,6 @@ class DirectLinks:
         self.streams = StreamSwitch(self.air)
         self._datagram_server: DatagramServer | None = None
         self.stream_port = 0
-        self._uses_mqtt = False
 
     async def start(self) -> None:
         """Opens the switches to boards that run in real time."""
@@ -83,19 +81,15 @@ class DirectLinks:
         }
 
     def add_board(self, board: ProgramBoard, source: str) -> None:
-        """source: of its project. A project that names one channel for ESP-NOW is taken to have its router there."""
+        """source: of its project. A station may look for an access point before any board has opened it."""
         air = self.air
         air.radios[board.name] = Radio(board.name, board, self._addresses[board.name], board.platform, board.activity)
         self._proxy.wifi_notice_s[board.name] = NOTICE_S_BY_PLATFORM[board.platform]
         self._proxy.client_id_suffixes[board.name] = self._identities.get(board.name, {}).get("client_id", "")
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
         board.on_read = partial(air.note_frame_read, board.name)
-        if len(channels := set(CHANNEL.findall(source))) == 1 and "espnow" in source:
-            air.router_channel = int(channels.pop())
-        self._uses_mqtt |= "mqtt" in source.lower()
         if len(air.rules.boards) > 1:
             air.own_names |= find_offered_names(source)
-            air.expects_broker = self._uses_mqtt
         air.refresh()
 
     def describe(self) -> dict[str, Any]:

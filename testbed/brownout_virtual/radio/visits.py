@@ -53,12 +53,24 @@ class Visitor(BoardEnd):
         """Does nothing: its request is too short to be paused."""
 
 
-async def visit(air: Air, switch: StreamSwitch, radio: Radio, port: int, path: str, timeout_s: float) -> dict[str, Any]:
-    """Asks for a page, or only connects if `path` is empty. Returns `error`, which may be empty, and `page`."""
+def _format_request(address: str, path: str, form: str) -> str:
+    lines = [f"{'POST' if form else 'GET'} {path} HTTP/1.1", f"Host: {address}", "Accept: */*", "Connection: close"]
+    if form:
+        lines += ["Content-Type: application/x-www-form-urlencoded", f"Content-Length: {len(form)}"]
+    return "\r\n".join([*lines, "", form])
+
+
+async def visit(
+    air: Air, switch: StreamSwitch, radio: Radio, port: int, path: str, timeout_s: float, form: str = ""
+) -> dict[str, Any]:
+    """Asks for a page, or only connects if `path` is empty. Returns `error`, which may be empty, and `page`.
+
+    form: encoded fields, to be posted.
+    """
     if not (address := air.find_address_for_visitor(radio)):
         return {"error": "the board is not on the network", "page": ""}
     visitor, boot = Visitor(switch), radio.boot
-    request = f"GET {path} HTTP/1.1\r\nHost: {address}\r\nAccept: */*\r\nConnection: close\r\n\r\n" if path else ""
+    request = _format_request(address, path, form) if path else ""
     visitor.data_received(f"connect {HOST} {radio.board} {port}\n{request}".encode())
     timer = asyncio.get_running_loop().call_later(timeout_s, visitor.close)
     while not visitor.has_closed and (path or not visitor.is_connected):

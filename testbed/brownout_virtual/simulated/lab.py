@@ -20,7 +20,7 @@ from brownout.util.clock import Clock
 from ..broker import HOST
 from ..chip import ChipModel
 from ..commands import Commands
-from ..flash_image import MICROPYTHON_ADVICE, ROM, Geometry
+from ..flash_image import MICROPYTHON_ADVICE, ROM, Geometry, read_files
 from ..process import LabError, find_program
 from ..program_board import DEFAULT_HEAP_BYTES
 from ..project_boards import ProjectBoards
@@ -105,6 +105,9 @@ class SimulatedLab:
             return self._wait_for(self._commands.run(words))
         except LabError as error:
             raise RigError(f"{words[0]}: {error}") from None
+
+    def read_files(self, board: str) -> dict[str, bytes]:
+        return read_files(self.chips[board].image, self.chips[board].model.geometry)
 
     def publish(self, topic: str, text: str, retain: bool, qos: int = 0) -> None:
         self.broker.publish(Message(topic.encode(), text.encode(), qos, retain))

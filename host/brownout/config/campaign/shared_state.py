@@ -89,7 +89,7 @@ class StateSign:
     expression: str = declare(text_up_to(MAX_PATTERN_LENGTH).read_by(_read_expression),
         "for virtual MicroPython boards: a Python expression over the global names of `main.py` and the modules that it"
         " has loaded, evaluated every 50 ms. For `state`, a dictionary gives several values. For `leads`, the board"
-        " leads while it is true", "")
+        " leads while it is true. `'{board}'` is the board's name", "")
     boards: tuple[str, ...] = declare(TEXTS, "the boards that take part; by default all", ())
     tolerance: float = declare(number_in(0, 1e15), "for `state`: numbers that differ by no more than this agree", 0.0)
     counts_per_s: float = declare(number_in(0, 1e12),
@@ -131,6 +131,7 @@ class BoardInput:
     for_s: float = declare(seconds_in(0, 3600), "how long `pin` is driven; with 0, it keeps its level", 0.3)
     times: tuple[int, ...] = declare(ValueType("list of integers", _read_press_counts),
         "how often `pin` is driven in a row, by default once. Boards take turns with the entries, as with `text`", ())
+    flips: bool = declare(BOOLEAN, "for a switch: every second time, `pin` gets the opposite of `level`", False)
     throughout: bool = declare(BOOLEAN, "with `every_s`: the input goes on while the run waits for boards", False)
     # fmt: on
 
@@ -193,7 +194,7 @@ def _read_input(table: TomlTable) -> BoardInput:
         raise table.make_error("throughout", "the input is not repeated", "`every_s` beside it")
     if (entry.pin is None) != bool(entry.text):
         raise table.make_error("text", "given beside `pin`" if entry.text else "missing", "either `text` or `pin`")
-    for key in ("level", "for_s", "times") if entry.pin is None else ("topic",):
+    for key in ("level", "for_s", "times", "flips") if entry.pin is None else ("topic",):
         if key in table:
             raise table.make_error(
                 key, f"it belongs to an input with `{'pin' if entry.text else 'text'}`", "no such key"

@@ -161,6 +161,9 @@ def _updated_peer(peer, lmk=None, channel=None, ifidx=None, encrypt=None):
         raise _error("ARG")
     if peer[4] and sum(other[4] for other in _driver.peers if other[0] != peer[0]) >= MAX_ENCRYPT_PEER_NUM:
         raise _error("FULL")
+    if channel:
+        wifi.chosen_channel = channel
+        wifi.report()
     return peer
 
 

@@ -15,28 +15,22 @@ SoftI2C, SoftSPI = I2C, SPI
 _levels = {}  # pin -> what it was set to
 _driven = {}  # pin -> the level that the campaign gives it, from 0 to 1
 outputs = {}  # an expression for what an output shows -> a function that evaluates it
-_inputs = {}  # pin of an input -> whether it is high while nobody touches it
+inputs = {}  # pin of an input -> whether it is high while nobody touches it
+duties = {}  # pin of a PWM -> its last duty cycle
 _interrupts = {}  # pin -> (its Pin, handler, trigger)
 
 
 def drive_pin(number, level):
     """For stock/watch.py. A level of None lets the pin go."""
-    was_high = _is_high(number)
+    was_high = read_level(number)
     _driven[number] = level
-    if number in _interrupts and _is_high(number) != was_high:
+    if number in _interrupts and read_level(number) != was_high:
         pin, handler, trigger = _interrupts[number]
         if handler and trigger & (Pin.IRQ_FALLING if was_high else Pin.IRQ_RISING):
             handler(pin)
 
 
-def describe_pins():
-    """For `new outage`, which tries each input and watches the outputs."""
-    pins = {expression: read() for expression, read in outputs.items()}
-    pins.update({number: level for number, level in _inputs.items() if isinstance(number, int)})
-    return pins
-
-
-def _is_high(number):
+def read_level(number):
     return _levels.get(number, 1) if _driven.get(number) is None else int(_driven[number] >= 0.5)
 
 
@@ -120,10 +114,10 @@ class Pin:
 
     def init(self, mode=-1, pull=-1, value=None, **options):
         if settings["watched"] and mode == self.OUT:
-            outputs["machine.Pin(%r).value()" % self._id] = lambda: _is_high(self._id)
-            _inputs.pop(self._id, None)
+            outputs["machine.Pin(%r).value()" % self._id] = lambda: read_level(self._id)
+            inputs.pop(self._id, None)
         elif mode == self.IN:
-            _inputs[self._id] = int(pull != self.PULL_DOWN)
+            inputs[self._id] = int(pull != self.PULL_DOWN)
         if value is not None:
             self.value(value)
         elif mode != self.OUT and pull in (self.PULL_UP, self.PULL_DOWN):
@@ -134,7 +128,7 @@ class Pin:
     def value(self, level=None):
         if level is None:
             rest()
-            return _is_high(self._id)
+            return read_level(self._id)
         _levels[self._id] = int(bool(level))
         return None
 
@@ -152,7 +146,7 @@ class Pin:
         self.value(not self.value())
 
     def irq(self, handler=None, trigger=IRQ_FALLING | IRQ_RISING, *arguments, **options):
-        _inputs[self._id] = _levels.get(self._id, 1)
+        inputs[self._id] = _levels.get(self._id, 1)
         _interrupts[self._id] = self, handler, trigger
 
     def __repr__(self):
@@ -179,7 +173,7 @@ class _AnalogueInput(Inert):
 
     def _read_level(self, full_scale, usual_value):
         rest()
-        _inputs[self._number] = int(2 * usual_value > full_scale)
+        inputs[self._number] = int(2 * usual_value > full_scale)
         level = _driven.get(self._number)
         return usual_value if level is None else int(level * full_scale)
 
@@ -204,12 +198,17 @@ class ADC(_AnalogueInput):
 class PWM(Inert):
     def __init__(self, pin, **options):
         super().__init__()
-        self._values = options
+        self._values, self._number = options, pin._id if isinstance(pin, Pin) else pin
+        duties[self._number] = options.get("duty_u16", options.get("duty", 0))
+        if settings["watched"]:
+            outputs["machine.duties[%r]" % self._number] = lambda: duties[self._number]
 
     def _access(self, name, value):
         if value is None:
             return self._values.get(name, 0)
         self._values[name] = value
+        if name != "freq":
+            duties[self._number] = value
         return None
 
     def freq(self, value=None):

@@ -111,6 +111,7 @@ class WLAN:
                 interface.name = _to_text(value)
             else:
                 (wifi.common if key in wifi.common else interface.options)[key] = value
+        wifi.chosen_channel = options.get("channel", wifi.chosen_channel)
         station.reconnects = station.options.get("reconnects", -1)
         if options:
             wifi.report()

@@ -70,10 +70,29 @@ class _Stream(io.IOBase):
         return len(data)
 
 
-class Console(_Stream):
+class _ConsoleBytes(_Stream):
+    """Tells the lab once that the program polls or reads its console."""
+
+    _is_reported = False
+
+    def _report_use(self):
+        if not self._is_reported:
+            self._is_reported = True
+            turns.requests.write("listens\n")
+
+    def ioctl(self, request, argument):
+        self._report_use()
+        return super().ioctl(request, argument)
+
+    def _read(self, kind, size):
+        self._report_use()
+        return super()._read(kind, size)
+
+
+class Console(_ConsoleBytes):
     def __init__(self):
         super().__init__(0)
-        self.buffer = _Stream(0)
+        self.buffer = _ConsoleBytes(0)
 
     def read(self, size=-1):
         return self.buffer.read(size).decode()

@@ -15,6 +15,7 @@ from . import cluster_suggestions, suggestions
 from .cluster_suggestions import StateChoice
 from .command_topics import NO_ANSWER, PromptFunction
 from .listening import ObservedMqttClient, OutputCapture
+from .mirrors import Mirror, find_mirror
 from .suggestions import MAX_CHOICES, Suggestion
 
 
@@ -42,7 +43,7 @@ def add_needs(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
 
 
 def _list_state_choices(
-    under_test: UnderTest, capture: OutputCapture, all_suggestions: Sequence[Suggestion]
+    under_test: UnderTest, capture: OutputCapture, all_suggestions: Sequence[Suggestion], mirror: Mirror | None
 ) -> list[StateChoice]:
     """For a project, what a press was seen to change on several boards comes first, whatever its words."""
     survey, choices = capture.survey, cluster_suggestions.suggest_states(capture.lines, all_suggestions, under_test)
@@ -56,7 +57,12 @@ def _list_state_choices(
     choices += [
         StateChoice(StateSign(expression=text), f"the output {text}", False) for text in survey.list_common_outputs()
     ]
-    shared = [choice for choice in choices if survey.is_shared_by_presses(choice.sign)]
+    shared = [choice for choice in choices if not choice.sign.expression and survey.is_shared_by_presses(choice.sign)]
+    if mirror is not None and all(choice.sign != mirror.sign for choice in shared):
+        # A line that only a press brings is missing after a restart, while an output can always be read.
+        is_line_steady = any(choice.sign in known_signs for choice in shared[:1])
+        shared.insert(len(shared) if is_line_steady else 0, StateChoice(mirror.sign, mirror.description, True))
+        choices = [choice for choice in choices if choice.sign != mirror.sign]
     return [*(choice._replace(is_likely=True) for choice in shared), *(one for one in choices if one not in shared)]
 
 
@@ -66,8 +72,10 @@ def add_shared_state(
     """Adds how the boards of a cluster show their state and their leader, and an input that changes the state."""
     leads, follows = cluster_suggestions.suggest_roles(capture.lines)
     under_test = replace(under_test, leads=leads, follows=follows)
-    choices = _list_state_choices(under_test, capture, all_suggestions)[:MAX_CHOICES]
-    needs_state = under_test.works == RUNNING_SIGN and not leads
+    survey, mirror = capture.survey, find_mirror(capture.survey)
+    choices = _list_state_choices(under_test, capture, all_suggestions, mirror)[:MAX_CHOICES]
+    presses = () if leads else survey.choose_endless_presses()
+    needs_state = under_test.works == RUNNING_SIGN and not (leads or presses or survey.contact_period_s)
     default = "1" if choices and choices[0].is_likely else NO_ANSWER
     texts = {str(number): choice.example for number, choice in enumerate(choices, 1)}
     question = "The boards talk to each other. Which line or topic shows the state on which they must agree?"
@@ -82,11 +90,11 @@ def add_shared_state(
             " docs/guides/own-firmware.md shows"
         )
     if answer == NO_ANSWER:
-        return cluster_suggestions.widen_signs_of_work(under_test, all_suggestions)
+        return cluster_suggestions.widen_signs_of_work(replace(under_test, inputs=presses), all_suggestions)
     state = (
         choices[int(answer) - 1].sign if answer in texts else StateSign(suggestions.validate_pattern(answer, "value"))
     )
-    inputs = capture.survey.choose_inputs(state)
+    inputs = mirror.inputs if mirror and state == mirror.sign else survey.choose_inputs_for(survey.find_changes(state))
     return cluster_suggestions.widen_signs_of_work(replace(under_test, state=state, inputs=inputs), all_suggestions)
 
 

@@ -70,7 +70,7 @@ def suggest_states(
     examples: dict[str, str] = {}
     for board, board_lines in lines.items():
         for text in reversed(dict.fromkeys(text for _, text in reversed(board_lines))):
-            for pattern, value in _iter_value_patterns(text):
+            for pattern, value in iter_value_patterns(text):
                 last_values[pattern][board], examples[pattern] = value, text
     choices = []
     for pattern, values in last_values.items():
@@ -86,7 +86,7 @@ def suggest_states(
     return sorted(choices, key=lambda choice: not choice.is_likely)
 
 
-def _iter_value_patterns(text: str) -> Iterator[tuple[str, str]]:
+def iter_value_patterns(text: str) -> Iterator[tuple[str, str]]:
     """Yields (pattern, value) for each part of a line that may be a value: its last word, or one that has a name."""
     if not can_serve_as_health_check(text) or any(
         words.search(text) for words in (FAILURE_WORDS, LEADER_WORDS, FOLLOWER_WORDS)

@@ -31,7 +31,7 @@ PromptFunction = Callable[[str, Mapping[str, str], str], str]
 
 def suggest_request_topics(clients: Mapping[str, ObservedMqttClient]) -> list[str]:
     """The topics that suit test messages, the best first, before the boards have settings."""
-    return _rank_harmless_topics(_list_all_topics(_name_boards_in_topics(_UNNAMED, clients), clients))
+    return rank_harmless_topics(_list_all_topics(_name_boards_in_topics(_UNNAMED, clients), clients))
 
 
 def fill_in_names(topic: str, clients: Mapping[str, ObservedMqttClient]) -> set[str]:
@@ -45,7 +45,7 @@ def _list_all_topics(under_test: UnderTest, clients: Mapping[str, ObservedMqttCl
     return list(dict.fromkeys(topics))
 
 
-def _rank_harmless_topics(topics: list[str]) -> list[str]:
+def rank_harmless_topics(topics: list[str]) -> list[str]:
     harmless_topics = [
         topic
         for topic in topics
@@ -65,7 +65,7 @@ def add_requests(
     restart_topic = next(
         (topic for topic in topics if RESTART_WORDS.search(topic) and not DANGEROUS_WORDS.search(topic)), ""
     )
-    default_topic = "" if capture.is_harmed_by_requests else next(iter(_rank_harmless_topics(topics)), "")
+    default_topic = "" if capture.is_harmed_by_requests else next(iter(rank_harmless_topics(topics)), "")
     if capture.survey.presses:  # a project gets only what it was seen to survive
         default_topic = ""
     if capture.request is not None:  # the topic that was tried, in the words of these settings

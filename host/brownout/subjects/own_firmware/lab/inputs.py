@@ -97,8 +97,9 @@ class InputGiver:
     def _give(self, entry: BoardInput, board: str, number: int, given_count: int) -> None:
         testbed = self._testbed
         if entry.pin is not None:
-            testbed.observer.record_input(board, f"level {entry.level:g} at pin {entry.pin}")
-            testbed.drive_pin(board, entry.pin, entry.level)
+            level = 1 - entry.level if entry.flips and number % 2 == 0 else entry.level
+            testbed.observer.record_input(board, f"level {level:g} at pin {entry.pin}")
+            testbed.drive_pin(board, entry.pin, level)
             if entry.for_s:
                 self._releases_ns[board, entry.pin] = testbed.now_ns() + int(entry.for_s * 1e9)
             for repeat in range(1, entry.times[(number - 1) % len(entry.times)] if entry.times else 1):

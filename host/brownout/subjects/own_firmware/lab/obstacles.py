@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
-from ....config.campaign.under_test import UnderTest
+from ....config.campaign.shared_state import OTHERS
+from ....config.campaign.under_test import MAX_FILE_LENGTH, UnderTest
 from ....config.rig.file import Rig
+from ....config.rig.health_checks import BoardOverrides
 from ....errors import CannotStartError
 from ..projects.activity import Activity
 from ..projects.imitated_links import describe_unknown_peers
+from .other_inputs import try_other_inputs
 from .survey import Survey
 from .surveyor import survey_project
 
 CLUSTER_SIZE = 3
 MAX_ROUNDS = 3  # a board may call its second peer only once the first has answered
-WIFI_FORM = re.compile(r"""name=["']?\w*ssid""", re.IGNORECASE)
 HEARS_ITSELF_NOTE = "note      it subscribes to what it publishes; if boards share a state, use --boards 3"
+PORTAL_ERROR = (
+    "{board} waits in a setup portal: it has no network, and its page asks for one. Put the file that the portal would"
+    " save into the project; any name and password will do"
+)
 Remedy = tuple[str, dict[str, Any], str]  # a board, its keys, and a note for the user
 
 
@@ -27,6 +32,13 @@ def prepare_project(
 ) -> tuple[UnderTest, Survey]:
     """board_count: None if the user has not chosen one. The survey that is returned has the boards to use."""
     survey = survey_project(rig, board_count or 1, under_test)
+    if survey.portal_files:
+        under_test = _add_portal_files(survey, under_test, notify)
+        survey = survey_project(rig, board_count or 1, under_test)
+    if survey.portal_files:
+        raise CannotStartError(PORTAL_ERROR.format(board=min(survey.portal_files)))
+    under_test, survey = _try_known_macs(rig, board_count, under_test, survey, notify)
+    board_count = len(survey.activities) if survey.is_cluster else board_count
     if board_count is None and (wanted_count := _count_wanted_boards(survey)) > 1:
         notify(f"note      the program talks to other boards, so assuming --boards {wanted_count}")
         survey = survey_project(rig, wanted_count, under_test)
@@ -43,8 +55,8 @@ def prepare_project(
         survey = survey_project(rig, len(survey.activities), under_test)
     if peers := sorted({peer for activity in survey.activities.values() for peer in activity.unknown_peers}):
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
-    _refuse_setup_portal(survey)
-    return under_test, survey
+    # Only simulated time is cheap enough for many more starts.
+    return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
 
 
 def _count_wanted_boards(survey: Survey) -> int:
@@ -91,11 +103,35 @@ def _could_answer(callee: Activity, caller: Activity, key: str) -> bool:
     return callee.uses_espnow if key == "mac" else bool(caller.called_ports & (callee.udp_ports | callee.tcp_ports))
 
 
-def _refuse_setup_portal(survey: Survey) -> None:
-    for board, page in survey.pages.items():
-        activity = survey.activities[board]
-        if activity.offers_network and not (activity.joins_router or activity.peers) and WIFI_FORM.search(page.text):
-            raise CannotStartError(
-                f"{board} waits in a setup portal: it has no network, and its page asks for one. Put the file that"
-                " the portal would save into the project; any name and password will do"
+def _add_portal_files(survey: Survey, under_test: UnderTest, notify: Callable[[str], None]) -> UnderTest:
+    """Gives each board from the start what its setup portal has saved, as far as that is text."""
+    texts: dict[str, dict[str, str]] = {}  # by file, and then by board
+    for board, files in survey.portal_files.items():
+        for name, data in files.items():
+            if data.isascii() and len(data) <= MAX_FILE_LENGTH:
+                texts.setdefault(name, {})[board if under_test.programs else OTHERS] = data.decode()
+    if texts:
+        notify(f"note      the program has a setup portal; its form was filled in, and `files` has {', '.join(texts)}")
+    return replace(under_test, board_files=texts)
+
+
+def _try_known_macs(
+    rig: Rig, board_count: int | None, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]
+) -> tuple[UnderTest, Survey]:
+    """For a program that looks its own MAC up: gives the boards those that it knows, if that gets them talking."""
+    macs = list(dict.fromkeys(mac for known in survey.known_macs.values() for mac in known))
+    count = board_count or min(len(macs), CLUSTER_SIZE)
+    is_sending = survey.is_cluster or any(activity.unknown_peers for activity in survey.activities.values())
+    if is_sending or not 1 < count <= len(macs):
+        return under_test, survey
+    # The table may list the MACs of access points, each of which is one above its board's.
+    for offset in (0, 1):
+        own_macs = [(int(mac, 16) - offset).to_bytes(6).hex(":") for mac in macs[:count]]
+        boards = {f"b{number}": BoardOverrides(mac=mac) for number, mac in enumerate(own_macs, 1)}
+        other = survey_project(rig, count, replace(under_test, boards=boards))
+        if other.is_cluster and not other.has_ended:
+            notify(
+                f"note      the boards talk only with MACs that the program knows, so {count} boards get such a `mac`"
             )
+            return replace(under_test, boards=boards), other
+    return under_test, survey

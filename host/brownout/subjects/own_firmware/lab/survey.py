@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
+from itertools import pairwise
 from typing import NamedTuple
 
 from paho.mqtt.client import topic_matches_sub
@@ -13,13 +14,14 @@ from ....config.rig.health_checks import LINE, TOPIC
 from ....util.patterns import TimeLimitedPattern
 from ..projects.activity import Activity
 
-OUTPUT = "output"
+OUTPUT, FLAG = "output", "flag"  # a flag is a variable or an input pin that is 0 or 1
+PRESS_EVERY_S = 4.7  # no round number, so that presses come at different points of a program's loop
 # In the first partition the two sides make different numbers of changes, and in the second as many, which is a tie.
 PRESS_COUNTS = (2, 1, 1)
 
 
 class Sighting(NamedTuple):
-    """kind: LINE, TOPIC or OUTPUT. name: the topic, or the expression for an output. source: a board, or the topic.
+    """kind: LINE, TOPIC, OUTPUT or FLAG. name: the topic, or an expression. source: a board, or the topic.
 
     press: the index of the last press before it; -1 while the boards start.
     """
@@ -48,6 +50,20 @@ class Survey:
     pages: dict[str, Page] = field(default_factory=dict)
     presses: list[BoardInput | None] = field(default_factory=list)
     sightings: list[Sighting] = field(default_factory=list)
+    known_macs: dict[str, list[str]] = field(default_factory=dict)  # those in its variables, as hexadecimal digits
+    mqtt_boards: set[str] = field(default_factory=set)  # they have loaded a client, or called the broker
+    portal_files: dict[str, dict[str, bytes]] = field(default_factory=dict)  # what its setup portal has saved
+    idle_contacts_s: dict[str, list[float]] = field(default_factory=dict)  # when it was heard before any press
+    heard_presses: set[int] = field(default_factory=set)  # those after which the pressed board was heard
+    has_ended: bool = False  # the program of some board
+
+    @property
+    def contact_period_s(self) -> float:
+        """The longest pause of a board that talks by itself; 0 if none does."""
+        return max(map(self._find_longest_pause_s, self.idle_contacts_s), default=0.0)
+
+    def _find_longest_pause_s(self, board: str) -> float:
+        return max((later - earlier for earlier, later in pairwise(self.idle_contacts_s.get(board, ()))), default=0.0)
 
     def hears(self, receiver: str, sender: str) -> bool:
         """Whether one has subscribed to something that the other has published."""
@@ -105,15 +121,25 @@ class Survey:
         changes = self.find_changes(sign)
         return 0 not in changes and any(len(sources) > 1 for sources in changes.values())
 
-    def choose_inputs(self, sign: StateSign) -> tuple[BoardInput, ...]:
-        """The press that changed this state most surely, during each fault, on all boards on which it did."""
-        changes = self.find_changes(sign)
-        tries: dict[BoardInput, list[tuple[str, bool]]] = {}
-        for index, press in enumerate(self.presses):
-            if press is not None:
-                tries.setdefault(replace(press, boards=()), []).append((press.boards[0], index in changes))
+    def choose_inputs_for(self, changes: Collection[int]) -> tuple[BoardInput, ...]:
+        """The input that came most surely before these changes, during each fault, on all boards on which it did."""
         if 0 in changes or not changes:
             return ()
-        best = max(tries, key=lambda press: sum(has_changed for _, has_changed in tries[press]) / len(tries[press]))
-        boards = tuple(dict.fromkeys(board for board, has_changed in tries[best] if has_changed))
-        return (replace(best, boards=boards, times=PRESS_COUNTS if len(boards) > 1 else ()),)
+        tries: dict[BoardInput, dict[int, BoardInput]] = {}
+        for index, press in enumerate(self.presses):
+            if press is not None:
+                tries.setdefault(replace(press, boards=(), topic=""), {})[index] = press
+        best = max(tries, key=lambda press: len(tries[press].keys() & changes) / len(tries[press]))
+        effective = list(dict.fromkeys(press for index, press in tries[best].items() if index in changes))
+        if effective[0].topic:  # each board has its own, and begins at another text
+            return tuple(replace(one, text=one.text[turn:] + one.text[:turn]) for turn, one in enumerate(effective))
+        boards = tuple(press.boards[0] for press in effective)
+        can_tie = len(boards) > 1 and best.pin is not None and best.for_s
+        return (replace(best, boards=boards, times=PRESS_COUNTS if can_tie else (), flips=not best.for_s),)
+
+    def choose_endless_presses(self) -> tuple[BoardInput, ...]:
+        """For boards that talk only when they are pressed, so that a run can see whether they are still heard."""
+        presses = {index: press for index, press in enumerate(self.presses) if press and index in self.heard_presses}
+        needed = [index for index, press in presses.items() if not self._find_longest_pause_s(press.boards[0])]
+        inputs = self.choose_inputs_for(needed)
+        return tuple(replace(one, each_fault=False, every_s=PRESS_EVERY_S, throughout=True, times=()) for one in inputs)

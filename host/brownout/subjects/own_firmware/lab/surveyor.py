@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import Any
+
+from paho.mqtt.client import topic_matches_sub
 
 from ....config.campaign.shared_state import MAX_PIN, BoardInput, StateSign
 from ....config.campaign.under_test import LINE, TOPIC, UnderTest
 from ....config.rig.file import Rig
 from ....history.consoles import notices
 from ....history.types import MqttEventKind
-from ..projects.activity import Activity
-from .survey import OUTPUT, Page, Sighting, Survey
+from ..projects.activity import HEARD, Activity
+from .setup_portal import find_wifi_form
+from .survey import FLAG, OUTPUT, Page, Sighting, Survey
 from .trial_labs import TrialLab, use_trial_lab
 
-PINS_SIGN = StateSign(expression="__import__('machine').describe_pins()")
+PINS_SIGN = StateSign(expression="__import__('stock.inspection').inspection.describe()")
 MIN_START_S, MAX_START_S = 10, 45
 REACTION_S = 4.1  # no round number, so that presses come at different points of a program's loop
+IDLE_S = 2 * REACTION_S
+BURST_S = 0.5  # messages that are closer together count as one
+SAVING_S = 15  # a setup portal may try the network before it saves it
 PRESSES_S = (BoardInput.for_s, 1.2, BoardInput.for_s)  # a program that looks rarely misses a short one
 MAX_PINS, MAX_PORTS, MAX_SIGHTINGS = 4, 3, 50_000
 VISIT_TIMEOUT_MS = 10_000
@@ -25,34 +33,61 @@ def survey_project(rig: Rig, board_count: int, under_test: UnderTest) -> Survey:
     return use_trial_lab(rig, board_count, replace(under_test, state=PINS_SIGN), lambda lab: Surveyor(lab).run())
 
 
+def survey_inputs(
+    rig: Rig, board_count: int, under_test: UnderTest, inputs: Sequence[BoardInput], idle_s: float = IDLE_S
+) -> Survey:
+    """Gives these inputs in place of the presses. Needs the simulator. idle_s: the longest wait for a rhythm."""
+    watched = replace(under_test, state=PINS_SIGN)
+    return use_trial_lab(rig, board_count, watched, lambda lab: Surveyor(lab).try_inputs(inputs, idle_s))
+
+
 class Surveyor:
     def __init__(self, lab: TrialLab) -> None:
         self._lab, self._survey = lab, Survey()
         self._idle_levels: dict[str, dict[int, int]] = {name: {} for name in lab.names}  # by board, and by input pin
+        self._last_findings: dict[tuple[str, str, str], str] = {}
         lab.on_line = self._on_line
         lab.on_message = lambda topic, payload: self._note(topic, TOPIC, topic, payload.decode(errors="replace"))
 
     def run(self) -> Survey:
         lab, survey = self._lab, self._survey
-        lab.switches.power.on(lab.names)
-        for second in range(1, MAX_START_S):
-            self._wait(1)
-            if second >= MIN_START_S and all(map(self._has_link, lab.names)):
-                break
-        self._press(None)
-        # A partition parts the first board from the last.
-        for board in filter(self._has_link, dict.fromkeys((lab.names[0], lab.names[-1]))):
-            for pin, idle_level in sorted(self._idle_levels[board].items())[:MAX_PINS]:
-                for for_s in PRESSES_S if len(lab.names) > 1 else PRESSES_S[1:2]:
-                    self._press(
-                        BoardInput(each_fault=True, boards=(board,), pin=pin, level=1.0 - idle_level, for_s=for_s)
-                    )
+        self._start(IDLE_S)
+        for press in self._iter_presses():
+            self._give(press)
         # Last, since a server for another protocol may not survive it. What it causes belongs to no press.
         lab.on_line, lab.on_message = lambda _board, _text: None, lambda _topic, _payload: None
         for board, activity in survey.activities.items():
             for port in sorted(activity.tcp_ports)[:MAX_PORTS]:
                 self._visit(board, port)
+        for board, page in survey.pages.items():
+            self._fill_in_portal(board, page)
         return survey
+
+    def try_inputs(self, inputs: Sequence[BoardInput], idle_s: float) -> Survey:
+        self._start(idle_s)
+        for entry in inputs:
+            self._give(entry)
+        return self._survey
+
+    def _start(self, idle_s: float) -> None:
+        self._lab.switches.power.on(self._lab.names)
+        for second in range(1, MAX_START_S):
+            self._wait(1)
+            if second >= MIN_START_S and (self._survey.has_ended or all(map(self._has_link, self._lab.names))):
+                break
+        self._survey.presses.append(None)
+        for _ in range(round(idle_s / IDLE_S)):
+            self._wait(IDLE_S)
+            if self._survey.contact_period_s:
+                break
+
+    def _iter_presses(self) -> Iterator[BoardInput]:
+        names = self._lab.names
+        # A partition parts the first board from the last. A remote may open its link only when it is pressed.
+        for board in dict.fromkeys((names[0], names[-1])):
+            for pin, idle_level in sorted(self._idle_levels[board].items())[:MAX_PINS]:
+                for for_s in PRESSES_S if len(names) > 1 else PRESSES_S[1:2] if self._has_link(board) else ():
+                    yield BoardInput(each_fault=True, boards=(board,), pin=pin, level=1.0 - idle_level, for_s=for_s)
 
     def _has_link(self, board: str) -> bool:
         activity = self._survey.activities[board]
@@ -64,19 +99,59 @@ class Surveyor:
         for board, state in lab.switches.power.state(lab.names).items():
             survey.activities[board] = Activity.from_json(state.evidence["activity"])
         for event in lab.request("link", "events"):
-            if event["kind"] == MqttEventKind.LOGIN:
-                survey.client_ids.setdefault(event["board"], set()).add(event["client"]["id"])
-            elif event["kind"] in (MqttEventKind.SUBSCRIBE, MqttEventKind.PUBLISH):
-                topics = survey.topics if event["kind"] == MqttEventKind.PUBLISH else survey.subscriptions
-                topics.setdefault(event["board"], set()).add(event["fields"]["topic"])
+            self._on_link_event(event)
 
-    def _press(self, press: BoardInput | None) -> None:
-        self._survey.presses.append(press)
-        if press is not None:
-            self._lab.request("pin", str(press.pin), str(round(100 * press.level)), *press.boards)
-            self._lab.clock.sleep(press.for_s)
-            self._lab.request("pin", str(press.pin), "free", *press.boards)
-        self._wait(REACTION_S if press else 2 * REACTION_S)
+    def _on_link_event(self, event: Mapping[str, Any]) -> None:
+        survey, board, kind, fields = self._survey, event["board"], event["kind"], event["fields"]
+        if kind == MqttEventKind.ATTEMPT:
+            survey.mqtt_boards.add(board)
+        elif kind == MqttEventKind.LOGIN:
+            survey.client_ids.setdefault(board, set()).add(event["client"]["id"])
+        elif kind == MqttEventKind.SUBSCRIBE:
+            survey.subscriptions.setdefault(board, set()).add(fields["topic"])
+        elif kind == MqttEventKind.PUBLISH:
+            survey.topics.setdefault(board, set()).add(fields["topic"])
+            filters = (one for other, own in survey.subscriptions.items() if other != board for one in own)
+            if any(topic_matches_sub(topic_filter, fields["topic"]) for topic_filter in filters):
+                self._note_contact(board, event["ago_ms"])
+        elif kind == HEARD:
+            self._note_contact(fields["sender"], event["ago_ms"])
+
+    def _note_contact(self, sender: str, ago_ms: int) -> None:
+        survey = self._survey
+        if not survey.presses:  # a greeting at the start is no rhythm
+            return
+        if (press := survey.presses[-1]) is None:
+            times_s, at_s = survey.idle_contacts_s.setdefault(sender, []), self._lab.clock.now_ns() / 1e9 - ago_ms / 1e3
+            if not times_s or at_s - times_s[-1] > BURST_S:
+                times_s.append(at_s)
+        elif sender in press.boards:
+            survey.heard_presses.add(len(survey.presses) - 1)
+
+    def _give(self, entry: BoardInput) -> None:
+        lab, count = self._lab, len(self._survey.presses)
+        self._survey.presses.append(entry)
+        if entry.pin is None:
+            text = entry.text[(count - 1) % len(entry.text)].replace("{count}", str(count))
+            send = lab.publish if entry.topic else lab.type_line
+            send(entry.topic or entry.boards[0], text)
+        else:
+            lab.request("pin", str(entry.pin), str(round(100 * entry.level)), *entry.boards)
+            if entry.for_s:
+                lab.clock.sleep(entry.for_s)
+                lab.request("pin", str(entry.pin), "free", *entry.boards)
+        self._wait(REACTION_S)
+
+    def _fill_in_portal(self, board: str, page: Page) -> None:
+        """For a board that has no network, and whose page asks for one."""
+        lab, activity, form = self._lab, self._survey.activities[board], find_wifi_form(page.text)
+        if form is None or not activity.offers_network or activity.joins_router or activity.peers:
+            return
+        before = lab.read_files(board)
+        lab.request("visit", board, str(page.port), str(VISIT_TIMEOUT_MS), *form.format_request())
+        lab.clock.sleep(SAVING_S)
+        files = lab.read_files(board).items()
+        self._survey.portal_files[board] = {name.lstrip("/"): data for name, data in files if before.get(name) != data}
 
     def _visit(self, board: str, port: int) -> None:
         started_ns = self._lab.clock.now_ns()
@@ -87,13 +162,27 @@ class Surveyor:
 
     def _on_line(self, board: str, text: str) -> None:
         if report := notices.parse_expression_notice(text):
-            for name, value in report[1].get("values", {}).items():
-                if not name.isdigit():
-                    self._note(board, OUTPUT, name, value)
-                elif int(name) <= MAX_PIN:
-                    self._idle_levels[board][int(name)] = int(value)
-        elif not notices.is_lab_notice(text):
+            for key, value in report[1].get("values", {}).items():
+                kind, _, name = key.partition(" ")
+                self._on_finding(board, kind, name, value)
+            return
+        self._survey.has_ended |= notices.is_end_of_program(text)
+        if not notices.is_lab_notice(text):
             self._note(board, LINE, "", str(text))
+
+    def _on_finding(self, board: str, kind: str, name: str, value: str) -> None:
+        """Takes an entry of the boards' rom/lib/stock/inspection.py."""
+        if self._last_findings.get((board, kind, name)) == value:
+            return
+        self._last_findings[board, kind, name] = value
+        if kind in (OUTPUT, FLAG):
+            self._note(board, kind, name, value)
+        elif kind == "input" and int(name) <= MAX_PIN:
+            self._idle_levels[board][int(name)] = int(value)
+        elif kind == "macs":
+            self._survey.known_macs[board] = value.split()
+        elif (kind, value) == ("mqtt", "True"):
+            self._survey.mqtt_boards.add(board)
 
     def _note(self, source: str, kind: str, name: str, text: str) -> None:
         if len(self._survey.sightings) < MAX_SIGHTINGS:

@@ -40,6 +40,9 @@ class TrialLab:
     flash_path: Path = field(init=False)
     publish: Callable[[str, str], object] = field(init=False)
     finish_output: Callable[[str], None] = lambda _board: None
+    # Only a simulated lab does these.
+    read_files: Callable[[str], dict[str, bytes]] = lambda _board: {}
+    type_line: Callable[[str, str], object] = field(init=False)
     # For its user to set.
     on_line: Callable[[str, str], None] = lambda _board, _text: None
     on_message: Callable[[str, bytes], None] = lambda _topic, _payload: None
@@ -87,6 +90,8 @@ def _use_simulated_lab(names: Sequence[str], under_test: UnderTest, use: Callabl
         for name, board in lab.chips.items():
             board.cable.on_line = partial(trial_lab.pass_line, name)
         trial_lab.flash_path, trial_lab.publish = lab.chips[names[0]].image, partial(lab.publish, retain=False)
+        trial_lab.read_files = lab.read_files
+        trial_lab.type_line = lambda board, text: lab.chips[board].write_console(f"{text}\n".encode())
         results.append(use(trial_lab))
 
     with closing(lab), closing(clock):

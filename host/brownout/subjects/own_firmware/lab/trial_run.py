@@ -26,6 +26,7 @@ from ....on_gateway.links.rules import HOST
 from ....util.patterns import TimeLimitedPattern
 from ..projects.chip_facts import NOTICE_S_BY_PLATFORM
 from ..projects.missing import explain_missing_part
+from ..projects.project import load_project
 from . import command_topics
 from .health import describe_unsupported_protocol, require_capable_broker
 from .listening import OutputCapture
@@ -104,10 +105,13 @@ class TrialRun:
         if not (self._capture.clients or survey.is_cluster or survey.pages or self._find_signs()):
             self._require_complete_project(self._names[0])
         topics = command_topics.suggest_request_topics(self._capture.clients)[:MAX_TRIED_TOPICS]
-        if topics and not (self._is_command and self._find_reports()):
+        # Test messages that keep setting the boards' state would hide a missed update.
+        would_set_state = any(entry and entry.topic for entry in survey.presses)
+        if topics and not would_set_state and not (self._is_command and self._find_reports()):
             self._boot_with_requests(topics)
         else:
             self._boot(self._has_shown_rhythm)
+        self._require_logins()
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         self._capture.survey = survey
@@ -154,7 +158,8 @@ class TrialRun:
             return elapsed_s > max(capture.connect_times_s.values()) + 1
         if self._is_command:
             return elapsed_s > LOGIN_TIMEOUT_S or bool(self._find_signs())
-        return elapsed_s > LOGIN_TIMEOUT_S or not self._options.survey.client_ids
+        survey = self._options.survey
+        return elapsed_s > (LOGIN_TIMEOUT_S if survey.client_ids else SUBSCRIBER_TIMEOUT_S) or not survey.mqtt_boards
 
     def _has_shown_rhythm(self, elapsed_s: float) -> bool:
         signs, clients = self._find_signs(), self._capture.clients.values()
@@ -307,7 +312,25 @@ class TrialRun:
             if not self._is_command and name in capture.prompt_line_counts:
                 if not capture.request_times_s:
                     self._require_complete_project(name)
-                raise ProgramEndedError(f"the program ended, and left the board at its prompt{self._quote(name)}")
+                details = self._quote(name) + self._advise_on_settings(name)
+                raise ProgramEndedError(f"the program ended, and left the board at its prompt{details}")
+
+    def _require_logins(self) -> None:
+        """A campaign without the broker's outages would pass a program whose only link was never tried."""
+        survey = self._options.survey
+        for board in sorted(survey.mqtt_boards - {*self._capture.clients, *survey.client_ids}):
+            problem = f"{board} has an MQTT client or called the broker, but never logged in"
+            if survey.list_peers(board) or board in survey.pages:
+                self._notify(f"note      {problem}, so that link is not tested")
+                continue
+            self._require_complete_project(board)
+            advice = self._advise_on_settings(board) or "\nCheck its settings; if it is slow, give a longer --listen"
+            raise CannotStartError(problem + self._quote(board) + advice)
+
+    def _advise_on_settings(self, board: str) -> str:
+        under_test = self._options.under_test
+        names = load_project(Path(under_test.program_for_board(board)), under_test.library).unfilled_files
+        return f"\nThe project lacks {' and '.join(names)}; add that with your own values filled in" if names else ""
 
     def _require_complete_project(self, board: str) -> None:
         under_test, lines = self._options.under_test, [text for _, text in self._capture.lines[board]]

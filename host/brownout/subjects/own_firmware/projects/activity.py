@@ -20,6 +20,7 @@ class Activity:
     broadcasts: bool = False
     was_visited: bool = False  # by the host, at a port or a page
     sleeps: bool = False  # deeply, which restarts it
+    reads_console: bool = False  # only the simulator notes this
     spins: bool = False  # as a virtual board it takes a whole processor; only the simulator notes this
     tcp_ports: set[int] = field(default_factory=set)  # at which it has listened
     udp_ports: set[int] = field(default_factory=set)

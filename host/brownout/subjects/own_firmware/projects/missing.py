@@ -11,6 +11,11 @@ from .project import Project, find_start, load_project
 MISSING_MODULE = re.compile(r"no module named '([\w.]+)'")
 FILE_NAME = re.compile(r"""["'](?:\.?/)?([\w./-]*\w\.(der|pem|crt|cer|key|json|txt|cfg|conf|ini|dat|bin))["']""")
 CERTIFICATE_SUFFIXES = ("der", "pem", "crt", "cer", "key")
+REFUSED_PEER = re.compile(r"^ValueError: invalid buffer length|^OSError.*ESP_ERR_ESPNOW_(?:NOT_FOUND|EXIST)")
+PLACEHOLDER_ADVICE = (
+    "ESP-NOW refused a peer. If its MAC is a placeholder, replace that by any MAC of a single device, such as"
+    r" b'\x02\x00\x00\x00\x00\x01'; `new outage` then gives it to the other board"
+)
 
 
 def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) -> str:
@@ -19,6 +24,8 @@ def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) 
     for line in reversed(lines):
         if match := MISSING_MODULE.search(line):
             return _explain_missing_module(root, match[1], load_project(path, library_source))
+        if REFUSED_PEER.search(line):
+            return PLACEHOLDER_ADVICE
         if "ENOENT" in line:
             return _explain_missing_files(root, load_project(path, library_source))
         if re.match(r"\w*(?:Error|Exception)\b", line):  # it failed for another reason

@@ -82,6 +82,7 @@ class Project:
     modules: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     left_out_note: str = ""
+    unfilled_files: list[str] = field(default_factory=list)  # settings that are only an example, or made up
 
     @property
     def source(self) -> str:
@@ -177,6 +178,7 @@ def _list_files(folder: Path) -> list[Path]:
 
 def _copy_example(project: Project, example: str, name: str) -> None:
     project.files[name] = project.files[example]
+    project.unfilled_files.append(name)
     project.notes.append(f"the project has no {name}, so the board gets {example} under that name")
 
 
@@ -205,6 +207,7 @@ def _follow_imports(project: Project, examples: Mapping[str, str], library_sourc
         if text is not None:
             project.files[f"{module}.py"] = text
             project.modules.append(f"{module}.py")
+            project.unfilled_files.append(f"{module}.py")
             values = ", ".join(text.decode().splitlines()) or "an empty file"
             project.notes.append(f"the project has no {module}.py, so the board gets a made-up one: {values}")
 

@@ -37,7 +37,7 @@ def make_up_settings(module: str, sources: Iterable[ast.Module]) -> bytes | None
                 return None
             if isinstance(node, ast.Subscript) and node.value in uses and isinstance(node.slice, ast.Constant):
                 names.setdefault(uses[node.value], {})[str(node.slice.value)] = None
-    values = {name: {key: _guess_value(key) for key in keys} or _guess_value(name) for name, keys in names.items()}
+    values = {name: {key: make_up_value(key) for key in keys} or make_up_value(name) for name, keys in names.items()}
     return "".join(f"{name} = {value!r}\n" for name, value in values.items()).encode()
 
 
@@ -67,6 +67,6 @@ def _names_bound_by(node: ast.AST) -> list[str]:
     return [name.partition(".")[0] for field in ("name", "asname", "arg") if (name := getattr(node, field, None))]
 
 
-def _guess_value(name: str) -> object:
+def make_up_value(name: str) -> object:
     value = next((value for words, value in VALUES.items() if re.search(words, name, re.IGNORECASE)), None)
     return name.lower() if value is None else value

@@ -54,6 +54,12 @@ def keep(name, value):
     brownout_rom.power.write("keep %s\n" % json.dumps([name, value]))
 
 
+def has_mqtt_client():
+    """Whether the program has loaded one. The libraries for MicroPython all give their class this name."""
+    modules = [__import__("__main__")] + list(sys.modules.values())
+    return any("MQTTClient" in getattr(module, "__dict__", ()) for module in modules)
+
+
 def rest():
     """For what programs call in a loop without a pause, which would otherwise take a whole processor."""
     if stepped:
@@ -114,7 +120,7 @@ def run(names):
     try:
         _run_program(names)
     finally:
-        watch.shows_running = False
+        watch.note_end_of_program()
 
 
 def _run_program(names):

@@ -17,7 +17,19 @@ import select
 
 import usocket as host_socket
 
-from . import IS_PICO, host_files, host_time, radio, report_free_memory, rest, settings, stepped, surroundings, use
+from . import (
+    IS_PICO,
+    has_mqtt_client,
+    host_files,
+    host_time,
+    radio,
+    report_free_memory,
+    rest,
+    settings,
+    stepped,
+    surroundings,
+    use,
+)
 from .wifi import access_point, has_uplink, station
 
 AF_INET, AF_INET6, SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 2, 10, 1, 2, 3
@@ -28,6 +40,7 @@ _MAX_SOCKETS = 10  # an ESP32's
 _CONNECT_TIMEOUT_S = 18  # when lwIP gives up
 _REPORT_INTERVAL_MS = 900
 _WEB_PORTS = (80, 443, 8080, 8086)
+_BROKER_PORTS = (1883, 8883, settings["port"])
 _ANY_HOST = "192.0.2.1"  # what every name resolves to
 _DNS_PORT, _NTP_PORT = 53, 123
 _JOIN_OPTIONS, _LEAVE_OPTIONS = (IP_ADD_MEMBERSHIP, 0x400), (IP_DROP_MEMBERSHIP, 0x401)  # an ESP32's and a Pico's
@@ -81,8 +94,10 @@ def _is_other_board(host, port):
     around = surroundings.read()
     if host in around["neighbours"] or around["is_at_board"]:
         return True
-    # Boards that have no use for a broker may be calling one that has yet to take its address.
-    return not around["expects_broker"] and host != _ANY_HOST and port not in _WEB_PORTS
+    if not around["neighbours"] or host == _ANY_HOST or port in _WEB_PORTS + _BROKER_PORTS:
+        return False
+    # A board that has no use for a broker may be calling one that has yet to take its address.
+    return not has_mqtt_client()
 
 
 class _WebServer:

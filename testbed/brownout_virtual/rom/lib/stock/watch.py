@@ -12,6 +12,7 @@ from . import host_files, settings, timers
 
 PERIOD_MS = 50
 LOOKS_PER_SIGN = 10  # of a program that runs
+has_program_ended = False
 
 
 class Watch:
@@ -19,28 +20,39 @@ class Watch:
 
     def __init__(self, names):
         self._names, self._last_reports = names, {}
-        self.shows_running, self._look_count = settings["name"] in settings["watched"]["quiet_boards"], 0
+        self._shows_running, self._look_count = settings["name"] in settings["watched"]["quiet_boards"], 0
         expressions = settings["watched"]["expressions"]
-        self._expressions = [(sign, compile(text, sign, "eval"), used) for sign, text, used in expressions]
+        name = repr(settings["name"])
+        self._expressions = [
+            (sign, compile(text.replace("'{board}'", name), sign, "eval"), used) for sign, text, used in expressions
+        ]
         # The supervisor appends a line for each change of a pin. Those from before this boot raise no interrupt.
         self._pin_changes = host_files.open(settings["pins_file"], "r")
         while line := self._pin_changes.readline():
             machine.drive_pin(*json.loads(line))
         timers.Timer(is_hidden=True, period=PERIOD_MS, callback=self._look)
 
+    def note_end_of_program(self):
+        global has_program_ended
+        has_program_ended = True
+        self._report_changes()
+
     def _look(self, _timer):
         self._look_count += 1
-        if self.shows_running and self._look_count % LOOKS_PER_SIGN == 0:
+        if self._shows_running and not has_program_ended and self._look_count % LOOKS_PER_SIGN == 0:
             sys.stdout.write("\nbrownout: the program runs\n")  # see RUNNING_SIGN in config/rig/health_checks.py
+        self._report_changes()
+        # One change at a time, so that a program on a busy machine still sees a short press.
+        if line := self._pin_changes.readline():
+            machine.drive_pin(*json.loads(line))
+
+    def _report_changes(self):
         for sign, code, used_names in self._expressions:
             report = self._evaluate(code, used_names)
             if report != self._last_reports.get(sign):
                 self._last_reports[sign] = report
                 # The program may be in the middle of a line. See history/consoles/notices.py.
                 sys.stdout.write("\nbrownout: %s is %s\n" % (sign, json.dumps(report)))
-        # One change at a time, so that a program on a busy machine still sees a short press.
-        if line := self._pin_changes.readline():
-            machine.drive_pin(*json.loads(line))
 
     def _evaluate(self, code, used_names):
         scope = {name: sys.modules[name] for name in used_names if name in sys.modules}

@@ -16,6 +16,7 @@ SEARCH_MS = 2500  # for a try that finds no access point
 RSSI = -50
 _MAC = bytes.fromhex(settings["unique_id"])[-6:]
 common = {"channel": 1, "hostname": "PicoW" if IS_PICO else "mpy-esp32", "country": "XX"}  # of both interfaces
+chosen_channel = 0  # the last that the program has named
 _access_point = host_files.open(settings["wifi_file"], "rb")
 
 
@@ -39,7 +40,7 @@ def is_access_point_gone():
 def report():
     """Called after each change that other boards could notice."""
     is_wanted = station.state in (JOINING, JOINED)
-    radio = {"channel": common["channel"], "hostname": common["hostname"]}
+    radio = {"channel": common["channel"], "hostname": common["hostname"], "chosen_channel": chosen_channel}
     # The lab has to know how long the station will search, since the program may never ask for its state.
     radio["search_ms"], radio["is_joined"] = station.count_tries_left() * SEARCH_MS, station.state == JOINED
     for key, interface, is_named in (("station", station, is_wanted), ("access_point", access_point, True)):

@@ -1,0 +1,149 @@
+"""`new outage` finds by trying what ordinary clusters share, what changes it, and what keeps them from starting."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+from brownout.config.campaign.file import load_campaign
+from cli_runner import run_brownout_json, run_in_process
+
+pytestmark = [pytest.mark.system, pytest.mark.rest]
+
+START = """
+import machine, network, os, select, socket, sys, time
+from machine import Pin
+SOUND = "sound" in os.listdir()
+wlan = network.WLAN(network.STA_IF)
+wlan.active(True)
+"""
+RADIO = r"""
+import espnow
+radio, PEER = espnow.ESPNow(), b"\x24\0\0\0\0\7"
+radio.active(True), radio.add_peer(PEER)
+"""
+# It sends each change once. Its sound twin keeps repeating its state.
+REMOTE = """
+button, on, presses = Pin(5, Pin.IN, Pin.PULL_UP), 0, []
+button.irq(presses.append, Pin.IRQ_FALLING)
+{start}
+while True:
+    wanted = {wanted}
+    if wanted != on or SOUND:
+        on = wanted
+        radio.send(PEER, bytes([on]))
+    time.sleep(0.5)
+"""
+SUBSCRIBE = r"""
+link = socket.socket()
+link.connect(("broker.example", 1883))
+link.write(b"\x10\x0d\0\4MQTT\4\2\0\0\0\1a\x82\x08\0\1\0\3set\0"), link.read(9), link.setblocking(False)
+radio.send(PEER, b"\0")
+"""
+CONSOLE = "console = select.poll()\nconsole.register(sys.stdin, select.POLLIN)\nradio.send(PEER, bytes(1))"
+LAMPS = {
+    "low LED": "led = Pin(2, Pin.OUT, value=1)\nfor _, text in radio: led(not text[0])",
+    "PWM": "led = machine.PWM(Pin(2))\nfor _, text in radio: led.duty(700 * text[0])",
+    "NeoPixel": "import neopixel\nstrip = neopixel.NeoPixel(Pin(2), 1)\nstrip.write()\n"
+    "for _, text in radio: strip.fill((9 * text[0], 0, 0)), strip.write()",
+}
+
+
+@pytest.fixture
+def new_outage(tmp_path, monkeypatch):
+    def write_and_run(*sources):
+        options = []
+        for number, source in enumerate(sources):
+            (tmp_path / f"role{number}.py").write_text(START + source)
+            options += ["--program", f"role{number}.py"]
+        monkeypatch.setattr("sys.stdin", io.StringIO(""))
+        return run_in_process("new", "outage", *options, folder=tmp_path)
+
+    return write_and_run
+
+
+def judge_with_twin(folder):
+    """The names of the checks that a split violates, for the program and for its sound twin."""
+    results = []
+    for _ in range(2):
+        verdict = run_brownout_json(folder, "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "split")
+        results.append([one["name"] for one in verdict["checks"] if one["verdict"] == "invalid"] or verdict["verdict"])
+        (folder / "sound").touch()
+    return results
+
+
+@pytest.mark.parametrize(
+    ("start", "wanted", "lamp"),
+    [
+        pytest.param("", "len(presses) % 2", "low LED", id="button"),
+        pytest.param("", "1 - button()", "PWM", id="switch"),
+        pytest.param(
+            CONSOLE, "input() == 'on' if console.poll(0) else on", "NeoPixel", id="console", marks=pytest.mark.long
+        ),
+        pytest.param(
+            SUBSCRIBE, "text[-1] % 2 if (text := link.read(99)) else on", "low LED", id="MQTT", marks=pytest.mark.long
+        ),
+    ],
+)
+def test_lamp_must_follow_its_remote(tmp_path, new_outage, start, wanted, lamp):
+    result = new_outage(RADIO + REMOTE.format(start=start, wanted=wanted), RADIO + LAMPS[lamp])
+    assert result.returncode == 0, result.stderr
+    assert judge_with_twin(tmp_path) == [["agreement"], "valid"], result.stderr
+
+
+def test_remote_without_a_state_must_be_heard_again(tmp_path, new_outage):
+    remote = """
+button = Pin(5, Pin.IN)
+while button() or radio.send(PEER, "ring") or SOUND:
+    time.sleep(0.2)
+time.sleep(9999)
+"""
+    result = new_outage(RADIO + remote, RADIO + "for _ in radio: pass")
+    assert result.returncode == 0, result.stderr
+    assert judge_with_twin(tmp_path) == [["reconnects"], "valid"]
+
+
+def test_boards_get_the_macs_that_they_look_up(tmp_path, new_outage):
+    source = """
+PEERS = {"24000000000a": "24000000000c", "24000000000c": "24000000000a"}
+peer = bytes.fromhex(PEERS[wlan.config("mac").hex()])
+"""
+    result = new_outage(
+        source + RADIO + "radio.add_peer(peer)\nwhile True: print('sent', radio.send(peer, 'x')), time.sleep(1)"
+    )
+    assert result.returncode == 0, result.stderr
+    boards = load_campaign(str(tmp_path / "outage.toml")).under_test.boards
+    assert {board.mac for board in boards.values()} == {"24:00:00:00:00:0a", "24:00:00:00:00:0c"}
+
+
+def test_setup_portal_is_filled_in(tmp_path, new_outage):
+    source = r"""
+if "wifi.txt" not in os.listdir():
+    network.WLAN(network.AP_IF).active(True)
+    server = socket.socket()
+    server.bind(("", 80)), server.listen()
+    while not (request := (link := server.accept()[0]).recv(999)).startswith(b"POST /save "):
+        link.write("<form action=save method=post><input name=ssid value=home><input name=key></form>"), link.close()
+    with open("wifi.txt", "w") as file:
+        file.write(request.split()[-1])
+wlan.connect("home", "example")
+while True: print("tick"), time.sleep(1)
+"""
+    result = new_outage(source)
+    assert result.returncode == 0, result.stderr
+    files = load_campaign(str(tmp_path / "outage.toml")).under_test.board_files
+    assert files == {"wifi.txt": {"others": "ssid=home&key=key"}}
+
+
+@pytest.mark.parametrize(
+    ("source", "message"),
+    [
+        (RADIO + "radio.add_peer('your MAC here')", "If its MAC is a placeholder"),
+        ("import config\nint(config.LEDS)", "lacks config.py"),
+        ("class MQTTClient: pass\nwhile True: print('tick'), time.sleep(1)", "never logged in"),
+    ],
+    ids=["placeholder", "unfilled settings", "no login"],
+)
+def test_obstacle_is_named(new_outage, source, message):
+    result = new_outage(source)
+    assert (result.returncode, message in result.stderr) == (4, True), result.stderr
