@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import os
 import signal
 from pathlib import Path
 
@@ -207,6 +208,13 @@ def test_explore_finds_a_tie_that_shrinks_and_that_its_twin_settles(tmp_path):
     write_campaign(tmp_path, f"COMPARED = 2{TIE}", SPLIT, TIE_KEYS)
     run_brownout("run", "minimal.toml", "--rig", "sim", folder=tmp_path, code=0)
     run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=0)
+
+
+def test_explore_counts_the_time_of_the_interpreters(tmp_path):
+    write_campaign(tmp_path, "import time\nwhile True: print('alive', sum(range(2000000))), time.sleep(1)", boards=1)
+    before_s = os.times().children_user
+    result = run_brownout_json(tmp_path, "explore", "small.toml", "--jobs", "1", "--seeds", "1-1")
+    assert result["processor_seconds"] >= 0.8 * (os.times().children_user - before_s) > 0
 
 
 def test_variations_keep_the_kinds_of_outage_and_can_be_planned():

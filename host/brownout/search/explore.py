@@ -34,6 +34,7 @@ from ..labs.simulated import require_sim_spec
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
 from ..protocols.registry import single_board_config, user_code_location
+from ..util.processor_time import read_processor_s
 from .adversary.attack import Attack
 from .assumptions import list_changed_settings, pin_settings
 from .coverage import coverage_states
@@ -202,7 +203,7 @@ def plan_seed(campaign: Campaign, rig: Rig, seed: int) -> tuple[Plan, NetworkNoi
 @raise_gc_threshold()  # collect garbage only once, after the run's history was freed
 def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     """Simulates and checks one seed. An error in Brownout itself becomes a verdict, so that other seeds continue."""
-    started_s = time.process_time()
+    started_s = read_processor_s()
     try:
         drawn = draw_seed(campaign, rig, seed)
         with watch_limits(campaign.protocols) as limits:
@@ -211,13 +212,13 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     except UsageError:
         raise
     except RigError as error:
-        return SeedResult(seed, "unknown", (), ("rig",), str(error), time.process_time() - started_s)
+        return SeedResult(seed, "unknown", (), ("rig",), str(error), read_processor_s() - started_s)
     except Exception as error:
         if (blamed_source := user_code_location(error)) is not None:
             raise UsageError(f"{blamed_source}: {type(error).__name__}: {error} (seed {seed})") from error
         frame = traceback.extract_tb(error.__traceback__)[-1]
         detail = f"{traceback.format_exception_only(error)[-1].strip()} ({Path(frame.filename).name}:{frame.lineno})"
-        return SeedResult(seed, "error", (), (), detail, time.process_time() - started_s)
+        return SeedResult(seed, "error", (), (), detail, read_processor_s() - started_s)
     checks = simulated.checks
     violated_checks = tuple(check["name"] for check in checks if check["verdict"] == "invalid")
     inconclusive_checks = [check["name"] for check in checks if check["verdict"] == "unknown"]
@@ -235,7 +236,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         violated_checks,
         unknown_checks,
         detail,
-        time.process_time() - started_s,
+        read_processor_s() - started_s,
         simulated.calls,
         "faults" in inconclusive_checks,
         acted,

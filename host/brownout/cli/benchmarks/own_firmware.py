@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import os
-
 from ... import load_rig, plan, read_campaign, simulate
 from ...errors import RigError
+from ...util.processor_time import read_processor_s
 from .measurements import Measurement
 from .workbench import Workbench
 
@@ -81,8 +80,8 @@ def _time_run(workbench: Workbench, name: str, campaign_text: str, source: str) 
     (folder / "main.py").write_text(source, encoding="utf-8")
     (folder / "speed.toml").write_text(campaign_text, encoding="utf-8")
     run_plan = plan(read_campaign(folder / "speed.toml"), rig, 1)
-    started_s = sum(os.times()[:4])
+    started_s = read_processor_s()
     run = simulate(run_plan, rig)
     if run.verdict != "valid":
         raise RigError(f"the run of {name} is {run.verdict}")
-    return run.history.manifest["ended_ns"] / 1e9, sum(os.times()[:4]) - started_s
+    return run.history.manifest["ended_ns"] / 1e9, read_processor_s() - started_s

@@ -51,6 +51,7 @@ MAX_FAILURES_IN_A_ROW = 3  # then the rig is taken to be broken
 AFTER_CAMPAIGN_S = 4.0
 START_BOARD_S = 0.6
 SIMULATED_STEP_S = 8e-6
+INTERPRETER_SHARE = 0.005  # CPU seconds for a second of a MicroPython project; see `brownout benchmark own-firmware`
 STEPS_PER_MESSAGE = 12
 GC_OBJECTS_PER_BOARD = 2000  # between two collections; each of them visits the objects of all boards
 _simulator_lock = threading.Lock()  # a Dask worker may have several threads, and a simulation patches the codec
@@ -100,7 +101,8 @@ def estimate_run_s(cell: Cell, jobs: int | None) -> float:
     duration_s, board_count = plan.duration_s + AFTER_CAMPAIGN_S, len(plan.boards)
     if not cell.is_simulated:
         return duration_s + board_count * START_BOARD_S
-    return duration_s * board_count * _estimate_steps_per_s(plan) * SIMULATED_STEP_S / (jobs or os.cpu_count() or 1)
+    board_share = INTERPRETER_SHARE if plan.under_test else _estimate_steps_per_s(plan) * SIMULATED_STEP_S
+    return duration_s * board_count * board_share / (jobs or os.cpu_count() or 1)
 
 
 def _estimate_steps_per_s(plan: Plan) -> float:

@@ -12,6 +12,8 @@ class NeoPixel(Inert):
     def __init__(self, pin, n, bpp=3, timing=1):
         super().__init__()
         self.pin, self.n, self.bpp, self.buf = pin, n, bpp, bytearray(n * bpp)
+        if first_colour is None:  # a strip is dark until it is written
+            NeoPixel.write(self)
 
     def write(self):
         global first_colour

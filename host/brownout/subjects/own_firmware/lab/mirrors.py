@@ -14,7 +14,7 @@ from ....config.rig.health_checks import LINE, MAX_PATTERN_LENGTH
 from .cluster_suggestions import iter_value_patterns
 from .survey import FLAG, OUTPUT, Survey
 
-MIN_CHANGES = 2  # a single one may be chance
+MIN_CHANGES = 2  # a single one may be chance, unless it is of the same output
 KINDS = (OUTPUT, FLAG, LINE)  # the best first; a line is often not printed after a restart
 VALUE_GROUP = "(?P<value>"
 
@@ -39,12 +39,14 @@ class Mirror(NamedTuple):
 
 
 def find_mirror(survey: Survey) -> Mirror | None:
-    all_series = [series for series in _iter_series(survey) if len(series.changes) >= MIN_CHANGES]
+    all_series = [series for series in _iter_series(survey) if series.changes]
     pairs = sorted(permutations(all_series, 2), key=lambda pair: _rank(*pair))
     for source, follower in pairs:
         inputs = survey.choose_inputs_for(source.changes)
         is_driven = any(source.board in entry.boards for entry in inputs)
         if not is_driven or follower.board == source.board or follower.kind == FLAG:
+            continue
+        if len(source.changes) < MIN_CHANGES and (source.kind, source.name) != (OUTPUT, follower.name):
             continue
         followers = {one.board for one in all_series if one._replace(board=follower.board) == follower}
         boards = tuple(board for board in survey.activities if board in {source.board, *followers})
