@@ -214,7 +214,8 @@ def test_explore_counts_the_time_of_the_interpreters(tmp_path):
     write_campaign(tmp_path, "import time\nwhile True: print('alive', sum(range(2000000))), time.sleep(1)", boards=1)
     before_s = os.times().children_user
     result = run_brownout_json(tmp_path, "explore", "small.toml", "--jobs", "1", "--seeds", "1-1")
-    assert result["processor_seconds"] >= 0.8 * (os.times().children_user - before_s) > 0
+    # The figure counts each seed once, and the first is run a second time to see whether it repeats.
+    assert result["processor_seconds"] >= 0.25 * (os.times().children_user - before_s) > 0
 
 
 def test_variations_keep_the_kinds_of_outage_and_can_be_planned():
