@@ -96,6 +96,23 @@ def run_checks(history: History, run: Run | None = None) -> list[Check]:
     return require_tests(run, checks) if run.piece.is_whole else checks
 
 
+@disable_gc()
+def is_check_violated(history: History, name: str) -> bool:
+    """Whether `run_checks` would find that check invalid. It skips the others, which can cost more than the run."""
+    run = Run(history)
+
+    def run_candidates(run: Run) -> list[Check]:
+        # The user's check and that of the workload choose their own names.
+        rows = (row for row in find_rows(run) if row.name in (name, "workload") or row.module == "custom")
+        return run_rows(rows, run)
+
+    review = partial(VerdictPart.of(run.subject).review_check, run)
+    checks = [] if run.never_began else list(map(review, run_excusing_surroundings(run, run_candidates)))
+    if all(check.name != name for check in checks):  # its row may have another name
+        checks = run_checks(history)
+    return any(check.name == name and check.verdict is Verdict.INVALID for check in checks)
+
+
 def _add_remedy(run: Run, check: Check) -> Check:
     """A check that names no remedy is most likely unknown because of what has happened to the run."""
     if check.verdict is not Verdict.UNKNOWN or check.remedy:

@@ -31,13 +31,14 @@ class QuorumTimeline:
         period_starts_ns = (period.from_ns for period in run.timeline.periods)
         self._changes_ns = sorted({*period_starts_ns, *(until_ns for _, _, until_ns in absences)})
         self._poor_links = frozenset(filter(run.stretches.is_link_poor, permutations(run.voters, 2)))
+        self.members = cache(self._list_members)  # faults that overlap ask for the same spans
         self._find_members = cache(self._find_members_uncached)
 
     def changes_between(self, from_ns: int, until_ns: int) -> list[int]:
         """The times in that span at which a quorum may have formed."""
         return self._changes_ns[bisect_left(self._changes_ns, from_ns) : bisect_right(self._changes_ns, until_ns)]
 
-    def members(self, from_ns: int, until_ns: int) -> frozenset[str]:
+    def _list_members(self, from_ns: int, until_ns: int) -> frozenset[str]:
         """The voters that belonged to a quorum that lasted for this whole span; empty if there was none."""
         run = self._run
         weights = run.weights_at(max(1, run.highest(from_ns)))

@@ -16,8 +16,9 @@ import traceback
 from collections import UserDict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
+from functools import lru_cache
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import Any
 
 from brownout_node import core, hooks
@@ -365,10 +366,16 @@ def _unregister_protocol(name: str) -> None:
             specs.pop(row[0], None)
 
 
+@lru_cache(maxsize=16)
+def _compile_source(file: str, source: str) -> CodeType:
+    """A search executes the same files for each of its runs."""
+    return compile(source, file, "exec", optimize=0)
+
+
 def execute_source(file: str, source: str, module: ModuleType) -> None:
     """Executes `source` in `module`. On an error, raises UsageError with the file and, if known, the line."""
     try:
-        exec(compile(source, file, "exec", optimize=0), module.__dict__)
+        exec(_compile_source(file, source), module.__dict__)
     except SyntaxError as error:
         raise UsageError(f"{file}:{error.lineno}: {error.msg}") from error
     except Exception as error:

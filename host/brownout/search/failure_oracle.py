@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from ..checkers import is_check_violated
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import plan
 from ..config.rig.file import Rig
@@ -77,6 +78,14 @@ class FailureOracle:
                 self._failure_rates[_cache_key(campaign)] = 1 / (attempt + 1)
                 return True
         return False
+
+    def fails_reliably(self, campaign: Campaign) -> bool:
+        """Whether it reaches REQUIRED_FAILURE_RATE. Stops as soon as that is decided."""
+        usual_count, self.required_failures = self.required_failures, round(REQUIRED_FAILURE_RATE * len(self.seeds))
+        try:
+            return self.count_failures(campaign, stop_early=True) >= self._count_required(campaign)
+        finally:
+            self.required_failures = usual_count
 
     def still_violates(self, campaign: Campaign) -> bool:
         """Whether at least `required_failures` tries fail. False after the time limit, to keep the smallest so far."""
@@ -179,13 +188,14 @@ class FailureOracle:
                 plan(campaign, rig, seed),
                 rig,
                 traced=False,
+                checked=False,
                 examined=self.needs_examination and self.check not in UNEXAMINED_CHECKS,
                 progress=self.abort_at_time_limit,
             )
         except (RigError, UsageError):
             return False
         self.call_count += simulated.calls
-        if fails := self.check in violated_checks(simulated):
+        if fails := is_check_violated(simulated.history, self.check):
             self._failing_tries.setdefault(_cache_key(campaign), (seed, rig))
         return fails
 

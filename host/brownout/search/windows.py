@@ -14,11 +14,13 @@ from typing import NamedTuple
 
 from ..config.campaign.file import Campaign
 from ..config.faults.kinds import FOR_GOOD
+from .reductions import truncate_campaign
 
 FIRST_WIDTH_S = 60.0
 WIDENING = 4
 MIN_CUT_RUN_S = 90.0  # a shorter run is hardly longer than its first window
 TAIL_S = 5.0  # after the violation, for the requests that it has already spoilt
+SHORT_TAIL_S = 1.0  # the same for the beginning of a short run
 MIN_FAULT_S = 0.05
 
 
@@ -40,6 +42,14 @@ def iter_windows(campaign: Campaign, violation_s: float | None) -> Iterator[Wind
         yield Window(at_s - width_s, until_s)
         width_s *= WIDENING
     yield Window(0.0, until_s)
+
+
+def iter_beginnings(campaign: Campaign, violation_s: float | None) -> Iterator[Campaign]:
+    """Ever longer beginnings that include the violation, as long as they save half of the campaign."""
+    until_s = campaign.duration_s if violation_s is None else max(0.0, violation_s) + SHORT_TAIL_S
+    while 2 * until_s <= campaign.duration_s:
+        yield truncate_campaign(campaign, until_s)
+        until_s *= WIDENING
 
 
 def cut_window(campaign: Campaign, window: Window) -> Campaign | None:

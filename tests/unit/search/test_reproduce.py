@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 from brownout import load_rig, plan, read_campaign
+from brownout.checkers import is_check_violated
 from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.contracts import Support
@@ -20,6 +21,7 @@ from brownout.search.explicit import FailedRun
 from brownout.search.failure_oracle import FailureOracle, violated_checks
 from brownout.search.reproduce.aim import aim_at_rig
 from brownout.search.reproduce.cover import cover_channels
+from brownout.search.reproduce.drafts import SLOWDOWNS, STYLES, iter_drafts
 from brownout.search.reproduce.model_oracle import ModelOracle, ModelRun
 from brownout.search.reproduce.needs import PRECISION, find_needed_speed
 from brownout.search.reproduce.phases import DROP, HOLD, PASS, divide_into_phases
@@ -213,3 +215,23 @@ def test_saved_run_repeats_a_find_whose_journal_has_an_unreadable_value(tmp_path
     campaign = str(Path(__file__).parents[2] / "mutants" / "campaigns" / "big-batches.toml")
     for options in (("--seeds", "14-14", "--jobs", "1"), ("--seed", "14")):
         assert run_with_firmware(firmware, "explore", campaign, *options, folder=tmp_path).returncode == 1
+
+
+@pytest.mark.parametrize("bug_name", EXACT_FAILURES)
+def test_one_check_alone_gives_what_it_gives_among_all(bug_name, tmp_path):
+    run = run_on_sim(read_exact_failure(tmp_path, bug_name)[1])
+    names = [*(check.name for check in run.found), "no such check"]
+    assert [name for name in names if is_check_violated(run.history, name)] == violated_checks(run) != []
+
+
+def test_script_that_has_failed_is_tried_on_slower_boards_next(tmp_path):
+    class NamingRestatement:
+        def write_script(self, campaign, slowdown, style):
+            return replace(campaign, description=(self, style, slowdown))
+
+    exact, restatements = read_exact_failure(tmp_path, "decision-not-logged")[1], [NamingRestatement() for _ in "abc"]
+    failing = restatements[2], STYLES[4], 5.0
+    drafts = iter_drafts(exact, restatements, [], 1, lambda draft: float(draft.description == failing))
+    recipes = [draft.description for draft in drafts if draft.description]
+    assert recipes[recipes.index(failing) :][1:3] == [(*failing[:2], 15.0), (*failing[:2], 50.0)]
+    assert len(set(recipes)) == len(recipes) == 3 * len(STYLES) * len(SLOWDOWNS)

@@ -119,14 +119,23 @@ class _Aimer:
     # Finding a draft.
 
     def _iter_drafts(self) -> Iterator[Campaign]:
-        drafts = iter_drafts(self._campaign, self._restatements, self._larger, self._seed)
+        drafts = iter_drafts(self._campaign, self._restatements, self._larger, self._seed, self._measure_closeness)
         return filter(None, (restrict_to_kinds(draft, self._kinds) for draft in drafts))
+
+    def _measure_closeness(self, draft: Campaign) -> float:
+        """The share of its waits that were met before it went astray. Meeting all without a failure says nothing."""
+        if (restricted := restrict_to_kinds(draft, self._kinds)) is None:
+            return 0.0
+        run = self.oracle.run_seed(restricted, 1)
+        met_count = next((index for index, wait in enumerate(run.waits) if not wait["is_met"]), 0)
+        return 1.0 if run.fails else met_count / max(1, len(run.waits))
 
     def _find_best_draft(self) -> tuple[Campaign | None, int]:
         """Returns the first reliable draft, or else the best, with the number of seeds with which it has failed."""
         drafts = self._iter_drafts()
         best: tuple[Campaign | None, int] = None, 0
-        while best[1] < RELIABLE_COUNT and (batch := list(itertools.islice(drafts, BATCH_SIZE))):
+        while best[1] < RELIABLE_COUNT and (first := next(drafts, None)):
+            batch = itertools.chain([first], itertools.islice(drafts, BATCH_SIZE - 1))
             leader, failure_count = self._choose_best(batch)
             if leader is not None and failure_count < RELIABLE_COUNT:
                 leader, failure_count = self._choose_best([leader, *iter_variants(leader)])
@@ -144,7 +153,7 @@ class _Aimer:
             failure_count = self._count_failures(draft)
             if failure_count > best_count and not self._fails_by_slowness(draft):
                 best, best_count = draft, failure_count
-            if best_count >= RELIABLE_COUNT:
+            if best_count >= RELIABLE_COUNT or self.oracle.is_out_of_time:
                 break
         return best, best_count
 

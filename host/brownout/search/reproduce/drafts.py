@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from itertools import product
+from itertools import product, starmap
+from math import inf
+from typing import NamedTuple
 
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.fit import stretch_campaign
@@ -21,12 +23,25 @@ MAX_DURATION_S = 300.0
 AFTER_VIOLATION_NS = 2_000_000  # a script reaches this far beyond the violation, whose time is rounded
 MAX_AFTERMATH_NS = 1_000_000_000  # how far it follows the boards beyond the last fault
 BOARD_SEEDS = 6
+MIN_CLOSENESS, MAX_PLACES_GAINED = 0.75, 4.0
 STYLES = tuple(
     Style(strays, awaited, keeps_pauses)
     for awaited in Awaited
     for strays in (Strays.DROPPED, Strays.HELD, Strays.IGNORED)
     for keeps_pauses in (True, False)
 )
+
+
+class Recipe(NamedTuple):
+    """The choices for one script, each as its place in STYLES, SLOWDOWNS or the restatements."""
+
+    style: int
+    slowdown: int
+    restatement: int
+
+    @property
+    def rank(self) -> int:
+        return self.style + 2 * self.slowdown + self.restatement
 
 
 def list_restatements(trace: Trace) -> list[Restatement]:
@@ -50,12 +65,17 @@ def list_restatements(trace: Trace) -> list[Restatement]:
 
 
 def iter_drafts(
-    campaign: Campaign, restatements: Sequence[Restatement], larger: Sequence[Campaign], seed: int
+    campaign: Campaign,
+    restatements: Sequence[Restatement],
+    larger: Sequence[Campaign],
+    seed: int,
+    measure_closeness: Callable[[Campaign], float],
 ) -> Iterator[Campaign]:
     """First the campaign itself at each pace, then scripts.
 
     larger: earlier stages of its shrinking, which may have ended on a coincidence that they do not need.
     seed: that of the boards' random numbers in the trace.
+    measure_closeness: how far a script came, from 0 to 1 for one that has failed. It guides the order of the others.
     """
     free = replace(campaign, chance={}, sim={}, timing={"seed": seed, **campaign.timing})
     settings = {slowdown: slow_down_boards(free, slowdown) for slowdown in SLOWDOWNS}
@@ -66,23 +86,39 @@ def iter_drafts(
             yield slow_down_boards(replace(stage, chance={}, checks=campaign.checks), 1.0)
 
     # Each list has its best guess first. Going by the sum of the places tries the good guesses of all lists early.
-    choices = product(enumerate(STYLES), enumerate(SLOWDOWNS), enumerate(restatements))
-    for (_, style), (_, slowdown), (_, restatement) in sorted(
-        choices, key=lambda choice: choice[0][0] + 2 * choice[1][0] + choice[2][0]
-    ):
-        draft = restatement.write_script(settings[slowdown], slowdown, style)
+    recipes = starmap(Recipe, product(range(len(STYLES)), range(len(SLOWDOWNS)), range(len(restatements))))
+    advance_by_recipe = dict.fromkeys(recipes, 0.0)
+    while advance_by_recipe:
+        recipe = min(advance_by_recipe, key=lambda one: one.rank - advance_by_recipe[one])
+        del advance_by_recipe[recipe]
+        slowdown = SLOWDOWNS[recipe.slowdown]
+        draft = restatements[recipe.restatement].write_script(settings[slowdown], slowdown, STYLES[recipe.style])
         if draft.duration_s <= MAX_DURATION_S:
             yield draft
+            closeness = measure_closeness(draft)
+            for other, advance in advance_by_recipe.items():
+                advance_by_recipe[other] = max(advance, _count_places_gained(other, recipe, closeness))
+
+
+def _count_places_gained(recipe: Recipe, tried: Recipe, closeness: float) -> float:
+    """A recipe moves up if it differs in a single choice from one that came close to the failure."""
+    if closeness < MIN_CLOSENESS or sum(own != other for own, other in zip(recipe, tried, strict=True)) > 1:
+        return 0.0
+    # A script that fails only now and then is mostly disturbed by the boards' timers, so slower boards come next.
+    if closeness == 1 and SLOWDOWNS[recipe.slowdown] > SLOWDOWNS[tried.slowdown]:
+        return inf
+    return MAX_PLACES_GAINED * closeness
 
 
 def iter_variants(draft: Campaign) -> Iterator[Campaign]:
     """Small changes that may make a draft fail more often."""
     # The requests that follow a script may cover its damage, unless a check has had the time to see that.
-    for pause_s in (1.0, draft.checks.converge_within_s + 2.0):
-        yield replace(draft, duration_s=round(draft.duration_s + pause_s, 3))
+    yield replace(draft, duration_s=round(draft.duration_s + 1.0, 3))
     # The boards' random timeouts follow from timing.seed on any rig, and some suit a script better.
     for seed in range(BOARD_SEEDS):
         yield replace(draft, timing={**draft.timing, "seed": seed})
+    # A pause in which boards must converge is the dearest to try.
+    yield replace(draft, duration_s=round(draft.duration_s + draft.checks.converge_within_s + 2.0, 3))
 
 
 def restrict_to_kinds(campaign: Campaign, kinds: frozenset[str]) -> Campaign | None:

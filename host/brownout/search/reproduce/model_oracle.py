@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
+from ...checkers import is_check_violated
 from ...config.campaign.file import Campaign
 from ...config.campaign.fit import fit_times_to_pace
 from ...config.campaign.planner import plan
@@ -15,7 +16,7 @@ from ...execution.session import RunSession
 from ...history.manifest import Manifest, WaitRecord
 from ...history.types import NOTHING_TO_ACT_ON
 from ...labs.simulated.runs import simulate
-from ..failure_oracle import UNEXAMINED_CHECKS, FailureOracle, ShrinkTimeLimitError, violated_checks
+from ..failure_oracle import UNEXAMINED_CHECKS, FailureOracle, ShrinkTimeLimitError
 from .rig_model import RigModel, ScriptOnlySession
 
 PLAIN_SIMULATOR = 0  # this seed is simulated with the simulator's own times, as `--rig sim` has them
@@ -83,7 +84,7 @@ class ModelOracle(FailureOracle):
         self.on_simulation(self.simulation_count)
         run_plan = plan(fit_times_to_pace(campaign, self.target, []), self.rig, seed)
         is_examined = self.needs_examination and self.check not in UNEXAMINED_CHECKS
-        options: dict[str, Any] = {"examined": is_examined, "progress": self.abort_at_time_limit}
+        options: dict[str, Any] = {"checked": False, "examined": is_examined, "progress": self.abort_at_time_limit}
         if seed == PLAIN_SIMULATOR:
             session = ScriptOnlySession if self.stops_after_script else RunSession
             simulated = simulate(run_plan, self.rig, traced=False, course=session, **options)
@@ -93,7 +94,7 @@ class ModelOracle(FailureOracle):
         script = Manifest.of(simulated.history).script
         idle_ids = {record.id for record in simulated.history.faults if NOTHING_TO_ACT_ON in record.evidence}
         return ModelRun(
-            fails=self.check in violated_checks(simulated),
+            fails=is_check_violated(simulated.history, self.check),
             waits=tuple(script["waits"] if script else ()),
             idle_faults=frozenset(index for index, fault in enumerate(run_plan.faults) if fault.id in idle_ids),
         )
