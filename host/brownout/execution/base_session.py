@@ -106,7 +106,6 @@ class SessionTestbed(FaultTestbed, Protocol):
 class BaseSession:
     """The state of one run while it lasts."""
 
-    injector_class: type[FaultInjector] = FaultInjector  # the class that carries out the run's faults
     announces_end = True  # False if the faults wait for the boards, so that the end is not known
     injector: FaultInjector  # once the faults have started
     workload: Any  # what `create_workload` has returned
@@ -248,7 +247,7 @@ class BaseSession:
         return False
 
     def create_injector(self, workload: Any, start_ns: int) -> FaultInjector:
-        return self.injector_class(self.testbed, self.plan.faults, self.record.append_fault, start_ns)
+        return FaultInjector(self.testbed, self.plan.faults, self.record.append_fault, start_ns)
 
     def start_watch(self) -> None:
         """Starts to look for mishaps, if the boards have ports that must stay."""

@@ -21,6 +21,7 @@ class OutageShrinker(CampaignShrinker):
         warm_up_s = min((fault.at_s for fault in self.campaign.faults), default=0.0)
         self._stage("faults", self._remove_faults)
         self._stage("inputs", self._remove_inputs)
+        self._stage("waits", self._remove_waits)
         self._stage("time", lambda: self._remove_idle_time(warm_up_s))
         self._stage("boards", self._remove_boards)
         self._stage("faults", self._remove_faults)
@@ -48,6 +49,7 @@ class OutageShrinker(CampaignShrinker):
         assert campaign.under_test is not None
         spans_s = [(fault.at_s, fault_end_s(fault)) for fault in campaign.faults]
         spans_s += [(entry.at_s, entry.at_s) for entry in campaign.under_test.inputs if entry.at_s is not None]
+        spans_s += [(wait.at_s, wait.at_s) for wait in campaign.waits]
         for max_idle_s in MAX_IDLE_S:
             savings_s: dict[float, float] = {}  # the end of a pause -> by how much it gets shorter
             busy_until_s = warm_up_s

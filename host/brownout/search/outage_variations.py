@@ -68,7 +68,9 @@ def draw_outage_campaign(campaign: Campaign, boards: Sequence[str], seed: int) -
     inputs.sort(key=lambda entry: entry.at_s or 0.0)
     duration_s = round(max([at_s, *(entry.at_s or 0.0 for entry in inputs)]) + INPUT_MARGIN_S, 3)
     under_test = replace(under_test, inputs=tuple(inputs), by_kind=False, only="", labs=0, search_s=0.0)
-    return replace(campaign, faults=tuple(faults), duration_s=duration_s, under_test=under_test, as_written=None)
+    return replace(
+        campaign, faults=tuple(faults), waits=(), duration_s=duration_s, under_test=under_test, as_written=None
+    )
 
 
 def _choose_outages(outages: Sequence[list[FaultSpec]], seed: int, random: Random) -> list[list[FaultSpec]]:

@@ -12,6 +12,7 @@ other rigs. Must not write files.
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -37,17 +38,19 @@ from .explicit import (
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
 from .outage_shrinker import OutageShrinker
 from .record_shrinker import RecordShrinker
-from .reproduce.aim import EXACT_TIMING, aim_at_rig
+from .reproduce.aim import aim_at_rig
 from .reproduce.on_rig import RigOracle, RigShrinker
+from .reproduce.own_firmware import aim_outages_at_rig
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
-from .windows import Window, cut_window, iter_windows
+from .windows import Window, cut_window, iter_beginnings, iter_windows
 
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
 FIXED_SEED_COUNT = 10  # how many seeds are tried for [chance]
 OUTAGE_SEED_COUNT = 2
 TIME_SHARE_BEFORE_AIMING = 0.3  # of the time limit, if the result is then restated for a rig
+OUTAGE_TIME_SHARE = 0.8  # the same for users' own firmware, which needs only a few tries for that
 TRIAL_BOOTS = "the simulator's look at what a board would forget; no check has noticed that after a real restart"
 ON_RIG_ADVICE = "--rig RIG shrinks it on the rig itself"
 ROOT_CAUSE_CHECKS = ("crashes", "promises", "voting")  # preferred: they show one board's mistake, not its consequences
@@ -98,8 +101,7 @@ def shrink_run(
     started_s = time.monotonic()
     if target is not None and check is None:
         run = show_by_real_restarts(run, rig)
-        # Boards report only some of their observations, so any other check is surer to see the failure there.
-        run = replace(run, violated_checks=tuple(sorted(run.violated_checks, key=lambda name: name == "invariants")))
+        run = replace(run, violated_checks=_sort_checks_for_boards(run))
     run_plan = read_plan(run.plan_json)
     check_name = choose_check(run, check)
     if reason := run_plan.subject.why_not_simulated:
@@ -112,10 +114,10 @@ def shrink_run(
         on_smallest=lambda campaign: on_smallest(oracle.pin_failing_try(campaign), check_name),
         on_simulation=on_simulation,
     )
-    # Users' own firmware has no messages by which a result could be aimed at a rig.
     is_invisible = rests_on_trial_boots(run.history, check_name)
-    is_aimed = target is not None and run_plan.under_test is None and not is_invisible
-    time_share = TIME_SHARE_BEFORE_AIMING if is_aimed else 1.0
+    is_aimed = target is not None and not is_invisible
+    share_before_aiming = TIME_SHARE_BEFORE_AIMING if run_plan.under_test is None else OUTAGE_TIME_SHARE
+    time_share = share_before_aiming if is_aimed else 1.0
     oracle.deadline_s = None if time_limit_s is None else started_s + time_share * time_limit_s
     campaign, window = _shrink_in_simulator(run, run_plan, oracle, progress, is_aimed=is_aimed)
     end_reason = "time limit" if oracle.is_out_of_time else "smallest"
@@ -130,10 +132,19 @@ def shrink_run(
         result = replace(result, campaign=name_boards_for_rig(result.campaign, target))
         on_smallest(result.campaign, check_name)
     elif target is not None:
-        needs = TRIAL_BOOTS if is_invisible else EXACT_TIMING if smallest.chance else ""
-        result = replace(result, rig=target.name, needs=needs)
+        result = replace(result, rig=target.name, needs=TRIAL_BOOTS)
     after = _measure_size(oracle, result.campaign, run_plan.seed)
     return replace(result, after=after, tries=oracle.simulation_count, seconds=time.monotonic() - started_s)
+
+
+def _sort_checks_for_boards(run: FailedRun) -> tuple[str, ...]:
+    """The earliest violation needs the shortest script. Invariants come last, since boards report only some states."""
+
+    def rank(name: str) -> tuple[bool, float]:
+        at_s = run.violation_times_s.get(name)
+        return name == "invariants", math.inf if at_s is None else at_s
+
+    return tuple(sorted(run.violated_checks, key=rank))
 
 
 def _shrink_in_simulator(
@@ -150,25 +161,44 @@ def _shrink_in_simulator(
     # With switches that take no time, faults fall between the messages of one exchange, and need their exact timing.
     # Other runs often fail with any, which is worth more.
     is_record = run_plan.rung == "sim" and run_plan.sim.get("switch_ms") == 0
-    campaign, window = None, None
-    if not is_record:
-        campaign, window = _find_failing_window(run, run_plan, oracle, progress) or (
-            _first_failing_campaign(run, run_plan, oracle.rig, oracle, progress, lists_noise=not is_aimed),
-            None,
-        )
+    if is_record:
+        return _shrink_exact_record(run, run_plan, oracle, progress), None
+    if in_window := _find_failing_window(run, run_plan, oracle, progress):
+        _shrink_campaign(in_window[0], oracle, progress)
+        return in_window
+
+    # A try costs as much as the campaign is long, so what came after an early violation goes first.
+    whole = next(_iter_explicit_campaigns(run, run_plan))
+    for beginning in iter_beginnings(whole, run.violation_times_s.get(oracle.check)):
+        progress("up to the violation", campaign_size(beginning))
+        if oracle.fails_reliably(beginning):
+            _shrink_campaign(beginning, oracle, progress)
+            return whole, None
+
+    campaign = _first_failing_campaign(run, run_plan, oracle.rig, oracle, progress, lists_noise=not is_aimed)
     if campaign is None:
         return _shrink_exact_record(run, run_plan, oracle, progress), None
+    _shrink_campaign(campaign, oracle, progress)
+    return campaign, None
+
+
+def _shrink_campaign(
+    campaign: Campaign, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
+) -> None:
     oracle.record_smallest(campaign)
     oracle.increase_required_failures(campaign)
     CampaignShrinker(oracle, campaign, progress).run()
-    return campaign, window
 
 
 def _aim_result(
     result: ShrinkResult, oracle: FailureOracle, target: Rig, progress: Callable[[str, dict[str, int]], None]
 ) -> ShrinkResult:
     """A campaign that is not reliable on the target gets [chance], so that a run which passes there is not valid."""
-    aim = aim_at_rig(result.campaign, oracle, target, progress)
+    if result.campaign.under_test is None:
+        aim = aim_at_rig(result.campaign, oracle, target, progress)
+    else:
+        progress("trying it with the rig's times", campaign_size(result.campaign))
+        aim = aim_outages_at_rig(result.campaign, oracle, target)
     ended = "time limit" if aim.is_cut_short else result.ended
     result = replace(result, rig=target.name, needs=aim.needs, ended=ended)
     oracle.deadline_s = None  # what remains are a few short simulations, without which the result could not be used

@@ -136,3 +136,20 @@ def test_bugs_of_the_benchmark_fit_the_firmware(tmp_path: Path) -> None:
         source = (tmp_path / "bug" / "brownout_node" / nights.BUGGY_FILE).read_text()
         assert bug in source and compile(source, nights.BUGGY_FILE, "exec")
         shutil.rmtree(tmp_path / "bug")
+
+
+def test_early_violation_is_shrunk_without_simulating_the_rest(tmp_path):
+    (tmp_path / "check.py").write_text(CHECK % 0)
+    (tmp_path / "early.toml").write_text(
+        'campaign = { name = "early", duration_s = 20, voters = 3 }\nchecks = { file = "check.py" }\n'
+        "workload = { operations_per_s = 2, rumours_per_s = 0 }\n"
+        'fault = [{ kind = "cut", select = ["b1"], at_s = 0.5, for_s = 3.5 }]\n'
+    )
+    failed_run = read_failed_run(run(load_campaign(str(tmp_path / "early.toml")), RIG, 1, tmp_path / "runs").folder)
+
+    def stop_at_first_campaign(campaign, _check):
+        raise KeyboardInterrupt(campaign.duration_s)
+
+    with pytest.raises(KeyboardInterrupt) as interrupt:
+        shrink_run(failed_run, RIG, on_smallest=stop_at_first_campaign)
+    assert 4 < interrupt.value.args[0] < 6

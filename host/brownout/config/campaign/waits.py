@@ -23,6 +23,7 @@ from ...util.toml_reader import TomlTable
 from .fault_spec import MAX_DURATION_S
 
 ANSWERED, PROVEN, UP = CONDITIONS = ("answered", "proven", "up")
+MAX_WAIT_S = 3600
 BOARD_NAMES = texts_of('a list of board names, such as ["b1"]')
 
 
@@ -83,7 +84,7 @@ WAIT_KEYS = TableKeys(CAMPAIGN_FILE, "[[wait]]",
     "from": Key(BOARD_NAMES, "each of these boards must send it; by default any one", ()),
     "to": Key(BOARD_NAMES, "it must go to each of these boards; by default to any one", ()),
     "count": Key(integer_in(1, 1_000_000), "how often", Wait.count),
-    "within_s": Key(seconds_in(0.01, 3600), "the longest wait", Wait.within_s, stretch=TIME),
+    "within_s": Key(seconds_in(0.01, MAX_WAIT_S), "the longest wait", Wait.within_s, stretch=TIME),
 })  # fmt: skip
 
 

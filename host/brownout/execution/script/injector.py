@@ -16,7 +16,7 @@ from ...config.campaign.waits import ANSWERED, PROVEN, Wait, list_barrier_rules
 from ...config.faults.kinds import KEEPS_CONNECTIONS_KINDS, LINK_KINDS, SUPPLY_KINDS
 from ...config.faults.planned import PlannedFault
 from ...contracts import LinkCount
-from ...history.manifest import ScriptRecord
+from ...history.manifest import ScriptRecord, WaitRecord
 from ...history.types import FaultRecord, FaultStage
 from ...on_gateway.links.rule import LinkRule
 from ..clients import Workload
@@ -204,7 +204,7 @@ class ScriptInjector(FaultInjector):
         """A sag or a flapping link follows a curve of its own, which cannot wait for the steps inside it."""
         for fault in self._self_timed_faults:
             if fault.id in self._ended and not self._end_turns[fault.id].is_set():
-                self._note_late(f"the step at {moment.at_s:g} s", f"{_describe_fault(fault)} was over by then")
+                self._note_late(f"the step at {moment.at_s:g} s", f"{describe_fault(fault)} was over by then")
                 self._end_turns[fault.id].set()
 
     def _wait_for_busy_clients(self) -> None:
@@ -224,7 +224,7 @@ class ScriptInjector(FaultInjector):
             self.schedule_fault(fault)
         for fault in faults:
             if fault.when is None and not self._wait_until(partial(self._is_applied, fault), SWITCH_TIMEOUT_S):
-                self._note_late(_describe_fault(fault), f"it was not applied within {SWITCH_TIMEOUT_S:g} s")
+                self._note_late(describe_fault(fault), f"it was not applied within {SWITCH_TIMEOUT_S:g} s")
         # A reset has no duration, so its boards' boots are part of its start.
         resets = [fault for fault in faults if restarts_boards(fault) and not (fault.for_s or has_trigger(fault))]
         self._wait_for_ends(resets)
@@ -243,7 +243,7 @@ class ScriptInjector(FaultInjector):
         for fault in faults:
             timeout_s = fault.for_s + SWITCH_TIMEOUT_S + boot_limit_s
             if not self._wait_until(partial(self._ended.__contains__, fault.id), timeout_s):
-                self._note_late(f"the end of {_describe_fault(fault)}", f"it was not healed within {timeout_s:g} s")
+                self._note_late(f"the end of {describe_fault(fault)}", f"it was not healed within {timeout_s:g} s")
         if any(map(restarts_boards, faults)):
             while self._can_any_board_join() and not self.stop.wait(POLL_S):
                 continue
@@ -275,9 +275,7 @@ class ScriptInjector(FaultInjector):
                 is_met = self._is_met(wait, counts)
                 if is_met or waited_s >= wait.within_s:
                     open_waits.remove(wait)
-                    self.script_record["waits"].append(
-                        {"at_s": wait.at_s, "what": wait.describe(), "waited_s": round(waited_s, 3), "is_met": is_met}
-                    )
+                    self.script_record["waits"].append(record_wait(wait, waited_s, is_met=is_met))
             # A long wait polls less often, and so ends at most a twentieth of its length late.
             if open_waits and self.stop.wait(max(POLL_S, waited_s / 20)):
                 break
@@ -321,5 +319,9 @@ def _has_enough_messages(wait: Wait, counts: Sequence[LinkCount]) -> bool:
     )
 
 
-def _describe_fault(fault: PlannedFault) -> str:
+def record_wait(wait: Wait, waited_s: float, *, is_met: bool) -> WaitRecord:
+    return {"at_s": wait.at_s, "what": wait.describe(), "waited_s": round(waited_s, 3), "is_met": is_met}
+
+
+def describe_fault(fault: PlannedFault) -> str:
     return f"fault {fault.id} ({fault.kind}) at {fault.at_s:g} s"

@@ -10,6 +10,7 @@ from ...config.campaign.chance import read_chance
 from ...config.campaign.file import CAMPAIGN_KEYS, CHECK_KEYS, Campaign, CheckLimits, read_faults_and_check
 from ...config.campaign.shared_state import INPUT_KEYS, STATE_KEYS
 from ...config.campaign.under_test import LINE, UnderTest, read_under_test
+from ...config.campaign.waits import PROVEN, UP, Wait, read_waits
 from ...config.campaign.workload import WorkloadPlan
 from ...config.faults.kinds import BLACK_BOX_FAULTS, FOR_GOOD, KINDS
 from ...config.rig.boards import MAX_BOARDS
@@ -22,7 +23,9 @@ from ...util.toml_writer import format_table
 
 def parse_outage_campaign(document: TomlTable) -> Campaign:
     """Parses an outage test: a campaign for third-party firmware, which is observed only from outside."""
-    document.reject_unknown_keys("campaign", "under_test", "fault", "nemesis", "checks", "sweep", "sim", "chance")
+    document.reject_unknown_keys(
+        "campaign", "under_test", "fault", "wait", "nemesis", "checks", "sweep", "sim", "chance"
+    )
     checks = document.get_table("checks", {})
     checks.reject_unknown_keys("file", "converge_within_s")
     values = CAMPAIGN_KEYS.without("voters", "learners", "serial_only", "protocols", "names").read(
@@ -41,6 +44,7 @@ def parse_outage_campaign(document: TomlTable) -> Campaign:
         checks=CheckLimits(operations_at_least=0, converge_within_s=CHECK_KEYS.get(checks, "converge_within_s")),
         sim=read_sim_timing(document.get_table("sim", {})),
         chance=read_chance(document),
+        waits=_read_waits(document, values["duration_s"]),
         under_test=read_under_test(document.get_table("under_test")),
     )
     for table in document.get_table("under_test").get_table_array("inputs"):
@@ -50,6 +54,16 @@ def parse_outage_campaign(document: TomlTable) -> Campaign:
             allowed = ", ".join(name for name in KINDS if name in BLACK_BOX_FAULTS)
             raise document.make_error("fault", f"{kind} needs boards with Brownout's firmware", allowed)
     return campaign
+
+
+def _read_waits(document: TomlTable, duration_s: float) -> tuple[Wait, ...]:
+    for table in document.get_table_array("wait"):
+        if "message" in table:
+            raise table.make_error("message", "Brownout does not know the messages of your firmware", "until")
+        table.get_choice("until", (PROVEN, UP))
+        if document.get_table("under_test").values.get("by_kind"):
+            raise table.make_error("at_s", "with under_test.by_kind, each outage has a time of its own", "no by_kind")
+    return read_waits(document, duration_s)
 
 
 def format_under_test(under_test: UnderTest) -> str:

@@ -41,7 +41,8 @@ select = ["b3"]
 
 
 class OutageInjectorSession(RunSession):
-    injector_class = RecoveryAwareInjector
+    def create_injector(self, _workload, start_ns):
+        return RecoveryAwareInjector(self.testbed, self.plan.faults, self.record.append_fault, start_ns)
 
 
 def attach_observer(testbed, is_working) -> None:

@@ -56,7 +56,7 @@ def test_each_board_gets_another_text():
     campaign = parse_campaign_text(f"{HEAD}{keys}\n")
     testbed = Mock(under_test=campaign.under_test)
     testbed.clock.start = lambda give_inputs, _name: give_inputs
-    InputGiver(testbed, iter_due_inputs(campaign.under_test.inputs, (), 2.5), has_reached=lambda _at_s: True).task()
+    InputGiver(testbed, iter_due_inputs(campaign.under_test.inputs, (), 2.5), is_due=lambda _due: True).task()
     lines = [call.args for call in testbed.send_console_line.call_args_list]
     assert lines == [("b1", "red 1"), ("b2", "blue 2"), ("b1", "blue 3"), ("b2", "red 4")]
 

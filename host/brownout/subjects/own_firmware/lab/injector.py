@@ -22,7 +22,7 @@ from .agreement_monitor import AgreementMonitor
 from .contact_monitor import ContactMonitor
 from .recovery_monitor import RecoveryMonitor
 
-POWER_OFF_TIMEOUT_NS = SWITCHING_TIMEOUT_NS = 5_000_000_000
+POWER_OFF_TIMEOUT_NS = 5_000_000_000
 
 
 class RecoveryAwareInjector(FaultInjector):
@@ -35,13 +35,7 @@ class RecoveryAwareInjector(FaultInjector):
     def __init__(
         self, testbed: Any, faults: Iterable[PlannedFault], record: Callable[[FaultRecord], None], start_ns: int
     ) -> None:
-        self._recorded_fault_ids: set[str] = set()
-
-        def note_and_record(entry: FaultRecord) -> None:
-            self._recorded_fault_ids.add(entry.id)
-            record(entry)
-
-        super().__init__(testbed, faults, note_and_record, start_ns)
+        super().__init__(testbed, faults, record, start_ns)
         self.pending_fault_count = len(self.faults)
         self._active_faults: list[PlannedFault] = []  # faults that have begun and not yet ended
         self._started_ns: dict[str, int] = {}  # fault -> when it began
@@ -61,16 +55,6 @@ class RecoveryAwareInjector(FaultInjector):
         kinds = ("cut_mid_write", *(() if self.no_new_faults.is_set() else ("broker_refuse", "broker_drop")))
         with self._lock:
             return any(fault.kind in kinds for fault in self._active_faults)
-
-    def has_reached(self, at_s: float) -> bool:
-        """Whether the campaign is at that time, and the faults that were planned before it have taken effect."""
-        if self.campaign_clock.elapsed_s() < at_s:
-            return False
-        with self._lock:
-            starts_ns = [
-                self._started_ns[one.id] for one in self._active_faults if one.id not in self._recorded_fault_ids
-            ]
-        return all(self.testbed.now_ns() > start_ns + SWITCHING_TIMEOUT_NS for start_ns in starts_ns)
 
     def wait_for_start_time(self, fault: PlannedFault) -> None:
         try:
@@ -109,7 +93,7 @@ class RecoveryAwareInjector(FaultInjector):
                 continue
             if healthy_since_ns is None:
                 healthy_since_ns = self.testbed.now_ns() - int(self.testbed.under_test.every_s * 1e9)
-            must_wait = bool(self.watch.obstacle) or self._is_blocked_by_overdue_fault(fault)
+            must_wait = bool(self.watch.obstacle) or self._is_blocked_by_overdue_step(fault)
             must_wait = must_wait or (not self._active_faults and self.contacts.is_undecided())
             if self.agreement is None or self._active_faults or must_wait:
                 must_wait = must_wait or self.recovery.is_any_board_undecided(boards, healthy_since_ns)
@@ -172,7 +156,7 @@ class RecoveryAwareInjector(FaultInjector):
         needs = {board: self.testbed.under_test.needed_boards(board) for board in self.testbed.names}
         return [board for board, needed in needs.items() if needed and {board, *needed} & {*(fault.boards or needs)}]
 
-    def _is_blocked_by_overdue_fault(self, fault: PlannedFault) -> bool:
+    def _is_blocked_by_overdue_step(self, fault: PlannedFault) -> bool:
         """Whether an overdue fault is still active on the same boards. A fault that names no boards affects all."""
         with self._lock:
             overdue_faults = [

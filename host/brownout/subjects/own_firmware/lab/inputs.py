@@ -49,14 +49,14 @@ def start_endless_inputs(testbed: Any) -> None:
     inputs, started_ns = testbed.under_test.inputs, testbed.now_ns()
     if any(entry.throughout for entry in inputs):
         due_inputs = iter_due_inputs(inputs, (), inf, throughout=True)
-        InputGiver(testbed, due_inputs, lambda at_s: testbed.now_ns() >= started_ns + at_s * 1e9)
+        InputGiver(testbed, due_inputs, lambda due: testbed.now_ns() >= started_ns + due.at_s * 1e9)
 
 
 class InputGiver:
-    """testbed: one with HealthCheckMixin. It stops with the testbed's requester. has_reached: as the injector's."""
+    """testbed: one with HealthCheckMixin. It stops with the testbed's requester."""
 
-    def __init__(self, testbed: Any, due_inputs: Iterator[DueInput], has_reached: Callable[[float], bool]) -> None:
-        self._testbed, self._due_inputs, self._has_reached = testbed, due_inputs, has_reached
+    def __init__(self, testbed: Any, due_inputs: Iterator[DueInput], is_due: Callable[[DueInput], bool]) -> None:
+        self._testbed, self._due_inputs, self._is_due = testbed, due_inputs, is_due
         self._inputs: Sequence[BoardInput] = testbed.under_test.inputs
         self._publish: Publish | None = testbed.open_publisher() if any(one.topic for one in self._inputs) else None
         self._releases_ns: dict[tuple[str, int], int] = {}  # (board, pin) -> when to let it go
@@ -70,7 +70,7 @@ class InputGiver:
     def _give_inputs(self) -> None:
         counts = count(1)
         for due in self._due_inputs:
-            while not self._has_reached(due.at_s):
+            while not self._is_due(due):
                 if not self._wait():
                     return
             entry = self._inputs[due.index_in_campaign]

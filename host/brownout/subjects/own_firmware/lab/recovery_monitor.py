@@ -85,6 +85,15 @@ class RecoveryMonitor:
             states = [self._board_states[board] for board in boards]
             return all(not state.has_power or state.powered_ns > since_ns for state in states)
 
+    def are_boards_up(self) -> bool:
+        """Whether each board has shown a sign of work since its power returned, unless a fault keeps it from that."""
+        with self._lock:
+            return all(
+                state.last_healthy_ns >= state.powered_ns
+                for state in self._board_states.values()
+                if state.has_power and not (state.network_failures and state.needs_network)
+            )
+
     def is_any_board_undecided(self, boards: Iterable[str], healthy_since_ns: int) -> bool:
         """Whether one of these boards may yet recover or fail. healthy_since_ns: older signs of work are not recent."""
         with self._lock:

@@ -20,8 +20,9 @@ from ....util.plurals import format_count
 from .agreement_monitor import AgreementMonitor
 from .contact_monitor import ContactMonitor
 from .health import require_capable_broker
-from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
-from .inputs import InputGiver, iter_due_inputs, start_endless_inputs
+from .injector import POLL_INTERVAL_S
+from .inputs import InputGiver, start_endless_inputs
+from .ordered_injector import OrderedInjector
 from .recovery_monitor import RecoveryMonitor
 
 PROGRESS_INTERVAL_S = 600.0
@@ -32,7 +33,6 @@ class OutageSession(BaseSession):
     """An outage run. testbed: a BlackBoxTestbed or a BlackBoxChipTestbed."""
 
     testbed: Any
-    injector_class = RecoveryAwareInjector
     announces_end = False
     was_interrupted = False  # whether Ctrl-C ended the campaign early
     _recovery: RecoveryMonitor
@@ -59,11 +59,14 @@ class OutageSession(BaseSession):
     def create_workload(self) -> Any:
         return self.testbed.requester
 
+    def create_injector(self, workload: Any, start_ns: int) -> FaultInjector:
+        return OrderedInjector(self.testbed, self.plan, self.record.append_fault, start_ns)
+
     def start_watch(self) -> None:
         """Also begins to give the campaign's inputs, and to follow the boards' state."""
         super().start_watch()
         testbed, plan, injector = self.testbed, self.plan, self.injector
-        assert isinstance(injector, RecoveryAwareInjector)
+        assert isinstance(injector, OrderedInjector)
         if self.rig.gateways and self.rig.rung == "bench":
             # The boards get their time to recover from the reboot of a gateway, too.
             self.watch.on_stall = lambda lost_ns: injector.recovery.expect_recovery(
@@ -75,8 +78,7 @@ class OutageSession(BaseSession):
             self._agreement = AgreementMonitor(testbed.observer, testbed.names, testbed.under_test, limit_s)
             injector.agreement = self._agreement
         if testbed.under_test.inputs:
-            due_inputs = iter_due_inputs(testbed.under_test.inputs, plan.faults, plan.duration_s)
-            self._inputs = InputGiver(testbed, due_inputs, injector.has_reached)
+            self._inputs = InputGiver(testbed, injector.iter_inputs(), injector.is_input_due)
             start_endless_inputs(testbed)
 
     def wait_for_campaign_duration(self, start_ns: int) -> None:
@@ -118,27 +120,30 @@ class OutageSession(BaseSession):
 
     def end_faults(self, injector: FaultInjector) -> None:
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
-        assert isinstance(injector, RecoveryAwareInjector)
+        assert isinstance(injector, OrderedInjector)
         self._recovery, self._contacts = injector.recovery, injector.contacts
-        while injector.pending_fault_count or injector.has_open_ended_fault:
+        while injector.pending_fault_count or injector.has_open_ended_fault or injector.has_steps_left:
             with self._catch_first_interrupt():
                 if self.was_interrupted:
                     injector.skip_pending_faults()
                 self.progress("waiting until the boards work again, before the next fault", 0, 1)
                 self.raise_background_error()
                 self.testbed.clock.sleep(0.2)
-        self._finish_inputs()
+        self._finish_inputs(injector)
         super().end_faults(injector)
+        if self.plan.waits or injector.script_record["late"]:
+            self.manifest["script"] = injector.script_record
         if self.was_interrupted or injector.skipped_fault_ids:
             self.manifest["not_begun"] = sorted(injector.skipped_fault_ids)
             self.manifest["missed_too_often"] = self.testbed.has_missed_too_often
 
-    def _finish_inputs(self) -> None:
+    def _finish_inputs(self, injector: OrderedInjector) -> None:
         """The last ones are late if the campaign's clock has stood still."""
         while self._inputs is not None and self._inputs.task.is_alive():
             with self._catch_first_interrupt():
                 if self.was_interrupted or self.testbed.has_missed_too_often:
                     self._inputs.cancel()
+                    injector.skip_pending_faults()  # so that no fault waits for these inputs
                 self.raise_background_error()
                 self.testbed.clock.sleep(POLL_INTERVAL_S)
 

@@ -33,16 +33,19 @@ from .switches import ObservedBroker, ObservedLink, ObservedPower, ObservedSuppl
 
 BOOT_POLL_INTERVAL_S = 1.0
 SWITCH_POLL_INTERVAL_S = 0.02
+SWITCHING_COMMANDS = (("power", "on"), ("power", "off"), ("link", "apply"), ("link", "clear"))
 
 
 class DirectControl(LabControlClient):
     """Gives commands to a lab in this process, which has no gateway."""
 
-    def __init__(self, lab: SimulatedLab) -> None:
+    def __init__(self, lab: SimulatedLab, wait_for_switch: Callable[[], None]) -> None:
         super().__init__(cast("Any", None), "labctl")
-        self._lab = lab
+        self._lab, self._wait_for_switch = lab, wait_for_switch
 
     def request(self, *args: str) -> Any:
+        if args[:2] in SWITCHING_COMMANDS:
+            self._wait_for_switch()
         return self._lab.request(*args)
 
 
@@ -66,7 +69,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.world, self.boards = self, self.lab.chips
         self._stack = ExitStack()
         self._interrupts: list[Callable[[], object]] = []  # the calls of the handler for Ctrl-C that are still due
-        switches = build_lab_switches(DirectControl(self.lab))
+        switches = build_lab_switches(DirectControl(self.lab, self._wait_for_switch))
         assert switches.supply is not None
         self.power = ObservedPower(switches.power, observer)
         self.link = ObservedLink(
@@ -162,6 +165,11 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.observer.on_link_events(self.lab.proxy.pop_events())
 
     # What faults and inputs need.
+
+    def _wait_for_switch(self) -> None:
+        """Switches act at once, unless the campaign gives them a time."""
+        if switch_ms := self.plan.sim.get("switch_ms"):
+            self.clock.sleep(switch_ms / 1000)
 
     def _wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         deadline_ns = self.now_ns() + timeout_s * 1e9
