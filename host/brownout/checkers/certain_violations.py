@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -25,6 +25,7 @@ from random import Random
 from ..history.observation_reports import LeftOutError, ReportedObservation
 from ..protocols.observation_rules import ObservationRules
 from .analysis.reported_states import ReportedStates, StateChange
+from .rule_memory import snapshot_memory
 
 MAX_COMBINATIONS = 512  # of states, for one instant
 DRAWN_ORDER_COUNT = 100
@@ -270,11 +271,19 @@ class ViolationSearch:
         """Follows each order that the times allow up to its first failure. False also if there are too many."""
         # An untried order is the start of a tried one, given by its length, and then another change.
         untried: list[tuple[list[StateChange], int, list[StateChange]]] = [([], 0, [])]
+        reached: set[Hashable] = set()
+        has_merged = False
 
-        def extend(order: list[StateChange]) -> Iterator[StateChange]:
+        def extend(order: list[StateChange], rules: ObservationRules) -> Iterator[StateChange]:
+            nonlocal has_merged
             yield from order
             counts = Counter(change.board for change in order)
             while heads := [own[counts[board]] for board, own in self._changes.items() if counts[board] < len(own)]:
+                # Orders that have had the same changes, and left the rule with the same memory, go on alike.
+                position = frozenset(counts.items()), snapshot_memory(rules.always, rules.file)
+                if has_merged := position in reached:
+                    return
+                reached.add(position)
                 first, *others = sorted(heads, key=LATEST)
                 untried.extend((order, len(order), [one]) for one in others if one.earliest_ns <= first.latest_ns)
                 order.append(first)
@@ -285,7 +294,8 @@ class ViolationSearch:
         while untried and change_count < MAX_ORDERED_CHANGES:
             tried, length, branch = untried.pop()
             order = tried[:length] + branch
-            if self._find_first_failure(extend(order)) is None:
+            rules, has_merged = self._rules.restart(), False
+            if self._find_first_failure(extend(order, rules), rules) is None and not has_merged:
                 return False
             change_count += len(order)
         return not untried
@@ -298,8 +308,10 @@ class ViolationSearch:
             scale = 1.0 if index % 2 else LIKELY_ERROR_SHARE
             yield {name: scale * random.random() for name in self._changes}
 
-    def _find_first_failure(self, order: Iterable[StateChange]) -> StateChange | None:
-        rules = self._rules.restart()
+    def _find_first_failure(
+        self, order: Iterable[StateChange], rules: ObservationRules | None = None
+    ) -> StateChange | None:
+        rules = rules or self._rules.restart()
         for change, boards, before in self._iter_calls(order):
             with suppress(LeftOutError):
                 if _call_rule(rules, change, boards, before) is not None:

@@ -8,8 +8,10 @@ import pytest
 from brownout import Run, plan, read_campaign, simulate
 from brownout.checkers import invariants
 from brownout.checkers.analysis.reported_states import MAX_TRANSIT_NS
+from brownout.checkers.rule_memory import snapshot_memory
 from brownout.history.observation_reports import WITH_MASKS
 from brownout.history.types import BOOT_TIMES_KEY
+from brownout.protocols.observation_rules import ObservationRules
 from sim_runner import SIM_RIG
 
 # Each board leads in the periods that it is given, and reports the truth as an event. Its count may change so often
@@ -163,3 +165,28 @@ def test_rule_is_untested_if_a_value_was_ever_too_large(tmp_path, own_check):
     run, check = judge_as_on_boards(tmp_path, rule, [("long" * 100, 1, 2300, 2400)], 100)
     assert "violation" in run.manifest.observed
     assert not check.tested and "too large" in check.detail
+
+
+# A place in which a rule can keep a set -> whether Brownout can look into it.
+MEMORIES = {
+    "seen = set()\ndef always(boards): seen.update(boards)": True,
+    "seen = {}\ndef note(boards): seen.update(boards)\ndef always(boards, before): note(boards)": True,
+    "def always(boards, before, seen=set()): seen.update(boards)": True,
+    "def always(boards): always.seen.update(boards)\nalways.seen = set()": True,
+    "def make(seen): return lambda boards: seen.update(boards)\nalways = make(set())": True,
+    "class Notes: seen = set()\ndef always(boards): Notes.seen.update(boards)": False,
+    "note = set().update\ndef always(boards): note(boards)": False,
+    "import types\nown = types.SimpleNamespace(seen=set())\ndef always(boards): own.seen.update(boards)": False,
+}
+
+
+@pytest.mark.parametrize("source", MEMORIES)
+def test_orders_merge_only_if_the_rule_surely_remembers_the_same(source):
+    def snapshot_after(*names):
+        rules = ObservationRules("rule.py", source)
+        for name in names:
+            rules.always({name: {}}, {})
+        return snapshot_memory(rules.always, rules.file)
+
+    assert snapshot_after("b1", "b2") != snapshot_after("b1", "b3")
+    assert (snapshot_after("b1", "b2") == snapshot_after("b2", "b1")) == MEMORIES[source]
