@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,6 +14,19 @@ from cli_runner import BROWNOUT_ARGV
 
 TIMEOUT_S = 180.0
 SMALL_SERVER = Path(__file__).with_name("small_server")
+# In a user namespace of its own, root becomes a user without privileges who can still read this checkout.
+WITHOUT_ROOT = ("unshare", "--map-user=1000", "--map-group=1000")
+# A call for which a filter has no listener fails as if the kernel lacked it.
+HIDE_FANOTIFY = """
+import ctypes, os, struct, sys
+from brownout.subjects.servers.virtual_calls import PROCESSORS, SET_MODE_FILTER, build_filter
+processor, seccomp, _ = PROCESSORS[os.uname().machine]
+code = ctypes.create_string_buffer(build_filter(processor, [{"x86_64": 300, "aarch64": 262}[os.uname().machine]]))
+ctypes.CDLL(None).syscall(seccomp, SET_MODE_FILTER, 0, struct.pack("HP", len(code) // 8, ctypes.addressof(code)))
+assert ctypes.CDLL(None).fanotify_init(0, 0) < 0
+os.execvp(sys.argv[1], sys.argv[1:])
+"""
+WITHOUT_FANOTIFY = (sys.executable, "-c", HIDE_FANOTIFY)
 
 
 def run_campaign(home, text, *options, prefix=(), seed=1):

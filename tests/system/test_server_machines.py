@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from brownout.subjects.servers.scaffold import create_starter_server
 from namespace_bench import NamespaceBench
-from server_runs import format_small_campaign, read_verdict, run_campaign
+from server_runs import WITHOUT_FANOTIFY, WITHOUT_ROOT, format_small_campaign, read_verdict, run_campaign
 
 pytestmark = [pytest.mark.system, pytest.mark.rest, pytest.mark.needs("nft", "ip", "unshare", "nsenter", "mkfs.ext4")]
 
@@ -96,6 +96,29 @@ def test_data_outside_the_boards_folder_is_cut_or_named(tmp_path, place, option,
         assert f"keeps data in {home}/" in read_verdict(home)[2]["faults"]["detail"]
     else:
         assert not list(data.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("prefix", "place", "words"),
+    [
+        pytest.param(WITHOUT_ROOT, "outside", "which it had not synced", id="user, outside"),
+        pytest.param(WITHOUT_ROOT, "home", "keeps data in", id="user, shared"),
+        pytest.param(WITHOUT_FANOTIFY, "home", "keeps data in", id="no fanotify, shared"),
+    ],
+)
+def test_cut_of_one_board_is_unproven_if_it_spares_data(tmp_path, prefix, place, words):
+    """The file is dated in the future, so that it counts as written during the campaign however slow that is."""
+    home, data = tmp_path / "home", tmp_path / place / "data"
+    data.parent.mkdir()
+    data.write_text("the user's\n")
+    text = format_small_campaign(home, faults=['{ kind = "cut", select = ["b2"], at_s = 0.2, for_s = 0.2 }'], boards=2)
+    (home / "start.sh").write_text(f'cat {data}; echo more >>{data}; touch -d tomorrow {data}; exec python3 "$@"')
+    run_campaign(home, text.replace("python3 server.py", "sh start.sh server.py"), prefix=prefix)
+    folder, _document, checks = read_verdict(home)
+    assert checks["faults"]["verdict"] == "unknown"
+    assert words in checks["faults"]["detail"] and str(data) in checks["faults"]["detail"]
+    assert (data.read_text() == "the user's\n") == (place == "outside")
+    assert not (folder / "lab").exists()
 
 
 def assert_split_stops_frames(home, *options):

@@ -12,14 +12,12 @@ from brownout.subjects.servers.scaffold import create_starter_server
 from campaign_process import CampaignProcess
 from cli_runner import run_brownout
 from namespace_bench import NamespaceBench, bench_fixture
-from server_runs import TIMEOUT_S, format_small_campaign, list_processes_in, read_verdict, run_campaign
+from server_runs import TIMEOUT_S, WITHOUT_ROOT, format_small_campaign, list_processes_in, read_verdict, run_campaign
 
 pytestmark = [pytest.mark.system, pytest.mark.rest, pytest.mark.needs("etcd", "nft", "ip", "unshare", "nsenter")]
 bench = bench_fixture({"east": ["b1", "b2", "b3"]}, computers=("b1", "b2", "b3"), sudo_password="secret")
 
 REDIS_CAMPAIGN = Path(__file__).parents[1] / "support" / "redis_sentinel" / "redis.toml"
-# In a user namespace of its own, root becomes a user without privileges who can still read this checkout.
-WITHOUT_ROOT = ("unshare", "--map-user=1000", "--map-group=1000")
 SPLIT = '{ kind = "split", groups = [["b1", "b2"], ["b3"]], at_s = 0.5, for_s = 3 }'
 CUT = '{ kind = "cut", select = ["b1"], at_s = 4.5, for_s = 1 }'
 PAUSE = '{ kind = "pause", select = ["b2"], at_s = 8, for_s = 1 }'

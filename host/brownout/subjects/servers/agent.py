@@ -19,6 +19,7 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -88,10 +89,13 @@ def read_processor_waits(pids: list[int]) -> dict[str, int]:
 
 
 class Agent:
-    """listener: accepts the host's sessions; without it, the host is on standard input and output."""
+    """listener: accepts the host's sessions; without it, the host is on standard input and output.
 
-    def __init__(self, listener: socket.socket | None) -> None:
-        self._listener = listener
+    prepare_server: runs in the server's new process, before its command.
+    """
+
+    def __init__(self, listener: socket.socket | None, prepare_server: Callable[[], None] | None = None) -> None:
+        self._listener, self._prepare_server = listener, prepare_server
         self._from_host: int | None = None
         self._to_host: int | None = None
         self._received = self._unsent = b""
@@ -180,6 +184,7 @@ class Agent:
             stdout=self._output_of_server,
             stderr=self._output_of_server,
             start_new_session=True,
+            preexec_fn=self._prepare_server,  # noqa: PLW1509 - it takes no lock that another thread could hold
         )
         self._send(started=request["cause"])
 

@@ -13,6 +13,7 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -26,9 +27,17 @@ from .board import ServerBoard
 from .campaign import ServerTable
 from .links import fit_to_kernel
 from .machines import PacketFilter, run_for_each
-from .manifest_keys import HOST_FILES_KEY, KEPT_CACHE_KEY
+from .manifest_keys import HOST_FILES_KEY, KEPT_CACHE_KEY, UNSYNCED_FILES_KEY, UNWATCHED_KEY
 from .start_command import place_files
-from .virtual_files import create_disk, explain_missing_disks, read_shared_writes, share_folder, write_name_files
+from .virtual_calls import UNSYNCED, UNWATCHED, WROTE
+from .virtual_files import (
+    create_disk,
+    explain_missing_disks,
+    find_writable_folders,
+    read_file_uses,
+    share_folder,
+    write_name_files,
+)
 
 BOOT_FILE = Path(__file__).with_name("virtual_boot.py")
 OWN_NAMESPACES = ("unshare", "--net", "--ipc", "--uts", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -123,7 +132,7 @@ class VirtualMachine:
         Path(self.folder).mkdir()
         if self._disk:
             create_disk(Path(self._disk))
-            share_folder(Path(self._disk), Path(server.folder))
+        share_folder(self.folder, Path(server.folder), self._lab.writable_folders)
         self._shared_folders.append(server.folder)
         # In the user namespace everybody is root, which some servers refuse. A second one makes them the user again.
         as_user = ["unshare", f"--map-user={os.geteuid()}", f"--map-group={os.getegid()}"] if os.geteuid() else []
@@ -194,12 +203,14 @@ class Namespaces:
     def __init__(self, directory: Path) -> None:
         self.directory = directory.absolute()
         self.why_no_disks = ""
+        self.writable_folders: dict[str, list[str]] = {}  # of the host; only boards without disks need them
         self.packet_filter = PacketFilter()
         self.hub_prefix: Sequence[str] = ()  # the words before a command that run it in the hub
         self.names_prefix: Sequence[str] = ()  # and those that let it resolve the boards' names
         self.machines: dict[str, VirtualMachine] = {}
         self.client_prefix: Sequence[str] = ()
         self.power = self
+        self._ready_s = 0.0  # when all servers had answered, by the clock that dates files
 
     def open(self, stack: ExitStack, boards: Mapping[str, ServerBoard]) -> None:
         user = ["--user", "--map-root-user"] if os.geteuid() else []
@@ -218,6 +229,7 @@ class Namespaces:
             raise RigError(f"{error}; {USER_NAMESPACE_ADVICE}") from error
         self.directory.mkdir(parents=True, exist_ok=True)
         self.why_no_disks = explain_missing_disks(self.directory)
+        self.writable_folders = find_writable_folders() if self.why_no_disks else {}
         # The boards have no cables yet, so the hub stands in for them.
         hub_filter = fit_to_kernel(PacketFilter(("hub",)), LocalGateway(), self.hub_prefix)
         self.packet_filter = PacketFilter(("eth0",)) if hub_filter.devices else hub_filter
@@ -245,15 +257,21 @@ class Namespaces:
         return None
 
     def facts(self, start_s: float) -> dict[str, Any]:
+        self._ready_s = time.time()
         return {KEPT_CACHE_KEY: self.why_no_disks}
 
     def unreachable_gateways(self) -> dict[str, int]:
         return {}
 
     def last_facts(self) -> dict[str, Any]:
-        writes = [entry for image in self.directory.glob("*.ext4") for entry in read_shared_writes(image).items()]
-        # Of two entries for one file, the one that says that it was read back sorts last, and so stays.
-        return {HOST_FILES_KEY: dict(sorted(writes))}
+        folders = [machine.folder for machine in self.machines.values()]
+        # What a server wrote only while it started, such as its settings, holds none of the clients' writes.
+        unsynced = read_file_uses(folders, UNSYNCED, changed_since_s=self._ready_s)
+        return {
+            HOST_FILES_KEY: read_file_uses(folders, WROTE),
+            UNSYNCED_FILES_KEY: [path for path, is_read in unsynced.items() if is_read],
+            UNWATCHED_KEY: bool(read_file_uses(folders, UNWATCHED)),
+        }
 
     def off(self, boards: Sequence[str]) -> None:
         run_for_each(lambda board: self.machines[board].power_off(), boards)

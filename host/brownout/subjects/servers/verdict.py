@@ -17,7 +17,7 @@ from .void_faults import report_void_faults
 
 KEPT_CACHE_NOTE = (
     "Durability under cuts was not tested: a cut only killed the server and spared the page cache, so a missing fsync"
-    " goes unnoticed. The boards had no disks of their own, since {reason}."
+    " loses nothing. The boards had no disks of their own, since {reason}."
 )
 HOST_FILES_NOTE = (
     "The server wrote {files}, in a folder that the boards share with this computer. No cut reaches that, so the"

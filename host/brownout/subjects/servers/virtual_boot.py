@@ -2,7 +2,7 @@
 
     virtual_boot.py NAME FOLDER DISK [NEEDED_FOLDER...]
 
-DISK is the image that takes the board's writes, or empty. Beside it lie the files with SHARING_SUFFIX and USES_SUFFIX.
+DISK is the image that takes the board's writes, or empty. Beside FOLDER lie the files with the suffixes below.
 
 It runs in new namespaces, so nobody else sees its mounts, and they end with it. A power cut is the end of its standard
 input. Must not import Brownout.
@@ -21,7 +21,9 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 SHARED_MEMORY = Path("/dev/shm")
 SYSTEM_PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/sbin"
@@ -29,8 +31,9 @@ SYSTEM_PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/
 MOUNT_OPTIONS = "loop,nobarrier,noinit_itable"
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSHING_JOURNAL = 0x8004587D, 2
 RELEASE_TIMEOUT_S = 10.0
-SHARING_SUFFIX = ".sharing"  # JSON: the folder that stays shared with the host, and its subfolders that do not
-USES_SUFFIX = ".uses"  # the log of virtual_root.SharedFileWatch
+SHARING_SUFFIX = ".sharing"  # what virtual_files.share_folder writes
+USES_SUFFIX = ".uses"  # a virtual_root.UseLog
+LAYERS_SUFFIX = ".layers"  # takes the writes of a board without a disk
 
 
 def run(*argv: str | Path, pass_fds: Sequence[int] = ()) -> str:
@@ -74,14 +77,27 @@ def mount_disk(disk: str, folder: Path) -> None:
     run("mount", "-t", "ext4", "-o", MOUNT_OPTIONS, disk, folder)
 
 
-def redirect_writes(disk: str, folder: Path) -> None:
-    """From here on, the board writes to its disk wherever it writes."""
-    virtual_root = runpy.run_path(str(Path(__file__).with_name("virtual_root.py")))
-    shared_folder, own_subfolders = json.loads(Path(disk + SHARING_SUFFIX).read_bytes())
-    log_descriptor = os.open(disk + USES_SUFFIX, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
-    shared_mounts = virtual_root["enter_own_root"](folder, Path(shared_folder), own_subfolders)
-    run("sync", "--file-system", folder)
-    virtual_root["SharedFileWatch"](shared_mounts, log_descriptor)
+def load_sibling(name: str) -> dict[str, Any]:
+    return runpy.run_path(str(Path(__file__).with_name(name)))
+
+
+def redirect_writes(folder: Path, *, has_own_disk: bool) -> Any:
+    """From here on, the board's writes are its own. Returns a virtual_calls.CallWatch, if the board needs one."""
+    virtual_root = load_sibling("virtual_root.py")
+    shared_name, own_subfolders, writable_folders = json.loads(Path(f"{folder}{SHARING_SUFFIX}").read_bytes())
+    log = virtual_root["UseLog"](Path(f"{folder}{USES_SUFFIX}"))
+    if has_own_disk:
+        shared_mounts = virtual_root["enter_own_root"](folder, Path(shared_name), own_subfolders)
+        run("sync", "--file-system", folder)
+        with suppress(OSError):
+            virtual_root["SharedFileWatch"](shared_mounts, log)
+            return None
+    else:
+        shared_mounts = virtual_root["cover_writable_folders"](
+            folder, Path(f"{folder}{LAYERS_SUFFIX}"), Path(shared_name), own_subfolders, writable_folders
+        )
+    is_shared = virtual_root["make_sharing_test"](shared_mounts)
+    return load_sibling("virtual_calls.py")["CallWatch"](log.earlier_paths, is_shared, log.add)
 
 
 def cut_disk(descriptor: int) -> None:
@@ -90,7 +106,7 @@ def cut_disk(descriptor: int) -> None:
 
 
 def main(name: str, folder: str, disk: str, *shared_folders: str) -> None:
-    agent = runpy.run_path(str(Path(__file__).with_name("agent.py")))
+    agent = load_sibling("agent.py")
     socket.sethostname(name)
     mount_shared_memory(shared_folders)
     if disk:
@@ -98,12 +114,13 @@ def main(name: str, folder: str, disk: str, *shared_folders: str) -> None:
     descriptor = os.open(folder, os.O_RDONLY)
     # The cut must never reach a file system of the host.
     has_own_disk = bool(disk) and os.fstat(descriptor).st_dev != Path(disk).stat().st_dev
-    if has_own_disk:
-        redirect_writes(disk, Path(folder).resolve())
-    agent["Agent"](None).run()
+    watch = redirect_writes(Path(folder).resolve(), has_own_disk=has_own_disk)
+    agent["Agent"](None, watch and watch.attach).run()
     if has_own_disk:
         agent["signal_descendants"](signal.SIGSTOP, "Tt")  # or the server would see its disk fail, and report that
         cut_disk(descriptor)
+    if watch:
+        watch.finish(has_own_disk=has_own_disk)
     os._exit(0)  # the kernel now kills all of the board's processes
 
 

@@ -5,14 +5,17 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 
 from ...errors import RigError
 from ...hardware.gateway.connection import LocalGateway
 from .virtual_boot import MOUNT_OPTIONS, SHARING_SUFFIX, USES_SUFFIX
-from .virtual_root import WROTE
+from .virtual_root import KERNEL_FOLDERS, READ
 
+MAX_SEARCHED_FOLDERS = 5000  # enough for four levels of a usual system, as in /usr/local/var/db
 DISK_SIZE = "64G"  # the image is sparse, and takes only what the server writes
 # With blocks of 4 KiB and a journal, as on an SD card. The tables are left unwritten, since a new file reads as zeros.
 MKFS_OPTIONS = ("-q", "-b", "4096", "-T", "largefile", "-N", "1000000", "-J", "size=32", "-O", "^resize_inode")
@@ -29,25 +32,61 @@ def create_disk(image: Path) -> None:
     LocalGateway().run(["mkfs.ext4", *MKFS_OPTIONS, *MKFS_EXTENDED_OPTIONS, str(image), DISK_SIZE])
 
 
-def share_folder(image: Path, folder: Path) -> None:
-    """Lets the board of this disk share the folder with the host, except for the subfolders that it has now."""
-    subfolders = [path.name for path in folder.iterdir() if path.is_dir() and not path.is_symlink()]
-    Path(f"{image}{SHARING_SUFFIX}").write_text(json.dumps([str(folder.resolve()), subfolders]), "utf-8")
+def list_subfolders(folder: Path) -> list[Path]:
+    """Without links, and without the kernel's. Empty if the folder cannot be read."""
+    with suppress(OSError), os.scandir(folder) as entries:
+        paths = [Path(entry) for entry in entries if entry.is_dir(follow_symlinks=False)]
+        return [path for path in paths if path not in KERNEL_FOLDERS]
+    return []
 
 
-def read_shared_writes(image: Path) -> dict[str, bool]:
-    """Each file of the host that the board of this disk wrote -> whether a later boot read it."""
-    is_read_back, written_inodes = dict[str, bool](), set[int]()
-    for line in _read(f"{image}{USES_SUFFIX}").split("\n")[:-1]:
-        use, path, inode = json.loads(line)
-        if "__pycache__" in Path(path).parts:
-            continue
-        if use == WROTE:
-            written_inodes.add(inode)
-            is_read_back[path] = is_read_back.get(path, False)
-        elif inode in written_inodes:
-            is_read_back[path] = True
-    return is_read_back
+def find_writable_folders() -> dict[str, list[str]]:
+    """The topmost folders that this user may write, each with its foreign folders. Any that it misses stay shared."""
+    writable, folders = {}, [Path("/")]
+    for folder in islice(folders, MAX_SEARCHED_FOLDERS):  # the list grows meanwhile, level by level
+        if os.access(folder, os.W_OK):
+            writable[str(folder)] = _find_foreign_folders(folder) if os.geteuid() else []
+        else:
+            folders += list_subfolders(folder)
+    return writable
+
+
+def _find_foreign_folders(top: Path) -> list[str]:
+    """Those of another owner or group that the user may write, or that hold one which the user may write."""
+    folders, foreign, needed = [top], set[Path](), set[Path]()
+    for folder in islice(folders, MAX_SEARCHED_FOLDERS):
+        with suppress(OSError):
+            status = folder.stat()
+            if (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
+                foreign.add(folder)
+            if os.access(folder, os.W_OK):
+                needed |= foreign & {folder, folder.parent}
+            folders += list_subfolders(folder)
+    return sorted(map(str, needed))
+
+
+def share_folder(board_folder: str, folder: Path, writable_folders: Mapping[str, Sequence[str]]) -> None:
+    """Lets the board share the folder with the host, except for the subfolders that it has now."""
+    sharing = [str(folder.resolve()), [path.name for path in list_subfolders(folder)], writable_folders]
+    Path(board_folder + SHARING_SUFFIX).write_text(json.dumps(sharing), "utf-8")
+
+
+def read_file_uses(board_folders: Iterable[str], wanted_use: str, changed_since_s: float = 0.0) -> dict[str, bool]:
+    """Each file that a board logged with this use -> whether a later boot of that board read it."""
+    is_read_back: dict[str, bool] = {}
+    for board_folder in board_folders:
+        inodes, paths = set[int](), set[str]()
+        for line in _read(board_folder + USES_SUFFIX).split("\n")[:-1]:
+            use, path, inode, changed_s = json.loads(line)
+            if "__pycache__" in Path(path).parts:
+                continue
+            if use == wanted_use and changed_s >= changed_since_s:
+                inodes.add(inode)
+                paths.add(path)
+                is_read_back.setdefault(path, False)
+            elif use == READ and (inode in inodes or path in paths):
+                is_read_back[path] = True
+    return dict(sorted(is_read_back.items()))
 
 
 def explain_missing_disks(directory: Path) -> str:

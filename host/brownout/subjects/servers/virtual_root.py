@@ -2,6 +2,7 @@
 
 Each file system of the host is the lower layer of an overlay, whose upper layer lies on the disk. A few folders stay
 shared, since start scripts and clients signal to each other. `SharedFileWatch` records what the board does there.
+A board without a disk gets overlays only on the folders that its user may write, since a user namespace allows no more.
 It runs as root in the board's mount namespace, loaded by virtual_boot.py. Must not import Brownout.
 """
 
@@ -12,10 +13,11 @@ import hashlib
 import json
 import os
 import re
+import shutil
 import stat
 import struct
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -58,10 +60,9 @@ def enter_own_root(folder: Path, shared_folder: Path, own_subfolders: Sequence[s
 
     shared_mounts = [shared_folder]
     for point in list_mount_points():
-        is_of_kernel = any(map(point.is_relative_to, KERNEL_FOLDERS)) and SHARED_MEMORY not in point.parents
         if point in KERNEL_FOLDERS:
             mount(point, inside(point), MS_BIND | MS_REC)
-        elif not is_of_kernel and point != folder and not _try_overlay(point, inside(point)):
+        elif not _is_of_kernel(point) and point != folder and not _try_overlay(point, inside(point)):
             with suppress(OSError):  # another mount hides it, or it is closed even to root
                 mount(point, inside(point), MS_BIND)
                 shared_mounts.append(point)
@@ -82,7 +83,7 @@ def enter_own_root(folder: Path, shared_folder: Path, own_subfolders: Sequence[s
 
 def _try_overlay(point: Path, target: Path) -> bool:
     """False for a single file, and for a file system that cannot be a layer, such as FAT."""
-    layer = Path("layers", hashlib.sha256(os.fsencode(point)).hexdigest()[:16])
+    layer = Path("layers", _name_layer(point))
     lower, upper, work = layer / "lower", layer / "upper", layer / "work"
     try:
         status = point.stat()
@@ -99,19 +100,113 @@ def _try_overlay(point: Path, target: Path) -> bool:
     return True
 
 
+def cover_writable_folders(
+    folder: Path,
+    layers: Path,
+    shared_folder: Path,
+    own_subfolders: Sequence[str],
+    writable_folders: Mapping[str, Sequence[str]],
+) -> list[Path]:
+    """Does for a board without a disk what `enter_own_root` does. Its writes go to `layers`, a folder of the host."""
+    layers.mkdir(exist_ok=True)
+    os.chdir(layers)
+    # The overlays are about to hide these two.
+    originals = {path: f"/proc/self/fd/{os.open(path, os.O_PATH)}" for path in (shared_folder, folder)}
+    points, own_mounts = list_mount_points(), {folder, SHARED_MEMORY}
+    above_mounts = {parent for point in points for parent in point.parents}
+    foreign_folders = [Path(name) for names in writable_folders.values() for name in names]
+
+    def cover(path: Path) -> None:
+        if path in (shared_folder, *KERNEL_FOLDERS):
+            return
+        with suppress(OSError):  # it then stays shared
+            if path in above_mounts:  # an overlay would hide those
+                for child in path.iterdir():
+                    if child.is_dir() and not child.is_symlink():
+                        cover(child)
+            elif os.access(path, os.W_OK):
+                _mount_user_overlay(path, [one for one in foreign_folders if one.is_relative_to(path)])
+                own_mounts.add(path)
+
+    for path in map(Path, writable_folders):
+        if not path.is_relative_to(shared_folder):
+            cover(path)
+    mount(originals[shared_folder], shared_folder, MS_BIND | MS_REC)
+    for name in own_subfolders:
+        cover(shared_folder / name)
+    mount(originals[folder], folder, MS_BIND)
+    return [point for point in list_mount_points() if point not in own_mounts and not _is_of_kernel(point)]
+
+
+def _mount_user_overlay(path: Path, foreign_folders: Sequence[Path]) -> None:
+    """Raises OSError. It is volatile, or each cut would wait until the host's whole file system is synced."""
+    upper, work = (Path(f"{_name_layer(path)}.{part}") for part in ("upper", "work"))
+    shutil.rmtree(work, ignore_errors=True)  # a volatile overlay leaves a mark there, which forbids a second mount
+    work.mkdir()
+    upper.mkdir(exist_ok=True)
+    # In a user namespace, the kernel refuses to copy a folder of another owner or group to the upper layer.
+    for foreign in foreign_folders:
+        with suppress(OSError):  # the board has deleted it
+            (upper / foreign.relative_to(path)).mkdir(parents=True, exist_ok=True)
+    status = path.stat()
+    upper.chmod(stat.S_IMODE(status.st_mode) | stat.S_IRWXU)
+    with suppress(OSError):  # a user namespace knows only one user
+        os.chown(upper, status.st_uid, status.st_gid)
+    lower = os.open(path, os.O_PATH)
+    try:
+        options = f"lowerdir=/proc/self/fd/{lower},upperdir={upper},workdir={work},userxattr,index=off,volatile"
+        mount("overlay", path, kind="overlay", options=options)
+    finally:
+        os.close(lower)
+        # The kernel makes its folders without any rights, and the user has to delete them after the run.
+        for name, _, _ in os.walk(work):
+            Path(name).chmod(stat.S_IRWXU)
+
+
+def _name_layer(path: Path) -> str:
+    return hashlib.sha256(os.fsencode(path)).hexdigest()[:16]
+
+
+def _is_of_kernel(point: Path) -> bool:
+    return any(map(point.is_relative_to, KERNEL_FOLDERS)) and SHARED_MEMORY not in point.parents
+
+
+def make_sharing_test(shared_mounts: Sequence[Path]) -> Callable[[Path], bool]:
+    """Returns a function that tells whether a file lies on one of these mounts."""
+    points = set(list_mount_points())
+    return lambda path: next(one for one in (path, *path.parents) if one in points) in shared_mounts
+
+
+class UseLog:
+    """A line [use, path, inode, mtime] for the first time in each boot that the board uses a file in that way."""
+
+    def __init__(self, path: Path) -> None:
+        self._descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+        self.earlier_paths = {Path(json.loads(line)[1]) for line in path.read_bytes().splitlines()}
+        self._logged: set[tuple[str, Path, int]] = set()
+
+    def add(self, use: str, path: Path, status: os.stat_result | None = None) -> None:
+        with suppress(FileNotFoundError):
+            status = status or path.stat()
+            if (use, path, status.st_ino) not in self._logged:
+                self._logged.add((use, path, status.st_ino))
+                line = json.dumps([use, str(path), status.st_ino, status.st_mtime])
+                os.write(self._descriptor, f"{line}\n".encode())
+
+
 class SharedFileWatch:
-    """Appends [READ or WROTE, path, inode] to a log when this boot first uses a shared file in that way.
+    """Logs which shared files the board reads and writes. Raises OSError if the kernel lacks fanotify.
 
     A read is logged only if the boot has not written the file before. The mounts are the board's, so what the client
     or the user does to the same files is not seen. Files are told apart by their inodes, which outlast a renaming.
     """
 
-    def __init__(self, mounts: Sequence[Path], log_descriptor: int) -> None:
-        self._log_descriptor = log_descriptor
-        self._logged: set[tuple[str, int]] = set()
+    def __init__(self, mounts: Sequence[Path], log: UseLog) -> None:
+        self._log = log
+        self._written_inodes: set[int] = set()
         self._events = _libc.fanotify_init(FAN_CLOEXEC, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | os.O_LARGEFILE)
-        if self._events < 0:  # the kernel was built without it
-            return
+        if self._events < 0:
+            raise OSError(ctypes.get_errno(), "no fanotify")
         mask = ctypes.c_uint64(FAN_ACCESS | FAN_MODIFY | FAN_CLOSE_WRITE)
         for point in mounts:
             _libc.fanotify_mark(self._events, FAN_MARK_ADD | FAN_MARK_MOUNT, mask, AT_FDCWD, os.fsencode(point))
@@ -127,12 +222,8 @@ class SharedFileWatch:
         path = str(Path(f"/proc/self/fd/{descriptor}").readlink()).removesuffix(" (deleted)")
         status = os.fstat(descriptor)
         os.close(descriptor)
-        if mask & FAN_ACCESS and (WROTE, status.st_ino) not in self._logged:
-            self._log(READ, path, status.st_ino)
-        if mask & (FAN_MODIFY | FAN_CLOSE_WRITE) and status.st_size:
-            self._log(WROTE, path, status.st_ino)
-
-    def _log(self, use: str, path: str, inode: int) -> None:
-        if (use, inode) not in self._logged:
-            self._logged.add((use, inode))
-            os.write(self._log_descriptor, json.dumps([use, path, inode]).encode() + b"\n")
+        if mask & FAN_ACCESS and status.st_ino not in self._written_inodes:
+            self._log.add(READ, Path(path), status)
+        if mask & (FAN_MODIFY | FAN_CLOSE_WRITE) and status.st_size and status.st_ino not in self._written_inodes:
+            self._written_inodes.add(status.st_ino)
+            self._log.add(WROTE, Path(path), status)

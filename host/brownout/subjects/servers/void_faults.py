@@ -12,7 +12,14 @@ from ...checkers.analysis.run import Run
 from ...checkers.evidence import Findings
 from ...history.examination import all_operations
 from ...history.types import FaultStage, Operation
-from .manifest_keys import ASKS_OTHERS_KEY, HOST_FILES_KEY, KEPT_CACHE_KEY, NO_LEADER_KEY
+from .manifest_keys import (
+    ASKS_OTHERS_KEY,
+    HOST_FILES_KEY,
+    KEPT_CACHE_KEY,
+    NO_LEADER_KEY,
+    UNSYNCED_FILES_KEY,
+    UNWATCHED_KEY,
+)
 from .subject import CUT_KINDS
 
 STOPPING_KINDS = ("pause", "cut", "cycle", "blackout")
@@ -49,11 +56,11 @@ def report_void_faults(run: Run, findings: Findings) -> list[str]:
                 outage.applied,
                 remedy="let the server keep its data in BROWNOUT_FOLDER",
             )
-        elif _needed_missing_disks(run, outage):
+        elif outage.kind in CUT_KINDS and (reason := _explain_harmless_cut(run, outage)):
             findings.open(
-                f"{problem}: all boards were off, but they have no disks of their own, so durability was not tested",
+                f"{problem}: {reason}, so durability was not tested",
                 outage.applied,
-                remedy="run Brownout as root, on a computer with e2fsprogs and loop devices",
+                remedy="run Brownout as root, on a computer with e2fsprogs, loop devices and fanotify",
             )
         else:
             continue
@@ -61,14 +68,20 @@ def report_void_faults(run: Run, findings: Findings) -> list[str]:
     return fault_ids
 
 
-def _needed_missing_disks(run: Run, outage: Outage) -> bool:
-    """A cut of some boards also tests how the others carry on. Once all are off, only their disks are under test."""
+def _explain_harmless_cut(run: Run, outage: Outage) -> str:
+    """Why the server may owe its survival to the rig; empty if it does not."""
     manifest = run.history.manifest
+    if manifest.get(UNWATCHED_KEY):
+        return "this computer cannot tell where the server keeps its data"
     # Runs of earlier releases, which lack the list of the host's files, keep their verdict and its note.
-    if outage.kind not in CUT_KINDS or not manifest.get(KEPT_CACHE_KEY) or HOST_FILES_KEY not in manifest:
-        return False
+    if not manifest.get(KEPT_CACHE_KEY) or HOST_FILES_KEY not in manifest:
+        return ""
+    if paths := manifest.get(UNSYNCED_FILES_KEY):
+        return f"the server read {paths[0]} again, which it had not synced. The boards have no disks of their own"
+    # A cut of some boards also tests how the others carry on. Once all are off, only their disks are under test.
     periods = run.timeline.periods_between(outage.from_ns, run.undone_ns(outage))
-    return outage.boards.issuperset(run.boards) or any(not period.running for period in periods)
+    were_all_off = outage.boards.issuperset(run.boards) or any(not period.running for period in periods)
+    return "all boards were off, but they have no disks of their own" if were_all_off else ""
 
 
 def _has_missed_leader(run: Run, outage: Outage) -> bool:
