@@ -309,3 +309,80 @@ def test_values_that_often_coincide_agree_only_if_one_board_follows(value_count,
             if value != before:
                 script.say(tick / 10, board, f"colour {value}")
     assert script.judge()[0] == ("valid" if is_sound else "unknown")
+
+
+def draw_changes(random, shape, until_s=90.0):
+    """(time, value) of a state that rests at 0 between its pulses, or that keeps stepping through a cycle."""
+    changes, at_s = [], 0.0
+    while at_s < until_s:
+        if shape in ("pulses", "rare pulses"):
+            at_s += random.uniform(1, 5) if shape == "pulses" else random.uniform(3, 12)
+            changes += [(at_s, 1), (at_s + random.uniform(0.3, 0.6), 0)]
+        else:
+            at_s += random.uniform(0.3, 1.8)
+            changes.append((at_s, (len(changes) + 1) % (2 if shape == "toggles" else 4)))
+    return changes
+
+
+def judge_random_habit(seed):
+    """Returns the case, whether b2 listens to b1, and the check's status."""
+    random = Random(seed)
+    shape = random.choice(["pulses", "rare pulses", "toggles", "cycles"])
+    habit = random.choice(
+        ["follows", "takes turns", "lags", "polls", "independent", "independent", "idle", "goes deaf"]
+    )
+    has_short_stretches = habit != "goes deaf" and random.random() < 0.5
+    first = draw_changes(random, shape)
+    lag_s = random.uniform(0.3, 2) if habit == "lags" else 0.05
+    second = [(at_s + lag_s * random.choice([1, -1 if habit == "takes turns" else 1]), value) for at_s, value in first]
+    if habit == "polls":
+        polls = [max([(0, 0), *(one for one in first if one[0] < tick * 0.7)])[1] for tick in range(128)]
+        second = [(tick * 0.7, value) for tick, (before, value) in enumerate(pairwise(polls), 1) if value != before]
+    elif habit in ("independent", "idle", "goes deaf"):
+        deaf_s, own = 30 * (habit == "goes deaf"), [] if habit == "idle" else draw_changes(random, shape)
+        second = [one for one in second if one[0] < deaf_s] + [one for one in own if one[0] > deaf_s]
+    script = ClusterScript(90, 2, state=COLOUR).say(0, "b1 b2", "colour 0").split(17, 30, "b1", "b2")
+    for from_s in (9, *range(38, 85, 9)) if has_short_stretches else ():
+        script.split(from_s, from_s + 1, "b1", "b2")
+    for board, changes in (("b1", first), ("b2", second)):
+        for at_s, value in (one for one in changes if one[0] < 90):
+            script.say(at_s, board, f"colour {value}")
+    return (shape, habit, has_short_stretches), habit in ("follows", "takes turns", "lags", "polls"), script.judge()[0]
+
+
+@pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 300))])
+def test_only_boards_that_listen_agree_however_rarely_they_differ(seed):
+    case, is_listening, status = judge_random_habit(seed)
+    has_little_to_show = case[:2] == ("rare pulses", "polls")  # it misses many of the few pulses
+    assert (status == "valid") == is_listening or (has_little_to_show and status == "unknown"), case
+
+
+@pytest.mark.parametrize(("undone_s", "status"), [(8, "unknown"), (12.5, "valid")])
+def test_change_that_is_undone_before_the_heal_tests_nothing(undone_s, status):
+    script = ClusterScript(board_count=2, state=COLOUR).say(0, "b1 b2", "colour off").split(4, 12, "b1", "b2")
+    assert script.say(5, "b1", "colour on").say(undone_s, "b1", "colour off").judge()[0] == status
+
+
+def test_followers_may_skip_different_values_of_one_source():
+    script, changes = ClusterScript(90, state=COLOUR).split(2, 4, "b1", "b2 b3"), draw_changes(Random(1), "pulses", 80)
+    script.say(0, "b1 b2 b3", "colour 0")
+    for index, (at_s, value) in enumerate(changes):
+        script.say(at_s, "b1", f"colour {value}").say(at_s + 0.05, f"b{2 + index // 2 % 2}", f"colour {value}")
+    assert script.judge()[0] == "valid"
+
+
+@pytest.mark.parametrize(("term_s", "status"), [(0.5, "unknown"), (1.9, "valid"), (2.1, "valid"), (3.9, "unknown")])
+def test_boards_that_take_turns_must_mostly_have_one_leader(term_s, status):
+    script = ClusterScript(30, 2, **ROLES).split(0.2, 3, "b1", "b2")
+    for at_s in range(0, 30, 2):
+        board = f"b{1 + at_s // 2 % 2}"
+        script.say(at_s, board, "leading")
+        if at_s < 28:
+            script.say(min(at_s + term_s, 28.2), board, "following")
+    assert script.judge("one leader")[0] == status
+
+
+@pytest.mark.parametrize(("board", "status"), [("b1", "valid"), ("b2", "unknown")])
+def test_cut_of_a_former_leader_tests_no_failover(board, status):
+    script = ClusterScript(**ROLES).say(0.5, "b1 b2", "leading").say(1, "b2", "following").cut(4, 6, board)
+    assert script.say(7, "b1", "leading").judge("one leader")[0] == status

@@ -1,6 +1,7 @@
 """Checks that boards which are connected show the same `state` within `converge_within_s`, in every stretch.
 
-company.py says when two boards are connected, and differences.py when they differ.
+company.py says when two boards are connected, differences.py when they differ, and coincidences.py when they may
+agree only by chance.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import combinations, pairwise
+from itertools import combinations, pairwise, product
 from typing import Any
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -20,8 +21,9 @@ from ....checkers.evidence import Findings
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 from ....util.plurals import format_count, join_names
+from .coincidences import iter_coincidences
 from .company import PARTITION_KINDS, Company, describe_end
-from .differences import Difference, find_boot, find_shown, iter_coincidences
+from .differences import Difference, find_boot, find_shown
 from .lost_values import Restart, find_restarts
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
@@ -33,6 +35,7 @@ MEND_INPUTS = (
     "compare the `text`, `topic` or `pin` of `inputs` with what the firmware expects, and `state` with what it shows"
 )
 LET_STATE_REST = "let the state rest for `converge_within_s` after each fault, or show a count of its changes with it"
+LET_CHANGES_LAST = "make a partition so short that it ends before the state changes back"
 KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
 # Among the check's metrics.
 LOST_VALUES_KEY, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "restarts_with_a_value", "partitions_untested"
@@ -52,7 +55,13 @@ def check(run: Run) -> Check:
         findings.open(
             _describe_silent_boards(run, states, silent_boards), {"board": silent_boards[0]}, remedy=SHOW_STATE
         )
-    pairs = list(combinations(states.showing_boards, 2))
+    _report_differences(run, states, company, findings)
+    restarts = find_restarts(run, states)
+    _report_lost_values(run, restarts, findings, is_forbidden=sign.lasts)
+    return _conclude(run, states, company, restarts, findings)
+
+
+def _report_differences(run: Run, states: ShownStates, company: Company, findings: Findings) -> None:
     reporter = DifferenceReporter(run, states, company, findings)
     differences = run.store.differences if isinstance(run.store, ShownStateMeter) else []
     for difference in differences:
@@ -64,21 +73,31 @@ def check(run: Run) -> Check:
             {"board": chance.boards[1], "at_s": chance.from_ns / 1e9},
             remedy=LET_STATE_REST,
         )
-    restarts = find_restarts(run, states)
-    _report_lost_values(run, restarts, findings, is_forbidden=sign.lasts)
+    findings.metrics |= _measure_figures(run, states, differences)
+    findings.metrics["longest_delay_of_reports_ms"] = round(states.error_ns / 1e6)
+
+
+def _conclude(
+    run: Run, states: ShownStates, company: Company, restarts: Sequence[Restart], findings: Findings
+) -> Check:
+    """Says which faults have put the agreement to a test, or why none has."""
     faults = [fault for fault in run.stretches.excuses(None, causes=FAULTS) if fault.is_proven]
     tested_faults = [fault for fault in faults if _has_changed_during(states, company, fault)]
-    findings.metrics |= {"faults_with_changes": len(tested_faults), **_measure_figures(run, states, differences)}
-    findings.metrics["longest_delay_of_reports_ms"] = round(states.error_ns / 1e6)
+    findings.metrics["faults_with_changes"] = len(tested_faults)
     # A restart cannot make up for a partition: only there do both sides run, and come to differ.
     partitions = [fault for fault in faults if fault.cause in PARTITION_KINDS]
     if partitions and not any(fault in tested_faults for fault in partitions):
         findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
         return _explain_unchanged_state(run, findings, partitions, "a partition" if tested_faults else "a fault")
-    if not tested_faults and any(sign.lasts or not states.agree(one.agreed, one.booted) for one in restarts):
+    if not tested_faults and any(states.sign.lasts or not states.agree(one.agreed, one.booted) for one in restarts):
         return findings.check(f"the boards agreed again after {format_count(len(restarts), 'restart')}")
     if not tested_faults:
         return _explain_unchanged_state(run, findings, faults, "a fault")
+    if partitions and not _was_anything_shared(states, partitions):
+        findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
+        result = findings.not_tested("no change outlasted a partition, and no board ever took another's value")
+        return result if result.tested else replace(result, remedy=LET_CHANGES_LAST)
+    pairs = combinations(states.showing_boards, 2)
     healed_ns = min(fault.in_place[1] for fault in tested_faults)
     if not any(end_ns > healed_ns for pair in pairs for _, end_ns in company.stretches(*pair)):
         return findings.not_tested("no two boards were seen connected after the state had changed during a fault")
@@ -138,6 +157,20 @@ def _has_changed_during(states: ShownStates, company: Company, fault: Excuse) ->
                 has_changed = before.text != after.text if states.sign.counts_per_s else not states.agree(before, after)
                 if has_changed and (from_ns <= after.at_ns <= until_ns or is_first_when_back):
                     return True
+    return False
+
+
+def _was_anything_shared(states: ShownStates, partitions: Sequence[Excuse]) -> bool:
+    """Whether two boards changed one key, or a change was still there to be settled when a partition healed."""
+    for key in states.keys:
+        all_series = [series for board in states.boards if (series := states.series(board, key))]
+        changed = [series for series in all_series if any(one.text != series[0].text for one in series)]
+        if len(changed) > 1:
+            return True
+        for series, fault in product(all_series, partitions):
+            before, after = (bisect_left(series, at_ns, key=lambda report: report.at_ns) for at_ns in fault.in_place)
+            if after and (not before or series[before - 1].text != series[after - 1].text):
+                return True
     return False
 
 

@@ -20,7 +20,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from functools import cache
-from itertools import combinations, pairwise, product
+from itertools import combinations
 from typing import NamedTuple
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -35,8 +35,6 @@ MIN_MEETING_SHARE = 1 / 4  # of the differences before and after it; in a shorte
 USUAL_LAG_FACTOR = 1.25  # a lag that the boards are known to have may vary by this much
 MIN_SEQUENCE_LENGTH = 3  # so many values in common show that one board follows the other
 MIN_IGNORED_CHANGES = 3  # a board that lets so many changes of the other pass, one after the other, is stuck
-MIN_APART_SHARE = 1 / 4  # boards that differ for so much of the time have to show that one follows the other
-MIN_TAKEN_SHARE = 0.9  # of a follower's changes, so many are to a value of the other board
 
 
 class Difference(NamedTuple):
@@ -68,27 +66,17 @@ def find_shown(states: ShownStates, board: str, boot: int, key: str, at_ns: int)
 
 def find_differences(run: Run, states: ShownStates, company: Company) -> list[Difference]:
     """Of all boards that ever showed a state, in the order in which they began. Those of one pair may overlap."""
-    list_showings = cache(lambda board, key: _list_showings(states.series(board, key)))
+    showings_of = cache(lambda board, key: list_showings(states.series(board, key)))
     differences = []
     for pair in combinations(states.showing_boards, 2):
         for key in states.keys:
-            comparison = PairComparison(run, states, {board: list_showings(board, key) for board in pair})
+            comparison = PairComparison(run, states, {board: showings_of(board, key) for board in pair})
             for stretch in company.stretches(*pair):
                 differences += [Difference(key, pair, *span, stretch) for span in comparison.find_spans(stretch)]
     return sorted(differences, key=lambda difference: difference.from_ns)
 
 
-def iter_coincidences(run: Run, states: ShownStates, company: Company) -> Iterator[Difference]:
-    """The times in which two boards kept changing, and may have met only by chance."""
-    list_showings = cache(lambda board, key: _list_showings(states.series(board, key)))
-    for pair, key in product(combinations(states.showing_boards, 2), states.keys):
-        comparison = PairComparison(run, states, {board: list_showings(board, key) for board in pair})
-        for stretch in company.stretches(*pair):
-            if span := comparison.find_coincidence(stretch):
-                yield Difference(key, pair, *span, stretch)
-
-
-def _list_showings(series: Sequence[Report]) -> list[Showing]:
+def list_showings(series: Sequence[Report]) -> list[Showing]:
     showings: list[Showing] = []
     began_ns: dict[tuple[str, float | None], int] = {}
     for report in series:
@@ -103,7 +91,7 @@ def _list_showings(series: Sequence[Report]) -> list[Showing]:
     return showings
 
 
-def _start_ns(showing: Showing) -> int:
+def start_ns(showing: Showing) -> int:
     return showing.report.at_ns
 
 
@@ -119,19 +107,19 @@ class PairComparison:
         """The lag where it is no matter of chance: from the same start, or into the same rest at the end of the run."""
         one, other = self._showings.values()
         first_fault_ns = min((outage.from_ns for outage in self._run.outages), default=NEVER_NS)
-        opening = [pair for pair in zip(one, other, strict=False) if max(map(_start_ns, pair)) < first_fault_ns]
+        opening = [pair for pair in zip(one, other, strict=False) if max(map(start_ns, pair)) < first_fault_ns]
         closing = list(zip(one[-MIN_SEQUENCE_LENGTH:], other[-MIN_SEQUENCE_LENGTH:], strict=False))
         lags_ns = [0]
         for pairs, min_count in ((opening, 2), (closing, MIN_SEQUENCE_LENGTH)):
             if len(pairs) >= min_count and all(self._states.agree(a.report, b.report) for a, b in pairs):
-                first_ns, second_ns = sorted(map(_start_ns, pairs[-1]))
+                first_ns, second_ns = sorted(map(start_ns, pairs[-1]))
                 if self._run.ended_ns - second_ns > second_ns - first_ns:
                     lags_ns.append(second_ns - first_ns)
         return max(lags_ns)
 
     def find_spans(self, stretch: Span) -> list[Span]:
         """When they differed in this stretch."""
-        meetings = self._find_meetings(stretch)
+        meetings = self.find_meetings(stretch)
         # An agreement ends the difference at its first time, and the next one counts from its second.
         agreements = [*self._drop_crossings(meetings, stretch), *self._iter_follows(stretch)]
         spans, since_ns = [], stretch[0]
@@ -142,58 +130,18 @@ class PairComparison:
         spans += [(since_ns, stretch[1])] if since_ns < stretch[1] else []
         return spans if self._states.sign.tolerance else self._join_ignored_changes(spans)
 
-    def find_coincidence(self, stretch: Span) -> Span | None:
-        """The time since they last rested on one value, if they often differed in it and neither followed the other."""
-        meetings, until_ns = self._find_meetings(stretch), stretch[1]
-        from_ns = max((end for start, end in meetings if end - start >= self._limit_ns), default=stretch[0])
-        marks = [(from_ns, from_ns), *(one for one in meetings if one[0] >= from_ns), (until_ns, until_ns)]
-        apart_ns = sum(max(0, start - end - self._states.error_ns) for (_, end), (start, _) in pairwise(marks))
-        if apart_ns <= max(self._limit_ns, MIN_APART_SHARE * (until_ns - from_ns)):
-            return None
-        for board, other in (self._showings, reversed(self._showings)):
-            # At first they may still be catching up, and the last changes need not have arrived.
-            changes = self._list_changes(board, from_ns + self._limit_ns, until_ns - self._limit_ns)
-            recurring_count = sum(one.cycle_ns < until_ns - from_ns for one in changes)
-            if recurring_count < MIN_SEQUENCE_LENGTH or self._shows_sequence(other, changes):
-                return None
-            if sum(self._is_taken_from(other, one) for one in changes) >= MIN_TAKEN_SHARE * len(changes):
-                return None
-        return from_ns, until_ns
-
-    def _shows_sequence(self, board: str, changes: Sequence[Showing]) -> bool:
-        """Whether the board went through the very same values, each within the limit."""
-        own = self._list_changes(board, _start_ns(changes[0]) - self._limit_ns, _start_ns(changes[-1]) + self._limit_ns)
-        return any(
-            all(
-                self._states.agree(own[index].report, change.report)
-                and abs(_start_ns(own[index]) - _start_ns(change)) <= self._limit_ns
-                for index, change in enumerate(changes, first)
-            )
-            for first in range(len(own) - len(changes) + 1)
-        )
-
-    def _is_taken_from(self, board: str, change: Showing) -> bool:
-        """Whether the board showed that value then or just before. A follower that polls may skip other values."""
-        showings, at_ns = self._showings[board], _start_ns(change)
-        first = bisect_left(showings, at_ns - self._limit_ns, key=lambda showing: showing.until_ns)
-        return any(
-            self._states.agree(one.report, change.report)
-            and at_ns - one.until_ns <= MAX_LAG_SHARE * one.cycle_ns + self._states.error_ns
-            for one in showings[first : bisect_right(showings, at_ns + self._states.error_ns, key=_start_ns)]
-        )
-
-    def _list_changes(self, board: str, from_ns: int, until_ns: int) -> list[Showing]:
-        first, end = (bisect_right(self._showings[board], at_ns, key=_start_ns) for at_ns in (from_ns, until_ns))
+    def list_changes(self, board: str, from_ns: int, until_ns: int) -> list[Showing]:
+        first, end = (bisect_right(self._showings[board], at_ns, key=start_ns) for at_ns in (from_ns, until_ns))
         return self._showings[board][first:end]
 
-    def _find_meetings(self, stretch: Span) -> list[Span]:
+    def find_meetings(self, stretch: Span) -> list[Span]:
         """When both showed the same, or both had shown nothing since their boots."""
         shown: dict[str, Report | None] = {}
         for board, showings in self._showings.items():
-            index = bisect_right(showings, stretch[0], key=_start_ns)
+            index = bisect_right(showings, stretch[0], key=start_ns)
             is_of_boot = index and showings[index - 1].report.boot == find_boot(self._run, board, stretch[0])
             shown[board] = showings[index - 1].report if is_of_boot else None
-        changes = [one.report for board in shown for one in self._list_changes(board, *stretch)]
+        changes = [one.report for board in shown for one in self.list_changes(board, *stretch)]
         meetings: list[Span] = []
         from_ns = stretch[0]
         for change in (*sorted(changes, key=lambda report: report.at_ns), None):
@@ -215,15 +163,15 @@ class PairComparison:
         """Yields (when a board took a value from the other, until when the other had shown that)."""
         for board, other in (self._showings, reversed(self._showings)):
             others = self._showings[other]
-            for own in self._list_changes(board, *stretch):
+            for own in self.list_changes(board, *stretch):
                 at_ns = own.report.at_ns
                 first = bisect_left(others, at_ns - self._limit_ns, key=lambda showing: showing.until_ns)
-                recent = range(first, bisect_right(others, at_ns, key=_start_ns))
+                recent = range(first, bisect_right(others, at_ns, key=start_ns))
                 matches = (
                     others[one] for one in reversed(recent) if self._states.agree(others[one].report, own.report)
                 )
                 source, brief_ns = next(matches, None), min(BRIEF_LAG_NS, BRIEF_LAG_SHARE * own.cycle_ns)
-                if source and at_ns - _start_ns(source) <= max(
+                if source and at_ns - start_ns(source) <= max(
                     self._usual_lag_ns, MAX_LAG_SHARE * own.cycle_ns, brief_ns
                 ):
                     yield at_ns, min(source.until_ns, own.until_ns)
@@ -233,9 +181,7 @@ class PairComparison:
         chains: list[list[Span]] = []
         for span in spans:
             is_soon = bool(chains) and span[0] - chains[-1][-1][1] < self._limit_ns
-            if is_soon and not all(
-                self._list_changes(board, chains[-1][0][0] - 1, span[1]) for board in self._showings
-            ):
+            if is_soon and not all(self.list_changes(board, chains[-1][0][0] - 1, span[1]) for board in self._showings):
                 chains[-1].append(span)
             else:
                 chains.append([span])

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from itertools import combinations, groupby, pairwise
 from typing import Any
 
 from ....checkers.analysis.distribution import duration_percentile
-from ....checkers.analysis.excuses import FAULTS
+from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.interval_index import Span, subtract_spans
 from ....checkers.analysis.leaders import measure_leader_changes
 from ....checkers.analysis.run import Run
@@ -22,6 +23,10 @@ from .shown_states import NO_STATE, ROLE
 from .terms import find_lapse_ns, find_terms
 from .uptime import find_console_gaps, under_test_config
 
+RECORDING_NS = 500_000_000
+MIN_RELAPSES = 3  # fewer may come from lost messages
+MAX_UNSETTLED_SHARE = 0.2  # of the time; boards that hand the lead on by design need less
+
 
 def check(run: Run) -> Check:
     findings, under_test = Findings("one leader"), under_test_config(run)
@@ -34,17 +39,23 @@ def check(run: Run) -> Check:
     judge = LeaderJudge(run, terms, findings)
     judge.report_rivals()
     judge.report_groups_without_leader()
+    judge.report_relapses()
     takeovers = [failover.takeover for failover in measure_leader_changes(run) if failover.takeover]
     if longest := duration_percentile(takeovers, 100):
         findings.metrics["longest_failover"] = longest.to_json()
     faults = [fault for fault in run.stretches.excuses(None, causes=FAULTS) if fault.is_proven]
     findings.metrics["terms"] = len(terms)
-    if not any(fault.touches(term.board) and fault.from_ns > term.from_ns for fault in faults for term in terms):
-        return findings.not_tested("no fault touched a board that had led")
+    if not any(fault.touches(term.board) and _has_met(fault, term) for fault in faults for term in terms):
+        return findings.not_tested("no fault touched a board while it led")
     return findings.check(
         f"connected boards had exactly one leader within {run.converge_ns / 1e9:g} s;"
         f" a board took the lead {format_count(len(terms), 'time')}"
     )
+
+
+def _has_met(fault: Excuse, term: Term) -> bool:
+    """Whether the fault began during the term. It may end that term a little before it is recorded."""
+    return term.from_ns < fault.from_ns <= term.until_ns + RECORDING_NS
 
 
 class LeaderJudge:
@@ -85,17 +96,41 @@ class LeaderJudge:
                         yield (from_ns, end_ns), [one, other]
 
     def report_groups_without_leader(self) -> None:
-        for group, (from_ns, until_ns) in sorted(
-            {entry for board in self._boards for entry in self._iter_groups(board)}
-        ):
-            led_spans = [
-                span for term in self._terms for span in self._iter_spans_in_reach(term, group, from_ns, until_ns)
-            ]
-            for span in subtract_spans([(from_ns, until_ns)], led_spans):
+        for group, stretch in self._groups:
+            for span in self._find_times_without_leader(group, stretch):
                 earlier_terms = [term for term in self._terms if term.from_ns <= span[0]]
                 steps = [self._make_step(term.board, term.from_ns, "takes the lead") for term in earlier_terms[-1:]]
                 sentence = f"{join_names(group)} {'have' if len(group) > 1 else 'has'} no leader"
                 self._report(FindingKind.LATE, sentence, "still has no leader", group, span, steps, "")
+
+    def report_relapses(self) -> None:
+        """A group that has one leader only now and then never breaks the limit at a stretch, but has not settled."""
+        run = self._run
+        for group, (from_ns, until_ns) in self._groups if self._knows_stepping_down else ():
+            due = min(from_ns + run.converge_ns, until_ns), until_ns
+            spans = self._find_times_without_leader(group, due)
+            for one, other in combinations((term for term in self._terms if term.board in group), 2):
+                pair = sorted({one.board, other.board}, key=self._boards.index)
+                start_ns, end_ns = max(due[0], other.from_ns), min(until_ns, one.until_ns, other.until_ns)
+                spans += overlaps_of(self._company.stretches(*pair), start_ns, end_ns) if start_ns < end_ns else []
+            settled = subtract_spans([due], sorted(spans))
+            relapses = subtract_spans([due], settled)
+            unsettled_ns = sum(end_ns - start_ns for start_ns, end_ns in relapses)
+            if len(relapses) >= MIN_RELAPSES and unsettled_ns > MAX_UNSETTLED_SHARE * (until_ns - due[0]):
+                self._findings.open(
+                    f"{join_names(group)} did not settle on one leader: from {run.moment(due[0])} they had none or"
+                    f" several {len(relapses)} times, for {unsettled_ns / 1e9:.1f} s in all",
+                    self._make_step(group[0], relapses[0][0], "has no single leader"),
+                    remedy="find out why the lead keeps changing without a fault",
+                )
+
+    def _find_times_without_leader(self, group: Sequence[str], stretch: Span) -> list[Span]:
+        led_spans = [span for term in self._terms for span in self._iter_spans_in_reach(term, group, *stretch)]
+        return list(subtract_spans([stretch], led_spans))
+
+    @cached_property
+    def _groups(self) -> list[tuple[tuple[str, ...], Span]]:
+        return sorted({entry for board in self._boards for entry in self._iter_groups(board)})
 
     def _iter_groups(self, board: str) -> Iterator[tuple[tuple[str, ...], Span]]:
         """The boards that were connected to this one, for each time in which they stayed the same and owed a leader."""
