@@ -26,7 +26,7 @@ def check(run: Run, file: str, source: str) -> Check:
         raise UsageError(f"{file}: not a check; it has to define check(run)")
     try:
         result = check_function(run)
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         raise UsageError(f"{error_location(error, file)}: {type(error).__name__}: {error}") from error
     if not isinstance(result, Check):
         raise UsageError(f"{file}: check(run) returned {type(result).__name__}; it has to return a Check")

@@ -18,6 +18,7 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from ..errors import UsageError
+from .idle_rules import find_slip, list_definitions
 from .registry import execute_source
 
 Observations = Mapping[str, Mapping[str, Any]]  # board -> what its `observe` returned
@@ -54,7 +55,8 @@ class CheckFile:
 
     helpers: its functions that only have a rule's name.
     plain_rules: those of its rules that cannot be helpers, even if the boards turn out to have no observations.
-    misspelt_rules: (the name of a function that nothing uses, the missing rule that it resembles).
+    misspelt_rules: (the name of a function that nothing uses, the rule that it resembles).
+    idle_rules: (a rule that cannot fail as it is written, a sentence that says why).
     """
 
     parts: frozenset[str]
@@ -62,6 +64,7 @@ class CheckFile:
     plain_rules: frozenset[str] = frozenset()
     holds_at_once: bool = False
     misspelt_rules: tuple[tuple[str, str], ...] = ()
+    idle_rules: tuple[tuple[str, str], ...] = ()
 
 
 def execute_check_file(file: str, source: str) -> dict[str, Any]:
@@ -95,6 +98,14 @@ def can_take(function: Callable[..., object], argument_count: int) -> bool:
     return True
 
 
+def _is_bundle_of_functions(value: object) -> bool:
+    """Whether it holds functions instead of being one, as a list of them does, or a class with methods."""
+    if isinstance(value, type):
+        return not (can_take(value, 1) or can_take(value, 2))
+    members = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple | set) else ()
+    return any(map(callable, members))
+
+
 @lru_cache(64)
 def _inspect_module(file: str, source: str) -> CheckFile:
     with _watch_calls_without_observations() as used_names:
@@ -106,9 +117,15 @@ def _inspect_module(file: str, source: str) -> CheckFile:
     # `eventually` is newer than the other rules, so it may be a helper of theirs too.
     used_names |= {EVENTUALLY} & _find_names_used_by([names.get(ALWAYS), names.get(UNTIL)], names)
     may_have_helpers = parts == {CHECK}
-    helpers, plain_rules = [], set()
+    helpers, plain_rules, idle_rules = [], set(), []
     for name, argument_counts in ARGUMENT_COUNTS_BY_RULE.items():
-        if not callable(function := names.get(name)):
+        function = names.get(name)
+        is_swallowed = name in names and function is None and name in list_definitions(source)  # by its decorator
+        if name != UNTIL and (is_swallowed or (name not in used_names and _is_bundle_of_functions(function))):
+            parts.add(name)
+            idle_rules.append((name, f"{file}: `{name}` is a {type(function).__name__}, and has to be a function"))
+            continue
+        if not callable(function):
             continue
         is_named_as_rule = _find_first_parameter(function) == "boards"
         has_other_use = name in used_names or not any(can_take(function, count) for count in argument_counts)
@@ -116,21 +133,37 @@ def _inspect_module(file: str, source: str) -> CheckFile:
             helpers.append(name)
             continue
         parts.add(name)
+        if name != UNTIL and (slip := find_slip(source, name, _find_names_used_by(function, names))):
+            idle_rules.append((name, f"{file}:{slip[0]}: `{name}` {slip[1]}"))
         if not may_have_helpers or (is_named_as_rule and not has_other_use):
             plain_rules.add(name)
     holds_at_once = names.get("HOLDS_AT_ONCE") is True
-    return CheckFile(frozenset(parts), tuple(helpers), frozenset(plain_rules), holds_at_once, _find_misspelt(names))
+    return CheckFile(
+        frozenset(parts),
+        tuple(helpers),
+        frozenset(plain_rules),
+        holds_at_once,
+        _find_misspelt(names),
+        tuple(idle_rules),
+    )
 
 
 def _find_misspelt(names: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     missing_rules = [rule for rule in ARGUMENT_COUNTS_BY_RULE if rule not in names]
-    used_names = _find_names_used_by([names.get(name) for name in (CHECK, *ARGUMENT_COUNTS_BY_RULE)], names)
-    return tuple(
-        (name, rule)
-        for name, value in names.items()
-        if isinstance(value, FunctionType) and name not in used_names
-        for rule in get_close_matches(name.lower(), missing_rules, n=1, cutoff=0.8)
-    )
+    metrics = [value.function for value in names.values() if isinstance(value, ObservedMetric)]
+    used_names = _find_names_used_by([*map(names.get, (CHECK, *ARGUMENT_COUNTS_BY_RULE)), *metrics], names)
+    misspelt = []
+    for name, value in names.items():
+        if name in used_names or getattr(value, "__module__", None) != names["__name__"]:
+            continue
+        if isinstance(value, type):
+            misspelt += [(f"{name}.{rule}", rule) for rule in missing_rules if hasattr(value, rule)]
+        elif isinstance(value, FunctionType):
+            rules = get_close_matches(name.lower(), missing_rules, n=1, cutoff=0.8)
+            if not rules and _find_first_parameter(value) == "boards":
+                rules = [EVENTUALLY if EVENTUALLY in name else ALWAYS]
+            misspelt += [(name, rule) for rule in rules]
+    return tuple(misspelt)
 
 
 def _find_first_parameter(function: Callable[..., object]) -> str:
@@ -145,7 +178,7 @@ def _watch_calls_without_observations() -> Iterator[set[str]]:
     names: set[str] = set()
 
     def trace(frame: FrameType, _event: str, _argument: object) -> None:
-        name = frame.f_code.co_name
+        name = frame.f_code.co_name if frame.f_code.co_flags & inspect.CO_NEWLOCALS else ""  # not the body of a class
         if name in ARGUMENT_COUNTS_BY_RULE and not any(isinstance(one, Mapping) for one in frame.f_locals.values()):
             names.add(name)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import inspect
 import reprlib
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import partial
 from numbers import Real
 from typing import Any
@@ -36,6 +36,14 @@ def series(function: Any = None, *, unit: str = "", better: str | None = "lower"
     return mark if function is None else mark(function)
 
 
+def _takes_earlier_observations(always: Callable[..., object]) -> bool:
+    """A second parameter with a default such as 3 or False is a setting of the rule's own."""
+    if not can_take(always, 2):
+        return False
+    defaults = [parameter.default for parameter in inspect.signature(always).parameters.values()][1:2]
+    return not any(isinstance(default, Real | str | list | set) for default in defaults)
+
+
 class ObservationRules:
     """A check's file, executed anew, so that what it keeps in its module lasts for one run. Raises UsageError.
 
@@ -45,11 +53,13 @@ class ObservationRules:
     def __init__(self, file: str, source: str) -> None:
         self.file, self._source = file, source
         names = self._names = execute_check_file(file, source)
-        parts = read_check_file(file, source).parts
+        contents = read_check_file(file, source)
+        parts, self._idle_rules = contents.parts, dict(contents.idle_rules)
+        names |= {rule: lambda _boards: None for rule in self._idle_rules if not inspect.isfunction(names[rule])}
         self.always: Invariant | None = None
         if ALWAYS in parts:
             always = names[ALWAYS]
-            self.always = always if can_take(always, 2) else lambda boards, _before: always(boards)
+            self.always = always if _takes_earlier_observations(always) else lambda boards, _before: always(boards)
         self.until: Callable[[Observations], object] | None = self._call_until if UNTIL in parts else None
         self.eventually: Callable[..., object] | None = names[EVENTUALLY] if EVENTUALLY in parts else None
         self._takes_all_names = self.eventually is not None and not can_take(self.eventually, 1)
@@ -67,12 +77,17 @@ class ObservationRules:
         self, invariant: Invariant, boards: Observations, before: Observations, rule: str = ALWAYS
     ) -> str | None:
         """The author's words if the rule fails an assertion, or gives False or a message. Other errors pass."""
+        if rule in self._idle_rules:
+            self.unclear_results.setdefault(rule, self._idle_rules[rule])
         try:
             result = invariant(boards, before)
             if result is None:
                 self._held_rules.add(rule)
                 return None
             return self._read_result(rule, result)
+        except SystemExit as error:
+            self.unclear_results.setdefault(rule, f"{error_location(error, self.file)}: `{rule}` tried to exit")
+            return None
         except AssertionError as error:
             frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == self.file]
             line = self._source.splitlines()[(frames[-1].lineno or 1) - 1].strip() if frames else ""
@@ -101,7 +116,7 @@ class ObservationRules:
 
     def _call_until(self, boards: Observations) -> bool:
         result = self._names[UNTIL](boards)
-        if inspect.isgenerator(result) or inspect.iscoroutine(result):  # Python takes either for true, unevaluated
+        if isinstance(result, Iterator | AsyncIterator | Coroutine):  # Python takes each for true, unevaluated
             self._note_unclear_result(UNTIL, "returned", result)
             return False
         return bool(result)

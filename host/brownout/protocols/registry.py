@@ -378,11 +378,11 @@ def execute_source(file: str, source: str, module: ModuleType) -> None:
         exec(_compile_source(file, source), module.__dict__)
     except SyntaxError as error:
         raise UsageError(f"{file}:{error.lineno}: {error.msg}") from error
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         raise UsageError(f"{error_location(error, file)}: {type(error).__name__}: {error}") from error
 
 
-def error_location(error: Exception, file: str) -> str:
+def error_location(error: BaseException, file: str) -> str:
     """FILE:LINE of the innermost frame of the error's traceback that is in `file`; just FILE if there is none."""
     lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == file]
     return f"{file}:{lines[-1]}" if lines else file

@@ -1,13 +1,18 @@
 """What a campaign asks for by name has to be tested, or the run is unknown. Each key says whether it asks."""
 
+import subprocess
+import sys
+
 import pytest
 from brownout import Run, load_rig, read_campaign, run
 from brownout.checkers import asked_for, check_history, run_checks
 from brownout.config.campaign.file import list_campaign_tables
 from brownout.config.campaign.shared_state import STATE_KEYS
+from brownout.protocols.check_file import read_check_file
 from brownout.subjects.own_firmware.checks import demands
 from brownout.subjects.servers.verdict import ServerVerdict
 from cli_runner import run_brownout
+from namespace_bench import TIMEOUT_S, NamespaceBench
 from server_runs import format_small_campaign
 from sim_runner import run_on_sim
 
@@ -100,6 +105,37 @@ def test_explore_objects_to_an_early_until_and_a_misspelt_rule(tmp_path):
     assert "`until` ended the campaign" in result.stdout and "did you mean `eventually`?" in result.stderr
 
 
+@pytest.mark.parametrize("rule", ["always", "eventually"])
+@pytest.mark.parametrize(
+    ("source", "verdict"),
+    [
+        ("@print\ndef RULE(boards): assert is_empty(boards)", "unknown"),
+        ("RULE = [is_empty]", "unknown"),
+        ("class RULE:\n def __call__(self, boards): assert is_empty(boards)", "unknown"),
+        ("def RULE(boards):\n if is_empty(boards): return True", "unknown"),
+        ("def RULE(boards): is_empty(boards)", "unknown"),
+        ("def RULE(boards): len(boards) == 0", "unknown"),
+        ("def RULE(boards): assert (one['n'] == 0 for one in boards.values())", "unknown"),
+        ("def RULE(boards): raise SystemExit", "unknown"),
+        ("def RULE(boards, most=0): return len(boards) <= most", "invalid"),
+        ("def need(x): assert x\ndef RULE(boards):\n if is_empty(boards): return True\n need(boards)", "valid"),
+        ("sizes = []\ndef RULE(boards): sizes.append(len(boards))", "valid"),
+    ],
+)
+def test_rule_that_cannot_fail_by_a_slip_has_not_held(tmp_path, rule, source, verdict):
+    (tmp_path / "still.py").write_text(PROTOCOL)
+    (tmp_path / "mine.py").write_text(f"{PASSING_CHECK}def is_empty(x): return not x\n{source.replace('RULE', rule)}")
+    text = HEAD.format(1, 2) + 'protocols = ["still.py"]\n[checks]\nfile = "mine.py"\nconverge_within_s = 0.5\n'
+    (tmp_path / "c.toml").write_text(text)
+    assert check_history(run_on_sim(tmp_path / "c.toml").history)["verdict"] == verdict
+
+
+def test_rules_under_other_names_are_pointed_out():
+    source = "def used(boards): ...\ndef always(boards): used(boards)\ndef safe(boards): ...\n"
+    contents = read_check_file("mine.py", f"{source}class Rules:\n def eventually(self, boards): ...")
+    assert contents.misspelt_rules == (("safe", "always"), ("Rules.eventually", "eventually"))
+
+
 def test_churn_that_draws_no_fault_is_untested_but_still_measured(tmp_path):
     text = HEAD.format(2, 3) + "[churn]\nup_s = 9000\ndown_s = 1\n"
     assert_only_untested(tmp_path, text, "sim", "the campaign's faults")
@@ -184,7 +220,37 @@ def test_untested_demand_of_own_firmware(tmp_path, what, rig):
 
 @pytest.mark.long
 @pytest.mark.system
-def test_untested_consistency_of_a_server(tmp_path):
+@pytest.mark.parametrize("rig", ["virtual"])
+def test_untested_consistency_of_a_server(tmp_path, rig):
     text = format_small_campaign(tmp_path, workload='clients = 0\nconsistency = "eventual"', boards=1)
     (tmp_path / "mine.py").write_text(PASSING_CHECK)
-    assert_only_untested(tmp_path, text + 'file = "mine.py"\n', "virtual", "`consistency`")
+    assert_only_untested(tmp_path, text + 'file = "mine.py"\n', rig, "`consistency`")
+
+
+@pytest.mark.long
+@pytest.mark.system
+@pytest.mark.needs("sshd", "mosquitto")
+class TestOnTheMockBench:
+    def test_protocol(self, tmp_path):
+        with NamespaceBench(tmp_path / "bench", {"east": ["b1", "b2"]}) as bench:
+            run_brownout("flash", code=0, folder=bench.folder)
+            for what in PROTOCOL_CASES:
+                test_untested_demand_of_a_protocol(tmp_path, what, str(bench.rig.source))
+
+    def test_server(self, tmp_path):
+        with NamespaceBench(tmp_path / "bench", {"east": ["b1"]}, computers=["b1"]) as bench:
+            test_untested_consistency_of_a_server(tmp_path, str(bench.rig.source))
+
+    def test_own_firmware(self, tmp_path):
+        """`lasts` would take a radio between the boards."""
+        cases = FIRMWARE_CASES | {"`state`": STATE}
+        fault = 'kind = "cut"\nselect = ["b2"]\nat_s = 1\nfor_s = 1'
+        head = HEAD.format(3, 2) + f"[[fault]]\n{fault}\n[under_test]\nevery_s = 5\nworks.line = '^alive'\n"
+        with NamespaceBench(tmp_path / "bench", {"east": ["b1", "b2"]}) as bench:
+            for board in bench.rig.boards:
+                source = FIRMWARE.replace("machine.unique_id()[-1] == 1", str(board.name == "b1"))
+                (tmp_path / "main.py").write_text(source)
+                mpremote = [sys.executable, "-m", "mpremote", "connect", board.port, "resume"]
+                subprocess.run([*mpremote, "cp", "main.py", ":"], cwd=tmp_path, check=True, timeout=TIMEOUT_S)
+            for what in sorted(cases.keys() - {"`lasts`"}):
+                assert_only_untested(tmp_path, head + cases[what], str(bench.rig.source), what)

@@ -1,0 +1,63 @@
+"""Finds the slips after which a rule passes whatever the boards do.
+
+No call can show them, since such a rule returns None, just like one whose assertions have held. So this looks at the
+syntax of the functions that check_file.py has found by executing the file. A rule that only records values has none.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Collection
+
+ALWAYS_TRUE: dict[type, str] = {ast.Tuple: "a tuple", ast.GeneratorExp: "a generator", ast.Lambda: "a function"}
+
+
+def list_definitions(source: str) -> dict[str, ast.AST]:
+    """The file's functions and classes, by name."""
+    definitions: dict[str, ast.AST] = {}
+    for statement in ast.parse(source).body:
+        match statement:
+            case ast.FunctionDef(name=name) | ast.ClassDef(name=name):
+                definitions[name] = statement
+            case ast.Assign(targets=[ast.Name(id=name)], value=ast.Lambda(body=result)):
+                definitions[name] = ast.Return(result)
+    return definitions
+
+
+def find_slip(source: str, rule: str, used_names: Collection[str]) -> tuple[int, str] | None:
+    """Returns a line and what is wrong there. used_names: of everything in the file that the rule can reach."""
+    definitions = list_definitions(source)
+    reached = [node for name, one in definitions.items() if name in used_names for node in ast.walk(one)]
+    for node in reached:
+        if isinstance(node, ast.Assert) and (kind := ALWAYS_TRUE.get(type(node.test))):
+            return node.lineno, f"asserts {kind}, which is always true"
+    function = definitions.get(rule)
+    if not isinstance(function, ast.FunctionDef) or function.decorator_list or any(map(_may_raise, reached)):
+        return None
+    nodes = list(ast.walk(function))
+    if any(map(_gives_result, nodes)):
+        return None
+    # The rule has no way to fail. That is a slip if it tests something nevertheless.
+    predicates = {"all", "any", *(name for name, one in definitions.items() if any(map(_gives_result, ast.walk(one))))}
+    for node in nodes:
+        match node:
+            case ast.Return(value=ast.Constant(value=True)) if not isinstance(function.body[-1], ast.Return):
+                return node.lineno, "returns True or nothing, and so never fails"
+            case ast.Expr(value=ast.Compare() | ast.UnaryOp()):
+                return node.lineno, "drops the result of its test, and so never fails"
+            case ast.Expr(value=ast.Call(func=ast.Name(id=name))) if name in predicates:
+                return node.lineno, f"drops the result of `{name}`, and so never fails"
+    return None
+
+
+def _may_raise(node: ast.AST) -> bool:
+    """Libraries assert too, as with `assertEqual` or `assert_allclose`."""
+    name = node.attr if isinstance(node, ast.Attribute) else node.id if isinstance(node, ast.Name) else ""
+    return isinstance(node, ast.Assert | ast.Raise) or name.startswith(("assert", "fail"))
+
+
+def _gives_result(node: ast.AST) -> bool:
+    """Whether it returns or yields something that may mean a failure."""
+    if not isinstance(node, ast.Return | ast.Yield | ast.YieldFrom) or node.value is None:
+        return False
+    return not (isinstance(node.value, ast.Constant) and node.value.value in (True, None))
