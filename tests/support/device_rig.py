@@ -524,7 +524,7 @@ def run_outage_case(seed):
         back_within_s=firmware.back_within_s,
         writes_within_s=6.0,
         ask=request,
-        staggered=True,
+        staggered=len(boards) > 2,
         backoff_s=20.0 if firmware.backs_off else 0.0,
         notice_within_s=random.choice((0.0, firmware.notice_s + 1)),
         stop_after_misses=random.choice((0, 0, 0, 1, 3)),

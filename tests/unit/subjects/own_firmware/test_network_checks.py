@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 import pytest
@@ -146,6 +147,16 @@ def test_lockstep_is_never_shown_as_orderly(staggered, verdict):
     checks = run_checks(script_fleet(3, lambda: 1, sees_refused_attempts=True, staggered=staggered))
     assert checks["reconnects"].verdict == verdict
     assert "lockstep" in " ".join(provisions.build_provision_rows([*checks.values()])[2]["why"])
+
+
+@pytest.mark.parametrize("board_count", [1, 2, 3, 5])
+@pytest.mark.parametrize("delay_s", [1, 4, 7])
+@pytest.mark.parametrize("jitter", [0, 0.5])
+def test_staggered_passes_only_boards_that_were_seen_apart(board_count, delay_s, jitter):
+    next_delay_s = partial(Random(1).uniform, delay_s * (1 - jitter), delay_s)
+    script = script_fleet(board_count, next_delay_s, sees_refused_attempts=True, staggered=True)
+    check = next(one for one in checkers.check_history(script.history())["checks"] if one["name"] == "reconnects")
+    assert (check["verdict"] == "valid") == (board_count > 1 and jitter > 0)
 
 
 def test_unseen_retries_do_not_show_order():

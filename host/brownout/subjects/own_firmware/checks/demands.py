@@ -8,6 +8,7 @@ from ....checkers.analysis.run import Run
 from ....checkers.analysis.verdict_part import Demand
 from ....config.campaign.under_test import DEFAULT_FOUND_PATTERN, DEFAULT_PROMISED_PATTERN, UnderTest
 from ....history.types import Check
+from . import lockstep
 from .agreement import ADD_INPUTS, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY
 from .uptime import under_test_config
 
@@ -20,6 +21,11 @@ def _if_set(is_set: Callable[[UnderTest], object]) -> Callable[[Run], object]:
 def _find_gap_in_state(run: Run, check: Check) -> str:
     is_excused = under_test_config(run).only and not check.metrics.get(UNTESTED_PARTITIONS_KEY)
     return "" if check.tested or is_excused else check.detail
+
+
+def _find_gap_in_retries(_run: Run, check: Check) -> str:
+    counts = (check.metrics.get(key, 0) for key in (lockstep.COMPARED_KEY, lockstep.COINCIDING_KEY))
+    return lockstep.explain_missing_evidence(*counts) if check.tested else check.detail
 
 
 def _names_stored_values(under_test: UnderTest) -> bool:
@@ -57,6 +63,7 @@ DEMANDS = (
     Demand(("under_test.ask",), "`ask`", "still listens", _asks_for_answers,
            "send a request that the firmware answers, a few times before the first fault; or remove `ask`"),
     Demand(("under_test.staggered",), "`staggered`", "reconnects", _if_set(lambda one: one.staggered),
-           "let the boards connect to the run's broker, and add an outage of it"),
+           "let three boards or more retry through a long `broker_refuse` or `broker_kill`; or remove `staggered`",
+           _find_gap_in_retries),
 )
 # fmt: on

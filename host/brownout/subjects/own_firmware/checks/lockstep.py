@@ -15,6 +15,8 @@ from ....history.types import MqttEventKind
 from .uptime import event_time_ns, sorted_board_events
 
 FLEET_WIDE_KINDS = kinds_where(lambda kind: kind.fails_fast)
+# Among the check's metrics. They also count two boards, which can show that they are apart, but prove no lockstep.
+COMPARED_KEY, COINCIDING_KEY = "retries_compared", "retries_coinciding"
 MIN_BOARDS = 3
 MIN_RETRIES = 8  # fewer may coincide by chance
 FIRST_ATTEMPT_NS = 300_000_000  # an attempt this soon after the loss is no retry
@@ -36,7 +38,9 @@ class RetryCounts:
         return self.in_step >= MIN_RETRIES and 3 * self.in_step >= 2 * self.total
 
 
-def count_retries(run: Run, attempts_by_board: Mapping[str, Sequence[int]]) -> RetryCounts:
+def count_retries(
+    run: Run, attempts_by_board: Mapping[str, Sequence[int]], min_boards: int = MIN_BOARDS
+) -> RetryCounts:
     """attempts_by_board: the sorted times of their attempts."""
     counts = RetryCounts()
     logins_by_board = {
@@ -57,7 +61,7 @@ def count_retries(run: Run, attempts_by_board: Mapping[str, Sequence[int]]) -> R
             # A power cut before its login starts its timer anew.
             and not run.stretches.is_excused(board, outage.from_ns, min(outage.until_ns, retries_ns[-1]), POWER_FAULTS)
         ]
-        if len(retries_by_board) >= MIN_BOARDS:
+        if len(retries_by_board) >= min_boards:
             counts.total += sum(map(len, retries_by_board))
             counts.in_step += _count_coinciding(retries_by_board, outage.until_ns)
             counts.boards, counts.first_ns = (
@@ -65,6 +69,15 @@ def count_retries(run: Run, attempts_by_board: Mapping[str, Sequence[int]]) -> R
                 counts.first_ns or outage.from_ns,
             )
     return counts
+
+
+def explain_missing_evidence(compared_count: int, coinciding_count: int) -> str:
+    """Empty if the boards were seen to retry apart. A few retries can show that, although a lockstep takes many."""
+    if not compared_count:
+        return "no two boards retried through the same outage of the broker"
+    if 3 * coinciding_count < 2 * compared_count:
+        return ""
+    return f"{coinciding_count} of {compared_count} retries coincided, which may be chance with so few"
 
 
 def _find_retries(outage: Outage, attempts_ns: Sequence[int], logins_ns: Sequence[int]) -> Sequence[int]:

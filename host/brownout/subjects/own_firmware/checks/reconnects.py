@@ -128,6 +128,8 @@ def _describe_missing_connection(
 
 def _report_lockstep(run: Run, attempts_by_board: Mapping[str, Sequence[int]], findings: Findings) -> str:
     """Returns a note for the summary. Lockstep is a violation only if the campaign asks for staggered retries."""
+    if (compared := lockstep.count_retries(run, attempts_by_board, min_boards=2)).total:
+        findings.metrics |= {lockstep.COMPARED_KEY: compared.total, lockstep.COINCIDING_KEY: compared.in_step}
     counts = lockstep.count_retries(run, attempts_by_board)
     if not counts.total:
         return ""
