@@ -386,3 +386,16 @@ def test_boards_that_take_turns_must_mostly_have_one_leader(term_s, status):
 def test_cut_of_a_former_leader_tests_no_failover(board, status):
     script = ClusterScript(**ROLES).say(0.5, "b1 b2", "leading").say(1, "b2", "following").cut(4, 6, board)
     assert script.say(7, "b1", "leading").judge("one leader")[0] == status
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_boards_may_lead_in_turn_and_tell_each_other_slowly(seed):
+    random, at_s = Random(seed), 0.0
+    script = ClusterScript(120, 2, state=COLOUR).say(0, "b1 b2", "colour 0").split(1, 4, "b1", "b2")
+    for step in range(1, 100):
+        if (at_s := at_s + random.choice([0.7, 0.7, 1.2, 2.0])) < 119:
+            first, second = random.sample(["b1", "b2"], 2)
+            script.say(at_s, first, f"colour {step % 2}").say(
+                at_s + random.uniform(0, 0.6), second, f"colour {step % 2}"
+            )
+    assert script.judge()[0] == "valid"

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import combinations, pairwise
+from statistics import fmean, pstdev
 from typing import NamedTuple
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -32,6 +33,9 @@ MIN_TAKEN_SHARE = 0.9  # of a follower's changes, so many are to a value of the 
 MAX_CHANCE = 0.01  # that a board which does not listen seems to follow
 LAG_PENALTY = 10  # the best of many lags fits by chance about so many times more often than a given one
 REST_FACTOR = 3  # boards rest on a value if they keep it for so many times the longest stray
+GRID_SIZE = 500  # the moments at which two boards are compared
+NEAR_SHIFT_COUNT = 4  # shifts this small may only undo the boards' lag
+MIN_DEVIATIONS = 4  # by so many standard deviations, an agreement has to exceed those by chance
 SAMPLE_COUNT = 100  # of lags, moments and changes; it bounds the work in a long run
 
 
@@ -96,7 +100,7 @@ class PairEvidence:
             leads = [lead for lead in self.leads if start_ns(lead) >= from_ns]
             if len(strays_ns) < max(MIN_STRAYS, MIN_STRAY_SHARE * len(leads)) or self._shares_unique_values(from_ns):
                 continue
-            if not any(self._is_follower(board, from_ns) for board in self._showings):
+            if not self._moves_together(from_ns) and not any(self._is_follower(one, from_ns) for one in self._showings):
                 return min(strays_ns)
         return None
 
@@ -142,6 +146,23 @@ class PairEvidence:
         recent = (one for one in self._changes if start_ns(one) >= from_ns)
         unique = (one for one in recent if all(counts[board, one.report.text] <= 1 for board in self._showings))
         return sum(self._is_offered(one, start_ns(one)) for one in unique) >= MIN_SEQUENCE_LENGTH
+
+    def _moves_together(self, from_ns: int) -> bool:
+        """Whether they show the same value far more often than they would if one of them were shifted in time.
+
+        This is the proof for boards that all lead in turn, and tell each other only now and then.
+        """
+        stretches = [stretch for stretch in self._stretches if stretch[1] > from_ns]
+        step_ns = 1 + sum(end - start for start, end in stretches) // GRID_SIZE
+        moments_ns = [at_ns for stretch in stretches for at_ns in range(*stretch, step_ns)]
+        one, other = (
+            [series[max(0, bisect_right(series, at_ns, key=start_ns) - 1)].report for at_ns in moments_ns if series]
+            for series in self._showings.values()
+        )
+        shifts = (len(other) * step // SAMPLE_COUNT for step in range(SAMPLE_COUNT))
+        counts = [sum(map(self._states.agree, one, other[shift:] + other[:shift])) for shift in shifts]
+        by_chance = counts[NEAR_SHIFT_COUNT:-NEAR_SHIFT_COUNT]
+        return counts[0] > max(*by_chance, fmean(by_chance) + MIN_DEVIATIONS * pstdev(by_chance))
 
     def _is_follower(self, board: str, from_ns: int) -> bool:
         """Whether the board changes to what the other showed a steady lag earlier, too often for that to be chance."""
