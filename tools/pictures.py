@@ -37,7 +37,7 @@ TUTORIAL_STUDIES = {  # picture -> the options with which it sweeps the tutorial
     "two-rigs": "--set campaign.voters=4,8,16 --set timing.gossip_fanout=1 --rig sim --rig virtual --seeds 1-6",
 }
 BROWNOUT = (sys.executable, "-m", "brownout")
-PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 75
+PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 65
 MARGIN = 8
 # Left out, to keep the pictures small and free of this machine's paths.
 OMITTED_PARTS = "p.about, #bug ~ .broken, #commands, #waits, #waits + figure, #lanes, .save"

@@ -132,7 +132,10 @@ def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
     for count in range(min(len(story.steps), max_lines), 0, -1):
         steps = select_steps(story.steps, count)
         omission = _describe_omitted_steps(story, steps, layout)
-        for brief_steps in ([], lesser, [*lesser, *(step for step in leading[1:] if step is ranked[count - 1])]):
+        # If even the leading steps do not fit, a setback keeps its words, or else the step that shows a fault.
+        is_crowded = any(step is ranked[count - 1] for step in leading[1:])
+        weakest = sorted(leading, key=lambda step: (not step.is_setback, step.fault is None))[1:]
+        for brief_steps in ([], lesser, [*lesser, *weakest]) if is_crowded else ([], lesser):
             lines = [*headline, *_list_steps(story, steps, layout, brief_steps), *omission]
             if len(lines) <= max_lines or count <= 2:
                 return lines

@@ -65,6 +65,7 @@ class StoryPicture:
     def _choose_boards(self) -> list[str]:
         """The offender, the others in the proof, and then those that the sentence or a small fault names."""
         proof = [name for step in reversed(self._steps) if step.cause or not step.fault for name in step.boards]
+        proof += [step.cause["source"] for step in self._steps if step.cause and step.cause["is_copy"]]
         hit = [name for step in self._steps if step.fault and len(step.fault.boards) <= 2 for name in step.fault.boards]
         boards = list(dict.fromkeys(filter(None, (self._story.board, *proof, *self._story.named_boards, *hit))))
         return sorted(boards[:MAX_BOARDS], key=lambda name: (len(name), name))

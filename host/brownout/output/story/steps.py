@@ -59,6 +59,10 @@ class Step:
         return bool(self.cause and self.cause["changes"])
 
     @property
+    def is_setback(self) -> bool:
+        return bool(self.cause and self.cause.get("is_setback"))
+
+    @property
     def first_s(self) -> float:
         """For sorting. Without a time, an offence comes last and any other step first."""
         if self.at_s is None:
@@ -171,7 +175,7 @@ def rank_steps(steps: Sequence[Step]) -> list[int]:
         *(index for index in latest_first if steps[index].is_offence),
         *find_contradicted_step(steps),
         *(index for index in proof if steps[index].cause),
-        *(index for index in (*effects[:1], *path[:1]) if (cause := steps[index].cause) and cause.get("is_setback")),
+        *(index for index in (*effects[:1], *path[:1]) if steps[index].is_setback),
         *starts[:1],
         *(index for index in path if index in effects),
         *(index for index in effects[:1] if len(effects) <= MAX_LEADING_EFFECTS),
