@@ -39,7 +39,7 @@ SWITCHING_COMMANDS = (("power", "on"), ("power", "off"), ("link", "apply"), ("li
 class DirectControl(LabControlClient):
     """Gives commands to a lab in this process, which has no gateway."""
 
-    def __init__(self, lab: SimulatedLab, wait_for_switch: Callable[[], None]) -> None:
+    def __init__(self, lab: SimulatedLab, wait_for_switch: Callable[[], None] = lambda: None) -> None:
         super().__init__(cast("Any", None), "labctl")
         self._lab, self._wait_for_switch = lab, wait_for_switch
 
