@@ -147,3 +147,10 @@ def test_pass_on_boards_is_unknown_while_the_simulator_fails(has_bug, tmp_path):
     passed = run_on_sim(campaign).history
     checks = run_checks(replace(passed, manifest={**passed.manifest, "fails_in_simulator": names}))
     assert [check.name for check in checks if check.verdict != "valid"] == ["order"] * has_bug
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_restart_comes_after_a_torn_write_that_was_planned_before_it(seed):
+    torn = '{ kind = "cut_mid_write", select = ["b1"], at_s = 0.1, for_s = 0.05 }'
+    run = run_on_slow_bench(make_script(torn + ', { kind = "reset", select = ["b1"], at_s = 0.201 }'), seed)
+    assert find_time_ns(run, "f01", "healed") <= find_time_ns(run, "f02", "planned")

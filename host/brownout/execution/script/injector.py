@@ -30,6 +30,7 @@ POLL_S = 0.02  # for what sends no notification: counters of messages, answers a
 POLL_GROWTH = 4
 SELF_TIMED_KINDS = (*SUPPLY_KINDS, "link_flap")
 SWITCH_TIMEOUT_S = 60.0  # for a fault to begin or to end, apart from its own duration and its boards' boots
+STRIKE_TIMEOUT_S = 2.0
 CLIENT_MARGIN_S = 1.0  # a busy client gets this much more than the timeout of its request
 
 
@@ -147,6 +148,7 @@ class ScriptInjector(FaultInjector):
         if moment.starts or moment.ends:
             self._wait_for_busy_clients()
         if not moment.only_waits:
+            self._wait_for_strikes(moment)
             self._wait_for_ends(self._list_overdue_strikes(moment.at_s))
         self._switch_faults(moment)
         for index in moment.requests:
@@ -187,6 +189,13 @@ class ScriptInjector(FaultInjector):
                 link.apply(counters)
             self._lift_rules([rule.id for rule in self._barrier])
 
+    def _wait_for_strikes(self, moment: Moment) -> None:
+        """A restart would swallow an earlier fault with a trigger on its board, whose proof may be on its way."""
+        restarted_boards = {board for fault in moment.starts if restarts_boards(fault) for board in fault.boards}
+        for fault in list(self._unfinished.values()):
+            if has_trigger(fault) and planned_end_s(fault) <= moment.at_s and restarted_boards & {*fault.boards}:
+                self._wait_until(partial(self._has_reached, FaultStage.PROVEN, fault), STRIKE_TIMEOUT_S)
+
     def _list_overdue_strikes(self, at_s: float) -> list[PlannedFault]:
         """The faults with a trigger that have struck, and were to be over by now. The others may need a request yet."""
         return [
@@ -223,14 +232,15 @@ class ScriptInjector(FaultInjector):
             self._stages[fault.id] = set()
             self.schedule_fault(fault)
         for fault in faults:
-            if fault.when is None and not self._wait_until(partial(self._is_applied, fault), SWITCH_TIMEOUT_S):
+            is_applied = partial(self._has_reached, FaultStage.APPLIED, fault)
+            if fault.when is None and not self._wait_until(is_applied, SWITCH_TIMEOUT_S):
                 self._note_late(describe_fault(fault), f"it was not applied within {SWITCH_TIMEOUT_S:g} s")
         # A reset has no duration, so its boards' boots are part of its start.
         resets = [fault for fault in faults if restarts_boards(fault) and not (fault.for_s or has_trigger(fault))]
         self._wait_for_ends(resets)
 
-    def _is_applied(self, fault: PlannedFault) -> bool:
-        return FaultStage.APPLIED in self._stages[fault.id] or fault.id in self._ended
+    def _has_reached(self, stage: FaultStage, fault: PlannedFault) -> bool:
+        return stage in self._stages[fault.id] or fault.id in self._ended
 
     def _end_faults(self, faults: Sequence[PlannedFault]) -> None:
         for fault in faults:
