@@ -103,6 +103,20 @@ time.sleep(9999)
     assert judge_with_twin(tmp_path) == [["reconnects"], "valid"]
 
 
+def test_press_that_ends_the_program_is_named(new_outage):
+    result = new_outage(
+        RADIO + "while True: print('tick', 1 // Pin(5, Pin.IN)()), time.sleep(1)", RADIO + "radio.recv(-1)"
+    )
+    assert "ended when pin 5 of b1 was pressed: ZeroDivisionError" in result.stderr
+
+
+@pytest.mark.long
+def test_remote_that_is_silent_through_a_power_cut_is_not_doubted(tmp_path, new_outage):
+    new_outage(RADIO + REMOTE.format(start="", wanted="len(presses) % 2"), RADIO + LAMPS["low LED"])
+    run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "flickering power")
+    assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
+
+
 def test_boards_get_the_macs_that_they_look_up(tmp_path, new_outage):
     source = """
 PEERS = {"24000000000a": "24000000000c", "24000000000c": "24000000000a"}

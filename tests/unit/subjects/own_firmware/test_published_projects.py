@@ -149,3 +149,8 @@ def test_missing_package_stops_only_a_project_that_needs_it(tmp_path):
     assert "logging" in load_project(write_files(tmp_path, {"main.py": optional}), str(tmp_path)).notes[0]
     with pytest.raises(RigError, match="imports logging"):
         load_project(write_files(tmp_path, {"main.py": "import logging"}), str(tmp_path))
+
+
+def test_name_of_the_file_tells_the_board_if_nothing_else_does(tmp_path):
+    (tmp_path / "Pico W server.py").write_text("import network")
+    assert load_project(tmp_path / "Pico W server.py").guess_board() == "pico-w"

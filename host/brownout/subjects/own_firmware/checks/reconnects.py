@@ -53,7 +53,10 @@ def check(run: Run) -> Check:
     }
     imitated_links = " and ".join(list_imitated_links(run.manifest.stand_ins))
     peers_note = describe_unknown_peers(run.manifest.unknown_peers)
-    if imitated_links and not any(attempts_by_board.values()) and not (run.manifest.direct_links or _is_visited(run)):
+    # Boards may talk only after an input, which a short power cut swallows. `agreement` asks for a test in some trial.
+    may_be_silent = under_test_config(run).only and under_test_config(run).state and under_test_config(run).inputs
+    has_link = any(attempts_by_board.values()) or run.manifest.direct_links or _is_visited(run)
+    if imitated_links and not (has_link or may_be_silent):
         detail = f"the program's only link was not tested: {imitated_links} {IMITATED_LINK_NOTE}"
         findings.open("; ".join(filter(None, [detail, peers_note])))
         return findings.check("")

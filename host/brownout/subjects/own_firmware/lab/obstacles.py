@@ -55,6 +55,11 @@ def prepare_project(
         survey = survey_project(rig, len(survey.activities), under_test)
     if peers := sorted({peer for activity in survey.activities.values() for peer in activity.unknown_peers}):
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
+    for board, last in survey.last_sightings.items():
+        if last.press > 0 and (press := survey.presses[last.press]):
+            notify(
+                f"warning: {board}'s program ended when pin {press.pin} of {press.boards[0]} was pressed: {last.text}"
+            )
     # Only simulated time is cheap enough for many more starts.
     return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
 
@@ -96,7 +101,10 @@ def _assign_unknown_peers(survey: Survey, under_test: UnderTest) -> Iterator[Rem
         ]
         if candidates:
             taken.add((candidates[0], key))
-            yield candidates[0], {key: peer}, f"the program sends to {peer}, so that is the `{key}` of {candidates[0]}"
+            note = f"the program sends to {peer}, so that is the `{key}` of {candidates[0]}"
+            if candidates[0] in callers:
+                note += ", which then calls itself; if each board needs its own settings, give each a --program"
+            yield candidates[0], {key: peer}, note
 
 
 def _could_answer(callee: Activity, caller: Activity, key: str) -> bool:

@@ -55,7 +55,11 @@ class Survey:
     portal_files: dict[str, dict[str, bytes]] = field(default_factory=dict)  # what its setup portal has saved
     idle_contacts_s: dict[str, list[float]] = field(default_factory=dict)  # when it was heard before any press
     heard_presses: set[int] = field(default_factory=set)  # those after which the pressed board was heard
-    has_ended: bool = False  # the program of some board
+    last_sightings: dict[str, Sighting] = field(default_factory=dict)  # the last line of a program that has ended
+
+    @property
+    def has_ended(self) -> bool:
+        return bool(self.last_sightings)
 
     @property
     def contact_period_s(self) -> float:

@@ -166,7 +166,10 @@ class Surveyor:
                 kind, _, name = key.partition(" ")
                 self._on_finding(board, kind, name, value)
             return
-        self._survey.has_ended |= notices.is_end_of_program(text)
+        if notices.is_end_of_program(text):
+            last_line = "".join(self._survey.list_lines(board)[-1:])
+            sighting = Sighting(board, LINE, "", last_line, len(self._survey.presses) - 1)
+            self._survey.last_sightings.setdefault(board, sighting)
         if not notices.is_lab_notice(text):
             self._note(board, LINE, "", str(text))
 

@@ -82,6 +82,7 @@ class Project:
     modules: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     left_out_note: str = ""
+    name: str = ""  # of its folder, and of the file that starts it
     unfilled_files: list[str] = field(default_factory=list)  # settings that are only an example, or made up
 
     @property
@@ -90,13 +91,13 @@ class Project:
         return COMMENT_LINE.sub("", "\n".join(self.files[name].decode(errors="replace") for name in self.modules))
 
     def guess_board(self) -> str:
-        """By its own code, or else by its README. Libraries, which have code for every board, do not count."""
+        """By its own code, or else by its README and its name. Libraries have code for every board."""
         texts = [self.files[name].decode(errors="replace") for name in self.modules]
         code = "\n".join(text for text in texts if not re.search(r"\bplatform\b", text))
         if PICO_SIGNS.search(code) or ESP32_SIGNS.search(code):
             return ESP32 if ESP32_SIGNS.search(code) else PICO_W
         readme = b"".join(data for name, data in self.files.items() if name.lower().startswith("readme")).lower()
-        words = readme + code.lower().encode()
+        words = readme + os.fsencode(self.name.lower()) + code.lower().encode()
         return PICO_W if b"pico" in words and b"esp32" not in words else ESP32
 
 
@@ -129,7 +130,7 @@ def load_project(path: Path, library_source: str = "") -> Project:
     """Raises RigError if a package that it needs cannot be had."""
     root, entry = find_start(path)
     files = _LazyFiles(root)
-    project = Project(files)
+    project = Project(files, name=f"{root.resolve().name}/{entry}")
     if entry:
         project.files["main.py"] = project.files[entry]
     elif root != path:
