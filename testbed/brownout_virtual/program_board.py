@@ -27,6 +27,7 @@ FREE_BYTES_BY_PLATFORM = {"esp32": 140 * 1024, "rp2": 190 * 1024}
 SIZE_WITH_32_BITS = 0.7
 STAND_IN_HEAP_BYTES = 93 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
+WATCH_HEAP_BYTES = 8 * 1024  # for rom/lib/stock/watch.py, which a real board does not have
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
 DEFAULT_HEAP_BYTES = 224 * 1024
 MAX_MEMORY_SAMPLES = 48
@@ -155,6 +156,7 @@ class ProgramBoard(Chip):
         else:
             free_bytes = FREE_BYTES_BY_PLATFORM[self._settings["platform"]] / SIZE_WITH_32_BITS
             heap_bytes = int(free_bytes) + STAND_IN_HEAP_BYTES + ESPNOW_HEAP_BYTES * self._settings["has_espnow"]
+            heap_bytes += WATCH_HEAP_BYTES * bool(self._settings["watched"])
         return heap_bytes, heap_bytes
 
     def _environment(self) -> dict[str, str]:
