@@ -66,6 +66,8 @@ def find_checks_without_evidence(case):
     run = Run(case.history)
     if case.verdict == "unknown":
         names |= {check.name for check in run_rows(find_rows(run), run) if not check.tested}
+        if any(check.detail.startswith("`staggered` went untested: no two boards") for check in case.checks):
+            names.add("reconnects")
     return names
 
 

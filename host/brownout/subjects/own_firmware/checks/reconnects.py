@@ -75,7 +75,9 @@ def check(run: Run) -> Check:
                 {"board": board, "at_s": round(from_ns / 1e9, 6), "attempts": attempt_count},
                 rule="too many attempts",
             )
-        if times_ns and under_test_config(run).program and not sorted_board_events(run, board, MqttEventKind.LOGIN):
+        # Early releases recorded no logins, but a board's message shows one too.
+        has_logged_in = sorted_board_events(run, board, MqttEventKind.LOGIN, "message")
+        if times_ns and under_test_config(run).program and not has_logged_in:
             findings.open(
                 f"{board} called the broker but never logged in, so that link was not tested", {"board": board}
             )
