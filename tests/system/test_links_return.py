@@ -95,6 +95,11 @@ def test_boards_must_hear_each_other_again(tmp_path, link, speaks, listens, expe
     assert (verdict, "heard nothing more" in detail) == (expected, expected != "valid"), detail
 
 
+def test_boards_that_never_read_each_other_are_not_valid(tmp_path):
+    verdict, detail = judge(tmp_path, LINKS["ESP-NOW"], "send()", SPLIT)
+    assert (verdict, "no board ever read" in detail) == ("unknown", True)
+
+
 def test_board_that_never_logs_in_is_not_valid(tmp_path):
     verdict, detail = judge(tmp_path, CALL_BROKER, "", WIFI_LOST)
     assert (verdict, "never logged in" in detail) == ("unknown", True)

@@ -10,7 +10,7 @@ from ....checkers.evidence import Findings
 from ....checkers.finding import Diagnosis
 from ....config.rig.health_checks import RUNNING_SIGN
 from ....history.finding_kinds import FindingKind
-from ..projects.activity import HEARD, LOST_WIFI
+from ..projects.activity import HEARD, LOST_WIFI, WITNESSED_KEY
 from .causes import advise
 from .company import PARTITION_KINDS
 from .contacts import MIN_HABIT_S, ContactLog
@@ -51,6 +51,9 @@ def report_lost_contacts(run: Run, findings: Findings) -> None:
     are_all_quiet = all(under_test.health_checks(board)["works"] == RUNNING_SIGN for board in run.boards)
     if are_all_quiet and outages and not log.find_owed(outages[0].from_ns, is_partition=False).links:
         findings.open("nothing shows that the boards do more than run", remedy=SHOW_HABIT)
+    is_unread = run.history.manifest.get(WITNESSED_KEY) and run.manifest.direct_links and not any(run.of(HEARD))
+    if is_unread and any(fault.cause in PARTITION_KINDS for fault in faults):
+        findings.open("no board ever read what another had sent, so the partition tested nothing")
     next_starts_ns = [*(outage.from_ns for outage in outages), run.ended_ns][1:]
     for outage, next_ns in zip(outages, next_starts_ns, strict=True):
         owed = log.find_owed(outages[0].from_ns, is_partition=not outage.causes.isdisjoint(PARTITION_KINDS))

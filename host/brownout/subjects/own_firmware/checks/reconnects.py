@@ -16,6 +16,7 @@ from ....config.campaign.under_test import HTTP, PORT, TOPIC
 from ....config.faults.kinds import kind_named, kinds_where
 from ....history.types import Check, MqttEventKind
 from ....util.plurals import format_count
+from ..projects.activity import WITNESSED_KEY
 from ..projects.imitated_links import IMITATED_LINK_NOTE, describe_unknown_peers, list_imitated_links
 from . import in_touch, lockstep
 from .causes import (
@@ -75,9 +76,8 @@ def check(run: Run) -> Check:
                 {"board": board, "at_s": round(from_ns / 1e9, 6), "attempts": attempt_count},
                 rule="too many attempts",
             )
-        # Early releases recorded no logins, but a board's message shows one too.
         has_logged_in = sorted_board_events(run, board, MqttEventKind.LOGIN, "message")
-        if times_ns and under_test_config(run).program and not has_logged_in:
+        if times_ns and run.history.manifest.get(WITNESSED_KEY) and not has_logged_in:
             findings.open(
                 f"{board} called the broker but never logged in, so that link was not tested", {"board": board}
             )

@@ -14,6 +14,7 @@ from ....history.consoles import notices
 from ....history.types import Crash
 from ....util.clock import Clock
 from ..projects import chip_facts
+from ..projects.activity import WITNESSED_KEY
 from ..projects.imitated_links import describe_unknown_peers
 from ..projects.missing import explain_missing_part
 from .observer import BoardObserver
@@ -44,6 +45,7 @@ def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str
     """Entries for the manifest, from the states that a lab reports for its boards."""
     activities = {board: state["activity"] for board, state in states.items() if "activity" in state}
     return {
+        WITNESSED_KEY: bool(activities),
         "joined_boards": [board for board, activity in activities.items() if activity["joins_router"]],
         chip_facts.MANIFEST_KEY: {board: activity["facts"] for board, activity in activities.items()},
         "stand_ins": sorted({name for state in states.values() for name in state.get("stand_ins", ())}),

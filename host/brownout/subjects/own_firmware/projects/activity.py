@@ -8,6 +8,7 @@ from typing import Any
 
 # Kinds of event. HEARD has the field `sender`, which is another board.
 JOINED_WIFI, LOST_WIFI, HEARD = "joined_wifi", "lost_wifi", "heard"
+WITNESSED_KEY = "links_witnessed"  # in the manifest: the lab recorded all logins, joins and contacts
 
 
 @dataclass
