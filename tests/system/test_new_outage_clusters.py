@@ -161,3 +161,25 @@ while True: print("tick"), time.sleep(1)
 def test_obstacle_is_named(new_outage, source, message):
     result = new_outage(source)
     assert (result.returncode, message in result.stderr) == (4, True), result.stderr
+
+
+# Of two settings with the same revision, each board keeps its own, unless it compares their values too.
+DIMMER = r"""
+import espnow
+radio, state = espnow.ESPNow(), bytes([0, 100])
+radio.active(True), radio.add_peer(b"\xff" * 6)
+def change(step):
+    global state
+    state = bytes([state[0] + 1, state[1] + step])
+for number, step in ((12, 1), (13, -1)):
+    Pin(number, Pin.IN, Pin.PULL_UP).irq(lambda _pin, step=step: change(step), Pin.IRQ_FALLING)
+machine.Timer(0, period=1000, callback=lambda _: (print("level", state[1]), radio.send(b"\xff" * 6, state)))
+for _, text in radio:
+    if bytes(text[: 1 + SOUND]) > state[: 1 + SOUND]:
+        state = bytes(text)
+"""
+
+
+def test_sides_of_a_partition_get_different_buttons(new_outage, tmp_path):
+    new_outage(DIMMER, DIMMER)
+    assert judge_with_twin(tmp_path) == [["agreement"], "valid"]

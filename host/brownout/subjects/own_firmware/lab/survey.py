@@ -133,12 +133,18 @@ class Survey:
         for index, press in enumerate(self.presses):
             if press is not None:
                 tries.setdefault(replace(press, boards=(), topic=""), {})[index] = press
-        best = max(tries, key=lambda press: len(tries[press].keys() & changes) / len(tries[press]))
+        shares = {press: len(own.keys() & changes) / len(own) for press, own in tries.items()}
+        best = max(shares, key=shares.__getitem__)
         effective = list(dict.fromkeys(press for index, press in tries[best].items() if index in changes))
         if effective[0].topic:  # each board has its own, and begins at another text
             return tuple(replace(one, text=one.text[turn:] + one.text[:turn]) for turn, one in enumerate(effective))
         boards = tuple(press.boards[0] for press in effective)
         can_tie = len(boards) > 1 and best.pin is not None and best.for_s
+        # The same button may take both sides of a partition to the same value, so the last board gets another.
+        others = [press for press, share in shares.items() if press.pin != best.pin and share == 1 and press.for_s]
+        others = [press for press in others if replace(press, boards=boards[-1:]) in self.presses]
+        if can_tie and others:
+            return replace(best, boards=boards[:-1], times=PRESS_COUNTS), replace(others[0], boards=boards[-1:])
         return (replace(best, boards=boards, times=PRESS_COUNTS if can_tie else (), flips=not best.for_s),)
 
     def choose_endless_presses(self) -> tuple[BoardInput, ...]:
