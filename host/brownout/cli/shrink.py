@@ -254,7 +254,7 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     tries = format_count(result.tries, "run" if result.runs_on_rig else "simulation")
     console.print(f"written   {file}, after {tries} in {result.seconds:.1f} s")
     # Use the run's firmware, since the campaign may pass with the installed firmware.
-    fails_on_rig = result.rate_on_model or (result.rig and not result.needs)
+    fails_on_rig = result.rig and not result.campaign.chance
     console.print(f"run it    {rerun_command.command_for_campaign(file, run, rig if fails_on_rig else 'sim')}")
 
 

@@ -24,6 +24,7 @@ from ..config.campaign.planner import Plan, plan
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
 from ..labs.simulated import require_sim_spec
+from ..labs.simulated.counterpart import has_counterpart
 from ..labs.simulated.runs import Simulated, simulate
 from ..util.plurals import format_count
 from .explicit import (
@@ -38,7 +39,7 @@ from .explicit import (
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
 from .outage_shrinker import OutageShrinker
 from .record_shrinker import RecordShrinker
-from .reproduce.aim import aim_at_rig
+from .reproduce.aim import SAMPLE_SIZE, aim_at_rig
 from .reproduce.on_rig import RigOracle, RigShrinker
 from .reproduce.own_firmware import aim_outages_at_rig
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
@@ -193,7 +194,7 @@ def _shrink_campaign(
 def _aim_result(
     result: ShrinkResult, oracle: FailureOracle, target: Rig, progress: Callable[[str, dict[str, int]], None]
 ) -> ShrinkResult:
-    """A campaign that is not reliable on the target gets [chance], so that a run which passes there is not valid."""
+    """A run that misses the failure on the target must not be valid. If nothing else ensures that, [chance] does."""
     if result.campaign.under_test is None:
         aim = aim_at_rig(result.campaign, oracle, target, progress)
     else:
@@ -205,9 +206,17 @@ def _aim_result(
     failure_count = sum(oracle.simulate_each_seed(aim.campaign, SEED_COUNT)) if aim.campaign else 0
     if aim.campaign is None or (aim.needs and not failure_count):
         return replace(result, campaign=oracle.pin_failing_try(result.campaign))
-    if aim.needs:
+    if aim.needs and not (failure_count == SEED_COUNT and _is_miss_noticed(aim.campaign, oracle)):
         return replace(result, campaign=oracle.pin_failing_try(aim.campaign), rate_on_model=aim.rate)
     return replace(result, campaign=aim.campaign, rate=failure_count / SEED_COUNT, rate_on_model=aim.rate)
+
+
+def _is_miss_noticed(campaign: Campaign, oracle: FailureOracle) -> bool:
+    """A run on boards is simulated first. That tells a miss from mended code, if the simulation fails with any seed."""
+    sampler = FailureOracle(oracle.rig, oracle.check, list(range(1, SAMPLE_SIZE + 1)))
+    is_noticed = has_counterpart(campaign) and all(sampler.simulate_each_seed(campaign, SAMPLE_SIZE))
+    oracle.simulation_count += sampler.simulation_count
+    return is_noticed
 
 
 def shrink_on_rig(run: FailedRun, oracle: RigOracle, progress: Callable[[str, dict[str, int]], None]) -> ShrinkResult:

@@ -28,7 +28,7 @@ from .model_oracle import PLAIN_SIMULATOR, ModelOracle
 from .needs import find_needed_speed
 from .rig_model import ScriptOnlySession, model_rig
 from .script_shrinker import ScriptShrinker
-from .slower_boards import SEARCH_HASTE, slow_down_boards
+from .slower_boards import SEARCH_HASTE, SLOW_CLOCK, slow_down_boards
 from .trace import trace_failure
 
 SAMPLE_SIZE = 20  # the seeds with which a failure rate is measured
@@ -168,8 +168,10 @@ class _Aimer:
     def _fails_by_slowness(self, draft: Campaign) -> bool:
         """Timeouts longer than the user's could break a protocol without any fault. That would be another failure."""
         is_slowed = draft.checks.progress_within_s > self._users_limit_s
-        calm = replace(draft, faults=(), waits=())
-        return bool(is_slowed and self._campaign.faults) and not self.oracle.list_passing_seeds(calm, (1, 2, 3), 0)
+        slow_clocks = tuple(fault for fault in draft.faults if fault.parameters == SLOW_CLOCK)
+        calm = replace(draft, faults=slow_clocks, waits=())
+        is_suspect = bool(slow_clocks or (is_slowed and self._campaign.faults))
+        return is_suspect and not self.oracle.list_passing_seeds(calm, (1, 2, 3), 0)
 
     # Shrinking it.
 

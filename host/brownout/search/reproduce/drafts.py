@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import product, starmap
+from itertools import islice, product, starmap
 from math import inf
 from typing import NamedTuple
 
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.fit import stretch_campaign
 from ...config.faults.kinds import KINDS, POWER_FAULTS
+from .many_chances import iter_drafts_with_many_chances
 from .phases import list_exchange_starts, list_hops
 from .restate import STEP_S, Awaited, Restatement, Strays, Style
-from .slower_boards import SEARCH_HASTE, slow_down_boards
+from .slower_boards import CLOCK_SLOWDOWN, SEARCH_HASTE, slow_down_boards, slow_down_clocks
 from .trace import Trace
 
-SLOWDOWNS = (SEARCH_HASTE, 15.0, 1.0, 50.0)
+SLOWDOWNS = (SEARCH_HASTE, 15.0, 1.0, 50.0, CLOCK_SLOWDOWN)  # the last slows the clocks, and leaves the settings
+STRETCHES = (1.0, SEARCH_HASTE, 15.0)  # of the campaign as it is
+FIRST_SCRIPT_COUNT = 12  # so many scripts come before the drafts that leave more to chance
 MAX_PHASES = 120  # a longer script could be neither shrunk in time nor read
 MAX_REQUESTS = 80
 MAX_DURATION_S = 300.0
@@ -79,12 +82,24 @@ def iter_drafts(
     """
     free = replace(campaign, chance={}, sim={}, timing={"seed": seed, **campaign.timing})
     settings = {slowdown: slow_down_boards(free, slowdown) for slowdown in SLOWDOWNS}
-    drafts = [stretch_campaign(settings[slowdown], slowdown) for slowdown in sorted(SLOWDOWNS)[:-1]]
+    settings[CLOCK_SLOWDOWN] = settings[1.0]
+    drafts = [stretch_campaign(settings[slowdown], slowdown) for slowdown in STRETCHES]
     yield from (draft for draft in drafts if draft is drafts[0] or draft.duration_s <= MAX_DURATION_S)
     for stage in reversed(larger):
         if not stage.sim and stage != campaign and stage.duration_s <= MAX_DURATION_S:
             yield slow_down_boards(replace(stage, chance={}, checks=campaign.checks), 1.0)
 
+    scripts = _iter_scripts(settings, restatements, measure_closeness)
+    yield from islice(scripts, FIRST_SCRIPT_COUNT)
+    yield from (draft for draft in iter_drafts_with_many_chances(settings[1.0]) if draft.duration_s <= MAX_DURATION_S)
+    yield from scripts
+
+
+def _iter_scripts(
+    settings: Mapping[float, Campaign],
+    restatements: Sequence[Restatement],
+    measure_closeness: Callable[[Campaign], float],
+) -> Iterator[Campaign]:
     # Each list has its best guess first. Going by the sum of the places tries the good guesses of all lists early.
     recipes = starmap(Recipe, product(range(len(STYLES)), range(len(SLOWDOWNS)), range(len(restatements))))
     advance_by_recipe = dict.fromkeys(recipes, 0.0)
@@ -93,6 +108,7 @@ def iter_drafts(
         del advance_by_recipe[recipe]
         slowdown = SLOWDOWNS[recipe.slowdown]
         draft = restatements[recipe.restatement].write_script(settings[slowdown], slowdown, STYLES[recipe.style])
+        draft = slow_down_clocks(draft) if slowdown == CLOCK_SLOWDOWN else draft
         if draft.duration_s <= MAX_DURATION_S:
             yield draft
             closeness = measure_closeness(draft)

@@ -91,6 +91,8 @@ class ScriptShrinker(CampaignShrinker):
 
     def _shorten_pauses(self, short_s: float = 5 * STEP_S) -> None:
         """Finds the long pauses that the failure needs, and cuts the others short."""
+        if any("late_ms" in fault.parameters for fault in self.campaign.faults):
+            return  # the copies arrive during the pauses
         campaign, times_s = self.campaign, list_step_times(self.campaign)
         pauses_s = [later_s - earlier_s for earlier_s, later_s in pairwise(times_s)]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from ...config.campaign.file import Campaign, CheckLimits
+from ...config.campaign.file import Campaign, CheckLimits, FaultSpec
 from ...config.campaign.fit import TIME_KEYS
 from ...config.campaign.ineffective import list_unread_settings
 from ...config.campaign.workload import MAX_TIMEOUT_S, WorkloadPlan
@@ -16,6 +16,8 @@ REPORTING_KEYS = ("digest_period_ms", "metrics_period_ms")  # these pace the rep
 MAX_TICK_MS = 400  # a board describes its firmware over several ticks, and the run begins only after that
 SEARCH_HASTE = 5.0  # a search runs protocols up to this many times as fast as their own times say
 MAX_LIMIT_S = 3600.0
+CLOCK_SLOWDOWN = 10.0  # the most that a drift can do
+SLOW_CLOCK = {"ppm": round(1e6 / CLOCK_SLOWDOWN - 1e6)}
 
 
 def slow_down_boards(campaign: Campaign, factor: float) -> Campaign:
@@ -54,6 +56,12 @@ def slow_down_boards(campaign: Campaign, factor: float) -> Campaign:
         checks=replace(campaign.checks, **limits),
         workload=replace(campaign.workload, operation_timeout_s=min(MAX_TIMEOUT_S, timeout_s)),
     )
+
+
+def slow_down_clocks(campaign: Campaign) -> Campaign:
+    """Lets all clocks run equally slowly until the campaign ends. That also reaches times which are no options."""
+    drift = FaultSpec("fault", "drift", 0.0, campaign.duration_s, select="all", parameters=SLOW_CLOCK)
+    return replace(campaign, faults=(drift, *campaign.faults))
 
 
 def _slow_down_options(campaign: Campaign, protocol: str, factor: float) -> dict[str, int]:
