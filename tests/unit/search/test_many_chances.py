@@ -5,14 +5,19 @@ from dataclasses import replace
 import pytest
 from brownout import load_rig, plan, read_campaign
 from brownout.config.campaign.toml_format import format_campaign
+from brownout.contracts import Support
+from brownout.labs.simulated.counterpart import list_simulated_violations
+from brownout.labs.simulated.network import NetworkNoise
+from brownout.search.explicit import FailedRun
 from brownout.search.failure_oracle import FailureOracle
 from brownout.search.reproduce.aim import aim_at_rig
 from brownout.search.reproduce.rig_model import RigModel
+from brownout.search.shrink import shrink_run
 from sim_runner import SIM_RIG, run_on_sim
 
 pytestmark = pytest.mark.rest
 
-# b1 gives the turn to b2 and b3 alternately. Each works for 400 ms, and then says that it is done.
+# b1 gives the turn to b2 and b3 alternately. Each works for WORK_MS, and then says that it is done.
 PROTOCOL = """
 MESSAGES = ((200, "turns_go", "turn:u"), (201, "turns_done", "turn:u"))
 class Turns:
@@ -35,7 +40,7 @@ class Turns:
             self.offer()
         elif kind == 200 and fields[0] > self.turn:
             self.turn, self.works = fields[0], True
-            self.node.set_timer("work", 400, self.finish)
+            self.node.set_timer("work", WORK_MS, self.finish)
         elif kind == 200 and not self.works:
             self.finish()
     def observe(self):
@@ -55,8 +60,8 @@ FAULTS = {
 }
 
 
-def write_campaign(folder, bug, text):
-    (folder / "turns.py").write_text(f"BUG = {bug!r}{PROTOCOL}")
+def write_campaign(folder, bug, text, work_ms=400):
+    (folder / "turns.py").write_text(f"BUG, WORK_MS = {bug!r}, {work_ms}{PROTOCOL}")
     (folder / "rule.py").write_text('def always(boards):\n    assert sum(one["works"] for one in boards.values()) < 2')
     (folder / "turns.toml").write_text(text)
     return read_campaign(folder / "turns.toml")
@@ -77,3 +82,16 @@ def test_result_fails_on_slow_boards_and_passes_once_mended(bug, tmp_path):
     text = format_campaign(aim.campaign, is_compact=True)
     assert list_verdicts_on_model(write_campaign(tmp_path, bug, text)).count("invalid") >= 9
     assert set(list_verdicts_on_model(write_campaign(tmp_path, "", text))) == {"valid"}
+
+
+def test_unreliable_result_needs_no_chance_if_the_simulator_tells_a_miss(tmp_path):
+    history = run_on_sim(write_campaign(tmp_path, "restart", f"fault = [{FAULTS['restart']}]{CAMPAIGN}", 700)).history
+    rig = load_rig("virtual")
+    rig = replace(rig, support={**rig.support, **dict.fromkeys(("drift", "drop", "hold"), Support.ABSENT)})
+    result = shrink_run(FailedRun(dict(history.plan), NetworkNoise(), history, ("invariants",)), SIM_RIG, target=rig)
+    assert result.needs and not result.campaign.chance
+
+    text = format_campaign(result.campaign)
+    for bug, violations in (("restart", ["invariants"]), ("", [])):
+        campaign = write_campaign(tmp_path, bug, text, 700)
+        assert list_simulated_violations(campaign, plan(campaign, rig, 1000), None) == violations

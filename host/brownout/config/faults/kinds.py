@@ -141,6 +141,7 @@ class FaultKind:
     refuses_logins: bool = False
     fails_fast: bool = False  # all boards notice it at once, and each attempt to connect fails at once
     loses_sessions: bool = False  # the broker forgets its subscriptions
+    makes_copies: bool = False  # of messages
 
     @property
     def has_duration(self) -> bool:
@@ -347,7 +348,7 @@ _ALL_KINDS = (
     FaultKind("hold", "message", "the messages that match a filter are held back until the fault ends",
               LINKS, withholds_messages=True, link_effect=CUT, parameters=_MESSAGE_FILTER_PARAMETERS),
     FaultKind("duplicate", "message", "the messages that match a filter are delivered several times",
-              LINKS, parameters=(
+              LINKS, makes_copies=True, parameters=(
                   *_MESSAGE_FILTER_PARAMETERS,
                   FaultParameter("copies", "integer", 1, 10, default=1, meaning="how many copies of each matching"
                                  " message are delivered in addition to the original"),

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import cast
 
+from ...config.faults.kinds import kind_named
 from ...errors import UsageError
 from ...history.causes import CAUSES_FILE, Causes, CauseStep
 from ...history.evidence_types import CHANGE_KEY
@@ -71,7 +72,7 @@ def tell_fault(span: FaultSpan, causes: Causes | None, board: str, until_s: floa
         step,
         text="; ".join(filter(None, (text, causes.get("losses", {}).get(span.id)))),
         distance=1 + exposing_ids.index(span.id) if span.id in exposing_ids else 0,
-        is_aside=span.kind == "duplicate",  # none of its copies is on the way to the offence
+        is_aside=kind_named(span.kind).makes_copies,  # none of its copies is on the way to the offence
     )
 
 
