@@ -190,3 +190,10 @@ def test_orders_merge_only_if_the_rule_surely_remembers_the_same(source):
 
     assert snapshot_after("b1", "b2") != snapshot_after("b1", "b3")
     assert (snapshot_after("b1", "b2") == snapshot_after("b2", "b1")) == MEMORIES[source]
+
+
+@pytest.mark.parametrize(("overlap_ms", "verdict"), [(-30, "valid"), (250, "invalid")])
+def test_clock_fault_blurs_no_times_once_it_is_over(tmp_path, overlap_ms, verdict):
+    fault = '{ kind = "drift", select = "all", ppm = -500000, at_s = 0.1, for_s = 0.2 }'
+    turns = [(1, 1, 1300, 1700 + overlap_ms), (2, 2, 1700, 2200)]
+    assert judge_as_on_boards(tmp_path, ONE_LEADER, turns, 60, faults=fault)[1].verdict == verdict

@@ -5,14 +5,11 @@ from dataclasses import replace
 import pytest
 from brownout import load_rig, plan, read_campaign
 from brownout.config.campaign.toml_format import format_campaign
-from brownout.contracts import Support
 from brownout.labs.simulated.counterpart import list_simulated_violations
-from brownout.labs.simulated.network import NetworkNoise
-from brownout.search.explicit import FailedRun
 from brownout.search.failure_oracle import FailureOracle
 from brownout.search.reproduce.aim import aim_at_rig
 from brownout.search.reproduce.rig_model import RigModel
-from brownout.search.shrink import shrink_run
+from brownout.search.shrink import _is_miss_noticed
 from sim_runner import SIM_RIG, run_on_sim
 
 pytestmark = pytest.mark.rest
@@ -84,14 +81,13 @@ def test_result_fails_on_slow_boards_and_passes_once_mended(bug, tmp_path):
     assert set(list_verdicts_on_model(write_campaign(tmp_path, "", text))) == {"valid"}
 
 
-def test_unreliable_result_needs_no_chance_if_the_simulator_tells_a_miss(tmp_path):
-    history = run_on_sim(write_campaign(tmp_path, "restart", f"fault = [{FAULTS['restart']}]{CAMPAIGN}", 700)).history
-    rig = load_rig("virtual")
-    rig = replace(rig, support={**rig.support, **dict.fromkeys(("drift", "drop", "hold"), Support.ABSENT)})
-    result = shrink_run(FailedRun(dict(history.plan), NetworkNoise(), history, ("invariants",)), SIM_RIG, target=rig)
-    assert result.needs and not result.campaign.chance
-
-    text = format_campaign(result.campaign)
-    for bug, violations in (("restart", ["invariants"]), ("", [])):
-        campaign = write_campaign(tmp_path, bug, text, 700)
-        assert list_simulated_violations(campaign, plan(campaign, rig, 1000), None) == violations
+@pytest.mark.parametrize(
+    ("work_ms", "allows_idle_faults", "is_noticed"), [(5000, True, True), (5000, False, False), (50, True, False)]
+)
+def test_miss_on_boards_is_noticed_only_if_the_simulator_always_fails(
+    work_ms, allows_idle_faults, is_noticed, tmp_path
+):
+    exact = write_campaign(tmp_path, "restart", f"fault = [{FAULTS['restart']}]{CAMPAIGN}", work_ms)
+    campaign = replace(exact, chance={}, sim={}, checks=replace(exact.checks, allow_idle_faults=allows_idle_faults))
+    assert _is_miss_noticed(campaign, FailureOracle(SIM_RIG, "invariants", [1])) == is_noticed
+    assert bool(list_simulated_violations(campaign, plan(campaign, load_rig("virtual"), 1000), None)) == is_noticed

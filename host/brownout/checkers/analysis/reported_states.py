@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 from ...history.observation_reports import ALL_NAMES, ReportedObservation
 from ...protocols.hooks import OBSERVED_EVENT
@@ -23,6 +24,7 @@ from .run import Run
 
 # Unless clients' requests bound a board's clock, the quickest event of a boot is assumed to take no longer than this.
 MAX_TRANSIT_NS, MAX_BENCH_TRANSIT_NS = 50_000_000, 150_000_000
+MIN_STEADY_EVENTS = 20  # after a clock fault; among fewer, even the quickest may have been slow
 LOST_TAIL_NS = 250_000_000  # a change this close to a board's stop may never have been sent
 
 
@@ -69,8 +71,7 @@ def read_reported_states(run: Run) -> ReportedStates:
         changes = changes_by_board[board] = []
         for uptime, following in zip(uptimes, [*uptimes[1:], None], strict=False):
             if board in run.times.clock_changes:
-                error_ns = CHANGE_SLACK_NS + transit_ns
-                bounds = [(run.times.happened_ns(one) - error_ns, one.received_ns) for one in uptime.boot.events]
+                bounds = _bound_disturbed_times(run, uptime.boot, send_times, transit_ns)
             else:
                 bounds = bound_event_times(uptime.boot.events, send_times, transit_ns)
             last_report = next((change.shown for change in reversed(changes) if change.before is not None), None)
@@ -83,6 +84,23 @@ def read_reported_states(run: Run) -> ReportedStates:
         for board in fault.frozen:
             pauses.setdefault(board, []).append((fault.from_ns - transit_ns, fault.until_ns + LOST_TAIL_NS))
     return ReportedStates(changes_by_board, pauses)
+
+
+def _bound_disturbed_times(
+    run: Run, boot: Boot, send_times: Mapping[tuple[Any, Any], int], transit_ns: int
+) -> list[Span]:
+    """For a board whose clock has had faults. The bounds are wide until the last of those is over."""
+    error_ns = CHANGE_SLACK_NS + transit_ns
+    bounds = [(run.times.happened_ns(event) - error_ns, event.received_ns) for event in boot.events]
+    changes = run.times.clock_changes[boot.board]
+    if sum(change.ppm for change in changes):
+        return bounds
+    # A clock that was set back stands still for that long.
+    steady_ns = changes[-1].at_ns - sum(min(0, change.jump_ns) for change in changes)
+    first = next((index for index, (earliest_ns, _) in enumerate(bounds) if earliest_ns > steady_ns), len(bounds))
+    if len(bounds) - first < MIN_STEADY_EVENTS:
+        return bounds
+    return [*bounds[:first], *bound_event_times(boot.events[first:], send_times, transit_ns)]
 
 
 def _iter_reports(
