@@ -139,11 +139,14 @@ def shrink_run(
 
 
 def _sort_checks_for_boards(run: FailedRun) -> tuple[str, ...]:
-    """The earliest violation needs the shortest script. Invariants come last, since boards report only some states."""
+    """The earliest violation needs the shortest script, but two checks come last.
 
-    def rank(name: str) -> tuple[bool, float]:
+    A stall during faults has to outlast a limit that grows with slower boards. And boards report only some states.
+    """
+
+    def rank(name: str) -> tuple[bool, bool, float]:
         at_s = run.violation_times_s.get(name)
-        return name == "invariants", math.inf if at_s is None else at_s
+        return name == "invariants", name == "majority", math.inf if at_s is None else at_s
 
     return tuple(sorted(run.violated_checks, key=rank))
 
