@@ -209,15 +209,15 @@ def _aim_result(
     failure_count = sum(oracle.simulate_each_seed(aim.campaign, SEED_COUNT)) if aim.campaign else 0
     if aim.campaign is None or (aim.needs and not failure_count):
         return replace(result, campaign=oracle.pin_failing_try(result.campaign))
-    if aim.needs and not (failure_count == SEED_COUNT and _is_miss_noticed(aim.campaign, oracle)):
+    if aim.needs and not (failure_count == SEED_COUNT and _is_miss_noticed(aim.campaign, oracle, target)):
         return replace(result, campaign=oracle.pin_failing_try(aim.campaign), rate_on_model=aim.rate)
     return replace(result, campaign=aim.campaign, rate=failure_count / SEED_COUNT, rate_on_model=aim.rate)
 
 
-def _is_miss_noticed(campaign: Campaign, oracle: FailureOracle) -> bool:
+def _is_miss_noticed(campaign: Campaign, oracle: FailureOracle, target: Rig) -> bool:
     """A run on boards is simulated first. That tells a miss from mended code, if the simulation fails with any seed."""
     sampler = FailureOracle(oracle.rig, oracle.check, list(range(1, SAMPLE_SIZE + 1)))
-    is_noticed = has_counterpart(campaign) and all(sampler.simulate_each_seed(campaign, SAMPLE_SIZE))
+    is_noticed = has_counterpart(campaign, target.rung) and all(sampler.simulate_each_seed(campaign, SAMPLE_SIZE))
     oracle.simulation_count += sampler.simulation_count
     return is_noticed
 

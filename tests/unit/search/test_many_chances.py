@@ -89,5 +89,7 @@ def test_miss_on_boards_is_noticed_only_if_the_simulator_always_fails(
 ):
     exact = write_campaign(tmp_path, "restart", f"fault = [{FAULTS['restart']}]{CAMPAIGN}", work_ms)
     campaign = replace(exact, chance={}, sim={}, checks=replace(exact.checks, allow_idle_faults=allows_idle_faults))
-    assert _is_miss_noticed(campaign, FailureOracle(SIM_RIG, "invariants", [1])) == is_noticed
+    oracle = FailureOracle(SIM_RIG, "invariants", [1])
+    assert _is_miss_noticed(campaign, oracle, load_rig("virtual")) == is_noticed
+    assert not _is_miss_noticed(campaign, oracle, SIM_RIG)  # only runs in real time are simulated first
     assert bool(list_simulated_violations(campaign, plan(campaign, load_rig("virtual"), 1000), None)) == is_noticed

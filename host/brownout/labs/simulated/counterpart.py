@@ -20,14 +20,15 @@ from .runs import simulate
 MAX_DURATION_S = 300.0  # a longer campaign would take too long to simulate
 
 
-def has_counterpart(campaign: Campaign) -> bool:
-    is_short = campaign.duration_s <= MAX_DURATION_S
-    return campaign.checks.allow_idle_faults and campaign.subject.runs_in_this_process and is_short
+def has_counterpart(campaign: Campaign, rung: str) -> bool:
+    """Whether a run of this campaign on that kind of rig is simulated first."""
+    can_simulate = campaign.subject.runs_in_this_process and campaign.duration_s <= MAX_DURATION_S
+    return can_simulate and campaign.checks.allow_idle_faults and rung in ("virtual", "bench")
 
 
 def list_simulated_violations(campaign: Campaign, run_plan: Plan, firmware: Path | None) -> list[str]:
     """The checks that the same code fails in the simulator. Empty too if it cannot be simulated."""
-    if not has_counterpart(campaign):
+    if not has_counterpart(campaign, run_plan.rung):
         return []
     campaign = replace(campaign, names=campaign.names or tuple(board.name for board in run_plan.boards))
     if firmware is None or is_imported(firmware):

@@ -11,8 +11,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from brownout_node.core.config import Config
 from brownout_node.core.errors import JournalError
 from brownout_node.core.node import Node
+from brownout_node.storage.journal import Journal
 
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
@@ -39,12 +41,14 @@ class RecordedSimTestbed(SimTestbed):
         listener = self.transcript.listener_for_board(config["name"]) if self.transcript else None
         return BoardFactories(node=partial(self._create_node, listener))
 
-    def _create_node(self, listener: LineListener | None, *arguments: Any) -> Node:
+    def _create_node(
+        self, listener: LineListener | None, config: Config, stored: Journal, about: tuple[Any, ...], entropy: int
+    ) -> Node:
         """The recorder reads the whole journal. If that fails, the boot goes on unrecorded, as it does in a search."""
         try:
-            return RecordedSimNode(self.recording_writer, *arguments, listener=listener)  # type: ignore[misc]
+            return RecordedSimNode(self.recording_writer, config, stored, about, entropy, listener)
         except JournalError:
-            return Node(*arguments)
+            return Node(config, stored, about, entropy)
 
     def _release_resources(self) -> None:
         self.recording_writer.close()

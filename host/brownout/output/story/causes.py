@@ -101,9 +101,9 @@ def add_path(steps: Sequence[Step], causes: Causes) -> list[Step]:
     noise = [effect for effect in causes["effects"] if effect["is_copy"] and effect["changes"] and not effect["fault"]]
     for distance, cause in enumerate((causes["offence"], *noise[:1], *causes["path"])):
         if cause is not None and not any(step.cause == cause and step.is_on_path for step in story_steps):
-            told = next((step for step in story_steps if step.cause == cause), _build_step(cause, None))
-            story_steps = [step for step in story_steps if step is not told]
-            story_steps.append(replace(told, distance=distance, is_on_path=True))
+            own_step = next((step for step in story_steps if step.cause == cause), _build_step(cause, None))
+            story_steps = [step for step in story_steps if step is not own_step]
+            story_steps.append(replace(own_step, distance=distance, is_on_path=True))
     if loss := causes.get("random_loss"):
         label = f"missed {loss['trigger']}"
         text = f"missed {_describe_message(loss)} from {loss['source']}, its last random loss"

@@ -70,16 +70,16 @@ class ContactLog:
 
     def find_missing(self, owed: OwedContacts, from_ns: int, until_ns: int) -> Link | None:
         """One of the owed links for which nothing made up in that time."""
-        heard = [
+        used_links = [
             link
             for link, times_ns in self._times_ns.items()
             if bisect_left(times_ns, from_ns + BACKLOG_NS) < bisect_left(times_ns, until_ns)
         ]
-        senders, receivers = _split_roles(heard)
+        senders, receivers = _split_roles(used_links)
         owed_senders, owed_receivers = _split_roles(owed.links)
         is_mutual = owed_senders == owed_receivers
         for sender, receiver in sorted(owed.links):
-            if receiver not in _find_linked_boards(sender, heard):
+            if receiver not in _find_linked_boards(sender, used_links):
                 return sender, receiver
             if is_mutual and not (sender in senders and receiver in receivers):
                 return sender, receiver

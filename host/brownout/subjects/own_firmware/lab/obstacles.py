@@ -53,6 +53,12 @@ def prepare_project(
             under_test = replace(under_test, boards={**under_test.boards, board: overrides})
             notify(f"note      {note}")
         survey = survey_project(rig, len(survey.activities), under_test)
+    _name_remaining_obstacles(survey, notify)
+    # Only simulated time is cheap enough for many more starts.
+    return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
+
+
+def _name_remaining_obstacles(survey: Survey, notify: Callable[[str], None]) -> None:
     if peers := sorted({peer for activity in survey.activities.values() for peer in activity.unknown_peers}):
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
     for board, last in survey.last_sightings.items():
@@ -60,8 +66,6 @@ def prepare_project(
             notify(
                 f"warning: {board}'s program ended when pin {press.pin} of {press.boards[0]} was pressed: {last.text}"
             )
-    # Only simulated time is cheap enough for many more starts.
-    return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
 
 
 def _count_wanted_boards(survey: Survey) -> int:
