@@ -34,7 +34,7 @@ from thoroughness import list_repeated_cases, quick_or_long
 if TYPE_CHECKING:
     from brownout.labs.simulated.runs import Simulated
 
-pytest_plugins = ["costs", "second_try"]
+pytest_plugins = ["costs", "open_files", "second_try"]
 
 # A shell starts background jobs with SIGINT ignored, and child processes inherit that. Tests that interrupt a command
 # would then wait forever.

@@ -24,10 +24,12 @@ from brownout.errors import RigError, UsageError
 from brownout.hardware.gateway.computers import wait_for_computer
 from brownout.hardware.gateway.connection import CONNECT_TIMEOUT_S, LocalGateway, SshGateway, open_gateway
 from brownout.hardware.gateway.login_errors import explain_login_error
+from brownout.history.gc_tuning import disable_gc
 from brownout.labs.desk.port_forwarding import PortForwarder
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from mqtt_helpers import wait_until
+from open_files import count_open_files
 from processes import descendant_commands, wait_for_exit
 from sshd import Sshd
 from thoroughness import quick_or_long
@@ -419,6 +421,14 @@ def test_forwarded_port_flushes_before_closing(sshd: Sshd, tmp_path: Path, termi
         forwarder.close()
         assert select.select([board_fd], [], [], 10.0)[0], f"turn {attempt}"
         assert os.read(board_fd, 100) == b"%d" % attempt
+
+
+def test_local_commands_leave_no_pipes_open() -> None:
+    gateway, open_count = LocalGateway(), count_open_files()
+    with disable_gc():
+        for program in ("true", "false", "no-such-program") * 5:
+            gateway.run([program], check=False)
+        assert count_open_files() < open_count + 15  # threads of earlier tests may open some meanwhile
 
 
 def test_local_gateway_needs_no_files() -> None:

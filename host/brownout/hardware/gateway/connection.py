@@ -109,6 +109,14 @@ def _set_dead_peer_timeout(connection: socket.socket, timeout_s: float) -> None:
 class _FastLocalRunner(Local):
     input_sleep = _POLL_S
 
+    def stop(self) -> None:
+        """Closes the command's pipes. invoke leaves them to the garbage collector, which may let a thousand pile up."""
+        super().stop()
+        readers = getattr(self, "threads", {}).values()  # there are none if the command did not start
+        if readers and not any(reader.is_alive() for reader in readers):
+            for pipe in filter(None, (self.process.stdin, self.process.stdout, self.process.stderr)):
+                pipe.close()
+
 
 def _start_command(channel: paramiko.Channel, line: str) -> None:
     """Raises SSHException if sshd does not confirm the start in time.
