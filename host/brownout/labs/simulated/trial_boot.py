@@ -157,4 +157,6 @@ def _describe_difference(part: str, now: Any, then: Any) -> dict[str, str]:
 
 
 def _shorten(value: object) -> str:
+    if isinstance(value, bool):
+        return "yes" if value else "no"
     return "nothing" if value is None else repr(value)[:MAX_TEXT_LENGTH]
