@@ -60,6 +60,7 @@ DEFAULT_TIME_LIMIT = "5m"
     "--rig",
     "rig_name",
     default="virtual",
+    show_default=False,
     help="The rig on which the result is to fail. Without it, the result is for the simulator, and --verify uses "
     "`virtual`.",
 )

@@ -28,9 +28,10 @@ CHANCE_KEYS = TableKeys(CAMPAIGN_FILE, "[chance]",
     "late_percent": Key(PERCENT, "the share that arrives late", None),
     "late_ms": Key(MILLISECONDS, "the longest delay of a late message", None),
     "lasting": Key(TABLE.read_by(_read_percents),
-        "by kind of message, the share that is lost together with its repetitions", None),
+        "by kind of message, the percentage that is lost even when resent", None),
     "unheard_percent": Key(PERCENT, "the share of the rounds of voting in which one board is not heard", None),
-    "spell_ms": Key(MILLISECONDS, "how long the two losses above hit repetitions", None),
+    "spell_ms": Key(MILLISECONDS,
+        "how long resending stays in vain after `lasting` or `unheard_percent` has dropped a message", None),
     "until_s": Key(seconds_in(0, MAX_DURATION_S), "when these faults end, counted from the boards' first start", None),
 })  # fmt: skip
 

@@ -115,8 +115,8 @@ class BoardInput:
         "when to give the input; with `every_s`, when to give it first", None)
     every_s: float = declare(seconds_in(0.1, MAX_DURATION_S), "repeats the input for the campaign's duration", 0.0)
     each_fault: bool = declare(BOOLEAN,
-        "instead of a time: gives the input halfway through each fault. None follows the fault, since a later change"
-        " could hide a missed update", False)
+        "instead of a time: gives the input halfway through each fault. It is not repeated after the fault, since"
+        " that could hide a missed update", False)
     boards: tuple[str, ...] = declare(TEXTS, "the boards that get it; by default the first", ())
     text: tuple[str, ...] = declare(ValueType("text, or list of texts", _read_texts),
         "a line for the console, or the message for `topic`. With a list, each board begins at another text,"
@@ -130,7 +130,8 @@ class BoardInput:
         " share of its range", 0.0)
     for_s: float = declare(seconds_in(0, 3600), "how long `pin` is driven; with 0, it keeps its level", 0.3)
     times: tuple[int, ...] = declare(ValueType("list of integers", _read_press_counts),
-        "how often `pin` is driven in a row, by default once. Boards take turns with the entries, as with `text`", ())
+        "how often `pin` is driven in a row, by default once. The first board begins at the first entry, the second"
+        " at the second, and each advances by one every time", ())
     flips: bool = declare(BOOLEAN, "for a switch: every second time, `pin` gets the opposite of `level`", False)
     throughout: bool = declare(BOOLEAN, "with `every_s`: the input goes on while the run waits for boards", False)
     # fmt: on

@@ -360,8 +360,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         " network outage, but at most this value, is added to `back_within_s`. Only the time since the board's last"
         " power cut or reset counts", 0.0),
     "stop_after_misses": Key(integer_in(0, 1_000_000),
-        "skips the remaining faults once boards have failed this many times to recover in time, beginning with the"
-        " first that is due while no other is active; by default there is no limit", None),
+        "once boards have missed this many deadlines to recover, the current outage is completed and all later"
+        " faults are skipped; by default there is no limit", None),
     "notice_within_s": Key(seconds_in(0, 7200), "how long a board may take to notice a [dead connection]"
                            "(outage-tests.md#dead-connections), before its time to recover begins", None),
     "by_kind": Key(BOOLEAN, "if true, each [kind of outage](outage-tests.md#kinds-of-outage) is tried on freshly"

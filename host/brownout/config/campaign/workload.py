@@ -145,8 +145,8 @@ class WorkloadPlan:
         " traffic. Requests that were already due still start",
         0.0, stretch=TIME, needs=Need("`full_s`", lambda use: use.campaign.workload.full_s))
     is_brief: bool = declare(BOOLEAN,
-        "whether the closing examination asks only a sample, and nothing is read beside the load. `explore` sets it,"
-        " to keep its runs short", False)
+        "whether the closing examination asks only a sample of boards and keys, and no extra reads verify gossip"
+        " writes. `explore` sets it, to keep its runs short", False)
     until_served: bool = declare(BOOLEAN,
         "whether clients go on after the campaign, with new requests like the scripted ones, until one succeeds. The"
         " run then ends without further waiting. `explore` and `shrink` set it",

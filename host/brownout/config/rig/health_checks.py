@@ -93,7 +93,7 @@ OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "Settings f
         "the text that replaces `{board}` in the campaign's MQTT topics; by default the board's name", ""),
     "client_id": Key(TEXT,
         "the MQTT client identifier of your firmware on this board; it identifies the board if several connect to the"
-        " same TCP port. A virtual MicroPython board adds it to any other identifier,"
+        " same TCP port. If a program on a virtual MicroPython board uses another identifier, this one is appended,"
         " so that copies of a program differ", ""),
     "address": Key(TEXT.read_by(_read_address),
         "the board's IPv4 address, which a virtual MicroPython board gets from its router. It"

@@ -40,9 +40,9 @@ LINK_KEYS = TableKeys(RIG_FILE, "[links]",
         " renewal, as when your computer has crashed, the gateway undoes the fault", 15.0),
     "listen": Key(text_up_to(255), "the address that the proxy listens on; by default the broker's `host`", None),
     "plain_port": Key(TCP_PORT,
-        "the TCP port on the gateway's loopback interface at which the proxy connects to mosquitto, without TLS; by"
-        " default 1883, or 1884 if `port` of `[broker]` is 1883. The setup takes the next free one if that is taken,"
-        " and always leaves 1883 to the gateway's own mosquitto", None),
+        "the TCP port on the gateway's loopback interface at which the proxy connects to mosquitto, without TLS."
+        " The setup takes the first free port from this one on, by default from 1884. It skips 1883, which the"
+        " gateway's own mosquitto may need", None),
 })  # fmt: skip
 ACCESS_POINT_KEYS = TableKeys(RIG_FILE, "[access_point.NAME]",
     "A Wi-Fi access point that a bench's gateway provides with the program hostapd. Faults can turn it off, or "
