@@ -99,6 +99,7 @@ class FileUses:
         self._spared, self._is_shared, self._log = set(spared), is_shared, log
         self._safe_versions: dict[Path, Version] = {}  # of the board's own files, when they were opened or last synced
         self._synced: set[Path] = set()
+        self._renamed: set[Path] = set()  # files whose new names are not synced yet
         self._unlogged_shared: set[Path] = set()
 
     def open(self, path: Path, flags: int) -> None:
@@ -120,8 +121,7 @@ class FileUses:
     def rename(self, old: Path, new: Path) -> None:
         moves = {old: new}
         if old.is_dir():
-            known = (*self._spared, *self._safe_versions, *self._unlogged_shared)
-            moves = {path: new / path.relative_to(old) for path in known if path.is_relative_to(old)}
+            moves = {path: new / path.relative_to(old) for path in old.rglob("*")}
         for source, target in moves.items():
             self._safe_versions.pop(target, None)
             if source in self._safe_versions:
@@ -131,11 +131,15 @@ class FileUses:
                 if source in paths:
                     paths.remove(source)
                     paths.add(target)
+            self._renamed.discard(source)
             if self._is_shared(target):
                 self._unlogged_shared.add(target)
+            else:
+                self._renamed.add(target)
 
     def sync(self, path: Path | None) -> None:
-        """None stands for all files."""
+        """None stands for all files. As on ext4, the sync of a folder or of a renamed file saves the new name."""
+        self._renamed = {one for one in self._renamed if path and not one.is_relative_to(path)}
         for one in self._safe_versions.keys() & {path} if path else self._safe_versions:
             self._safe_versions[one] = read_version(one)
             self._synced.add(one)
@@ -146,7 +150,8 @@ class FileUses:
             self._log(WROTE, path)
 
     def list_unsynced(self) -> list[Path]:
-        return [path for path, version in self._safe_versions.items() if read_version(path) not in (None, version)]
+        written = [path for path, version in self._safe_versions.items() if read_version(path) not in (None, version)]
+        return sorted({*written, *filter(read_version, self._renamed)})
 
     def was_any_synced(self, paths: Iterable[Path]) -> bool:
         return not self._synced.isdisjoint(paths)

@@ -363,6 +363,14 @@ def test_change_that_is_undone_before_the_heal_tests_nothing(undone_s, status):
     assert script.say(5, "b1", "colour on").say(undone_s, "b1", "colour off").judge()[0] == status
 
 
+@pytest.mark.parametrize(("second_pulse_s", "status"), [(15.1, "valid"), (24, "unknown")])
+def test_few_pulses_agree_only_if_one_is_passed_on(second_pulse_s, status):
+    script = ClusterScript(30, 2, state=COLOUR).say(0, "b1 b2", "colour off").split(4, 12, "b1", "b2")
+    for at_s, board in ((5, "b1"), (15, "b1"), (second_pulse_s, "b2")):
+        script.say(at_s, board, "colour on").say(at_s + 1, board, "colour off")
+    assert script.judge()[0] == status
+
+
 def test_followers_may_skip_different_values_of_one_source():
     script, changes = ClusterScript(90, state=COLOUR).split(2, 4, "b1", "b2 b3"), draw_changes(Random(1), "pulses", 80)
     script.say(0, "b1 b2 b3", "colour 0")

@@ -6,10 +6,10 @@ agree only by chance.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import combinations, pairwise, product
+from itertools import combinations, pairwise, permutations, product
 from typing import Any
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -23,7 +23,7 @@ from ....history.types import Check
 from ....util.plurals import format_count, join_names
 from .coincidences import iter_coincidences
 from .company import PARTITION_KINDS, Company, describe_end
-from .differences import Difference, find_boot, find_shown
+from .differences import Difference, find_boot, find_shown, list_showings
 from .lost_values import Restart, find_restarts
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
@@ -93,7 +93,7 @@ def _conclude(
         return findings.check(f"the boards agreed again after {format_count(len(restarts), 'restart')}")
     if not tested_faults:
         return _explain_unchanged_state(run, findings, faults, "a fault")
-    if partitions and not _was_anything_shared(states, partitions):
+    if partitions and not _was_anything_shared(run, states, partitions):
         findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
         result = findings.not_tested("no change outlasted a partition, and no board ever took another's value")
         return result if result.tested else replace(result, remedy=LET_CHANGES_LAST)
@@ -160,12 +160,23 @@ def _has_changed_during(states: ShownStates, company: Company, fault: Excuse) ->
     return False
 
 
-def _was_anything_shared(states: ShownStates, partitions: Sequence[Excuse]) -> bool:
-    """Whether two boards changed one key, or a change was still there to be settled when a partition healed."""
+def _has_taken_a_value(states: ShownStates, own: Sequence[Report], other: Sequence[Report], limit_ns: int) -> bool:
+    """Whether a board changed to a value that the other had shown within the limit. Its first value proves nothing."""
+    offers = list_showings(other)
+    for change in (showing.report for showing in list_showings(own) if showing.report.text != own[0].text):
+        first = bisect_left(offers, change.at_ns - limit_ns, key=lambda offer: offer.until_ns)
+        end = bisect_right(offers, change.at_ns, key=lambda offer: offer.report.at_ns)
+        if any(states.agree(offer.report, change) for offer in offers[first:end]):
+            return True
+    return False
+
+
+def _was_anything_shared(run: Run, states: ShownStates, partitions: Sequence[Excuse]) -> bool:
+    """Whether a board took another's value, or a change was still there to be settled when a partition healed."""
     for key in states.keys:
         all_series = [series for board in states.boards if (series := states.series(board, key))]
-        changed = [series for series in all_series if any(one.text != series[0].text for one in series)]
-        if len(changed) > 1:
+        limit_ns = run.converge_ns + states.error_ns
+        if any(_has_taken_a_value(states, own, other, limit_ns) for own, other in permutations(all_series, 2)):
             return True
         for series, fault in product(all_series, partitions):
             before, after = (bisect_left(series, at_ns, key=lambda report: report.at_ns) for at_ns in fault.in_place)
