@@ -51,6 +51,7 @@ def _run_bitrot_fault(active: ActiveFault) -> None:
 
     if is_wired:
         results = edit_journals_and_power_off(active, active.boards, flip_at_prompt)
+        boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)  # it may have waited for a boot
         bit_flips, read_back = ({board: result[part] for board, result in results.items()} for part in (0, 1))
     else:
         if not stays_running:

@@ -47,6 +47,9 @@ def _run_power_cut(active: ActiveFault, *, record_healed: bool = True) -> None:
             off_times_ns[board] = [active.testbed.now_ns()]
     else:
         active.power_off(active.boards)
+    if rig.place.is_wired:
+        # A board may have booted while this fault waited for its switch, or for another fault to give it back.
+        boot_numbers = active.testbed.cluster_state.boot_numbers(active.boards)
     stagger_evidence = {"off_ns": off_times_ns} if stagger_s else {}
     active.record_stage(FaultStage.APPLIED, {"last_boots": boot_numbers, **hand_over_evidence, **stagger_evidence})
     active.record_proof(*_collect_cut_evidence(active))
