@@ -193,3 +193,7 @@ def test_bench_gives_the_same_verdicts_over_mqtt(tmp_path, is_sound):
                 mpremote = [sys.executable, "-m", "mpremote", "connect", board.port, "resume", "cp"]
                 subprocess.run([*mpremote, *(tmp_path / "app").iterdir(), ":"], check=True, timeout=TIMEOUT_S)
         require_right_verdict(tmp_path, "only_on_change", is_sound)
+        if is_sound:  # no board restarts, so nothing tests whether its value lasts
+            campaign = tmp_path / "cluster.toml"
+            campaign.write_text(campaign.read_text().replace("state = {", "state = { lasts = true,"))
+            assert "`lasts` went untested" in run_brownout("run", "cluster.toml", folder=tmp_path, code=3).stdout

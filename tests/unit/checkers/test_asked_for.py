@@ -42,7 +42,7 @@ def test_each_key_is_a_demand_or_a_setting():
 
 
 def test_each_demand_has_a_case():
-    others = ("`consistency`", "`model`", "`eventually`", "the script's order")  # the last is in test_script_order.py
+    others = ("`consistency`", "`model`", "`eventually`", "the script's order")
     assert {demand.what for demand in DEMANDS} == {*PROTOCOL_CASES, *PROGRAM_CASES, *FIRMWARE_CASES, *others}
 
 
@@ -94,6 +94,38 @@ def test_untested_demand_of_a_protocol(tmp_path, what, rig):
     else:  # on boards, `until` waits for the faults
         (tmp_path / "c.toml").write_text(text)
         assert run(read_campaign(tmp_path / "c.toml"), load_rig(rig), 1, tmp_path).document["judged"]["of_faults"] == 1
+
+
+MUTE_SERVICE = """
+OPERATIONS = ((200, "draw", {"means": "next"}),)
+class Mute:
+    kinds, operations = (), (200,)
+    def __init__(self, node, stored): pass
+    def on_tick(self): pass
+    def on_command(self, client, request, operation, key, value, expected): pass
+PROTOCOL = Mute
+"""
+
+
+def list_failed_checks(folder, text, rig):
+    (folder / "c.toml").write_text(text)
+    document = run(read_campaign(folder / "c.toml"), load_rig(rig), 1, folder / "runs").document
+    return {check["name"] for check in document["checks"] if check["verdict"] != "valid"}
+
+
+@pytest.mark.parametrize("rig", RIGS)
+def test_model_without_clients_is_tested_by_the_examination(tmp_path, rig):
+    (tmp_path / "mute.py").write_text(MUTE_SERVICE)
+    text = HEAD.format(1, 2) + 'protocols = ["mute.py"]\n[checks]\nprogress_within_s = 1\n'
+    assert "examination" in list_failed_checks(tmp_path, text + '[workload]\nclients = 0\nmodel = "unique"\n', rig)
+
+
+@pytest.mark.parametrize("rig", RIGS)
+def test_eventually_without_observations_and_a_wait_in_vain(tmp_path, rig):
+    (tmp_path / "mine.py").write_text(PASSING_CHECK + "def eventually(boards): return True")
+    text = HEAD.format(1, 2) + 'voters = 2\nprotocols = ["vote"]\n[checks]\nfile = "mine.py"\nconverge_within_s = 2\n'
+    text += '[workload]\nclients = 0\n[[wait]]\nat_s = 0.2\nmessage = "proposal"\ncount = 99\nwithin_s = 0.5\n'
+    assert list_failed_checks(tmp_path, text, rig) >= {"eventually", "order"}
 
 
 def test_explore_objects_to_an_early_until_and_a_misspelt_rule(tmp_path):
@@ -236,13 +268,15 @@ class TestOnTheMockBench:
             run_brownout("flash", code=0, folder=bench.folder)
             for what in PROTOCOL_CASES:
                 test_untested_demand_of_a_protocol(tmp_path, what, str(bench.rig.source))
+            test_model_without_clients_is_tested_by_the_examination(tmp_path, str(bench.rig.source))
+            test_eventually_without_observations_and_a_wait_in_vain(tmp_path, str(bench.rig.source))
 
     def test_server(self, tmp_path):
         with NamespaceBench(tmp_path / "bench", {"east": ["b1"]}, computers=["b1"]) as bench:
             test_untested_consistency_of_a_server(tmp_path, str(bench.rig.source))
 
     def test_own_firmware(self, tmp_path):
-        """`lasts` would take a radio between the boards."""
+        """`lasts` needs boards that talk, so test_cluster_programs.py has its case."""
         cases = FIRMWARE_CASES | {"`state`": STATE}
         fault = 'kind = "cut"\nselect = ["b2"]\nat_s = 1\nfor_s = 1'
         head = HEAD.format(3, 2) + f"[[fault]]\n{fault}\n[under_test]\nevery_s = 5\nworks.line = '^alive'\n"
