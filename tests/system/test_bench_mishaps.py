@@ -42,13 +42,16 @@ def reboot(bench, *options):
     inject_bench_failure(bench, "east", "reboot", "on", *options)
 
 
-def run_with_mishap(bench, home, text, cause_mishap):
-    """Returns the verdict's document, and the texts of its mishaps."""
+def run_with_mishap(bench, home, text, cause_mishap, *, is_lasting=False):
+    """Returns the verdict's document, and the texts of its mishaps. After a lasting one, no run can heal the bench."""
     with CampaignProcess(home, text, "--rig", bench.rig.source, "--trust-switches") as run:
         wait_until(lambda: run.count_faults_at_stage("healed"), "the first fault is over", 120.0)
         cause_mishap()
         completed = run.wait_for_exit(300.0)
-    assert completed.returncode in (0, 3) and "not healed" not in completed.stderr, completed.stdout + completed.stderr
+    assert completed.returncode in (0, 3) and "may be broken" not in completed.stderr, (
+        completed.stdout + completed.stderr
+    )
+    assert is_lasting or "not healed" not in completed.stderr, completed.stderr
     assert not active_link_faults(bench)
     document = json.loads((run.run_folder / "verdict.json").read_text())
     return document, "; ".join(mishap["text"] for mishap in document["mishaps"])
@@ -80,7 +83,7 @@ def test_swapped_ports_are_named(tmp_path):
             inject_bench_failure(bench, "east", "rename", *words)
 
     with NamespaceBench(tmp_path, {"east": BOARDS}) as bench:
-        _, mishaps = run_with_mishap(bench, tmp_path / "user", REPLICAS, swap_ports)
+        _, mishaps = run_with_mishap(bench, tmp_path / "user", REPLICAS, swap_ports, is_lasting=True)
     assert "the serial port of b1 was found to lead to b2" in mishaps
 
 

@@ -210,6 +210,9 @@ class Testbed(WatchedRig):
             name for name in self.names if (self._signs_of_life.last_ns(name, now_ns) or now_ns) < silent_since_ns
         ]
         dead_boards = [name for name in self.names if name in silent_boards or name in self.lost_boards]
+        # A board whose port leads to another one needs its cable put back, and is not broken.
+        swapped_boards = {cable.board for cable in hub.cables.values() if cable.strangers} if hub else set()
+        dead_boards = [name for name in dead_boards if name not in swapped_boards]
         if self.rig.place.is_wired and not self._kills_boards and 0 < len(dead_boards) < len(self.names):
             what = "fell silent for good" if dead_boards == silent_boards else "did not come back"
             advice = format_set_aside_advice(self.rig.source, dead_boards)
