@@ -25,7 +25,7 @@ from .flash_image import ROM
 # What a program finds free on the stock image of each platform. The same objects take 1 / 0.7 as much with 64 bits.
 FREE_BYTES_BY_PLATFORM = {"esp32": 140 * 1024, "rp2": 190 * 1024}
 SIZE_WITH_32_BITS = 0.7
-STAND_IN_HEAP_BYTES = 93 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
+STAND_IN_HEAP_BYTES = 94 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
 WATCH_HEAP_BYTES = 8 * 1024  # for rom/lib/stock/watch.py, which a real board does not have
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
@@ -109,6 +109,7 @@ class ProgramBoard(Chip):
         self._settings |= {"surroundings_file": str(self._surroundings_file), "clock_file": str(self._clock_file)}
         self.on_radio: Callable[[Mapping[str, Any] | None], None] = lambda _report: None  # None: the program stopped
         self.on_read: Callable[[str], None] = lambda _mac: None  # the program has read a frame from there
+        self.on_stream_read: Callable[[str], None] = lambda _address: None  # likewise by TCP; empty for the broker
         self.used_links: set[str] = set()  # those that have had another board at their far end
         self._stand_ins: set[str] = set()
         self.platform: str = settings["platform"]
@@ -180,6 +181,10 @@ class ProgramBoard(Chip):
             self.activity.uses_web |= LINKS_BY_STAND_IN.get(argument) == "HTTP"
         elif request == "reads":
             self.on_read(argument)
+        elif request == "takes":
+            self.on_stream_read(argument)
+        elif request == "loads":
+            self.activity.has_mqtt_client = True
         elif request == "meets":
             self.activity.facts.add(argument)
         elif request == "listens":
@@ -209,6 +214,7 @@ class ProgramBoard(Chip):
         return {
             **super().state(),
             "stand_ins": sorted(stand_ins),
+            "is_kind_assumed": self._settings.get("is_kind_assumed", False),
             "memory": self._memory_log.to_json(),
             "activity": self.activity.to_json(),
         }

@@ -94,6 +94,7 @@ class ProjectBoards:
             image.write_bytes(_build_image(model.geometry, tuple(files.items())))
             kind = self.board or project.guess_board()
             settings = describe_board(project, kind, number, port, has_tls=bool(self.certificate))
+            settings["is_kind_assumed"] = not (self.board or project.find_board())
             settings = links.complete_settings(name, settings | {"watched": self.watched})
             board = create_board(name, model, image, serial_folder / name, settings)
             links.add_board(board, "\n".join([project.source, *texts.values()]))

@@ -43,6 +43,17 @@ link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 link.bind(("", 9)), link.setblocking(False)
 send, receive = lambda: link.sendto("x", ("255.255.255.255", 9)), link.read
 """,
+    "TCP": JOIN
+    + """
+link = socket.socket()
+if number == 1:
+    link.bind(("", 9)), link.listen()
+    link = link.accept()[0]
+else:
+    time.sleep(2), link.connect(("192.0.2.101", 9))
+link.setblocking(False)
+send, receive = lambda: link.write("x"), lambda: link.read(99)
+""",
     "MQTT": CALL_BROKER
     + r"""
 link.write(b"\x10\x0d\0\4MQTT\4\2\0\0\0\1%d" % number), link.read(4)
@@ -83,8 +94,11 @@ def test_board_must_join_wifi_again(tmp_path, board, start, step, faults, expect
     ("link", "speaks", "listens", "expected"),
     [
         *((link, "True", "True", "valid") for link in LINKS),
-        *((link, "second - heard < 9", "True", "invalid") for link in LINKS),
-        pytest.param("ESP-NOW", "True", "number == 1 or second - heard < 9", "invalid", id="one goes deaf"),
+        *((link, "second - heard < 9", "True", "invalid") for link in ("ESP-NOW", "UDP", "MQTT")),
+        *(
+            pytest.param(link, "True", "number == 1 or second - heard < 9", "invalid", id=f"one goes deaf to {link}")
+            for link in ("ESP-NOW", "TCP", "MQTT")
+        ),
         pytest.param("ESP-NOW", "number == 1 + (second > 30)", "True", "valid", id="roles change"),
         pytest.param("ESP-NOW", "second in (2, 30)", "True", "unknown", id="no rhythm"),
     ],
@@ -95,8 +109,9 @@ def test_boards_must_hear_each_other_again(tmp_path, link, speaks, listens, expe
     assert (verdict, "heard nothing more" in detail) == (expected, expected != "valid"), detail
 
 
-def test_boards_that_never_read_each_other_are_not_valid(tmp_path):
-    verdict, detail = judge(tmp_path, LINKS["ESP-NOW"], "send()", SPLIT)
+@pytest.mark.parametrize("link", ["ESP-NOW", "TCP", "MQTT"])
+def test_boards_that_never_read_each_other_are_not_valid(tmp_path, link):
+    verdict, detail = judge(tmp_path, LINKS[link], "send()", SPLIT)
     assert (verdict, "no board ever read" in detail) == ("unknown", True)
 
 

@@ -91,6 +91,13 @@ def test_lamp_must_follow_its_remote(tmp_path, new_outage, start, wanted, lamp):
     assert judge_with_twin(tmp_path) == [["agreement"], "valid"], result.stderr
 
 
+def test_requests_do_not_hide_a_missed_update(tmp_path, new_outage):
+    wanted = "len(presses) % 2\n    if link.read(99): print('asked'), radio.send(PEER, bytes([on]))"
+    result = new_outage(RADIO + REMOTE.format(start=SUBSCRIBE, wanted=wanted), RADIO + LAMPS["low LED"])
+    assert "the run sends" in result.stderr
+    assert judge_with_twin(tmp_path) == [["agreement"], "valid"], result.stderr
+
+
 def test_remote_without_a_state_must_be_heard_again(tmp_path, new_outage):
     remote = """
 button = Pin(5, Pin.IN)
@@ -128,6 +135,32 @@ peer = bytes.fromhex(PEERS[wlan.config("mac").hex()])
     assert result.returncode == 0, result.stderr
     boards = load_campaign(str(tmp_path / "outage.toml")).under_test.boards
     assert {board.mac for board in boards.values()} == {"24:00:00:00:00:0a", "24:00:00:00:00:0c"}
+
+
+def test_constant_that_chooses_the_role_is_named(new_outage):
+    source = """
+JOB = "send"
+PAUSE_S = 1
+count = 0
+while True:
+    radio.send(PEER, "x") if JOB == "send" else radio.recv()
+    count = 0 if count == 9 else count + 1
+    print("tick"), time.sleep(PAUSE_S)
+"""
+    assert "If JOB (main.py:12) chooses it" in new_outage(RADIO + source).stderr
+
+
+def test_server_without_a_front_page_is_visited_elsewhere(tmp_path, new_outage):
+    source = r"""
+wlan.connect("home", "example")
+server = socket.socket()
+server.bind(("", 80)), server.listen()
+while link := server.accept()[0]:
+    is_known = link.recv(999).decode().split()[1] in ("/reboot", "/degrees")
+    link.write("HTTP/1.0 %d\r\n\r\n" % (200 if is_known else 404)), link.close()
+"""
+    assert "HTTP status 404" in new_outage(source).stderr
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.works == ("http", "http://{address}:80/degrees")
 
 
 def test_setup_portal_is_filled_in(tmp_path, new_outage):

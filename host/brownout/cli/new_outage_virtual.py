@@ -33,6 +33,7 @@ from .common import find_local_rig_files
 from .new_outage_steps import RIG_FILE, CampaignOptions, adapt_fault_targets, interview_with_notes, print_next_steps
 from .printing import echo_line
 
+UNKNOWN_BOARD_NOTE = "assuming --board esp32; the project does not say, so outages of Wi-Fi are also tried on a pico-w"
 MAX_IDLE_SHARE = 0.1  # of a processor, for boards that mostly wait
 
 
@@ -142,10 +143,13 @@ def add_project(trial: TrialOptions, paths: Sequence[Path], library: str, board_
     programs = {name: str(role.absolute()) for name, role in zip(names, roles, strict=True)} if roles[1:] else {}
     projects, bundled = [load_project(role, library) for role in roles], load_campaign("outage").under_test
     assert bundled is not None
-    board = board_kind or projects[0].guess_board()
+    kinds = {project.find_board() for project in projects} - {""}
+    board = board_kind or (min(kinds) if len(kinds) == 1 else "")  # without it, each role has its own kind
     notes = [f"b{number} runs {role} (`program`)" for number, role in enumerate(roles, 1) if programs]
     notes += dict.fromkeys(note for project in projects for note in project.notes)
-    for note in [*notes, *([] if board_kind else [f"assuming --board {board}"])]:
+    if not board_kind:
+        notes.append(f"assuming --board {' and '.join(sorted(kinds))}" if kinds else UNKNOWN_BOARD_NOTE)
+    for note in notes:
         echo_line(f"note      {note}", err=True)
     # A settings.json is written for a program that reads one and has none, or has one with {host} or {port} in it.
     files = {}

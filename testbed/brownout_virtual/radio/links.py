@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from brownout.on_gateway.devices.proxy import DeviceProxy
+from brownout.subjects.own_firmware.projects.activity import READ_FROM_BROKER
 from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
 
 from ..program_board import ProgramBoard
@@ -76,6 +77,7 @@ class DirectLinks:
             "unique_id": settings["unique_id"][:-12] + mac,
             "access_point_mac": access_point_mac,
             "name": board,
+            "has_peers": len(self._addresses) > 1,
             "radio_socket": f"../{SOCKET_NAME}",  # from the folder of the ROM, since a socket's path must be short
             "stream_port": self.stream_port,
         }
@@ -88,9 +90,18 @@ class DirectLinks:
         self._proxy.client_id_suffixes[board.name] = self._identities.get(board.name, {}).get("client_id", "")
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
         board.on_read = partial(air.note_frame_read, board.name)
+        board.on_stream_read = partial(self._note_stream_read, board.name)
         if len(air.rules.boards) > 1:
+            self._proxy.has_unread_messages[board.name] = False
             air.own_names |= find_offered_names(source)
         air.refresh()
+
+    def _note_stream_read(self, board: str, address: str) -> None:
+        if address:
+            self.air.witness.note_stream_read(board, address)
+        elif self._proxy.has_unread_messages[board]:
+            self._proxy.has_unread_messages[board] = False
+            self._proxy.record_radio_event(board, READ_FROM_BROKER, {})
 
     def describe(self) -> dict[str, Any]:
         return {"direct_links": sorted(self.air.used_links), "unknown_peers": sorted(self.air.unknown_peers)}

@@ -213,7 +213,7 @@ class StreamSwitch:
             return
         data, sender.unsent = sender.unsent, b""
         if data and not receiver.has_closed and self._air.visitor.board not in pair:
-            self._air.witness.note_heard(receiver.radio.board, sender.radio.board)
+            self._air.witness.note_stream_data(receiver.radio.board, receiver.address, sender.radio.board)
         sender.resume("no way")
         sender.stream.forward(data)
         if sender.has_closed:

@@ -20,6 +20,7 @@ class Witness:
         self._join_timers: dict[str, asyncio.TimerHandle] = {}
         self._residents: set[str] = set()  # those that have stayed, and have not left by themselves since
         self._heard_second: dict[tuple[str, str], int] = {}
+        self._stream_senders: dict[tuple[str, str], str] = {}  # by receiver, and the address that it sees
 
     def note_arrival(self, board: str) -> None:
         if board not in self._arrived_s:
@@ -43,6 +44,13 @@ class Witness:
         elif board in self._residents or asyncio.get_running_loop().time() - arrived_s >= MIN_STAY_S:
             self._residents.add(board)
             self.record(board, LOST_WIFI, {})
+
+    def note_stream_data(self, receiver: str, address: str, sender: str) -> None:
+        self._stream_senders[receiver, address] = sender
+
+    def note_stream_read(self, receiver: str, address: str) -> None:
+        if sender := self._stream_senders.get((receiver, address)):
+            self.note_heard(receiver, sender)
 
     def note_heard(self, receiver: str, sender: str) -> None:
         """Records at most one message a second for each pair."""

@@ -83,6 +83,7 @@ class PeriodicRequest:
     text: str
     topic: str = ""  # if empty, the text is sent as a line over the serial cable
     retain: bool = False
+    also_without: bool = False  # each trial is repeated without it
 
 
 @dataclass(frozen=True)
@@ -394,6 +395,8 @@ REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "A test message that
         "the MQTT topic to publish to, in which `{board}` becomes the board's `topic_name`, by default its name."
         " Without a topic, the text is sent as a line to the serial console", None),
     "retain": Key(BOOLEAN, "whether the message is published with MQTT's retain flag", False),
+    "also_without": Key(BOOLEAN, "with `by_kind`, repeats each outage without these messages, which may hide a missed"
+        " update of `state`", False),
 })  # fmt: skip
 
 

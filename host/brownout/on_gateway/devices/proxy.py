@@ -77,6 +77,7 @@ class DeviceProxy(LinkProxy):
         self.on_event: Callable[[], None] = lambda: None  # called when there is something for `pop_events`
         self.wifi_notice_s: dict[str, float] = {}  # virtual board -> how long it takes to miss its access point
         self.client_id_suffixes: dict[str, str] = {}  # virtual board -> what makes its client id its own
+        self.has_unread_messages: dict[str, bool] = {}  # for the virtual boards whose lab sees them read
         self._late_resets: dict[SessionSide, str] = {}  # connections whose board has yet to miss it
         self.publications = Publications()
         self._sessions[NO_BOARD] = []
@@ -173,7 +174,10 @@ class DeviceProxy(LinkProxy):
 
     def record_event(self, session: DeviceSession, kind: MqttEventKind, **fields: Any) -> None:
         client = {"address": session.address, "id": _client_id_of(session)}
-        self._events.append((loop_time_s(), {"board": session.board, "kind": kind, "fields": fields, "client": client}))
+        event: dict[str, Any] = {"board": session.board, "kind": kind, "fields": fields, "client": client}
+        if kind == MqttEventKind.DELIVERY and session.board in self.has_unread_messages:
+            event["is_unread"] = self.has_unread_messages[session.board] = True
+        self._events.append((loop_time_s(), event))
         self.on_event()
 
     def record_radio_event(self, board: str, kind: str, fields: dict[str, Any]) -> None:

@@ -13,6 +13,7 @@ from ...checkers.analysis.state_part import StatePart, Term
 from ...checkers.analysis.timeline import Timeline
 from ...checkers.analysis.verdict_part import VerdictPart
 from ...checkers.asked_for import require_what_was_asked_for
+from ...config.faults.kinds import ROAMING
 from ...history.folder import TRIALS_KEY
 from ...history.manifest import CrashEntry
 from ...history.types import Check
@@ -24,7 +25,10 @@ from .checks.logged_tracebacks import describe_caveats, find_logged_tracebacks
 from .checks.shown_holdings import ShownStateMeter
 from .checks.shown_states import SHOWS, ShownStates
 from .checks.terms import find_terms
+from .projects.activity import ASSUMED_KIND_KEY
 from .subject import OwnFirmware
+
+ASSUMED_KIND_NOTE = "this holds for an ESP32; a Pico W gives up on Wi-Fi sooner, so set `board` in [under_test]"
 
 
 class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
@@ -73,6 +77,9 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
     def add_to_verdict(self, document: VerdictDocument, run: Run, checks: list[Check]) -> None:
         if lost_values := [text for check in checks for text in check.metrics.get(agreement.LOST_VALUES_KEY, ())]:
             document["notes"] = [f"{lost_values[0]}; `lasts = true` in `state` would forbid that"]
+        has_lost_wifi = any(record.kind == ROAMING for record in run.history.faults)
+        if has_lost_wifi and run.history.manifest.get(ASSUMED_KIND_KEY) and not self.under_test.only:
+            document["notes"] = [*document.get("notes", ()), ASSUMED_KIND_NOTE]
         document["outages"] = kind_results.summarise_outages(run, checks)
         document["provisions"] = provisions.build_provision_rows(checks, document["outages"])
 

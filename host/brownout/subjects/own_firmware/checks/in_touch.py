@@ -51,7 +51,7 @@ def report_lost_contacts(run: Run, findings: Findings) -> None:
     are_all_quiet = all(under_test.health_checks(board)["works"] == RUNNING_SIGN for board in run.boards)
     if are_all_quiet and outages and not log.find_owed(outages[0].from_ns, is_partition=False).links:
         findings.open("nothing shows that the boards do more than run", remedy=SHOW_HABIT)
-    is_unread = run.history.manifest.get(WITNESSED_KEY) and run.manifest.direct_links and not any(run.of(HEARD))
+    is_unread = run.history.manifest.get(WITNESSED_KEY) and not any(run.of(HEARD))
     if is_unread and any(fault.cause in PARTITION_KINDS for fault in faults):
         findings.open("no board ever read what another had sent, so the partition tested nothing")
     next_starts_ns = [*(outage.from_ns for outage in outages), run.ended_ns][1:]

@@ -20,12 +20,13 @@ from ....config.faults.outage_kinds import (
     POWER_CUT,
     POWER_KINDS,
     RETAINED_COMMAND,
+    WRITE_CUT,
     group_into_outages,
     name_outage,
 )
 from ....history.consoles.notices import is_end_of_program
 from ....history.finding_kinds import Rule
-from ....history.types import DEAD_CONNECTION, Check, MqttEventKind, Verdict
+from ....history.types import DEAD_CONNECTION, Check, FaultStage, MqttEventKind, Verdict
 from ....history.verdict import NOT_TRIED as NOT_TRIED
 from ....history.verdict import FindingDocument, OutageRow
 from ..projects import chip_facts
@@ -81,8 +82,14 @@ class KindResult:
     folder: str = ""
 
     @property
-    def severity(self) -> tuple[int, bool, bool, float]:
-        return RESULTS.index(self.result), self.has_ended, self.waited_s is not None, self.back_after_s or 0.0
+    def has_missed(self) -> bool:
+        """Whether the boards got over a cut that met no write. Any cut that met one says more."""
+        return self.result == NOT_TRIED and self.back_after_s is not None
+
+    @property
+    def severity(self) -> tuple[float, bool, bool, float]:
+        rank = RESULTS.index("valid") - 0.5 if self.has_missed else RESULTS.index(self.result)
+        return rank, self.has_ended, self.waited_s is not None, self.back_after_s or 0.0
 
 
 def summarise_outages(run: Run, checks: Sequence[Check]) -> list[OutageRow]:
@@ -138,7 +145,22 @@ def _add_findings(
         return replace(result, result="unknown", detail="its faults were not proven")
     if result.waited_s is not None:
         return replace(result, result="unknown", detail="the run did not see a recovery")
+    if result.outage == WRITE_CUT:
+        return _require_write(run, result, from_ns, until_ns)
     return replace(result, detail=_describe_extent(run, result.outage, checks) if is_trial else "")
+
+
+def _require_write(run: Run, result: KindResult, from_ns: int, until_ns: int) -> KindResult:
+    """A board that does not write in time loses its power anyway, which is only a plain power cut."""
+    proofs = (one for one in run.history.faults if one.stage is FaultStage.PROVEN and from_ns <= one.at_ns < until_ns)
+    states = [proof.evidence.get(board, {}) for proof in proofs for board in proof.boards]
+    if not states or any(state.get("wrote", True) for state in states):
+        return result
+    reason = under_test_config(run).not_applicable.get(WRITE_CUT)
+    if reason or all(isinstance(flash := state.get("flash"), dict) and flash.get("programs") == 0 for state in states):
+        return KindResult(WRITE_CUT, NOT_APPLICABLE, reason or "it wrote nothing to its flash in this run")
+    detail = "no write came within `writes_within_s`"
+    return KindResult(WRITE_CUT, NOT_TRIED, detail, back_after_s=result.back_after_s or 0.0)
 
 
 def _explain_violations(

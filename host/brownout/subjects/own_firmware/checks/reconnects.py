@@ -16,7 +16,7 @@ from ....config.campaign.under_test import HTTP, PORT, TOPIC
 from ....config.faults.kinds import kind_named, kinds_where
 from ....history.types import Check, MqttEventKind
 from ....util.plurals import format_count
-from ..projects.activity import WITNESSED_KEY
+from ..projects.activity import MQTT_ONLY_KEY, WITNESSED_KEY
 from ..projects.imitated_links import IMITATED_LINK_NOTE, describe_unknown_peers, list_imitated_links
 from . import in_touch, lockstep
 from .causes import (
@@ -30,7 +30,7 @@ from .expectations import ALL_CONNECTIONS, CONNECT, BoardExpectations, Expectati
 from .leaks import report_leak
 from .overdue import report_if_overdue
 from .restless import report_restless_connections
-from .uptime import event_time_ns, sorted_board_events, under_test_config
+from .uptime import NETWORK, event_time_ns, sorted_board_events, under_test_config
 
 WRONG = (
     "a board did not connect to its broker, Wi-Fi or peers again, never stopped reconnecting, lost memory with each "
@@ -52,6 +52,7 @@ def check(run: Run) -> Check:
         board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
         for board in run.boards
     }
+    _report_unused_clients(run, attempts_by_board, findings)
     imitated_links = " and ".join(list_imitated_links(run.manifest.stand_ins))
     peers_note = describe_unknown_peers(run.manifest.unknown_peers)
     # Boards may talk only after an input, which a short power cut swallows. `agreement` asks for a test in some trial.
@@ -97,6 +98,17 @@ def check(run: Run) -> Check:
         *link_notes,
     ]
     return findings.check("; ".join([f"{summary}, at {run.moment(from_ns)}", *filter(None, notes)]))
+
+
+def _report_unused_clients(run: Run, attempts_by_board: Mapping[str, Sequence[int]], findings: Findings) -> None:
+    """A run without any outage of the network claims nothing about that link."""
+    for board in run.history.manifest.get(MQTT_ONLY_KEY, ()):
+        if not attempts_by_board.get(board) and sorted_board_events(run, board, NETWORK):
+            findings.open(
+                f"{board} has an MQTT client but never called the broker, so that link was not tested",
+                {"board": board},
+                remedy="check the program's settings, or give it more time before the first fault",
+            )
 
 
 def _report_missing_connections(run: Run, board: str, findings: Findings) -> None:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ....config.campaign.under_test import UnderTest
+from ....config.campaign.under_test import ESP32, UnderTest
 from ....history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_history
 from ....history.stored_plan import StoredPlan
 from ....history.types import NOT_TESTED, Check, History, Verdict, check_status
@@ -34,21 +34,35 @@ class TrialVerdicts:
                 results.append(self._skip_trial(kind, trial.get("error", "the run ended before it")))
                 continue
             document = judge(load_history(folder))
+            row = next(row for row in document["outages"] if row["outage"] == kind)
+            result = KindResult(**{**row, "folder": trial["folder"]})
+            if "other_board" in trial:
+                # The project may not be meant for that board, so a failure there is only a doubt.
+                if result.result != "valid" and all(one.result == "valid" for one in results if one.outage == kind):
+                    results.append(self._doubt_board(result, trial["other_board"]))
+                continue
             for check in document["checks"]:
                 self._checks_by_name.setdefault(check["name"], []).append((kind, check))
             if self.first is None and (first := document["first"]):
                 self.first = {**first, "detail": f"{kind}: {first['detail']}", "outage": kind}
-            row = next(row for row in document["outages"] if row["outage"] == kind)
-            if row["result"] == NOT_TRIED:
+            if result.result == NOT_TRIED and not result.has_missed:
                 results.append(self._skip_trial(kind, trial.get("error", row["detail"])))
             else:
-                results.append(KindResult(**{**row, "folder": trial["folder"]}))
+                results.append(result)
         self.rows = build_outage_rows(results, UnderTest.from_json(StoredPlan.of(history).under_test))
 
     def _skip_trial(self, kind: str, reason: str) -> KindResult:
-        check = {"verdict": "unknown", "tested": True, "detail": f"not tried: {reason}", "evidence": [], "metrics": {}}
-        self._checks_by_name.setdefault("faults", []).append((kind, check))
+        self._add_doubt("faults", kind, f"not tried: {reason}")
         return KindResult(kind, NOT_TRIED, reason)
+
+    def _doubt_board(self, result: KindResult, board: str) -> KindResult:
+        detail = f"valid on an {ESP32}, but {result.result} on a {board}; set `board` in [under_test] to yours"
+        self._add_doubt("reconnects", result.outage, detail)
+        return replace(result, result="unknown", detail=f"{detail}. On a {board}: {result.detail}")
+
+    def _add_doubt(self, check_name: str, kind: str, detail: str) -> None:
+        check = {"verdict": "unknown", "tested": True, "detail": detail, "evidence": [], "metrics": {}}
+        self._checks_by_name.setdefault(check_name, []).append((kind, check))
 
     @property
     def checks(self) -> list[Check]:

@@ -16,7 +16,7 @@ from paho.mqtt.client import topic_matches_sub
 from ....config.campaign.under_test import UnderTest
 from ....history.types import DEAD_CONNECTION, MqttEventKind
 from ..checks.expectations import CONFIGURATION_TOPIC
-from ..projects.activity import HEARD
+from ..projects.activity import HEARD, READ_FROM_BROKER
 
 MAX_DELIVERY_NS = 2_000_000_000  # a message is taken to come from the boards that published on its topic this recently
 MAX_WILL_TEXTS = 16  # a will may differ from one connection to the next
@@ -39,6 +39,7 @@ class BoardSession:
     command_topics: set[str] = field(default_factory=set)  # where faults have left retained commands
     topics: dict[str, int] = field(default_factory=dict)  # where it has published, and when it last did
     heard_seconds: dict[str, int] = field(default_factory=dict)  # another board -> when it last got a message of it
+    unread_senders: set[str] = field(default_factory=set)  # the boards whose messages wait in its socket
     will_topic: str = ""
     will_texts: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_WILL_TEXTS))
     notice_by_ns: int | None = None  # while it holds a dead connection
@@ -83,8 +84,10 @@ class BrokerSessions:
             if event["kind"] == HEARD and self._under_test.state_signs:
                 continue  # their state shows more
             if event["kind"] == MqttEventKind.DELIVERY and event["board"] in self._sessions:
-                self._record_senders(event, now_ns)
-            if event["board"] in self._sessions:
+                self._note_senders(event, now_ns)
+            if event["kind"] == READ_FROM_BROKER:
+                self._record_contacts(event, now_ns)
+            elif event["board"] in self._sessions:
                 self._on_link_event(
                     event["board"], event["kind"], {**event["fields"], "ago_ms": event["ago_ms"]}, now_ns
                 )
@@ -92,22 +95,31 @@ class BrokerSessions:
             if session.notice_by_ns is not None and now_ns > session.notice_by_ns:
                 self.end_dead_connection(board)
 
-    def _record_senders(self, delivery: Mapping[str, Any], now_ns: int) -> None:
-        """Records which other board a board has heard through the broker, at most once a second."""
-        board, topic, second = delivery["board"], delivery["fields"]["topic"], now_ns // 1_000_000_000
+    def _note_senders(self, delivery: Mapping[str, Any], now_ns: int) -> None:
+        """Nothing shows when a real board reads a message, so there the delivery has to count."""
+        board, topic = delivery["board"], delivery["fields"]["topic"]
         if self._under_test.state_signs or self.is_host_topic(board, topic):
             return
-        heard_seconds = self._sessions[board].heard_seconds
         for sender, session in self._sessions.items():
-            is_recent = topic in session.topics and now_ns - session.topics[topic] <= MAX_DELIVERY_NS
-            if is_recent and sender != board and heard_seconds.get(sender) != second:
-                heard_seconds[sender] = second
-                self._recorder.record_mqtt_event(board, HEARD, {"sender": sender, "ago_ms": delivery["ago_ms"]})
+            if sender != board and topic in session.topics and now_ns - session.topics[topic] <= MAX_DELIVERY_NS:
+                self._sessions[board].unread_senders.add(sender)
+        if not delivery.get("is_unread"):
+            self._record_contacts(delivery, now_ns)
+
+    def _record_contacts(self, event: Mapping[str, Any], now_ns: int) -> None:
+        """Records which other boards a board has heard through the broker, each at most once a second."""
+        session, second = self._sessions[event["board"]], now_ns // 1_000_000_000
+        for sender in sorted(session.unread_senders):
+            if session.heard_seconds.get(sender) != second:
+                session.heard_seconds[sender] = second
+                self._recorder.record_mqtt_event(event["board"], HEARD, {"sender": sender, "ago_ms": event["ago_ms"]})
+        session.unread_senders.clear()
 
     def _on_link_event(self, board: str, kind: str, fields: dict[str, Any], now_ns: int) -> None:
         session = self._sessions[board]
         if kind == MqttEventKind.ATTEMPT:
             self.broker_users.add(board)
+            session.unread_senders.clear()
         if kind == MqttEventKind.PUBLISH:
             if len(session.topics) < MAX_TOPICS or fields["topic"] in session.topics:
                 session.topics[fields["topic"]] = now_ns

@@ -24,6 +24,12 @@ def is_cluster(capture: OutputCapture, clients: Sequence[ObservedMqttClient]) ->
     return capture.survey.is_cluster or cluster_suggestions.do_clients_talk(clients)
 
 
+def drop_answers(capture: OutputCapture, all_suggestions: list[Suggestion]) -> list[Suggestion]:
+    """Boards that share a state are also tried without test messages, so their sign of work must need none."""
+    shares_state = capture.request and capture.survey.is_cluster and find_mirror(capture.survey)
+    return [suggestion for suggestion in all_suggestions if not (shares_state and suggestion.is_answer)]
+
+
 def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> list[Suggestion]:
     """The last resort for boards that print only when something happens. Their state or a peer shows their work."""
     working_boards = {board for other in others if not other.mentions_failure for board in other.periods_s}
@@ -60,7 +66,7 @@ def _list_state_choices(
     shared = [choice for choice in choices if not choice.sign.expression and survey.is_shared_by_presses(choice.sign)]
     if mirror is not None and all(choice.sign != mirror.sign for choice in shared):
         # A line that only a press brings is missing after a restart, while an output can always be read.
-        is_line_steady = any(choice.sign in known_signs for choice in shared[:1])
+        is_line_steady = capture.request is None and any(choice.sign in known_signs for choice in shared[:1])
         shared.insert(len(shared) if is_line_steady else 0, StateChoice(mirror.sign, mirror.description, True))
         choices = [choice for choice in choices if choice.sign != mirror.sign]
     return [*(choice._replace(is_likely=True) for choice in shared), *(one for one in choices if one not in shared)]
@@ -98,10 +104,10 @@ def add_shared_state(
     return cluster_suggestions.widen_signs_of_work(replace(under_test, state=state, inputs=inputs), all_suggestions)
 
 
-def drop_shared_requests(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
-    """Test messages that reach all boards may set their state again and again, and so hide a missed update."""
+def limit_requests(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
+    """Test messages may set or spread the boards' state again and again, and so hide a missed update."""
     if under_test.state is None or (request := under_test.ask) is None:
         return under_test
     common_topics = cluster_suggestions.list_common_subscriptions([*capture.clients.values()])
     is_shared = any(topic_matches_sub(topic, request.topic) for topic in common_topics)
-    return replace(under_test, ask=None) if is_shared else under_test
+    return replace(under_test, ask=None if is_shared else replace(request, also_without=bool(under_test.inputs)))

@@ -14,7 +14,7 @@ from ....history.consoles import notices
 from ....history.types import Crash
 from ....util.clock import Clock
 from ..projects import chip_facts
-from ..projects.activity import WITNESSED_KEY
+from ..projects.activity import ASSUMED_KIND_KEY, MQTT_ONLY_KEY, WITNESSED_KEY
 from ..projects.imitated_links import describe_unknown_peers
 from ..projects.missing import explain_missing_part
 from .observer import BoardObserver
@@ -46,6 +46,12 @@ def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str
     activities = {board: state["activity"] for board, state in states.items() if "activity" in state}
     return {
         WITNESSED_KEY: bool(activities),
+        ASSUMED_KIND_KEY: any(state.get("is_kind_assumed") for state in states.values()),
+        MQTT_ONLY_KEY: [
+            board
+            for board, activity in activities.items()
+            if activity["has_mqtt_client"] and not (activity["peers"] or activity["was_visited"])
+        ],
         "joined_boards": [board for board, activity in activities.items() if activity["joins_router"]],
         chip_facts.MANIFEST_KEY: {board: activity["facts"] for board, activity in activities.items()},
         "stand_ins": sorted({name for state in states.values() for name in state.get("stand_ins", ())}),

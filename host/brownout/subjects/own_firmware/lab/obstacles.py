@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from ....config.campaign.shared_state import OTHERS
@@ -12,12 +13,15 @@ from ....config.rig.file import Rig
 from ....config.rig.health_checks import BoardOverrides
 from ....errors import CannotStartError
 from ..projects.activity import Activity
+from ..projects.hints import list_role_constants
 from ..projects.imitated_links import describe_unknown_peers
+from ..projects.project import load_project
 from .other_inputs import try_other_inputs
 from .survey import Survey
 from .surveyor import survey_project
 
 CLUSTER_SIZE = 3
+MAX_NAMED_CONSTANTS = 3
 MAX_ROUNDS = 3  # a board may call its second peer only once the first has answered
 HEARS_ITSELF_NOTE = "note      it subscribes to what it publishes; if boards share a state, use --boards 3"
 PORTAL_ERROR = (
@@ -54,6 +58,7 @@ def prepare_project(
             notify(f"note      {note}")
         survey = survey_project(rig, len(survey.activities), under_test)
     _name_remaining_obstacles(survey, notify)
+    _name_role_constants(survey, under_test, notify)
     # Only simulated time is cheap enough for many more starts.
     return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
 
@@ -61,11 +66,27 @@ def prepare_project(
 def _name_remaining_obstacles(survey: Survey, notify: Callable[[str], None]) -> None:
     if peers := sorted({peer for activity in survey.activities.values() for peer in activity.unknown_peers}):
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
+    for board, error in survey.page_errors.items():
+        outcome = f"{survey.pages[board].path} answers" if board in survey.pages else "its server is not tested"
+        notify(f"note      {board} gave no front page ({error}); {outcome}")
     for board, last in survey.last_sightings.items():
         if last.press > 0 and (press := survey.presses[last.press]):
             notify(
                 f"warning: {board}'s program ended when pin {press.pin} of {press.boards[0]} was pressed: {last.text}"
             )
+
+
+def _name_role_constants(survey: Survey, under_test: UnderTest, notify: Callable[[str], None]) -> None:
+    """For copies of one program of which none hears another, or which all call the same board."""
+    callees = [board for board, own in under_test.boards.items() if own.mac or own.address]
+    is_heard = survey.idle_contacts_s or survey.heard_presses
+    if under_test.programs or len(survey.activities) < 2 or (is_heard and len(callees) != 1):
+        return
+    if constants := list_role_constants(load_project(Path(under_test.program), under_test.library)):
+        notify(
+            f"note      all boards may have the same role. If {' or '.join(constants[:MAX_NAMED_CONSTANTS])} chooses"
+            " it, change that line in a copy of the project, and add the copy as a second --program"
+        )
 
 
 def _count_wanted_boards(survey: Survey) -> int:

@@ -37,6 +37,7 @@ class Page(NamedTuple):
     port: int
     text: str
     seconds: float  # that a visit took
+    path: str = "/"
 
 
 @dataclass
@@ -48,6 +49,7 @@ class Survey:
     subscriptions: dict[str, set[str]] = field(default_factory=dict)
     topics: dict[str, set[str]] = field(default_factory=dict)
     pages: dict[str, Page] = field(default_factory=dict)
+    page_errors: dict[str, str] = field(default_factory=dict)  # why a port at which it listens gave no front page
     presses: list[BoardInput | None] = field(default_factory=list)
     sightings: list[Sighting] = field(default_factory=list)
     known_macs: dict[str, list[str]] = field(default_factory=dict)  # those in its variables, as hexadecimal digits

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from paho.mqtt.client import topic_matches_sub
@@ -14,6 +15,9 @@ from ....config.rig.file import Rig
 from ....history.consoles import notices
 from ....history.types import MqttEventKind
 from ..projects.activity import HEARD, Activity
+from ..projects.hints import list_page_paths
+from ..projects.project import load_project
+from .command_topics import rank_harmless_topics
 from .setup_portal import find_wifi_form
 from .survey import FLAG, OUTPUT, Page, Sighting, Survey
 from .trial_labs import TrialLab, use_trial_lab
@@ -25,12 +29,15 @@ IDLE_S = 2 * REACTION_S
 BURST_S = 0.5  # messages that are closer together count as one
 SAVING_S = 15  # a setup portal may try the network before it saves it
 PRESSES_S = (BoardInput.for_s, 1.2, BoardInput.for_s)  # a program that looks rarely misses a short one
-MAX_PINS, MAX_PORTS, MAX_SIGHTINGS = 4, 3, 50_000
+MAX_PINS, MAX_PORTS, MAX_PATHS, MAX_SIGHTINGS = 4, 3, 8, 50_000
+HTTP_PORT = 80
 VISIT_TIMEOUT_MS = 10_000
 
 
 def survey_project(rig: Rig, board_count: int, under_test: UnderTest) -> Survey:
-    return use_trial_lab(rig, board_count, replace(under_test, state=PINS_SIGN), lambda lab: Surveyor(lab).run())
+    return use_trial_lab(
+        rig, board_count, replace(under_test, state=PINS_SIGN), lambda lab: Surveyor(lab).run(under_test)
+    )
 
 
 def survey_inputs(
@@ -49,7 +56,7 @@ class Surveyor:
         lab.on_line = self._on_line
         lab.on_message = lambda topic, payload: self._note(topic, TOPIC, topic, payload.decode(errors="replace"))
 
-    def run(self) -> Survey:
+    def run(self, under_test: UnderTest) -> Survey:
         lab, survey = self._lab, self._survey
         self._start(IDLE_S)
         for press in self._iter_presses():
@@ -58,7 +65,7 @@ class Surveyor:
         lab.on_line, lab.on_message = lambda _board, _text: None, lambda _topic, _payload: None
         for board, activity in survey.activities.items():
             for port in sorted(activity.tcp_ports)[:MAX_PORTS]:
-                self._visit(board, port)
+                self._find_page(board, port, under_test)
         for board, page in survey.pages.items():
             self._fill_in_portal(board, page)
         return survey
@@ -98,6 +105,8 @@ class Surveyor:
         lab.clock.sleep(seconds)
         for board, state in lab.switches.power.state(lab.names).items():
             survey.activities[board] = Activity.from_json(state.evidence["activity"])
+            if survey.activities[board].has_mqtt_client:
+                survey.mqtt_boards.add(board)
         for event in lab.request("link", "events"):
             self._on_link_event(event)
 
@@ -153,12 +162,25 @@ class Surveyor:
         files = lab.read_files(board).items()
         self._survey.portal_files[board] = {name.lstrip("/"): data for name, data in files if before.get(name) != data}
 
-    def _visit(self, board: str, port: int) -> None:
+    def _find_page(self, board: str, port: int, under_test: UnderTest) -> None:
+        """A server may have no front page. If it speaks HTTP at all, the paths in its code are tried."""
+        answer = self._visit(board, port, "/")
+        if not answer["error"] or not (answer["page"] or port == HTTP_PORT):
+            return
+        self._survey.page_errors[board] = f"port {port}: {answer['error']}"
+        paths = list_page_paths(load_project(Path(under_test.program_for_board(board)), under_test.library))
+        for path in [path for path in paths if rank_harmless_topics([path])][:MAX_PATHS]:
+            if board not in self._survey.pages:
+                self._visit(board, port, path)
+
+    def _visit(self, board: str, port: int, path: str) -> Mapping[str, str]:
         started_ns = self._lab.clock.now_ns()
-        answer = self._lab.request("visit", board, str(port), str(VISIT_TIMEOUT_MS), "/")
-        if not answer["error"] and answer["page"].lstrip().startswith(("HTTP/", "<")):
+        answer: Mapping[str, str] = self._lab.request("visit", board, str(port), str(VISIT_TIMEOUT_MS), path)
+        # Some servers send no status line.
+        if not answer["error"] and (port == HTTP_PORT or answer["page"].lstrip().startswith(("HTTP/", "<"))):
             seconds = (self._lab.clock.now_ns() - started_ns) / 1e9
-            self._survey.pages.setdefault(board, Page(port, answer["page"], seconds))
+            self._survey.pages.setdefault(board, Page(port, answer["page"], seconds, path))
+        return answer
 
     def _on_line(self, board: str, text: str) -> None:
         if report := notices.parse_expression_notice(text):
@@ -184,8 +206,6 @@ class Surveyor:
             self._idle_levels[board][int(name)] = int(value)
         elif kind == "macs":
             self._survey.known_macs[board] = value.split()
-        elif (kind, value) == ("mqtt", "True"):
-            self._survey.mqtt_boards.add(board)
 
     def _note(self, source: str, kind: str, name: str, text: str) -> None:
         if len(self._survey.sightings) < MAX_SIGHTINGS:

@@ -16,12 +16,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ....config.campaign.file import Campaign
-from ....config.campaign.under_test import HTTP, PORT
+from ....config.campaign.under_test import HTTP, PICO_W, PORT, UnderTest
+from ....config.faults.kinds import ROAMING
 from ....config.faults.outage_kinds import WRITE_CUT, fault_end_s, group_into_outages, name_outage
 from ....errors import RigError, UsageError
 from ....history.folder import TRIALS_FOLDER, TRIALS_KEY
 from ....labs.virtual import VirtualSpec
 from ....util.toml_reader import spelling_hint
+from ..projects.project import load_project
 from .lab_needs import runs_projects
 from .session import OutageSession
 from .trial_processes import TrialError, run_side_by_side
@@ -35,6 +37,7 @@ class Trial(NamedTuple):
     kind: str
     folder_name: str
     campaign: Campaign
+    other_board: str = ""  # the kind of board on which it repeats another trial
 
 
 def select_outage(campaign: Campaign, kind: str) -> Campaign:
@@ -69,7 +72,27 @@ def split_into_trials(campaign: Campaign) -> list[Trial]:
         shifted = [replace(fault, at_s=round(fault.at_s + shift_s, 3)) for fault in faults]
         duration_s = round(max(end_s + shift_s, *(fault_end_s(fault) + fault.jitter_s for fault in shifted)), 3)
         trials[name] = Trial(kind, name, replace(earlier, faults=(*earlier.faults, *shifted), duration_s=duration_s))
-    return [trial for trial in trials.values() if under_test.only in ("", trial.kind)]
+    chosen = [trial for trial in trials.values() if under_test.only in ("", trial.kind)]
+    if under_test.ask and under_test.ask.also_without:
+        chosen += [_repeat_trial(trial, "without-ask", ask=None) for trial in chosen]
+    return chosen
+
+
+def _repeat_trial(trial: Trial, suffix: str, **keys: Any) -> Trial:
+    assert trial.campaign.under_test is not None
+    campaign = replace(trial.campaign, under_test=replace(trial.campaign.under_test, **keys))
+    return Trial(trial.kind, f"{trial.folder_name}-{suffix}", campaign, keys.get("board", ""))
+
+
+def _repeat_on_pico(trials: list[Trial], under_test: UnderTest) -> list[Trial]:
+    """For a project that is only assumed to be for an ESP32, whose driver keeps trying where a Pico's gives up."""
+    wifi_trials = [trial for trial in trials if any(fault.kind == ROAMING for fault in trial.campaign.faults)]
+    if under_test.board or not (under_test.program and wifi_trials):
+        return []
+    paths = under_test.programs.values() or [under_test.program]
+    if any(load_project(Path(path), under_test.library).find_board() for path in paths):
+        return []
+    return [_repeat_trial(trial, PICO_W, board=PICO_W) for trial in wifi_trials]
 
 
 class TrialsSession(OutageSession):
@@ -79,13 +102,18 @@ class TrialsSession(OutageSession):
 
     def __init__(self, trials: list[Trial], run_campaign: Callable[..., object], *arguments: Any) -> None:
         super().__init__(*arguments)
+        if self.plan.under_test and runs_projects(self.rig):
+            trials = [*trials, *_repeat_on_pico(trials, self.plan.under_test)]
         self._trials = trials
         folder: Path = self.record.path.absolute() / TRIALS_FOLDER
         self._runs = {
             name: partial(run_campaign, campaign, self.rig, self.plan.seed, folder, name=name)
-            for _kind, name, campaign in trials
+            for _kind, name, campaign, _board in trials
         }
-        self._entries = {name: {"outage": kind, "folder": f"{TRIALS_FOLDER}/{name}"} for kind, name, _ in trials}
+        self._entries = {
+            name: {"outage": kind, "folder": f"{TRIALS_FOLDER}/{name}"} | ({"other_board": board} if board else {})
+            for kind, name, _campaign, board in trials
+        }
         self.manifest[TRIALS_KEY] = list(self._entries.values())
 
     def run(self) -> None:

@@ -76,6 +76,7 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     )
     all_suggestions = _add_pages(capture, all_suggestions)
     all_suggestions += _suggest_delivery(capture, all_suggestions)
+    all_suggestions = cluster_interview.drop_answers(capture, all_suggestions)
     all_suggestions += cluster_interview.suggest_running(capture, all_suggestions)
     suggestion_by_board = _choose_health_checks(all_suggestions, capture, options, prompt)
     first_choice = next(iter(suggestion_by_board.values()))
@@ -129,7 +130,7 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     if is_cluster := cluster_interview.is_cluster(capture, [*clients.values()]):
         under_test = cluster_interview.add_shared_state(under_test, capture, all_suggestions, prompt_unless_given)
         under_test = cluster_interview.add_needs(under_test, capture)
-        under_test = under_test if needs_requests else cluster_interview.drop_shared_requests(under_test, capture)
+        under_test = under_test if needs_requests else cluster_interview.limit_requests(under_test, capture)
     return Interview(under_test, idle_boards, retained_command, period_s, unproven, is_cluster)
 
 
@@ -137,7 +138,7 @@ def _add_pages(capture: OutputCapture, others: list[Suggestion]) -> list[Suggest
     """A page shows more than a line, since it needs the network. Only a board's reports to its broker come before."""
     pages: dict[str, Suggestion] = {}
     for board, page in capture.survey.pages.items():
-        url = f"http://{{address}}:{page.port}/"
+        url = f"http://{{address}}:{page.port}{page.path}"
         suggestion = pages.setdefault(url, Suggestion((HTTP, url), f"its page at port {page.port}"))
         suggestion.periods_s[board] = round(VISIT_PAUSE_S + page.seconds, 1)
     place = int(any(first.health_check[0] == TOPIC and first.periods_s for first in others[:1]))

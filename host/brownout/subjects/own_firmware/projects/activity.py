@@ -8,6 +8,9 @@ from typing import Any
 
 # Kinds of event. HEARD has the field `sender`, which is another board.
 JOINED_WIFI, LOST_WIFI, HEARD = "joined_wifi", "lost_wifi", "heard"
+READ_FROM_BROKER = "read_from_broker"  # for the first time since a message was delivered; not stored
+MQTT_ONLY_KEY = "mqtt_only_boards"  # in the manifest: they have loaded a client, and had neither peers nor visitors
+ASSUMED_KIND_KEY = "board_kind_assumed"  # in the manifest: neither the campaign nor the project names the hardware
 WITNESSED_KEY = "links_witnessed"  # in the manifest: the lab recorded all logins, joins and contacts
 
 
@@ -17,6 +20,7 @@ class Activity:
     offers_network: bool = False  # it has opened an access point of its own
     channel: int = 0  # of the router, when it first joined
     uses_espnow: bool = False
+    has_mqtt_client: bool = False  # it has loaded one
     uses_web: bool = False  # it has sent a request to the internet
     broadcasts: bool = False
     was_visited: bool = False  # by the host, at a port or a page

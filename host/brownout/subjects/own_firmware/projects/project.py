@@ -91,14 +91,19 @@ class Project:
         return COMMENT_LINE.sub("", "\n".join(self.files[name].decode(errors="replace") for name in self.modules))
 
     def guess_board(self) -> str:
-        """By its own code, or else by its README and its name. Libraries have code for every board."""
+        return self.find_board() or ESP32
+
+    def find_board(self) -> str:
+        """By its own code, or else by its README and its name. Empty if they name both kinds, or neither."""
+        # Libraries have code for every board.
         texts = [self.files[name].decode(errors="replace") for name in self.modules]
         code = "\n".join(text for text in texts if not re.search(r"\bplatform\b", text))
         if PICO_SIGNS.search(code) or ESP32_SIGNS.search(code):
             return ESP32 if ESP32_SIGNS.search(code) else PICO_W
         readme = b"".join(data for name, data in self.files.items() if name.lower().startswith("readme")).lower()
         words = readme + os.fsencode(self.name.lower()) + code.lower().encode()
-        return PICO_W if b"pico" in words and b"esp32" not in words else ESP32
+        boards = [board for board, word in ((PICO_W, b"pico"), (ESP32, b"esp32")) if word in words]
+        return boards[0] if len(boards) == 1 else ""
 
 
 def list_roles(path: Path) -> list[Path]:
@@ -204,7 +209,7 @@ def _follow_imports(project: Project, examples: Mapping[str, str], library_sourc
             if name and name not in project.modules:
                 project.modules.append(name)
     for module in missing_settings:
-        text = make_up_settings(module, [_parse(project.files[name]) for name in project.modules])
+        text = make_up_settings(module, [parse_source(project.files[name]) for name in project.modules])
         if text is not None:
             project.files[f"{module}.py"] = text
             project.modules.append(f"{module}.py")
@@ -232,7 +237,7 @@ def _add_package(project: Project, module: str, source: str, *, is_optional: boo
     project.notes.append(f"{module} is from {source if is_folder else f'micropython-lib, {library.VERSIONS[module]}'}")
 
 
-def _parse(source: bytes) -> ast.Module:
+def parse_source(source: bytes) -> ast.Module:
     try:
         with warnings.catch_warnings(action="ignore"):
             return ast.parse(source)
@@ -246,7 +251,7 @@ def _gets_by_without_module(handler: ast.ExceptHandler) -> bool:
 
 def _find_imports(name: str, source: bytes) -> Iterator[tuple[str, bool]]:
     """Yields what may be a module that this file imports, and whether it is prepared for an ImportError."""
-    tree = _parse(source)
+    tree = parse_source(source)
     guarded = {
         node
         for block in ast.walk(tree)

@@ -5,6 +5,7 @@ modules of this package replace built-in ones that would reach the host or diffe
 those that the unix port lacks. Must not imitate a library that a project could have a bug with, such as umqtt.
 """
 
+import builtins
 import gc
 import json
 import sys
@@ -22,6 +23,8 @@ stepped = sys.modules.get("stepped")  # loaded only in the simulator
 schedule = stepped.turns.schedule if stepped else micropython.schedule
 _REST_MS = 5
 _BUSY_CALLS = 20  # in one millisecond
+_MQTT_CLASS = "MQTTClient"  # the libraries for MicroPython all give their class this name
+_build_plain_class = builtins.__build_class__
 _used = set()
 _busy = [0, 0]  # a millisecond, and the calls of `rest` in it
 
@@ -55,9 +58,14 @@ def keep(name, value):
 
 
 def has_mqtt_client():
-    """Whether the program has loaded one. The libraries for MicroPython all give their class this name."""
-    modules = [__import__("__main__")] + list(sys.modules.values())
-    return any("MQTTClient" in getattr(module, "__dict__", ()) for module in modules)
+    """Whether the program has loaded one."""
+    return _MQTT_CLASS in _used
+
+
+def _build_class(body, name, *bases):
+    if name == _MQTT_CLASS:
+        _report_once("loads", name)
+    return _build_plain_class(body, name, *bases)
 
 
 def rest():
@@ -107,6 +115,7 @@ def _replace_modules():
 def run(names):
     """Runs boot.py and main.py. Timers go on afterwards, as they do at a board's prompt."""
     _replace_modules()
+    builtins.__build_class__ = _build_class
     for name in ("machine", "rp2") if IS_PICO else ("gc", "vfs"):  # what the port's own _boot.py leaves behind
         names[name] = __import__(name)
     if not IS_PICO:

@@ -4,7 +4,7 @@ import sys
 
 import machine
 
-from . import has_mqtt_client, watch
+from . import watch
 
 MAX_FLAGS, MAX_ENTRIES, MAX_MACS, MAX_DEPTH = 16, 8, 8, 3
 # Going through a program's variables takes time, so most looks repeat what the last one found.
@@ -20,7 +20,7 @@ def describe():
     names = __import__("__main__").__dict__
     if _look_count in LOOKS_OF_SEARCHES or watch.has_program_ended != _has_seen_end:
         _has_seen_end = watch.has_program_ended
-        _findings.update({"macs known": " ".join(_list_macs(names)), "mqtt loaded": has_mqtt_client()})
+        _findings["macs known"] = " ".join(_list_macs(names))
     if _look_count % LOOKS_PER_READING == 0:
         _read_values(names, _findings)
     _look_count += 1

@@ -15,6 +15,7 @@ import gc
 import io
 import select
 
+import brownout_rom
 import usocket as host_socket
 
 from . import (
@@ -278,11 +279,17 @@ class socket(io.IOBase):
             radio.send(raw, self._groups.pop(0))
         return raw
 
+    def _report_read(self, result):
+        """Tells the lab that the program has taken data from a stream, since only then has it heard the sender."""
+        if result and settings.get("has_peers") and self._is_stream and self._is_real():
+            brownout_rom.power.write("takes %s\n" % self._peer[0] if self._is_between_boards else "takes\n")
+        return result
+
     def read(self, *size):
         if self._is_stream and not self._is_calling:
-            return self._readable().read(*size)
+            return self._report_read(self._readable().read(*size))
         try:
-            return self._readable().read(*size) if self._is_stream else self.recv(*(size or (1500,)))
+            return self._report_read(self._readable().read(*size)) if self._is_stream else self.recv(*(size or (1500,)))
         except OSError as error:
             if error.errno != errno.EAGAIN:
                 raise
@@ -290,14 +297,14 @@ class socket(io.IOBase):
 
     def readinto(self, buffer, *size):
         if self._is_stream and not self._is_calling:
-            return self._readable().readinto(buffer, *size)
+            return self._report_read(self._readable().readinto(buffer, *size))
         data = self.read(*(size or (len(buffer),)))
         if data is not None:
             buffer[: len(data)] = data
         return data and len(data)
 
     def readline(self, *size):
-        return self._readable().readline(*size)
+        return self._report_read(self._readable().readline(*size))
 
     def recv(self, size, flags=0):
         return self.recvfrom(size, flags)[0]
@@ -307,7 +314,7 @@ class socket(io.IOBase):
             raise OSError(errno.ENOTCONN)
         raw = self._readable(flags)
         if self._is_stream:
-            return raw.recv(size, flags) if self._is_real() else raw.recv(size), self._peer
+            return self._report_read(raw.recv(size, flags)) if self._is_real() else raw.recv(size), self._peer
         (host, port), data = radio.receive(raw, size, flags)
         if not flags & MSG_PEEK:
             radio.send(raw, "took")

@@ -1,0 +1,76 @@
+"""A `valid` must not rest on a guess, on a fault that met nothing, or on the run's own test messages."""
+
+from __future__ import annotations
+
+import pytest
+from cli_runner import run_brownout_json
+
+pytestmark = [pytest.mark.system, pytest.mark.rest]
+
+PROGRAM = """
+import network, time
+wlan = network.WLAN(network.STA_IF)
+wlan.active(True), wlan.connect("home", "example")
+def save():
+    with open("data", "w") as file:
+        file.write("x")
+{start}
+for second in range(9999):
+    print("tick"), time.sleep(1)
+    {step}
+"""
+CAMPAIGN = """
+campaign = {{ name = "gaps", duration_s = 25, boards = 1 }}
+fault = [{faults}]
+[under_test]
+program = "app"
+works = {{ line = "^tick" }}
+writes_within_s = 4
+{keys}
+"""
+BY_KIND = "by_kind = true\n"
+WIFI_LOST = '{ kind = "roaming", select = "all", at_s = 8, for_s = 12 }'
+NONE_AT_BOOT = WIFI_LOST + ', { kind = "blackout", at_s = 8, for_s = 2 }'
+WRITE_CUT = '{ kind = "cut_mid_write", select = "all", at_s = 8, for_s = 1 }'
+JOIN_AGAIN = "if second % 5 == 4 and not wlan.isconnected(): wlan.disconnect(), wlan.connect('home', 'example')"
+
+
+def judge(folder, faults, keys="", start="", step=""):
+    """Returns the verdict, and its rows by kind of outage."""
+    (folder / "app").mkdir()
+    (folder / "app" / "main.py").write_text(PROGRAM.format(start=start, step=step))
+    (folder / "gaps.toml").write_text(CAMPAIGN.format(faults=faults, keys=keys))
+    verdict = run_brownout_json(folder, "run", "gaps.toml", "--rig", "sim", "--seed", "1")
+    return verdict["verdict"], {row["outage"]: row for row in verdict["outages"]}
+
+
+@pytest.mark.parametrize(
+    ("start", "step", "expected"), [("", "", "not applicable"), ("save()", "", "not tried"), ("", "save()", "valid")]
+)
+def test_cut_in_a_write_needs_a_write(tmp_path, start, step, expected):
+    verdict, rows = judge(tmp_path, WRITE_CUT, BY_KIND, start, step)
+    assert (verdict, rows["power cut in a write"]["result"]) == ("valid", expected)
+
+
+@pytest.mark.parametrize(
+    ("start", "faults"),
+    [("class MQTTClient: pass", WIFI_LOST), ("", '{ kind = "broker_kill", at_s = 8, for_s = 5 }')],
+    ids=["it has a client", "the campaign has a broker"],
+)
+def test_board_that_never_calls_its_broker_is_not_valid(tmp_path, start, faults):
+    assert judge(tmp_path, faults, start=start)[0] == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("keys", "start", "step", "expected"),
+    [
+        pytest.param("", "", "", "unknown", id="only an ESP32 keeps trying"),
+        pytest.param("", "", JOIN_AGAIN, "valid", id="sound on both"),
+        pytest.param("", "import esp32", "", "valid", id="the program tells"),
+        pytest.param('board = "esp32"', "", "", "valid", id="the campaign tells"),
+    ],
+)
+def test_verdict_does_not_rest_on_a_guessed_board(tmp_path, keys, start, step, expected):
+    verdict, rows = judge(tmp_path, NONE_AT_BOOT, BY_KIND + keys, start, step)
+    row = rows["no Wi-Fi at boot"]
+    assert (verdict, row["result"], "`board`" in row["detail"]) == (expected, expected, expected == "unknown")
