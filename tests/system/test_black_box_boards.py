@@ -139,7 +139,7 @@ def test_outage_wizard_defaults_give_valid_run(plug_board: PlugBoard, capsys: An
             board.restart()
         prompts = wizard.stderr.read()
     assert wizard.returncode == 0, prompts
-    assert "Which part of `stored offset=" in prompts
+    assert "Which part of `stored offset=" in prompts and "stored values are left out" in prompts
     campaign = load_campaign("outage.toml")
     assert [fault.select for fault in campaign.faults if fault.kind == "isolate"] == [("b2", "b3")] * 3
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from ..config.campaign.under_test import DEFAULT_FOUND_PATTERN, DEFAULT_PROMISED_PATTERN, UnderTest
 from ..config.rig.file import BrokerSpec, Rig
 from ..config.rig.ledger import read_set_aside_boards
 from ..errors import RigError, UsageError
@@ -50,13 +51,25 @@ def write_campaign(rig: Rig, rig_name: str | None, listen_s: float, options: Cam
     connected_boards = [name for name, identity in identities.items() if identity.client_id or identity.address]
     fault_targets = _find_fault_targets(rig, observations, connected_boards)
     fault_targets = adapt_fault_targets(fault_targets, observations, interview, options.long_outage_s)
-    campaign = wizard.build_campaign(interview.under_test, fault_targets, night=options.night)
+    under_test = interview.under_test
+    if not (options.patterns.promised or options.patterns.found):
+        under_test = _leave_out_untestable_values(under_test, fault_targets)
+    campaign = wizard.build_campaign(under_test, fault_targets, night=options.night)
 
     if rig_name is None:
         write_text(RIG_FILE, _format_rig_file(rig, fault_targets))
     write_text(options.path, wizard.format_campaign_file(campaign, str(options.path), rig_name or str(RIG_FILE)))
     _print_power_notes(rig, campaign.kinds, fault_targets)
     print_next_steps(fault_targets, options.path, rig_name)
+
+
+def _leave_out_untestable_values(under_test: UnderTest, fault_targets: FaultTargets) -> UnderTest:
+    """A campaign that names stored values, but restarts no board, could only end `unknown`."""
+    plain = replace(under_test, promised=DEFAULT_PROMISED_PATTERN, found=DEFAULT_FOUND_PATTERN)
+    if fault_targets.supports("cut") or fault_targets.resettable or plain == under_test:
+        return under_test
+    echo_line("note      stored values are left out, since nothing can restart these boards", err=True)
+    return plain
 
 
 def _print_unreadable_consoles(rig: Rig, rig_name: str | None, observations: OutputCapture) -> None:
