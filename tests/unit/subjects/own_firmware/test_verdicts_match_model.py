@@ -96,7 +96,12 @@ def describe_verdict_error(case):
 
 def describe_row_error(case):
     """A trial's row has its verdict, and the time until its device really worked again."""
-    (row,) = (row for row in summarise_outages(Run(case.history), case.checks) if row["result"] != "not tried")
+    rows = [row for row in summarise_outages(Run(case.history), case.checks) if row["result"] != "not tried"]
+    proofs = [record for record in case.history.faults if record.stage == "proven"]
+    writes = (proof.evidence.get(board, {}).get("wrote", True) for proof in proofs for board in proof.boards)
+    if (case.rig.under_test.only, case.verdict) == ("power cut in a write", "valid") and not any(writes):
+        return f"no cut met a write, but the trial has the rows {rows}" if rows else None
+    (row,) = rows
     if (row["outage"], row["result"]) != (case.rig.under_test.only, case.verdict):
         return f"a trial that is {case.verdict} has the row {row}"
     device, *others = case.rig.devices.values()
