@@ -36,19 +36,19 @@ JOIN_AGAIN = "if second % 5 == 4 and not wlan.isconnected(): wlan.disconnect(), 
 
 
 def judge(folder, faults, keys="", start="", step=""):
-    """Returns the verdict, and its rows by kind of outage."""
+    """Returns the verdict, its rows by kind of outage, and its notes."""
     (folder / "app").mkdir()
     (folder / "app" / "main.py").write_text(PROGRAM.format(start=start, step=step))
     (folder / "gaps.toml").write_text(CAMPAIGN.format(faults=faults, keys=keys))
     verdict = run_brownout_json(folder, "run", "gaps.toml", "--rig", "sim", "--seed", "1")
-    return verdict["verdict"], {row["outage"]: row for row in verdict["outages"]}
+    return verdict["verdict"], {row["outage"]: row for row in verdict["outages"]}, " ".join(verdict.get("notes", ()))
 
 
 @pytest.mark.parametrize(
     ("start", "step", "expected"), [("", "", "not applicable"), ("save()", "", "not tried"), ("", "save()", "valid")]
 )
 def test_cut_in_a_write_needs_a_write(tmp_path, start, step, expected):
-    verdict, rows = judge(tmp_path, WRITE_CUT, BY_KIND, start, step)
+    verdict, rows, _notes = judge(tmp_path, WRITE_CUT, BY_KIND, start, step)
     assert (verdict, rows["power cut in a write"]["result"]) == ("valid", expected)
 
 
@@ -62,15 +62,15 @@ def test_board_that_never_calls_its_broker_is_not_valid(tmp_path, start, faults)
 
 
 @pytest.mark.parametrize(
-    ("keys", "start", "step", "expected"),
+    ("keys", "start", "step", "warning"),
     [
-        pytest.param("", "", "", "unknown", id="only an ESP32 keeps trying"),
-        pytest.param("", "", JOIN_AGAIN, "valid", id="sound on both"),
-        pytest.param("", "import esp32", "", "valid", id="the program tells"),
-        pytest.param('board = "esp32"', "", "", "valid", id="the campaign tells"),
+        pytest.param(BY_KIND, "", "", "but invalid on a pico-w", id="only an ESP32 keeps trying"),
+        pytest.param("", "", "", "this holds for an ESP32", id="one run"),
+        pytest.param(BY_KIND, "", JOIN_AGAIN, "", id="sound on both"),
+        pytest.param(BY_KIND, "import esp32", "", "", id="the program tells"),
+        pytest.param(BY_KIND + 'board = "esp32"', "", "", "", id="the campaign tells"),
     ],
 )
-def test_verdict_does_not_rest_on_a_guessed_board(tmp_path, keys, start, step, expected):
-    verdict, rows = judge(tmp_path, NONE_AT_BOOT, BY_KIND + keys, start, step)
-    row = rows["no Wi-Fi at boot"]
-    assert (verdict, row["result"], "`board`" in row["detail"]) == (expected, expected, expected == "unknown")
+def test_verdict_that_rests_on_the_default_board_says_so(tmp_path, keys, start, step, warning):
+    verdict, _rows, notes = judge(tmp_path, NONE_AT_BOOT, keys, start, step)
+    assert verdict == "valid" and warning in notes and bool(notes) == bool(warning), notes

@@ -68,6 +68,8 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
             [power_cuts.check(run)] if self.under_test.search_s else []
         )
         document = build_verdict(run.history, checks, run)
+        if trials.notes:
+            document["notes"] = [*document.get("notes", ()), *trials.notes]
         return document | {
             "first": trials.first or document["first"],
             "outages": trials.rows,

@@ -25,6 +25,7 @@ class TrialVerdicts:
     """judge: returns the contents of a history's verdict.json."""
 
     def __init__(self, history: History, judge: Callable[[History], VerdictDocument]) -> None:
+        self.notes: list[str] = []
         self._checks_by_name: dict[str, list[tuple[str, Mapping[str, Any]]]] = {}
         self.first: FirstViolation | None = None
         results = []
@@ -37,9 +38,12 @@ class TrialVerdicts:
             row = next(row for row in document["outages"] if row["outage"] == kind)
             result = KindResult(**{**row, "folder": trial["folder"]})
             if "other_board" in trial:
-                # The project may not be meant for that board, so a failure there is only a doubt.
+                # The project may not be meant for that board, so a failure there leaves the verdict as it is.
                 if result.result != "valid" and all(one.result == "valid" for one in results if one.outage == kind):
-                    results.append(self._doubt_board(result, trial["other_board"]))
+                    self.notes.append(
+                        f"{kind} is valid on an {ESP32}, but {result.result} on a {trial['other_board']}:"
+                        f" {result.detail}. Set `board` in [under_test] to yours"
+                    )
                 continue
             for check in document["checks"]:
                 self._checks_by_name.setdefault(check["name"], []).append((kind, check))
@@ -52,17 +56,9 @@ class TrialVerdicts:
         self.rows = build_outage_rows(results, UnderTest.from_json(StoredPlan.of(history).under_test))
 
     def _skip_trial(self, kind: str, reason: str) -> KindResult:
-        self._add_doubt("faults", kind, f"not tried: {reason}")
+        check = {"verdict": "unknown", "tested": True, "detail": f"not tried: {reason}", "evidence": [], "metrics": {}}
+        self._checks_by_name.setdefault("faults", []).append((kind, check))
         return KindResult(kind, NOT_TRIED, reason)
-
-    def _doubt_board(self, result: KindResult, board: str) -> KindResult:
-        detail = f"valid on an {ESP32}, but {result.result} on a {board}; set `board` in [under_test] to yours"
-        self._add_doubt("reconnects", result.outage, detail)
-        return replace(result, result="unknown", detail=f"{detail}. On a {board}: {result.detail}")
-
-    def _add_doubt(self, check_name: str, kind: str, detail: str) -> None:
-        check = {"verdict": "unknown", "tested": True, "detail": detail, "evidence": [], "metrics": {}}
-        self._checks_by_name.setdefault(check_name, []).append((kind, check))
 
     @property
     def checks(self) -> list[Check]:
