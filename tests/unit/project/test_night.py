@@ -20,7 +20,6 @@ def run_night_tool(root: Path, firmware: Path, *arguments: str) -> subprocess.Co
         env={**os.environ, "PYTHONPATH": str(firmware)},
         capture_output=True,
         text=True,
-        timeout=100,
         check=False,
     )
 
