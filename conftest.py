@@ -219,7 +219,8 @@ def pytest_mark_tiers(items: list[pytest.Item]) -> None:
     for item in list_repeated_cases(items):
         item.add_marker(pytest.mark.long)
     quick_items = [item for item in items if not (item.get_closest_marker("long") or item.get_closest_marker("rest"))]
-    dear_cases = list_dear_cases([item.nodeid for item in quick_items], read_costs())
+    broad_cases = {item.nodeid for item in quick_items if item.get_closest_marker("broad")}
+    dear_cases = list_dear_cases([item.nodeid for item in quick_items], read_costs(), broad_cases)
     for item in quick_items:
         if item.nodeid in dear_cases:
             item.add_marker(pytest.mark.rest)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections import Counter, defaultdict
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Collection, Generator, Mapping, Sequence
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
@@ -19,8 +19,9 @@ import pytest
 
 COSTS_FILE = Path(__file__).resolve().parents[1] / "costs.tsv"
 HEADER = "test\tCPU seconds a case, without fixtures\tseconds a case, with fixtures\n"
-MIN_CPU_S, MIN_WALL_S = 0.5, 3.0  # for all cases of a test together; one that stays below both gets no row
-MAX_QUICK_CPU_S = 1.5  # what `make test` spends on one test; its further cases are left to `make test-rest`
+MIN_CPU_S, MIN_WALL_S = 0.3, 3.0  # for all cases of a test together; one that stays below both gets no row
+MAX_QUICK_CPU_S = 0.3  # what `make test` spends on one test; its further cases are left to `make test-rest`
+MAX_BROAD_CPU_S = 1.5  # the same for a test that is marked `broad`
 SLICE_CPU_S = 100.0
 UNKNOWN_LONG_CPU_S = 5.0
 
@@ -40,13 +41,13 @@ def read_costs(path: Path = COSTS_FILE) -> dict[str, Cost]:
     return {test: Cost(float(cpu_s), float(wall_s)) for test, cpu_s, wall_s in rows}
 
 
-def list_dear_cases(cases: Sequence[str], costs: Mapping[str, Cost]) -> set[str]:
+def list_dear_cases(cases: Sequence[str], costs: Mapping[str, Cost], broad_cases: Collection[str] = ()) -> set[str]:
     """The cases that exceed their test's share of `make test`."""
     spent_s, dear_cases = Counter(), set()
     for case in cases:
         test = name_test(case)
         spent_s[test] += costs.get(test, Cost()).cpu_s
-        if spent_s[test] > MAX_QUICK_CPU_S:
+        if spent_s[test] > (MAX_BROAD_CPU_S if case in broad_cases else MAX_QUICK_CPU_S):
             dear_cases.add(case)
     return dear_cases
 

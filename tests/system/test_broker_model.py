@@ -160,6 +160,7 @@ def converse(connect, seed):
 
 
 @pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 200), marks=pytest.mark.long)])
+@pytest.mark.broad
 def test_sessions_retained_messages_wills_and_acknowledgements(port, model, seeds):
     for seed in seeds:
         real, modelled = converse(lambda: RealConnection(port), seed), converse(lambda: ModelConnection(model), seed)

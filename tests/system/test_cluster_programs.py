@@ -120,6 +120,7 @@ def require_right_verdict(folder, program, is_sound, *options):
         *(pytest.param(*case, "virtual", marks=pytest.mark.rest) for case in SAMPLE),
     ],
 )
+@pytest.mark.broad
 def test_bug_is_found_and_its_twin_passes(tmp_path, program, link, is_sound, rig):
     write_virtual_campaign(tmp_path, program, link, is_sound)
     require_right_verdict(tmp_path, program, is_sound, "--rig", rig)

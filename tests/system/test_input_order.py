@@ -91,6 +91,7 @@ def test_wait_in_vain_makes_the_run_unknown(tmp_path):
     assert "at 2 s it waited in vain for the boards to be up" in detail
 
 
+@pytest.mark.broad
 def test_input_that_missed_its_fault_is_named(tmp_path):
     faults = CUT + ', { kind = "link_flap", select = ["b2"], at_s = 1.5, for_s = 1.5 }'
     run = simulate_campaign(

@@ -169,6 +169,7 @@ def test_malicious_weight_below_third_is_tolerated() -> None:
         run_under_attack(behaviour, 5, (4, 5), behaviour, weights=[3, 2, 2, 1, 1])
 
 
+@pytest.mark.broad
 def test_safety_survives_power_cuts_between_effects() -> None:
     cut_count, seed_count = 0, quick_or_long(3, 8)
     for seed in range(seed_count):

@@ -148,6 +148,7 @@ def test_stopped_leader_is_not_accused(tmp_path, kind, until_ms, verdict):
     assert judge_as_on_boards(tmp_path, ONE_LEADER, turns, 5000, faults=fault)[1].verdict == verdict
 
 
+@pytest.mark.broad
 def test_contradiction_counts_whichever_report_reveals_it(tmp_path):
     rule = """
 terms = set()

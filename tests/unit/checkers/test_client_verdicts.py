@@ -63,6 +63,7 @@ SOUND_RUNS = {
 
 
 @pytest.mark.parametrize("name", SOUND_RUNS)
+@pytest.mark.broad
 def test_sound_run_is_valid(name: str) -> None:
     text, seed = SOUND_RUNS[name]
     run = run_on_sim(parse_campaign_text(text), seed)

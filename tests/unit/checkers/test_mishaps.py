@@ -174,6 +174,7 @@ def test_faults_of_lost_board_go_to_others():
     assert run.timeline.period_at(run.zero_ns + 14 * SECOND).contacts["b1"] == {"b1", "b2", "b3"}
 
 
+@pytest.mark.broad
 def test_fault_is_undone_when_its_gateway_returns():
     text = write_campaign(("cut", ["b1"], 1, 3), ("cut", ["b2"], 6, 1), duration_s=9, checks=LENIENT)
     history = simulate_mishaps(make_plan(text), Mishap(GATEWAY_AWAY, 3, 6))
@@ -183,6 +184,7 @@ def test_fault_is_undone_when_its_gateway_returns():
     assert history.fault_records()["f02"][0].at_ns > 9 * SECOND, "it has waited for the gateway"
 
 
+@pytest.mark.broad
 def test_gateway_that_stays_away_ends_the_run():
     with pytest.raises(RigError, match="gateway east is out of reach, and the run has waited for 2 min"):
         simulate_mishaps(make_plan(write_campaign(duration_s=5, voters=1)), Mishap(GATEWAY_AWAY, 1, 1000))

@@ -62,6 +62,7 @@ def test_grid_has_the_cases_that_are_named_here():
 
 
 @pytest.mark.parametrize("name", mark_long(CASES, QUICK_CASES))
+@pytest.mark.broad
 def test_harm_is_invalid_whenever_it_is_done(name):
     is_excused = any(re.fullmatch(pattern, name) for pattern in INDISTINGUISHABLE)
     assert run_timed_case(CASES[name]).verdict == ("valid" if is_excused else "invalid")
@@ -227,6 +228,7 @@ def test_check_of_optional_protocol_runs_during_the_run(tmp_path):
 
 
 @pytest.mark.parametrize("declaration", ["HOLDS_AT_ONCE = True", ""])
+@pytest.mark.broad
 def test_own_check_runs_at_once_or_is_named_as_waiting(declaration, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "check_mine.py").write_text(

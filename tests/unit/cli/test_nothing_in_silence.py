@@ -117,6 +117,7 @@ def test_hasty_options_give_way_to_the_campaigns():
     assert draw_timeouts_ms("[protocol.byzantine]\nview_timeout_ms = 333") == {333}
 
 
+@pytest.mark.broad
 def test_protocol_that_loses_its_digest_or_takes_a_message_draws_warnings(tmp_path):
     name = "n" * 33
     (tmp_path / f"{name}.py").write_text(
@@ -148,6 +149,7 @@ def test_deep_setting_is_refused(value, tmp_path):
     run_brownout("run", "demo", "--rig", "sim", "--set", f"workload.mix={value}", folder=tmp_path, code=2)
 
 
+@pytest.mark.broad
 def test_exports_keep_a_users_file_but_not_their_own(tmp_path):
     def list_idle_options(line):
         stderr = run_brownout(*line.split(), folder=tmp_path, code=0).stderr

@@ -180,6 +180,7 @@ DEVICE_CALLS = {
 @pytest.mark.parametrize(
     ("fault", "call"), [(one, call) for one, calls in DEVICE_CALLS.items() for call in calls.split()]
 )
+@pytest.mark.broad
 def test_no_error_convicts_sound_own_firmware(fault, call, for_s, when):
     random = Random(f"{call} {for_s} {when}")
     firmware = replace(generate_firmware(random), health_check="topic", backs_off=False, answer="")

@@ -16,8 +16,6 @@ from brownout.history import table_files
 from brownout.history.folder import RunFolder, load_history
 from brownout.history.types import BoardEvent
 
-pytestmark = pytest.mark.rest
-
 # A folder's name, and that of another which DuckDB would take for it or with it.
 CONFUSABLE_NAMES = [
     ("exp [1]", "exp 1"),

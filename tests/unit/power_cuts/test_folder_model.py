@@ -16,8 +16,6 @@ from brownout.power_cuts.linux.folder_model import MAX_ORDERED_STATES, FolderRec
 from brownout.power_cuts.linux.folder_tree import ROOT, FolderTree, Node
 from brownout.power_cuts.target import RENAME, Moment
 
-pytestmark = pytest.mark.rest
-
 MOMENT = Moment(0.0, 0)
 Contents = frozenset[tuple[str, bytes]]
 

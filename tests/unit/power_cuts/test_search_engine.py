@@ -18,8 +18,6 @@ from brownout.power_cuts.result import PowerCutResult, describe_sampling
 from brownout.power_cuts.target import DEAD, DESTROYED, FAILED, FORGOTTEN, GARBAGE, UNABLE_TO_STORE
 from model_target import TORN, Cells, ModelTarget, Program, Starved, Step, with_cell
 
-pytestmark = pytest.mark.rest
-
 Steps = Iterator[Step]
 
 

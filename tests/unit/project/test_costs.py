@@ -27,6 +27,7 @@ def test_recorded_cost_includes_child_processes(root, tmp_path):
 def test_quick_tier_keeps_the_cases_that_fit():
     costs = {"many": Cost(0.4 * MAX_QUICK_CPU_S), "dear": Cost(2 * MAX_QUICK_CPU_S)}
     assert list_dear_cases(["many[1]", "many[2]", "many[3]", "dear", "new"], costs) == {"many[3]", "dear"}
+    assert not list_dear_cases(["dear"], costs, broad_cases={"dear"})
 
 
 def test_slices_repeat_keep_their_budget_and_reach_every_case():

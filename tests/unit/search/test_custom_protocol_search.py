@@ -33,6 +33,7 @@ def test_sampled_options_stay_in_range(raft_campaign_path: Path) -> None:
     assert {options["election_ms"] / options["heartbeat_ms"] for options in sampled_options} == {5}
 
 
+@pytest.mark.broad
 def test_explicit_campaign_settings_are_preserved(raft_campaign_path: Path) -> None:
     text = raft_campaign_path.read_text(encoding="utf-8").replace("[checks]", "[checks]\nprogress_within_s = 17.0")
     text += "\n[checks.ranges]\nk0 = [1, 9]\n\n[timing]\ntick_ms = 33\nresend_ms = 77\n\n[bounds]\nstore_keys = 41\n"

@@ -60,6 +60,7 @@ def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
     assert (header[:3], header[-1], row[4], row[-1]) == (["N", "median", "mean"], "formula", "77", "77")
 
 
+@pytest.mark.broad
 def test_comparison_leads_with_the_main_metrics(campaign, tmp_path):
     for name in ("a", "b"):
         run_study(campaign, seeds=range(1, 7), out=tmp_path / name, jobs=1)

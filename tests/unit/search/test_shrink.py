@@ -40,8 +40,6 @@ from patched_firmware import copy_firmware_with_bug, run_with_firmware
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 
-pytestmark = pytest.mark.rest
-
 CAMPAIGN_NAMES = list(resources.bundled_campaigns())
 
 

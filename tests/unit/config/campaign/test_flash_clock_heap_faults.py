@@ -24,8 +24,6 @@ from brownout_node.degraded import Degraded
 from brownout_node.storage.journal import Journal, format_genesis
 from sim_runner import parse_campaign_text
 
-pytestmark = pytest.mark.rest
-
 SIM_RIG = load_rig("sim")
 
 

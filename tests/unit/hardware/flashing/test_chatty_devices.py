@@ -109,6 +109,7 @@ def test_slow_board_gets_extra_prompt_time() -> None:
         assert prompt.in_raw_repl
 
 
+@pytest.mark.broad
 def test_board_sending_frames_is_reported_busy() -> None:
     """What it says are our firmware's frames, so nobody is told to write or to erase anything."""
     frame = encode_to_host(events_payload(0, b"what a board has to tell"))

@@ -20,8 +20,6 @@ from brownout.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from brownout.util import resources
 from brownout_node.core import codec, schema, work
 
-pytestmark = pytest.mark.rest
-
 
 @pytest.fixture
 def empty_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

@@ -23,8 +23,6 @@ from brownout.output.export import bundle, shiviz
 from brownout.output.export.operations import history_to_jepsen_events
 from eventful_runs import build_eventful_history, write_run_folder
 
-pytestmark = pytest.mark.rest
-
 FORMATS = ("jepsen-edn", "elle-edn", "jsonl", "csv", "parquet", "shiviz", "perfetto")
 AWKWARD_TEXT = 'q"\\b\b\f\n\té😀'
 

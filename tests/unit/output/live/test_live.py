@@ -425,6 +425,7 @@ def test_registry_lists_runs_and_follows_active_one(tmp_path: Path) -> None:
     registry.close()
 
 
+@pytest.mark.broad
 def test_run_table_paginates_and_refreshes_verdicts(tmp_path: Path) -> None:
     for number in range(MAX_RUNS_PER_PAGE + 1):
         folder = tmp_path / f"run-{number:04}"
@@ -561,6 +562,7 @@ def test_metrics_parse_as_prometheus_text(tmp_path: Path) -> None:
     assert counts == sorted(counts) and counts[-1] == samples["brownout_decision_latency_seconds_count", ""] > 0
 
 
+@pytest.mark.broad
 def test_terminal_view_shows_run(tmp_path: Path) -> None:
     builder = build_eventful_history(operation_count=60)
     builder.alter_events(event_matcher("b4", "decided", height=20), value_id="f" * 16)

@@ -163,6 +163,7 @@ def test_verdicts_match_ground_truth(shard):
 
 
 @pytest.mark.parametrize("seed", RARE_SEEDS)
+@pytest.mark.broad
 def test_rare_cases_match_ground_truth(seed):
     assert describe_verdict_error(run_outage_case(seed)) is None
 

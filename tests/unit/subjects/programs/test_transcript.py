@@ -130,6 +130,7 @@ def test_invalid_lines_options_are_rejected(
 
 
 @pytest.mark.parametrize("extra_args", [[], ["--board", "b1"]])
+@pytest.mark.broad
 def test_replay_names_missing_program(
     invalid_run_folder: Path, extra_args: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -258,6 +258,7 @@ def test_floats_travel_with_32_bits_and_digest_is_optional(tmp_path, shortcuts):
     assert list_portability_problems(campaign) == []
 
 
+@pytest.mark.broad
 def test_run_with_floats_is_stored_and_replayed(tmp_path):
     result = run(read_campaign(write_campaign(tmp_path, FLOAT_PROTOCOL)), load_rig("sim"), 1, tmp_path / "runs")
     assert main(["replay", str(result.folder)]) == main(["report", str(result.folder)]) == 0
@@ -286,6 +287,7 @@ def test_unused_row_with_unknown_type_still_loads(tmp_path):
 
 
 @pytest.mark.parametrize(("model", "is_explained"), [("esp32", True), ("virtual", False)])
+@pytest.mark.broad
 def test_replay_blames_floats_only_on_microcontrollers(tmp_path, model, is_explained):
     source = FLOAT_PROTOCOL.replace("fields[0] * 1e9 - 1e8", "fields[0] * 1e9 - 1e8 + 0")
     folder = run(read_campaign(write_campaign(tmp_path, source)), load_rig("sim"), 1, tmp_path / "runs").folder
