@@ -18,7 +18,7 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any
 
 from ..errors import UsageError
-from .idle_rules import find_slip, list_definitions
+from .idle_rules import find_slip, list_definitions, list_replaced_functions
 from .registry import execute_source
 
 Observations = Mapping[str, Mapping[str, Any]]  # board -> what its `observe` returned
@@ -57,6 +57,7 @@ class CheckFile:
     plain_rules: those of its rules that cannot be helpers, even if the boards turn out to have no observations.
     misspelt_rules: (the name of a function that nothing uses, the rule that it resembles).
     idle_rules: (a rule that cannot fail as it is written, a sentence that says why).
+    replaced_rules: (a rule that is defined again, the line of the definition that no longer counts).
     """
 
     parts: frozenset[str]
@@ -65,6 +66,7 @@ class CheckFile:
     holds_at_once: bool = False
     misspelt_rules: tuple[tuple[str, str], ...] = ()
     idle_rules: tuple[tuple[str, str], ...] = ()
+    replaced_rules: tuple[tuple[str, int], ...] = ()
 
 
 def execute_check_file(file: str, source: str) -> dict[str, Any]:
@@ -145,6 +147,7 @@ def _inspect_module(file: str, source: str) -> CheckFile:
         holds_at_once,
         _find_misspelt(names),
         tuple(idle_rules),
+        tuple((name, line) for name, line in list_replaced_functions(source) if name in parts),
     )
 
 

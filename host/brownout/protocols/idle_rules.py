@@ -24,6 +24,13 @@ def list_definitions(source: str) -> dict[str, ast.AST]:
     return definitions
 
 
+def list_replaced_functions(source: str) -> list[tuple[str, int]]:
+    """The name and the line of each function that a later definition replaces."""
+    last = list_definitions(source)
+    functions = (one for one in ast.parse(source).body if isinstance(one, ast.FunctionDef))
+    return [(one.name, one.lineno) for one in functions if one.lineno != getattr(last[one.name], "lineno", None)]
+
+
 def find_slip(source: str, rule: str, used_names: Collection[str]) -> tuple[int, str] | None:
     """Returns a line and what is wrong there. used_names: of everything in the file that the rule can reach."""
     definitions = list_definitions(source)

@@ -168,6 +168,11 @@ def test_rules_under_other_names_are_pointed_out():
     assert contents.misspelt_rules == (("safe", "always"), ("Rules.eventually", "eventually"))
 
 
+def test_rule_that_is_defined_twice_is_pointed_out():
+    source = "def always(boards): assert not boards\ndef always(boards): assert boards\n"
+    assert read_check_file("mine.py", source).replaced_rules == (("always", 1),)
+
+
 def test_churn_that_draws_no_fault_is_untested_but_still_measured(tmp_path):
     text = HEAD.format(2, 3) + "[churn]\nup_s = 9000\ndown_s = 1\n"
     assert_only_untested(tmp_path, text, "sim", "the campaign's faults")
@@ -248,6 +253,16 @@ def test_untested_demand_of_own_firmware(tmp_path, what, rig):
     (tmp_path / "lamp" / "main.py").write_text(source)
     text = HEAD.format(3, 2) + f'[[fault]]\n{fault}\n[under_test]\nprogram = "lamp"\nboard = "esp32"\nevery_s = 1\n'
     assert_only_untested(tmp_path, f"{text}works.line = '^alive'\n{FIRMWARE_CASES[what]}\n", rig, what)
+
+
+def test_default_that_is_loaded_again_tests_no_stored_value(tmp_path):
+    (tmp_path / "late.py").write_text(
+        "import time\nprint('loaded n 0')\nfor n in range(999):\n"
+        "    print('alive' if n < 8 else 'alive\\nsaved n %d' % n)\n    time.sleep(0.5)\n"
+    )
+    text = HEAD.format(9, 1) + '[[fault]]\nkind = "blackout"\nat_s = 1\nfor_s = 1\n[under_test]\nprogram = "late.py"\n'
+    text += f"every_s = 1\nworks.line = '^alive'\n{FIRMWARE_CASES['the stored values']}\n"
+    assert_only_untested(tmp_path, text, "sim", "the stored values")
 
 
 @pytest.mark.long

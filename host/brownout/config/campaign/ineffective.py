@@ -69,6 +69,10 @@ def list_ineffective_settings(
             f"{file}: `{name}` is not a rule, and is not checked; did you mean `{rule}`?"
             for name, rule in read_check_file(file, campaign.sources[file]).misspelt_rules
         ]
+        warnings += [
+            f"{file}:{line}: a later `{name}` replaces this one; only the last is called"
+            for name, line in read_check_file(file, campaign.sources[file]).replaced_rules
+        ]
     is_flashed = rig is not None and not rig.place.imports_firmware  # then a fatal problem is refused instead
     problems = list_portability_problems(campaign) if asks_micropython else []
     warnings += [str(problem) for problem in problems if not (problem.is_fatal and is_flashed)]

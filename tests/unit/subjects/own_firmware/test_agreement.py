@@ -271,7 +271,8 @@ def test_without_follows_only_a_repeated_claim_proves_two_leaders():
 def test_line_that_matches_both_roles_is_a_followers():
     script = ClusterScript(leads=StateSign(line="master"), follows=StateSign(line="^following")).split(4, 6, "b1", "b2")
     script.repeat("b1", lambda _at_s: "master").repeat("b2 b3", lambda _at_s: "following the master")
-    assert script.judge("one leader")[1].endswith("a board took the lead 1 time")
+    (check,) = (one for one in check_history(script.history())["checks"] if one["name"] == "one leader")
+    assert check["metrics"]["terms"] == 1
 
 
 def test_group_without_a_leader():
@@ -282,7 +283,8 @@ def test_group_without_a_leader():
 @pytest.mark.parametrize(("majority", "status"), [(False, "invalid"), (True, "valid")])
 def test_minority_may_do_without_a_leader(majority, status):
     script = ClusterScript(board_count=5, **{**ROLES, "leads": replace(ROLES["leads"], majority=majority)})
-    assert script.say(0.5, "b1", "leading").split(4, 14, "b1 b2 b3", "b4 b5").judge("one leader")[0] == status
+    script.say(0.5, "b4", "leading").split(4, 14, "b1 b2 b3", "b4 b5")
+    assert script.say(5, "b4", "following").say(6, "b1", "leading").judge("one leader")[0] == status
 
 
 def test_failover_is_that_of_the_board_that_still_led():
@@ -393,7 +395,30 @@ def test_boards_that_take_turns_must_mostly_have_one_leader(term_s, status):
 @pytest.mark.parametrize(("board", "status"), [("b1", "valid"), ("b2", "unknown")])
 def test_cut_of_a_former_leader_tests_no_failover(board, status):
     script = ClusterScript(**ROLES).say(0.5, "b1 b2", "leading").say(1, "b2", "following").cut(4, 6, board)
+    assert script.say(5, "b3" if board == "b1" else "b1", "leading").judge("one leader")[0] == status
+
+
+@pytest.mark.parametrize(("cut_boards", "status"), [("b1", "unknown"), ("b1 b2 b3", "valid")])
+def test_leader_that_only_returns_tests_no_election(cut_boards, status):
+    script = ClusterScript(**ROLES).say(0.5, "b1", "leading")
+    for board in cut_boards.split():
+        script.cut(4, 6, board)
     assert script.say(7, "b1", "leading").judge("one leader")[0] == status
+
+
+def test_sides_that_change_alike_have_nothing_to_settle():
+    status, detail = miss_a_change().say(8, "b3", "colour blue").judge()
+    assert status == "unknown" and "already had their final state" in detail
+
+
+@pytest.mark.parametrize(("behind", "rest_s", "status"), [(0, 99, "unknown"), (40, 99, "invalid"), (0, 20, "invalid")])
+@pytest.mark.parametrize("sign", [1, -1])
+def test_counter_that_outruns_its_reports_convicts_nobody(behind, rest_s, status, sign):
+    script = ClusterScript(40, 2, state=COLOUR).split(1, 3, "b1", "b2")
+    for step in range(2 * min(rest_s, 40)):
+        script.say(step / 2, "b1", f"colour {sign * 2 * step}")
+        script.say(step / 2 + 0.25, "b2", f"colour {sign * (2 * step + 1 - behind)}")
+    assert script.judge()[0] == status
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -23,7 +23,7 @@ from ....history.types import Check
 from ....util.plurals import format_count, join_names
 from .coincidences import iter_coincidences
 from .company import PARTITION_KINDS, Company, describe_end
-from .differences import Difference, find_boot, find_shown, list_showings
+from .differences import Difference, find_boot, find_shown, list_showings, may_sample_one_counter
 from .lost_values import Restart, find_restarts
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
@@ -39,8 +39,14 @@ LET_CHANGES_LAST = "make a partition so short that it ends before the state chan
 KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
 # Among the check's metrics.
 LOST_VALUES_KEY, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "restarts_with_a_value", "partitions_untested"
+SETTLED_KEY = "partitions_to_settle"
 NOT_SHOWN = "but it has not shown that since its boot"
 SHOW_STATE = "let `state` match what each board shows after a boot, ask for it with `ask`, or narrow `state.boards`"
+OUTRUN = "but the state may only change faster than the boards show it"
+REMEDIES_BY_DOUBT = {
+    NOT_SHOWN: SHOW_STATE,
+    OUTRUN: "show each change, or give `state` an `expression` or a `tolerance`",
+}
 MAX_INPUT_DELAY_NS = 3_000_000_000  # a change this soon after an input is told as its effect
 REPORT_DELAY_NS = 1_000_000_000  # how soon a board that is back shows what happened while it was away
 
@@ -86,6 +92,8 @@ def _conclude(
     findings.metrics["faults_with_changes"] = len(tested_faults)
     # A restart cannot make up for a partition: only there do both sides run, and come to differ.
     partitions = [fault for fault in faults if fault.cause in PARTITION_KINDS]
+    if partitions:
+        findings.metrics[SETTLED_KEY] = sum(_has_left_work(states, fault.in_place[1]) for fault in partitions)
     if partitions and not any(fault in tested_faults for fault in partitions):
         findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
         return _explain_unchanged_state(run, findings, partitions, "a partition" if tested_faults else "a fault")
@@ -160,6 +168,20 @@ def _has_changed_during(states: ShownStates, company: Company, fault: Excuse) ->
     return False
 
 
+def _has_left_work(states: ShownStates, healed_ns: int) -> bool:
+    """Whether the boards differed when a partition healed, or their state changed afterwards."""
+    for key in states.keys:
+        texts: set[str | None] = set()
+        for board in states.boards:
+            series = states.series(board, key)
+            index = bisect_right(series, healed_ns, key=lambda report: report.at_ns)
+            texts.add(series[index - 1].text if index else None)
+            texts.update(report.text for report in series[index:])
+        if len(texts) > 1:
+            return True
+    return False
+
+
 def _has_taken_a_value(states: ShownStates, own: Sequence[Report], other: Sequence[Report], limit_ns: int) -> bool:
     """Whether a board changed to a value that the other had shown within the limit. Its first value proves nothing."""
     offers = list_showings(other)
@@ -227,7 +249,7 @@ class DifferenceReporter:
         offence = {"board": board, "at_s": at_ns / 1e9, "note": f"still shows {_quote(shown[board], difference.key)}"}
         too_short = run.reserve if difference.until_ns == run.ended_ns else "they were not connected for long enough"
         if doubt := self._find_doubt(difference, shown, at_ns) if is_late else too_short:
-            self._findings.open(f"{sentence}; {doubt}", offence, remedy=SHOW_STATE if doubt == NOT_SHOWN else "")
+            self._findings.open(f"{sentence}; {doubt}", offence, remedy=REMEDIES_BY_DOUBT.get(doubt, ""))
         else:
             fault = self._company.find_last_fault(difference.boards, difference.from_ns)
             steps = self._tell_steps(difference, board, other, shown, at_ns)
@@ -316,7 +338,7 @@ class DifferenceReporter:
             gaps = () if self._states.sign.topic else find_console_gaps(self._run, board)
             if any(from_ns <= at_ns and until_ns >= (report.at_ns if report else 0) for from_ns, until_ns in gaps):
                 return f"but console lines of {board} were lost"
-        return ""
+        return OUTRUN if may_sample_one_counter(self._states, difference, self._run.converge_ns) else ""
 
     def _tell_steps(
         self, difference: Difference, board: str, other: str, shown: dict[str, Report | None], at_ns: int

@@ -9,7 +9,9 @@ from ....checkers.analysis.verdict_part import Demand
 from ....config.campaign.under_test import DEFAULT_FOUND_PATTERN, DEFAULT_PROMISED_PATTERN, UnderTest
 from ....history.types import Check
 from . import lockstep
-from .agreement import ADD_INPUTS, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY
+from .agreement import ADD_INPUTS, RESTARTS_KEY, SETTLED_KEY, UNTESTED_PARTITIONS_KEY
+from .one_leader import ELECTIONS_KEY
+from .remembers import AFTER_PROMISE_KEY
 from .uptime import under_test_config
 
 
@@ -21,6 +23,24 @@ def _if_set(is_set: Callable[[UnderTest], object]) -> Callable[[Run], object]:
 def _find_gap_in_state(run: Run, check: Check) -> str:
     is_excused = under_test_config(run).only and not check.metrics.get(UNTESTED_PARTITIONS_KEY)
     return "" if check.tested or is_excused else check.detail
+
+
+def _find_gap_in_partitions(_run: Run, check: Check) -> str:
+    is_idle = check.metrics.get(SETTLED_KEY) == 0
+    return "both sides already had their final state when the partition healed" if is_idle else ""
+
+
+def _find_gap_in_leaders(_run: Run, check: Check) -> str:
+    if not check.tested:
+        return check.detail
+    return "" if check.metrics.get(ELECTIONS_KEY) else "no fault made another board take the lead"
+
+
+def _find_gap_in_stored_values(_run: Run, check: Check) -> str:
+    if not check.tested:
+        return check.detail
+    is_too_early = check.metrics.get("promises") and not check.metrics.get(AFTER_PROMISE_KEY)
+    return "no board restarted after it had stored a value" if is_too_early else ""
 
 
 def _find_gap_in_retries(_run: Run, check: Check) -> str:
@@ -52,10 +72,13 @@ DEMANDS = (
     Demand(("under_test.state.lasts",), "`lasts`", "agreement", _if_set(lambda one: one.state and one.state.lasts),
            "let an input change the state, and then cut a board's power",
            lambda _run, check: "" if check.metrics.get(RESTARTS_KEY) else "no board restarted with a value to lose"),
+    Demand(("under_test.state",), "`state`", "agreement", _if_set(lambda one: one.state),
+           "give the two sides of a partition different `inputs`, or only one side any", _find_gap_in_partitions),
     Demand(("under_test.leads", "under_test.follows"), "`leads`", "one leader", _if_set(lambda one: one.leads),
-           "add a fault that cuts or parts the leader"),
+           "cut the leader off, or its power, for longer than `converge_within_s`", _find_gap_in_leaders),
     Demand(("under_test.promised", "under_test.found", "under_test.forgot"), "the stored values", "remembers",
-           _if_set(_names_stored_values), "add a power cut that comes after a board has stored a value"),
+           _if_set(_names_stored_values), "add a power cut that comes after a board has stored a value",
+           _find_gap_in_stored_values),
     Demand(("under_test.reason",), "`reason`", "reset reasons", _if_set(lambda one: one.reason),
            "add a power cut, and let `reason` match a line that follows it"),
     Demand(("under_test.alone",), "`alone`", "works alone", _if_set(_names_local_work),

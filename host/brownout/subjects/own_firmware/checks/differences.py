@@ -20,14 +20,14 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from functools import cache
-from itertools import combinations
+from itertools import combinations, pairwise
 from typing import NamedTuple
 
 from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.interval_index import Span
 from ....checkers.analysis.run import Run
 from .company import Company
-from .shown_states import Report, ShownStates
+from .shown_states import Report, ShownStates, parse_number
 
 MAX_LAG_SHARE = 1 / 8  # of the time after which a value recurs; a longer lag may be another place in the same cycle
 BRIEF_LAG_NS, BRIEF_LAG_SHARE = 300_000_000, 0.4  # a message and a turn of a loop may take this much of a quick cycle
@@ -74,6 +74,20 @@ def find_differences(run: Run, states: ShownStates, company: Company) -> list[Di
             for stretch in company.stretches(*pair):
                 differences += [Difference(key, pair, *span, stretch) for span in comparison.find_spans(stretch)]
     return sorted(differences, key=lambda difference: difference.from_ns)
+
+
+def may_sample_one_counter(states: ShownStates, difference: Difference, limit_ns: int) -> bool:
+    """Whether they kept overtaking each other to the end, as in b1: 1, 3, 5 and b2: 2, 4, 6."""
+    series = (states.series(board, difference.key) for board in difference.boards)
+    reports = sorted(one for own in series for one in own if difference.from_ns < one.at_ns < difference.until_ns)
+    numbers = [number for report in reports if (number := parse_number(report.text)) is not None]
+    if states.sign.tolerance or len(numbers) < max(len(reports), MIN_SEQUENCE_LENGTH):
+        return False
+    # Put in the order of their values, the reports must alternate between the boards, and roughly follow the time.
+    ordered = [report for _, report in sorted(zip(numbers, reports, strict=True), reverse=numbers[0] > numbers[-1])]
+    turns_ns = [after.at_ns for before, after in pairwise(ordered) if before.board != after.board]
+    times_ns = [difference.from_ns, *turns_ns, difference.until_ns]
+    return len(set(numbers)) == len(numbers) and all(abs(b - a) <= limit_ns for a, b in pairwise(times_ns))
 
 
 def list_showings(series: Sequence[Report]) -> list[Showing]:

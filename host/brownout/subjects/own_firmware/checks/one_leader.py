@@ -23,6 +23,7 @@ from .shown_states import NO_STATE, ROLE
 from .terms import find_lapse_ns, find_terms
 from .uptime import find_console_gaps, under_test_config
 
+ELECTIONS_KEY = "faults_with_elections"  # among the metrics
 RECORDING_NS = 500_000_000
 MIN_RELAPSES = 3  # fewer may come from lost messages
 MAX_UNSETTLED_SHARE = 0.2  # of the time; boards that hand the lead on by design need less
@@ -45,6 +46,7 @@ def check(run: Run) -> Check:
         findings.metrics["longest_failover"] = longest.to_json()
     faults = [fault for fault in run.stretches.excuses(None, causes=FAULTS) if fault.is_proven]
     findings.metrics["terms"] = len(terms)
+    findings.metrics[ELECTIONS_KEY] = sum(judge.has_forced_election(fault) for fault in faults)
     if not any(fault.touches(term.board) and _has_met(fault, term) for fault in faults for term in terms):
         return findings.not_tested("no fault touched a board while it led")
     return findings.check(
@@ -66,6 +68,16 @@ class LeaderJudge:
         self._sign = under_test.leads
         self._boards = list(self._sign.boards or run.boards)
         self._knows_stepping_down = find_lapse_ns(run.timeline, under_test) is not None
+
+    def has_forced_election(self, fault: Excuse) -> bool:
+        """Whether another board took the lead over, or any board after all had been off."""
+        leaders = {term.board for term in self._terms if fault.touches(term.board) and _has_met(fault, term)}
+        until_ns = fault.until_ns + self._run.converge_ns
+        later_terms = [term for term in self._terms if term.from_ns >= fault.from_ns]
+        periods = self._run.timeline.periods_between(*fault.in_place)
+        if any(period.running.isdisjoint(self._boards) for period in periods):
+            return bool(leaders and later_terms)
+        return any(leaders - {term.board} for term in later_terms if term.from_ns <= until_ns)
 
     def report_rivals(self) -> None:
         """Boards that all lead at one time make one finding."""

@@ -30,6 +30,7 @@ from .uptime import find_console_gaps, find_unproven_power_cuts, sorted_board_ev
 from .value_patterns import ValuePattern
 
 WRONG = "after a restart, a board had lost a value that it had reported as stored"
+AFTER_PROMISE_KEY = "looked_at_after_a_promise"  # among the metrics
 BUCKET_LIMITS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # bucket limits for the time from a promise to the next cut
 ANNOUNCE_HINT = "let it count up, or print `saving KEY VALUE` before each write"
 SIGKILL_CAVEAT = "a cut is a SIGKILL, which does not test files that were never synced"
@@ -55,7 +56,7 @@ def check(run: Run) -> Check:
     events_by_board = {board: sorted_board_events(run, board, *TRACKED_KINDS) for board in run.boards}
     patterns = learn_value_patterns(events_by_board.values())
     buckets = [CutDelayBucket(within_s) for within_s in (*BUCKET_LIMITS_S, None)]
-    promise_count = 0
+    promise_count = tested_count = 0
     comparisons: list[ValueComparison] = []
     for board, board_events in events_by_board.items():
         promises = [event for event in board_events if event.kind == "promised"]
@@ -84,6 +85,9 @@ def check(run: Run) -> Check:
             findings,
         )
         promise_count += len(promises)
+        # What a board loads before it has stored anything may be a mere default.
+        stored_ns = promises[0].received_ns if promises else run.ended_ns
+        tested_count += sum(one.expected_event.received_ns >= stored_ns for one in board_comparisons)
         comparisons += board_comparisons
     if not comparisons:
         if not promise_count:
@@ -95,6 +99,7 @@ def check(run: Run) -> Check:
     findings.metrics |= {
         "promises": promise_count,
         "looked_at": len(comparisons),
+        AFTER_PROMISE_KEY: tested_count,
         "kept": sum(not (comparison.is_lost or comparison.undecided_reason) for comparison in comparisons),
         "by_moment": [asdict(bucket) for bucket in buckets if bucket.cuts],
     }

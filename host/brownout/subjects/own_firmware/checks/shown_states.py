@@ -58,7 +58,7 @@ class ShownStates:
 
     def _make_report(self, event: BoardEvent) -> Report:
         text = sort_collections(event.fields["value"])
-        number = _parse_number(text) if self.sign.tolerance else None
+        number = parse_number(text) if self.sign.tolerance else None
         if number is not None:
             number -= self.sign.counts_per_s * event.received_ns / 1e9
         return Report(event.received_ns, event.board, event.boot, event.fields["key"], text, number)
@@ -104,7 +104,7 @@ class ShownStates:
         return error_ns, [(from_ns, until_ns) for from_ns, until_ns in changes if until_ns - from_ns > error_ns]
 
 
-def _parse_number(text: str) -> float | None:
+def parse_number(text: str) -> float | None:
     try:
         number = float(text)
     except ValueError:
