@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from functools import partial
 from random import Random
@@ -79,7 +80,10 @@ def test_campaign_of_the_grid_is_valid_without_its_harm(text):
 def test_harm_is_found_in_pieces_and_announced(name, tmp_path):
     case = CASES[name]
     folder = record_run(write_campaign(case), 1, tmp_path, factories=partial(make_factories, case))
-    whole, pieced = check_history(load_history(folder)), judge_in_pieces(folder, should_cut=cut_at_random(name))
+    # Chance alone may leave a run nearly whole, so every fifth step cuts too.
+    is_drawn, steps = cut_at_random(name), itertools.count(1)
+    whole = check_history(load_history(folder))
+    pieced = judge_in_pieces(folder, should_cut=lambda *piece: next(steps) % 5 == 0 or is_drawn(*piece))
     assert pieced["pieces"] > 2
     assert find_violations(pieced) == find_violations(whole) != set()
     first = next(entry for entry in look_out(folder) if entry["type"] == "violation")
