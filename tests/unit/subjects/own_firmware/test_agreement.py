@@ -398,19 +398,6 @@ def test_cut_of_a_former_leader_tests_no_failover(board, status):
     assert script.say(5, "b3" if board == "b1" else "b1", "leading").judge("one leader")[0] == status
 
 
-@pytest.mark.parametrize(("cut_boards", "status"), [("b1", "unknown"), ("b1 b2 b3", "valid")])
-def test_leader_that_only_returns_tests_no_election(cut_boards, status):
-    script = ClusterScript(**ROLES).say(0.5, "b1", "leading")
-    for board in cut_boards.split():
-        script.cut(4, 6, board)
-    assert script.say(7, "b1", "leading").judge("one leader")[0] == status
-
-
-def test_sides_that_change_alike_have_nothing_to_settle():
-    status, detail = miss_a_change().say(8, "b3", "colour blue").judge()
-    assert status == "unknown" and "already had their final state" in detail
-
-
 @pytest.mark.parametrize(("behind", "rest_s", "status"), [(0, 99, "unknown"), (40, 99, "invalid"), (0, 20, "invalid")])
 @pytest.mark.parametrize("sign", [1, -1])
 def test_counter_that_outruns_its_reports_convicts_nobody(behind, rest_s, status, sign):

@@ -1,15 +1,14 @@
 """Checks that boards which are connected show the same `state` within `converge_within_s`, in every stretch.
 
-company.py says when two boards are connected, differences.py when they differ, and coincidences.py when they may
-agree only by chance.
+company.py says when two boards are connected, differences.py when they differ, coincidences.py when they may agree
+only by chance, and fault_effects.py whether a fault has tested them.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import combinations, pairwise, permutations, product
+from itertools import combinations
 from typing import Any
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -22,8 +21,9 @@ from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 from ....util.plurals import format_count, join_names
 from .coincidences import iter_coincidences
-from .company import PARTITION_KINDS, Company, describe_end
-from .differences import Difference, find_boot, find_shown, list_showings, may_sample_one_counter
+from .company import Company, describe_end
+from .differences import Difference, find_boot, find_shown, may_sample_one_counter
+from .fault_effects import REPORT_DELAY_NS, FaultEffect
 from .lost_values import Restart, find_restarts
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
@@ -35,7 +35,8 @@ MEND_INPUTS = (
     "compare the `text`, `topic` or `pin` of `inputs` with what the firmware expects, and `state` with what it shows"
 )
 LET_STATE_REST = "let the state rest for `converge_within_s` after each fault, or show a count of its changes with it"
-LET_CHANGES_LAST = "make a partition so short that it ends before the state changes back"
+NOTHING_TO_SETTLE = "no {} left the boards a difference to settle by themselves"
+LET_SIDES_DIFFER = "let `inputs` leave the sides different when the fault ends, and give none just after it"
 KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
 # Among the check's metrics.
 LOST_VALUES_KEY, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "restarts_with_a_value", "partitions_untested"
@@ -48,7 +49,6 @@ REMEDIES_BY_DOUBT = {
     OUTRUN: "show each change, or give `state` an `expression` or a `tolerance`",
 }
 MAX_INPUT_DELAY_NS = 3_000_000_000  # a change this soon after an input is told as its effect
-REPORT_DELAY_NS = 1_000_000_000  # how soon a board that is back shows what happened while it was away
 
 
 def check(run: Run) -> Check:
@@ -88,23 +88,28 @@ def _conclude(
 ) -> Check:
     """Says which faults have put the agreement to a test, or why none has."""
     faults = [fault for fault in run.stretches.excuses(None, causes=FAULTS) if fault.is_proven]
-    tested_faults = [fault for fault in faults if _has_changed_during(states, company, fault)]
-    findings.metrics["faults_with_changes"] = len(tested_faults)
+    effects = [FaultEffect(run, states, company, fault) for fault in faults]
+    with_changes = [effect for effect in effects if effect.has_met_a_change()]
+    tested_faults = [effect.fault for effect in with_changes if effect.has_caused_work()]
+    findings.metrics["faults_with_changes"] = len(with_changes)
+
     # A restart cannot make up for a partition: only there do both sides run, and come to differ.
-    partitions = [fault for fault in faults if fault.cause in PARTITION_KINDS]
-    if partitions:
-        findings.metrics[SETTLED_KEY] = sum(_has_left_work(states, fault.in_place[1]) for fault in partitions)
-    if partitions and not any(fault in tested_faults for fault in partitions):
-        findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
-        return _explain_unchanged_state(run, findings, partitions, "a partition" if tested_faults else "a fault")
-    if not tested_faults and any(states.sign.lasts or not states.agree(one.agreed, one.booted) for one in restarts):
+    if partitions := [effect.fault for effect in effects if effect.is_partition]:
+        tested_faults = [fault for fault in tested_faults if fault in partitions]
+        findings.metrics[SETTLED_KEY] = len(tested_faults)
+        if not any(effect.is_partition for effect in with_changes):
+            findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
+            return _explain_unchanged_state(run, findings, partitions, "a partition" if with_changes else "a fault")
+    elif not tested_faults and any(states.sign.lasts or not states.agree(one.agreed, one.booted) for one in restarts):
         return findings.check(f"the boards agreed again after {format_count(len(restarts), 'restart')}")
-    if not tested_faults:
+    if not with_changes:
         return _explain_unchanged_state(run, findings, faults, "a fault")
-    if partitions and not _was_anything_shared(run, states, partitions):
-        findings.metrics[UNTESTED_PARTITIONS_KEY] = len(partitions)
-        result = findings.not_tested("no change outlasted a partition, and no board ever took another's value")
-        return result if result.tested else replace(result, remedy=LET_CHANGES_LAST)
+    if not tested_faults and partitions:  # another trial may make up for it, so demands.py has the last word
+        return findings.check(NOTHING_TO_SETTLE.format("partition"))
+    if not tested_faults:
+        result = findings.not_tested(NOTHING_TO_SETTLE.format("fault"))
+        return result if result.tested else replace(result, remedy=LET_SIDES_DIFFER)
+
     pairs = combinations(states.showing_boards, 2)
     healed_ns = min(fault.in_place[1] for fault in tested_faults)
     if not any(end_ns > healed_ns for pair in pairs for _, end_ns in company.stretches(*pair)):
@@ -112,7 +117,7 @@ def _conclude(
     delay_text = f"; boards show a change up to {states.error_ns / 1e9:.2f} s late" if states.error_ns else ""
     return findings.check(
         f"{len(states.boards)} boards agreed within {run.converge_ns / 1e9:g} s whenever they were connected;"
-        f" the state changed during {len(tested_faults)} of {format_count(len(faults), 'fault')}{delay_text}"
+        f" the state changed during {len(with_changes)} of {format_count(len(faults), 'fault')}{delay_text}"
     )
 
 
@@ -147,64 +152,6 @@ def _describe_silent_boards(run: Run, states: ShownStates, boards: list[str]) ->
     if errors:
         return f"the expression of `state` never had a value on {join_names(boards)}: {errors[-1].fields['error']}"
     return f"{join_names(boards)} never showed a state"
-
-
-def _has_changed_during(states: ShownStates, company: Company, fault: Excuse) -> bool:
-    """Whether a board showed another value during the fault, or came back from it with one."""
-    from_ns, until_ns = fault.in_place
-    for board in states.boards:
-        ends_ns = [end_ns for start_ns, end_ns in company.list_absences(board) if from_ns <= start_ns <= fault.until_ns]
-        back_ns = max(until_ns, *ends_ns) + REPORT_DELAY_NS + states.error_ns if ends_ns else until_ns
-        for key in states.keys:
-            series = states.series(board, key)
-            if series and from_ns <= series[0].at_ns <= until_ns:
-                return True
-            first, last = (bisect_left(series, at_ns, key=lambda report: report.at_ns) for at_ns in (from_ns, back_ns))
-            for before, after in pairwise(series[max(0, first - 1) : last + 1]):
-                is_first_when_back = before.at_ns <= until_ns < after.at_ns <= back_ns
-                has_changed = before.text != after.text if states.sign.counts_per_s else not states.agree(before, after)
-                if has_changed and (from_ns <= after.at_ns <= until_ns or is_first_when_back):
-                    return True
-    return False
-
-
-def _has_left_work(states: ShownStates, healed_ns: int) -> bool:
-    """Whether the boards differed when a partition healed, or their state changed afterwards."""
-    for key in states.keys:
-        texts: set[str | None] = set()
-        for board in states.boards:
-            series = states.series(board, key)
-            index = bisect_right(series, healed_ns, key=lambda report: report.at_ns)
-            texts.add(series[index - 1].text if index else None)
-            texts.update(report.text for report in series[index:])
-        if len(texts) > 1:
-            return True
-    return False
-
-
-def _has_taken_a_value(states: ShownStates, own: Sequence[Report], other: Sequence[Report], limit_ns: int) -> bool:
-    """Whether a board changed to a value that the other had shown within the limit. Its first value proves nothing."""
-    offers = list_showings(other)
-    for change in (showing.report for showing in list_showings(own) if showing.report.text != own[0].text):
-        first = bisect_left(offers, change.at_ns - limit_ns, key=lambda offer: offer.until_ns)
-        end = bisect_right(offers, change.at_ns, key=lambda offer: offer.report.at_ns)
-        if any(states.agree(offer.report, change) for offer in offers[first:end]):
-            return True
-    return False
-
-
-def _was_anything_shared(run: Run, states: ShownStates, partitions: Sequence[Excuse]) -> bool:
-    """Whether a board took another's value, or a change was still there to be settled when a partition healed."""
-    for key in states.keys:
-        all_series = [series for board in states.boards if (series := states.series(board, key))]
-        limit_ns = run.converge_ns + states.error_ns
-        if any(_has_taken_a_value(states, own, other, limit_ns) for own, other in permutations(all_series, 2)):
-            return True
-        for series, fault in product(all_series, partitions):
-            before, after = (bisect_left(series, at_ns, key=lambda report: report.at_ns) for at_ns in fault.in_place)
-            if after and (not before or series[before - 1].text != series[after - 1].text):
-                return True
-    return False
 
 
 def _measure_figures(run: Run, states: ShownStates, differences: Sequence[Difference]) -> dict[str, Any]:

@@ -8,10 +8,18 @@ from ....checkers.analysis.run import Run
 from ....checkers.analysis.verdict_part import Demand
 from ....config.campaign.under_test import DEFAULT_FOUND_PATTERN, DEFAULT_PROMISED_PATTERN, UnderTest
 from ....history.types import Check
+from ....util.plurals import join_names
 from . import lockstep
-from .agreement import ADD_INPUTS, RESTARTS_KEY, SETTLED_KEY, UNTESTED_PARTITIONS_KEY
+from .agreement import (
+    ADD_INPUTS,
+    LET_SIDES_DIFFER,
+    NOTHING_TO_SETTLE,
+    RESTARTS_KEY,
+    SETTLED_KEY,
+    UNTESTED_PARTITIONS_KEY,
+)
 from .one_leader import ELECTIONS_KEY
-from .remembers import AFTER_PROMISE_KEY
+from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY
 from .uptime import under_test_config
 
 
@@ -25,22 +33,26 @@ def _find_gap_in_state(run: Run, check: Check) -> str:
     return "" if check.tested or is_excused else check.detail
 
 
-def _find_gap_in_partitions(_run: Run, check: Check) -> str:
-    is_idle = check.metrics.get(SETTLED_KEY) == 0
-    return "both sides already had their final state when the partition healed" if is_idle else ""
+def _find_gap_in_partitions(run: Run, check: Check) -> str:
+    """One kind of partition can make up for another, so a trial is excused. A run with --outage is not."""
+    under_test = under_test_config(run)
+    is_trial = under_test.only and not under_test.by_kind
+    return NOTHING_TO_SETTLE.format("partition") if check.metrics.get(SETTLED_KEY) == 0 and not is_trial else ""
 
 
 def _find_gap_in_leaders(_run: Run, check: Check) -> str:
     if not check.tested:
         return check.detail
-    return "" if check.metrics.get(ELECTIONS_KEY) else "no fault made another board take the lead"
+    return "" if check.metrics.get(ELECTIONS_KEY) else "no board took over while its leader was away"
 
 
 def _find_gap_in_stored_values(_run: Run, check: Check) -> str:
     if not check.tested:
         return check.detail
-    is_too_early = check.metrics.get("promises") and not check.metrics.get(AFTER_PROMISE_KEY)
-    return "no board restarted after it had stored a value" if is_too_early else ""
+    if check.metrics.get("promises") and not check.metrics.get(AFTER_PROMISE_KEY):
+        return "no board restarted after it had stored a value"
+    keys = [f"`{key}`" for key, count in check.metrics.get(BY_SETTING_KEY, {}).items() if not count]
+    return f"no board restarted after it had stored {join_names(keys)}" if keys else ""
 
 
 def _find_gap_in_retries(_run: Run, check: Check) -> str:
@@ -72,8 +84,7 @@ DEMANDS = (
     Demand(("under_test.state.lasts",), "`lasts`", "agreement", _if_set(lambda one: one.state and one.state.lasts),
            "let an input change the state, and then cut a board's power",
            lambda _run, check: "" if check.metrics.get(RESTARTS_KEY) else "no board restarted with a value to lose"),
-    Demand(("under_test.state",), "`state`", "agreement", _if_set(lambda one: one.state),
-           "give the two sides of a partition different `inputs`, or only one side any", _find_gap_in_partitions),
+    Demand(("under_test.state",), "`state`", "agreement", lambda _run: True, LET_SIDES_DIFFER, _find_gap_in_partitions),
     Demand(("under_test.leads", "under_test.follows"), "`leads`", "one leader", _if_set(lambda one: one.leads),
            "cut the leader off, or its power, for longer than `converge_within_s`", _find_gap_in_leaders),
     Demand(("under_test.promised", "under_test.found", "under_test.forgot"), "the stored values", "remembers",

@@ -30,7 +30,7 @@ from ....history.types import DEAD_CONNECTION, Check, FaultStage, MqttEventKind,
 from ....history.verdict import NOT_TRIED as NOT_TRIED
 from ....history.verdict import FindingDocument, OutageRow
 from ..projects import chip_facts
-from .agreement import UNTESTED_PARTITIONS_KEY
+from .agreement import SETTLED_KEY
 from .causes import describe_uncaught_exception, list_planned_faults
 from .company import PARTITION_KINDS
 from .expectations import CONNECT, JOIN, BoardExpectations
@@ -181,9 +181,9 @@ def _explain_violations(
 
 
 def _explain_untested_partition(run: Run, checks: Sequence[Check], kind: str) -> str:
-    """Empty unless this kind of outage is a partition, and the state changed during none."""
+    """Empty unless this kind of outage is a partition, and none has tested the state."""
     for check in checks:
-        if check.verdict is Verdict.UNKNOWN and UNTESTED_PARTITIONS_KEY in check.metrics:
+        if check.verdict is Verdict.UNKNOWN and check.metrics.get(SETTLED_KEY) == 0:
             partitions = (fault for fault in list_planned_faults(run) if fault.kind in PARTITION_KINDS)
             return check.detail if any(name_outage([fault]) == kind for fault in partitions) else ""
     return ""
@@ -239,6 +239,8 @@ def _describe_extent(run: Run, kind: str, checks: Sequence[Check]) -> str:
         is_short = sum(record.evidence.get("drops", 0) for record in run.history.faults) < planned_count
         advice = f"; for all {planned_count}, give `broker_drop` a longer `for_s`" if is_short else ""
         return f"tried {metrics.get('most_reconnects')} reconnects{advice}"
+    if any(check.metrics.get(SETTLED_KEY) == 0 for check in checks):
+        return "agreement was not tested, since it left no difference to settle"
     if kind == RETAINED_COMMAND:
         return next((check.detail for check in checks if check.name == "retained" and not check.tested), "")
     return f"tried {metrics.get('longest_outage_s', 0):.0f} s without the broker" if kind == "long outage" else ""

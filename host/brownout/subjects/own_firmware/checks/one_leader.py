@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import cached_property
-from itertools import combinations, groupby, pairwise
+from itertools import combinations, groupby, pairwise, product
 from typing import Any
 
 from ....checkers.analysis.distribution import duration_percentile
@@ -70,14 +70,21 @@ class LeaderJudge:
         self._knows_stepping_down = find_lapse_ns(run.timeline, under_test) is not None
 
     def has_forced_election(self, fault: Excuse) -> bool:
-        """Whether another board took the lead over, or any board after all had been off."""
-        leaders = {term.board for term in self._terms if fault.touches(term.board) and _has_met(fault, term)}
-        until_ns = fault.until_ns + self._run.converge_ns
-        later_terms = [term for term in self._terms if term.from_ns >= fault.from_ns]
-        periods = self._run.timeline.periods_between(*fault.in_place)
-        if any(period.running.isdisjoint(self._boards) for period in periods):
-            return bool(leaders and later_terms)
-        return any(leaders - {term.board} for term in later_terms if term.from_ns <= until_ns)
+        """Whether a board took over while the fault kept its leader from it."""
+        old_terms = [term for term in self._terms if fault.touches(term.board) and _has_met(fault, term)]
+        new_terms = [term for term in self._terms if term.from_ns >= fault.from_ns]
+        if len(self._boards) == 1:  # the only candidate can do no more than return
+            return bool(old_terms and new_terms)
+        return any(self._is_takeover(fault, old, new) for old, new in product(old_terms, new_terms))
+
+    def _is_takeover(self, fault: Excuse, old: Term, new: Term) -> bool:
+        """Boards that never notice a missing leader still elect one when they boot, or when the old one returns."""
+        if old.board == new.board or new.from_ns > fault.in_place[1]:
+            return False
+        uptimes = self._run.timeline.uptimes[new.board]
+        booted_ns = max(uptime.from_ns for uptime in uptimes if uptime.from_ns <= new.from_ns)
+        stretches = self._company.stretches(*sorted((old.board, new.board), key=self._boards.index))
+        return booted_ns < fault.from_ns and bool(overlaps_of(stretches, max(booted_ns, old.from_ns), fault.from_ns))
 
     def report_rivals(self) -> None:
         """Boards that all lead at one time make one finding."""

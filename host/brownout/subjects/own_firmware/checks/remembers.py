@@ -6,9 +6,11 @@ promises.py compares the two. A board is not blamed if its first lines could not
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass
 
+from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.interval_index import IntervalIndex
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
@@ -31,6 +33,9 @@ from .value_patterns import ValuePattern
 
 WRONG = "after a restart, a board had lost a value that it had reported as stored"
 AFTER_PROMISE_KEY = "looked_at_after_a_promise"  # among the metrics
+BY_SETTING_KEY = "looked_at_by_setting"
+MAX_SETTINGS = 8  # more keys than this are data, of which a part may stand for all
+NUMBER = re.compile(r"\b[0-9a-fA-F]*\d[0-9a-fA-F]*\b|\d+")
 BUCKET_LIMITS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # bucket limits for the time from a promise to the next cut
 ANNOUNCE_HINT = "let it count up, or print `saving KEY VALUE` before each write"
 SIGKILL_CAVEAT = "a cut is a SIGKILL, which does not test files that were never synced"
@@ -55,40 +60,54 @@ def check(run: Run) -> Check:
         return findings.check("")
     events_by_board = {board: sorted_board_events(run, board, *TRACKED_KINDS) for board in run.boards}
     patterns = learn_value_patterns(events_by_board.values())
-    buckets = [CutDelayBucket(within_s) for within_s in (*BUCKET_LIMITS_S, None)]
-    promise_count = tested_count = 0
     comparisons: list[ValueComparison] = []
     for board, board_events in events_by_board.items():
-        promises = [event for event in board_events if event.kind == "promised"]
-        board_comparisons = [
-            comparison
-            for comparison in _compare_board_stored_values(run, board, board_events, patterns)
-            if _is_relevant_comparison(comparison, patterns, under_test)
-        ]
-        for comparison in board_comparisons:
-            _report_comparison(
-                run,
-                board,
-                comparison,
-                findings,
-                is_setting=under_test.found != DEFAULT_FOUND_PATTERN or _was_promised(comparison, patterns),
-            )
-            if comparison.expected_event.kind == "promised":
-                _count_cut_in_bucket(
-                    buckets, (comparison.power_off_ns - comparison.expected_event.received_ns) / 1e9, comparison.is_lost
-                )
-        _report_unchecked_key(
-            run,
-            board,
-            board_events,
-            {comparison.expected_event.fields["key"] for comparison in board_comparisons},
-            findings,
-        )
-        promise_count += len(promises)
-        # What a board loads before it has stored anything may be a mere default.
-        stored_ns = promises[0].received_ns if promises else run.ended_ns
-        tested_count += sum(one.expected_event.received_ns >= stored_ns for one in board_comparisons)
-        comparisons += board_comparisons
+        comparisons += _judge_board(run, board, board_events, patterns, findings)
+    promises = [event for events in events_by_board.values() for event in events if event.kind == "promised"]
+    return _conclude(run, promises, comparisons, findings)
+
+
+def _judge_board(
+    run: Run, board: str, events: Sequence[BoardEvent], patterns: Mapping[str, ValuePattern], findings: Findings
+) -> list[ValueComparison]:
+    """Reports what the board has lost, or never shown again. Returns all comparisons that were made."""
+    under_test = under_test_config(run)
+    comparisons = [
+        comparison
+        for comparison in _compare_board_stored_values(run, board, events, patterns)
+        if _is_relevant_comparison(comparison, patterns, under_test)
+    ]
+    for comparison in comparisons:
+        is_setting = under_test.found != DEFAULT_FOUND_PATTERN or _was_promised(comparison, patterns)
+        _report_comparison(run, board, comparison, findings, is_setting=is_setting)
+    checked_keys = {comparison.expected_event.fields["key"] for comparison in comparisons}
+    _report_unchecked_key(run, board, events, checked_keys, findings)
+    return comparisons
+
+
+def _list_tested_keys(promises: Sequence[BoardEvent], comparisons: Sequence[ValueComparison]) -> list[str]:
+    """One for each comparison that follows a promise of its key. What is loaded before that may be a mere default."""
+    stored_ns = {(promise.board, promise.fields["key"]): promise.received_ns for promise in reversed(promises)}
+    events = (comparison.expected_event for comparison in comparisons)
+    return [
+        event.fields["key"]
+        for event in events
+        if event.received_ns >= stored_ns.get((event.board, event.fields["key"]), NEVER_NS)
+    ]
+
+
+def _count_checks_by_setting(promises: Sequence[BoardEvent], tested_keys: Sequence[str]) -> dict[str, int]:
+    """Keys that differ only in numbers, as a log's records do, are one setting: no restart follows the last of them."""
+    counts = {NUMBER.sub("N", promise.fields["key"]): 0 for promise in promises}
+    for key in tested_keys:
+        counts[NUMBER.sub("N", key)] += 1
+    return counts if len(counts) <= MAX_SETTINGS else {}
+
+
+def _conclude(
+    run: Run, promises: Sequence[BoardEvent], comparisons: Sequence[ValueComparison], findings: Findings
+) -> Check:
+    promise_count, tested_keys = len(promises), _list_tested_keys(promises, comparisons)
     if not comparisons:
         if not promise_count:
             return findings.not_tested("no board reported a stored value")
@@ -99,9 +118,10 @@ def check(run: Run) -> Check:
     findings.metrics |= {
         "promises": promise_count,
         "looked_at": len(comparisons),
-        AFTER_PROMISE_KEY: tested_count,
+        AFTER_PROMISE_KEY: len(tested_keys),
+        BY_SETTING_KEY: _count_checks_by_setting(promises, tested_keys),
         "kept": sum(not (comparison.is_lost or comparison.undecided_reason) for comparison in comparisons),
-        "by_moment": [asdict(bucket) for bucket in buckets if bucket.cuts],
+        "by_moment": [asdict(bucket) for bucket in _count_cuts_by_delay(comparisons) if bucket.cuts],
     }
     detail = (
         f"{format_count(promise_count, 'promise')}; all {len(comparisons)} that were checked after a restart were kept"
@@ -265,9 +285,13 @@ def _report_unmatched_line_patterns(run: Run, under_test: UnderTest, findings: F
     return bool(findings.unknown)
 
 
-def _count_cut_in_bucket(buckets: list[CutDelayBucket], after_s: float, is_lost: bool) -> None:
-    """Counts a cut that came `after_s` after a promise. A restart without a power cut is not counted."""
-    if after_s >= 0:
-        bucket = next(candidate for candidate in buckets if candidate.within_s is None or after_s <= candidate.within_s)
-        bucket.cuts += 1
-        bucket.lost += is_lost
+def _count_cuts_by_delay(comparisons: Sequence[ValueComparison]) -> list[CutDelayBucket]:
+    """Counts each cut by how long after a promise it came. A restart without a power cut is not counted."""
+    buckets = [CutDelayBucket(within_s) for within_s in (*BUCKET_LIMITS_S, None)]
+    for comparison in comparisons:
+        after_s = (comparison.power_off_ns - comparison.expected_event.received_ns) / 1e9
+        if comparison.expected_event.kind == "promised" and after_s >= 0:
+            bucket = next(one for one in buckets if one.within_s is None or after_s <= one.within_s)
+            bucket.cuts += 1
+            bucket.lost += comparison.is_lost
+    return buckets

@@ -1,0 +1,138 @@
+"""Tells whether a fault has put the boards' agreement to a test. Gives no verdicts.
+
+A change of the state during the fault is not enough. Firmware that never repeats a lost update passes both of these:
+
+    b1     0 |  1      | 1         b1     0 |  1   0  | 0
+    b2     0 |  1      | 1         b2     0 |         | 0
+             partition                      partition
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from itertools import combinations, pairwise, permutations, product
+
+from ....checkers.analysis.board_lives import NEVER_NS
+from ....checkers.analysis.excuses import Excuse
+from ....checkers.analysis.run import Run
+from ....checkers.analysis.run_index import POWER_OFF_KINDS
+from .company import PARTITION_KINDS, Company
+from .shown_states import INPUT, Report, ShownStates
+from .uptime import under_test_config
+
+REPORT_DELAY_NS = 1_000_000_000  # how soon a board that is back shows what happened while it was away
+
+
+def _time_ns(report: Report) -> int:
+    return report.at_ns
+
+
+def _list_returns_ns(company: Company, fault: Excuse, board: str) -> list[int]:
+    """When the absences ended that the fault has caused. A boot may be seen only after the fault's end."""
+    absences = sorted(absence for absence in company.list_absences(board) if absence[0] >= fault.from_ns)
+    caused = [absence for absence in absences if absence[0] <= fault.until_ns]
+    if not caused and fault.cause in POWER_OFF_KINDS and board in fault.boards:
+        caused = absences[:1]
+    return [end_ns for _, end_ns in caused]
+
+
+class FaultEffect:
+    """What one fault did to the state that the boards show."""
+
+    def __init__(self, run: Run, states: ShownStates, company: Company, fault: Excuse) -> None:
+        self._run, self._states, self.fault = run, states, fault
+        self._from_ns, self._healed_ns = fault.in_place
+        self.is_partition = fault.cause in PARTITION_KINDS
+        self._cut_links = run.timeline.period_at(sum(fault.in_place) // 2).cut_links
+        # For each board that lost its power or its network: by when it has shown what it came back with.
+        self._back_ns = {
+            board: max(self._healed_ns, *ends_ns) + REPORT_DELAY_NS + states.error_ns
+            for board in states.boards
+            if (ends_ns := _list_returns_ns(company, fault, board))
+        }
+        self._due_ns = max([self._healed_ns, *self._back_ns.values()]) + run.converge_ns + states.error_ns
+
+    def has_met_a_change(self) -> bool:
+        """Whether a board showed another value during the fault, or came back from it with one."""
+        boards_and_keys = product(self._states.boards, self._states.keys)
+        return self._has_returned_changed() or any(
+            self._list_changes(board, key, self._from_ns, self._healed_ns) for board, key in boards_and_keys
+        )
+
+    def has_caused_work(self) -> bool:
+        """Whether the boards had to make up for the fault. One that parts no boards, such as a loss, needs no proof."""
+        if not (self.is_partition or self._back_ns) or self._states.sign.counts_per_s:
+            return True
+        return self._has_returned_changed() or any(
+            self._has_left_difference(key) or self._has_merged(key) or self._has_got_through(key)
+            for key in self._states.keys
+        )
+
+    def _is_change(self, before: Report | None, after: Report | None) -> bool:
+        if before is None or after is None:
+            return before is not after
+        return before.text != after.text if self._states.sign.counts_per_s else not self._states.agree(before, after)
+
+    def _list_changes(self, board: str, key: str, from_ns: int, until_ns: int) -> list[Report]:
+        series = self._states.series(board, key)
+        first, end = bisect_left(series, from_ns, key=_time_ns), bisect_right(series, until_ns, key=_time_ns)
+        reports = [series[first - 1] if first else None, *series[first:end]]
+        return [after for before, after in pairwise(reports) if after and self._is_change(before, after)]
+
+    def _find_reports_around(self, at_ns: int, board: str, key: str) -> tuple[Report | None, Report | None]:
+        series = self._states.series(board, key)
+        index = bisect_right(series, at_ns, key=_time_ns)
+        return series[index - 1] if index else None, series[index] if index < len(series) else None
+
+    def _has_returned_changed(self) -> bool:
+        for board, key in product(self._back_ns, self._states.keys):
+            before, after = self._find_reports_around(self._healed_ns, board, key)
+            if before and after and after.at_ns <= self._back_ns[board] and self._is_change(before, after):
+                return True
+        return False
+
+    def _differs_at(self, at_ns: int, key: str) -> bool:
+        shown = [self._find_reports_around(at_ns, board, key)[0] for board in self._states.showing_boards]
+        return any(self._is_change(*pair) for pair in combinations(shown, 2))
+
+    def _find_next_input_ns(self) -> int:
+        """After the heal. Inputs that never pause for `converge_within_s` do not count: firmware may rely on them."""
+        if any(0 < entry.every_s * 1e9 <= self._run.converge_ns for entry in under_test_config(self._run).inputs):
+            return NEVER_NS
+        times_ns = (event.received_ns for event in self._run.of(INPUT))
+        return min((at_ns for at_ns in times_ns if at_ns > self._healed_ns), default=NEVER_NS)
+
+    def _has_left_difference(self, key: str) -> bool:
+        """Whether the boards differed at the heal, and no new input came to settle that for them."""
+        input_ns = self._find_next_input_ns()
+        was_overwritten = input_ns < self._due_ns and self._differs_at(input_ns - 1, key)
+        return self._differs_at(self._healed_ns, key) and not was_overwritten
+
+    def _has_merged(self, key: str) -> bool:
+        """Whether parted boards took a common new value after the heal, as they do when they add up their counts."""
+        later_faults_ns = (outage.from_ns for outage in self._run.outages if outage.from_ns > self._healed_ns)
+        until_ns = min(self._due_ns, self._find_next_input_ns() - 1, *later_faults_ns)
+        return any(self._has_common_change(link, key, self._healed_ns, until_ns) for link in self._list_cut_links())
+
+    def _has_got_through(self, key: str) -> bool:
+        """Whether a change found a way around the fault, such as through a third board."""
+        given_input = {one.board for one in self._run.of(INPUT) if self._from_ns <= one.received_ns <= self._healed_ns}
+        # If another board than the source was given an input too, the change may have come from there.
+        return any(
+            self._has_common_change((source, target), key, self._from_ns, self._healed_ns)
+            for source, target in self._list_cut_links()
+            if given_input <= {source} and self._has_detour(source, target)
+        )
+
+    def _has_detour(self, source: str, target: str) -> bool:
+        """Always true unless the fault has cut links: boards without a network may still have a radio."""
+        return any(self._cut_links.isdisjoint({(source, relay), (relay, target)}) for relay in self._run.boards)
+
+    def _list_cut_links(self) -> list[tuple[str, str]]:
+        """If the fault touched none of the boards that have a state, it may have parted them all from their hub."""
+        links = list(permutations(self._states.showing_boards, 2))
+        return [link for link in links if link in self._cut_links or self._back_ns.keys() & link] or links
+
+    def _has_common_change(self, boards: tuple[str, str], key: str, from_ns: int, until_ns: int) -> bool:
+        changes = (self._list_changes(board, key, from_ns, until_ns) for board in boards)
+        return any(self._states.agree(*pair) for pair in product(*changes))

@@ -1,0 +1,124 @@
+"""A cluster that cannot recover from a fault never passes, however its inputs and faults happen to fall."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+from brownout.checkers import check_history
+from cluster_script import COLOUR, ROLES, ClusterScript
+
+BOARDS = ("b1", "b2", "b3")
+
+
+def find_check(history, name):
+    return next(check for check in check_history(history)["checks"] if check["name"] == name)
+
+
+def press(script, at_s, board):
+    return script.do(at_s, lambda: script.script.observer.record_input(board, "a press"))
+
+
+def play_counters(seed, *, resends):
+    """Boards count presses, and take the highest count. Returns the script, and whether they differed at the heal."""
+    random, counts = Random(seed), dict.fromkeys(BOARDS, 0)
+    value_count = random.choice([2, 3, 99])
+    script = ClusterScript(state=COLOUR).say(0, "b1 b2 b3", "colour 0").split(4, 12, "b1", "b2 b3")
+
+    def send(at_s, count, boards):
+        for board in boards:
+            if count > counts[board]:
+                counts[board] = count
+                script.say(at_s + 0.1, board, f"colour {count % value_count}")
+
+    for at_s in sorted(random.sample(range(5, 11), random.randint(1, 4))):
+        side = random.choice([BOARDS[:1], BOARDS[1:]])
+        press(script, at_s, side[0])
+        send(at_s, counts[side[0]] + 1, side)
+    has_differed = len({count % value_count for count in counts.values()}) > 1
+    if resends:
+        send(12.5, max(counts.values()), BOARDS)
+    for at_s in sorted(random.sample([14, 15, 23], random.randint(0, 2))):
+        press(script, at_s, board := random.choice(BOARDS))
+        send(at_s, counts[board] + 1, BOARDS)
+    return script, has_differed
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_only_boards_that_resend_pass_and_only_if_they_had_to(seed):
+    assert play_counters(seed, resends=False)[0].judge()[0] in ("invalid", "unknown")
+    script, has_differed = play_counters(seed, resends=True)
+    check = find_check(script.history(), "agreement")
+    assert check["verdict"] == ("valid" if has_differed else "unknown")
+    assert check["metrics"]["partitions_to_settle"] == has_differed
+
+
+def change_alike(**options):
+    script = ClusterScript(state=COLOUR, **options).say(0, "b1 b2 b3", "colour 0").split(4, 12, "b1", "b2 b3")
+    return script.say(6, "b1 b2 b3", "colour 1")
+
+
+def test_equal_sides_are_tested_if_they_add_up_their_counts():
+    assert change_alike().say(13, "b1 b2 b3", "colour 2").judge()[0] == "valid"
+    assert change_alike().say(23, "b1 b2 b3", "colour 2").judge()[0] == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("options", "status"),
+    [({}, "unknown"), ({"only": "split"}, "valid"), ({"only": "split", "by_kind": True}, "unknown")],
+)
+def test_row_of_a_partition_says_that_it_tested_nothing(options, status):
+    script = change_alike(**options)
+    assert script.judge()[0] == status
+    assert "to settle" in next(
+        row["detail"] for row in check_history(script.history())["outages"] if row["outage"] == "split"
+    )
+
+
+@pytest.mark.parametrize(("pressed", "status"), [("b1", "valid"), ("b3", "unknown")])
+def test_change_may_go_around_a_cut_link(pressed, status):
+    script = ClusterScript(state=COLOUR).say(0, "b1 b2 b3", "colour 0").say(6.1, "b1 b2 b3", "colour 1")
+    script.add_fault("one_way", 4, 12, ["b1", "b2"], cuts=[[["b1"], ["b2"]]], **{"from": ["b1"], "to": ["b2"]})
+    assert press(script, 6, pressed).judge()[0] == status
+
+
+@pytest.mark.parametrize(("last", "status"), [("off", "unknown"), ("red", "valid")])
+def test_change_that_is_undone_during_a_cut_tests_nothing(last, status):
+    script = ClusterScript(state=COLOUR).say(0, "b1 b2 b3", "colour off").cut(4, 12, "b3").say(5, "b1 b2", "colour on")
+    script.say(8, "b1 b2", f"colour {last}").say(12.1, "b3", "colour off")
+    assert script.say(13, "b3", f"colour {last}").judge()[0] == status
+
+
+@pytest.mark.parametrize("successor", ["b1", "b2"])
+@pytest.mark.parametrize("cut_boards", ["b1", "b1 b2", "b1 b2 b3"])
+def test_election_after_the_leaders_return_is_no_takeover(cut_boards, successor):
+    script = ClusterScript(**ROLES).say(0.5, "b1", "leading").say(7, successor, "leading")
+    for board in cut_boards.split():
+        script.cut(4, 6, board)
+    assert script.judge("one leader")[0] == "unknown"
+
+
+@pytest.mark.parametrize(("restarted", "count"), [("b2", 0), ("b3", 1)])
+def test_claim_of_a_board_that_boots_is_no_takeover(restarted, count):
+    script = ClusterScript(**ROLES).say(0.5, "b1", "leading").cut(4, 14, "b1").cut(5, 6, restarted)
+    check = find_check(script.say(7, "b2", "leading").history(), "one leader")
+    assert (check["verdict"], check["metrics"]["faults_with_elections"]) == ("valid" if count else "unknown", count)
+
+
+def test_only_candidate_need_only_return():
+    script = ClusterScript(leads=replace(ROLES["leads"], boards=("b1",)), follows=ROLES["follows"])
+    assert script.say(0.5, "b1", "leading").cut(4, 6, "b1").say(7, "b1", "leading").judge("one leader")[0] == "valid"
+
+
+@pytest.mark.parametrize(
+    ("late_key", "counts"), [("mode", {"rowN": 1, "mode": 0}), ("row2", {"rowN": 1}), ("row1", {"rowN": 1})]
+)
+def test_one_stored_key_does_not_stand_for_another(late_key, counts):
+    script = (
+        ClusterScript(12, 1, promised=r"^put (?P<key>\S+) (?P<value>.+)")
+        .say(1, "b1", "put row1 5")
+        .cut(4, 6, "b1", 0.1)
+    )
+    script.say(6.2, "b1", "found row1 5").say(9, "b1", f"put {late_key} 6")
+    check = find_check(script.history(), "remembers")
+    assert (check["metrics"]["looked_at_by_setting"], check["metrics"]["looked_at_after_a_promise"]) == (counts, 1)
+    assert check["verdict"] == ("valid" if all(counts.values()) else "unknown")
