@@ -349,14 +349,21 @@ def judge_random_habit(seed):
     for board, changes in (("b1", first), ("b2", second)):
         for at_s, value in (one for one in changes if one[0] < 90):
             script.say(at_s, board, f"colour {value}")
-    return (shape, habit, has_short_stretches), habit in ("follows", "takes turns", "lags", "polls"), script.judge()[0]
+    rests_at_heal = not any(30 < at_s < 30 + LIMIT_S - lag_s for at_s, _ in first)
+    return (
+        (shape, habit, has_short_stretches, rests_at_heal),
+        habit in ("follows", "takes turns", "lags", "polls"),
+        script.judge()[0],
+    )
 
 
 @pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 300))])
 def test_only_boards_that_listen_agree_however_rarely_they_differ(seed):
     case, is_listening, status = judge_random_habit(seed)
     has_little_to_show = case[:2] == ("rare pulses", "polls")  # it misses many of the few pulses
-    assert (status == "valid") == is_listening or (has_little_to_show and status == "unknown"), case
+    has_nothing_to_settle = case[0] == "rare pulses" and case[2:] == (False, True)
+    may_be_unknown = has_little_to_show or has_nothing_to_settle
+    assert (status == "valid") == is_listening or (may_be_unknown and status == "unknown"), case
 
 
 @pytest.mark.parametrize(("undone_s", "status"), [(8, "unknown"), (12.5, "valid")])
