@@ -38,6 +38,8 @@ class PlanPart(SubjectPart):
         """Why no fault can select the proposer or leader, and what is allowed instead; None if faults can."""
         if filter_protocols(lambda protocol: protocol.proposal_events, campaign.protocols):
             return None
+        if not campaign.protocols:
+            return "faults cannot select the leader of your own firmware", "boards by name, or other selectors"
         problem = f"the proposer is unknown: no VOTES row of {', '.join(campaign.protocols)} is a proposal"
         return problem, "other selectors, such a row, or `leads` in ABOUT"
 

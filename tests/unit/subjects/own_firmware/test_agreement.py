@@ -140,7 +140,8 @@ def test_value_that_is_lost_at_a_restart_is_named_or_forbidden(lasts, winner, ha
     if has_input:
         script.do(6.9, lambda: script.script.observer.record_input("b1", "a press"))
     document, is_lost = check_history(script.history()), winner == "off" and not has_input
-    assert script.judge()[0] == ("invalid" if is_lost and lasts else "valid")
+    status_with_lasts = "invalid" if is_lost else "unknown" if has_input else "valid"
+    assert script.judge()[0] == (status_with_lasts if lasts else "valid")
     assert ('agreed on "red"' in "".join(document.get("notes", ()))) == (is_lost and not lasts)
 
 

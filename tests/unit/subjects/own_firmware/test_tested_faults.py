@@ -122,3 +122,49 @@ def test_one_stored_key_does_not_stand_for_another(late_key, counts):
     check = find_check(script.history(), "remembers")
     assert (check["metrics"]["looked_at_by_setting"], check["metrics"]["looked_at_after_a_promise"]) == (counts, 1)
     assert check["verdict"] == ("valid" if all(counts.values()) else "unknown")
+
+
+@pytest.mark.parametrize(("value", "status"), [(5, "unknown"), (6, "valid")])
+def test_stored_default_proves_nothing(value, status):
+    script = ClusterScript(12, 1, promised=r"^put (?P<key>\S+) (?P<value>.+)").say(0.1, "b1", "found n 5")
+    script.say(1, "b1", f"put n {value}").cut(4, 6, "b1", 0.1).say(6.2, "b1", f"found n {value}")
+    assert script.judge("remembers")[0] == status
+
+
+@pytest.mark.parametrize(("input_s", "status"), [(13.9, "unknown"), (14.1, "valid")])
+def test_key_that_catches_up_does_not_excuse_one_that_an_input_overwrites(input_s, status):
+    script = ClusterScript(state=COLOUR).split(4, 12, "b1", "b2 b3").say(0, "b1 b2 b3", "colour 0 in idle")
+    script.say(6, "b1", "colour 1 in hall", "colour 1 in porch").say(13, "b2 b3", "colour 1 in hall")
+    found, detail = press(script, input_s, "b1").say(14, "b2 b3", "colour 1 in porch").judge()
+    assert found == status and ("`idle` changed during none" in detail) == (status == "valid")
+
+
+@pytest.mark.parametrize("kind", ["broker_kill", "isolate", "roaming"])
+@pytest.mark.parametrize(("change_s", "status"), [(16, "unknown"), (25, "valid")])
+def test_boards_must_share_a_change_after_a_network_outage(kind, change_s, status):
+    script = change_alike().say(13, "b1 b2 b3", "colour 2").add_fault(kind, 18, 20, [*BOARDS])
+    observer = script.script.observer
+    script.do(18, lambda: observer.record_network_change(BOARDS, available=False, reason=kind))
+    script.do(20, lambda: observer.record_network_change(BOARDS, available=True, reason=kind))
+    assert script.say(change_s, "b1 b2 b3", "colour 3").judge()[0] == status
+
+
+@pytest.mark.parametrize(
+    ("habit", "counts"),
+    [("keeps", {"hall": 1}), ("gets an input", {"hall": 0}), ("changes another key", {"hall": 1, "porch": 0})],
+)
+def test_each_changed_key_must_outlast_the_blackout(habit, counts):
+    script = ClusterScript(state=replace(COLOUR, lasts=True)).say(
+        0, "b1 b2 b3", "colour 0 in hall", "colour 0 in porch"
+    )
+    lines = "colour 1 in hall", "colour 0 in porch"
+    script.say(2, "b1 b2 b3", *lines).cut(4, 6, "b2").say(6.2, "b2", *lines).say(16.2, "b1 b2 b3", *lines)
+    for board in BOARDS:
+        script.cut(14, 16, board)
+    if habit == "gets an input":
+        press(script, 16.1, "b1")
+    if habit == "changes another key":
+        script.say(25, "b1 b2 b3", "colour 1 in porch")
+    check = find_check(script.history(), "agreement")
+    assert check["metrics"]["blackouts_by_key"] == counts
+    assert check["verdict"] == ("valid" if habit == "keeps" else "unknown")

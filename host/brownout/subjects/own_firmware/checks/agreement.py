@@ -16,6 +16,7 @@ from ....checkers.analysis.distribution import Duration, duration_percentile
 from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.figures import RunFigures
 from ....checkers.analysis.run import Run
+from ....checkers.analysis.run_index import POWER_OFF_KINDS
 from ....checkers.evidence import Findings
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
@@ -23,8 +24,9 @@ from ....util.plurals import format_count, join_names
 from .coincidences import iter_coincidences
 from .company import Company, describe_end
 from .differences import Difference, find_boot, find_shown, may_sample_one_counter
-from .fault_effects import REPORT_DELAY_NS, FaultEffect
-from .lost_values import Restart, find_restarts
+from .fault_effects import REPORT_DELAY_NS, FaultEffect, has_steady_inputs
+from .lost_values import Restart, count_restarts_by_key, find_restarts
+from .remembers import MAX_SETTINGS
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
 from .uptime import find_console_gaps, sorted_board_events, under_test_config
@@ -36,10 +38,12 @@ MEND_INPUTS = (
 )
 LET_STATE_REST = "let the state rest for `converge_within_s` after each fault, or show a count of its changes with it"
 NOTHING_TO_SETTLE = "no {} left the boards a difference to settle by themselves"
-LET_SIDES_DIFFER = "let `inputs` leave the sides different when the fault ends, and give none just after it"
+LET_SIDES_DIFFER = "during the fault, give one input to a board that cannot reach all others, and none just after it"
 KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
 # Among the check's metrics.
-LOST_VALUES_KEY, RESTARTS_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "restarts_with_a_value", "partitions_untested"
+LOST_VALUES_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "partitions_untested"
+RESTARTS_KEY, BLACKOUTS_KEY = "restarts_by_key", "blackouts_by_key"
+IDLE_OUTAGES_KEY = "outages_without_a_later_change"
 SETTLED_KEY = "partitions_to_settle"
 NOT_SHOWN = "but it has not shown that since its boot"
 SHOW_STATE = "let `state` match what each board shows after a boot, ask for it with `ask`, or narrow `state.boards`"
@@ -64,7 +68,16 @@ def check(run: Run) -> Check:
     _report_differences(run, states, company, findings)
     restarts = find_restarts(run, states)
     _report_lost_values(run, restarts, findings, is_forbidden=sign.lasts)
+    _count_restarts(run, states, restarts, findings)
     return _conclude(run, states, company, restarts, findings)
+
+
+def _count_restarts(run: Run, states: ShownStates, restarts: Sequence[Restart], findings: Findings) -> None:
+    findings.metrics[RESTARTS_KEY] = count_restarts_by_key(states, restarts)
+    cuts = run.stretches.excuses(None, causes=POWER_OFF_KINDS)
+    periods = (period for cut in cuts for period in run.timeline.periods_between(*cut.in_place))
+    if any(period.running.isdisjoint(states.boards) for period in periods):
+        findings.metrics[BLACKOUTS_KEY] = count_restarts_by_key(states, (one for one in restarts if one.is_blackout))
 
 
 def _report_differences(run: Run, states: ShownStates, company: Company, findings: Findings) -> None:
@@ -89,9 +102,10 @@ def _conclude(
     """Says which faults have put the agreement to a test, or why none has."""
     faults = [fault for fault in run.stretches.excuses(None, causes=FAULTS) if fault.is_proven]
     effects = [FaultEffect(run, states, company, fault) for fault in faults]
-    with_changes = [effect for effect in effects if effect.has_met_a_change()]
+    with_changes = [effect for effect in effects if any(map(effect.has_changed, states.keys))]
     tested_faults = [effect.fault for effect in with_changes if effect.has_caused_work()]
     findings.metrics["faults_with_changes"] = len(with_changes)
+    findings.metrics[IDLE_OUTAGES_KEY] = _list_idle_outages(effects)
 
     # A restart cannot make up for a partition: only there do both sides run, and come to differ.
     if partitions := [effect.fault for effect in effects if effect.is_partition]:
@@ -114,11 +128,29 @@ def _conclude(
     healed_ns = min(fault.in_place[1] for fault in tested_faults)
     if not any(end_ns > healed_ns for pair in pairs for _, end_ns in company.stretches(*pair)):
         return findings.not_tested("no two boards were seen connected after the state had changed during a fault")
-    delay_text = f"; boards show a change up to {states.error_ns / 1e9:.2f} s late" if states.error_ns else ""
     return findings.check(
         f"{len(states.boards)} boards agreed within {run.converge_ns / 1e9:g} s whenever they were connected;"
-        f" the state changed during {len(with_changes)} of {format_count(len(faults), 'fault')}{delay_text}"
+        f" the state changed during {len(with_changes)} of {format_count(len(faults), 'fault')}"
+        + "".join(f"; {caveat}" for caveat in _iter_caveats(run, states, with_changes))
     )
+
+
+def _list_idle_outages(effects: Sequence[FaultEffect]) -> list[str]:
+    """The kinds of network outage that no change of the state has met or followed. Boards may be deaf since then."""
+    outages = [effect for effect in effects if effect.is_network_outage]
+    tested_kinds = {effect.fault.cause for effect in outages if effect.is_followed_by_change()}
+    return sorted({effect.fault.cause for effect in outages} - tested_kinds)
+
+
+def _iter_caveats(run: Run, states: ShownStates, effects: Sequence[FaultEffect]) -> Iterator[str]:
+    if len(states.keys) <= MAX_SETTINGS:
+        idle_keys = [f"`{key}`" for key in states.keys if not any(effect.has_changed(key) for effect in effects)]
+        if idle_keys:
+            yield f"{join_names(idle_keys)} changed during none"
+    if has_steady_inputs(run):
+        yield "inputs never paused, so a new one may have replaced a lost update"
+    if states.error_ns:
+        yield f"boards show a change up to {states.error_ns / 1e9:.2f} s late"
 
 
 def _explain_unchanged_state(run: Run, findings: Findings, faults: Sequence[Excuse], when: str) -> Check:
@@ -130,8 +162,7 @@ def _explain_unchanged_state(run: Run, findings: Findings, faults: Sequence[Excu
 
 
 def _report_lost_values(run: Run, restarts: Sequence[Restart], findings: Findings, *, is_forbidden: bool) -> None:
-    findings.metrics[RESTARTS_KEY] = len(restarts)
-    for agreed, booted, _ in (restart for restart in restarts if restart.is_lost):
+    for agreed, booted, *_ in (restart for restart in restarts if restart.is_lost):
         old, new = _quote(agreed, agreed.key), _quote(booted, SINGLE_KEY)
         sentence = (
             f"the boards had agreed on {old}, and lost it without any input: {booted.board} restarted with {new} at"

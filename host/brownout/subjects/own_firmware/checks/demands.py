@@ -12,6 +12,8 @@ from ....util.plurals import join_names
 from . import lockstep
 from .agreement import (
     ADD_INPUTS,
+    BLACKOUTS_KEY,
+    IDLE_OUTAGES_KEY,
     LET_SIDES_DIFFER,
     NOTHING_TO_SETTLE,
     RESTARTS_KEY,
@@ -20,6 +22,7 @@ from .agreement import (
 )
 from .one_leader import ELECTIONS_KEY
 from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY
+from .shown_states import SINGLE_KEY
 from .uptime import under_test_config
 
 
@@ -40,6 +43,21 @@ def _find_gap_in_partitions(run: Run, check: Check) -> str:
     return NOTHING_TO_SETTLE.format("partition") if check.metrics.get(SETTLED_KEY) == 0 and not is_trial else ""
 
 
+def _find_gap_in_outages(_run: Run, check: Check) -> str:
+    kinds = [f"`{kind}`" for kind in check.metrics.get(IDLE_OUTAGES_KEY, ())]
+    return f"the state never changed during or after {join_names(kinds)}" if kinds else ""
+
+
+def _find_gap_in_restarts(_run: Run, check: Check) -> str:
+    """The restart of one board cannot make up for a blackout, since the others may give it the value back."""
+    counts = check.metrics.get(BLACKOUTS_KEY, check.metrics.get(RESTARTS_KEY, {}))
+    if counts and all(counts.values()):
+        return ""
+    keys = [f"`{key}`" for key, count in counts.items() if not count and key != SINGLE_KEY]
+    event = "blackout" if BLACKOUTS_KEY in check.metrics else "restart"
+    return f"no {event} showed whether a changed value{f' of {join_names(keys)}' if keys else ''} is kept"
+
+
 def _find_gap_in_leaders(_run: Run, check: Check) -> str:
     if not check.tested:
         return check.detail
@@ -50,9 +68,9 @@ def _find_gap_in_stored_values(_run: Run, check: Check) -> str:
     if not check.tested:
         return check.detail
     if check.metrics.get("promises") and not check.metrics.get(AFTER_PROMISE_KEY):
-        return "no board restarted after it had stored a value"
+        return "no board restarted after it had stored a new value"
     keys = [f"`{key}`" for key, count in check.metrics.get(BY_SETTING_KEY, {}).items() if not count]
-    return f"no board restarted after it had stored {join_names(keys)}" if keys else ""
+    return f"no board restarted after it had stored a new {join_names(keys)}" if keys else ""
 
 
 def _find_gap_in_retries(_run: Run, check: Check) -> str:
@@ -82,13 +100,16 @@ DEMANDS = (
     Demand(("under_test.state", "under_test.inputs"), "`state`", "agreement", lambda _run: True, ADD_INPUTS,
            _find_gap_in_state),
     Demand(("under_test.state.lasts",), "`lasts`", "agreement", _if_set(lambda one: one.state and one.state.lasts),
-           "let an input change the state, and then cut a board's power",
-           lambda _run, check: "" if check.metrics.get(RESTARTS_KEY) else "no board restarted with a value to lose"),
+           "let an input change the state before the power is cut, and give none until the boards agree again",
+           _find_gap_in_restarts),
+    Demand(("under_test.state",), "`state`", "agreement", _if_set(lambda one: one.state and not one.by_kind),
+           "give one of the `inputs` after that outage", _find_gap_in_outages),
     Demand(("under_test.state",), "`state`", "agreement", lambda _run: True, LET_SIDES_DIFFER, _find_gap_in_partitions),
     Demand(("under_test.leads", "under_test.follows"), "`leads`", "one leader", _if_set(lambda one: one.leads),
-           "cut the leader off, or its power, for longer than `converge_within_s`", _find_gap_in_leaders),
+           "cut the leader's power for longer than `converge_within_s`; if it may be any board, cut each in turn",
+           _find_gap_in_leaders),
     Demand(("under_test.promised", "under_test.found", "under_test.forgot"), "the stored values", "remembers",
-           _if_set(_names_stored_values), "add a power cut that comes after a board has stored a value",
+           _if_set(_names_stored_values), "add a power cut that comes after a board has stored a new value",
            _find_gap_in_stored_values),
     Demand(("under_test.reason",), "`reason`", "reset reasons", _if_set(lambda one: one.reason),
            "add a power cut, and let `reason` match a line that follows it"),

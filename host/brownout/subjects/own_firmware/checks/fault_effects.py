@@ -16,11 +16,18 @@ from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.excuses import Excuse
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.run_index import POWER_OFF_KINDS
+from ....config.faults.kinds import kind_named
 from .company import PARTITION_KINDS, Company
 from .shown_states import INPUT, Report, ShownStates
 from .uptime import under_test_config
 
+NETWORK_GROUPS = ("link", "broker")  # of the kinds of fault
 REPORT_DELAY_NS = 1_000_000_000  # how soon a board that is back shows what happened while it was away
+
+
+def has_steady_inputs(run: Run) -> bool:
+    """Whether inputs never pause for `converge_within_s`. Firmware may then rely on the next one."""
+    return any(0 < entry.every_s * 1e9 <= run.converge_ns for entry in under_test_config(run).inputs)
 
 
 def _time_ns(report: Report) -> int:
@@ -52,19 +59,31 @@ class FaultEffect:
         }
         self._due_ns = max([self._healed_ns, *self._back_ns.values()]) + run.converge_ns + states.error_ns
 
-    def has_met_a_change(self) -> bool:
+    @property
+    def is_network_outage(self) -> bool:
+        """Whether it took the network from a board that kept running."""
+        return bool(self._back_ns) and kind_named(self.fault.cause).group in NETWORK_GROUPS and not self.is_partition
+
+    def has_changed(self, key: str) -> bool:
         """Whether a board showed another value during the fault, or came back from it with one."""
+        changes = (self._list_changes(board, key, self._from_ns, self._healed_ns) for board in self._states.boards)
+        return any(changes) or self._has_returned_changed(key)
+
+    def is_followed_by_change(self) -> bool:
         boards_and_keys = product(self._states.boards, self._states.keys)
-        return self._has_returned_changed() or any(
-            self._list_changes(board, key, self._from_ns, self._healed_ns) for board, key in boards_and_keys
-        )
+        return any(self._list_changes(board, key, self._from_ns, NEVER_NS) for board, key in boards_and_keys)
 
     def has_caused_work(self) -> bool:
         """Whether the boards had to make up for the fault. One that parts no boards, such as a loss, needs no proof."""
         if not (self.is_partition or self._back_ns) or self._states.sign.counts_per_s:
             return True
-        return self._has_returned_changed() or any(
-            self._has_left_difference(key) or self._has_merged(key) or self._has_got_through(key)
+        if any(map(self._was_overwritten, self._states.keys)):
+            return False
+        return any(
+            self._differs_at(self._healed_ns, key)
+            or self._has_returned_changed(key)
+            or self._has_merged(key)
+            or self._has_got_through(key)
             for key in self._states.keys
         )
 
@@ -84,8 +103,8 @@ class FaultEffect:
         index = bisect_right(series, at_ns, key=_time_ns)
         return series[index - 1] if index else None, series[index] if index < len(series) else None
 
-    def _has_returned_changed(self) -> bool:
-        for board, key in product(self._back_ns, self._states.keys):
+    def _has_returned_changed(self, key: str) -> bool:
+        for board in self._back_ns:
             before, after = self._find_reports_around(self._healed_ns, board, key)
             if before and after and after.at_ns <= self._back_ns[board] and self._is_change(before, after):
                 return True
@@ -96,17 +115,18 @@ class FaultEffect:
         return any(self._is_change(*pair) for pair in combinations(shown, 2))
 
     def _find_next_input_ns(self) -> int:
-        """After the heal. Inputs that never pause for `converge_within_s` do not count: firmware may rely on them."""
-        if any(0 < entry.every_s * 1e9 <= self._run.converge_ns for entry in under_test_config(self._run).inputs):
+        """After the heal. Steady inputs do not count."""
+        if has_steady_inputs(self._run):
             return NEVER_NS
         times_ns = (event.received_ns for event in self._run.of(INPUT))
         return min((at_ns for at_ns in times_ns if at_ns > self._healed_ns), default=NEVER_NS)
 
-    def _has_left_difference(self, key: str) -> bool:
-        """Whether the boards differed at the heal, and no new input came to settle that for them."""
+    def _was_overwritten(self, key: str) -> bool:
+        """Whether a new input came in time to settle the boards' difference for them."""
         input_ns = self._find_next_input_ns()
-        was_overwritten = input_ns < self._due_ns and self._differs_at(input_ns - 1, key)
-        return self._differs_at(self._healed_ns, key) and not was_overwritten
+        return input_ns < self._due_ns and all(
+            self._differs_at(at_ns, key) for at_ns in (self._healed_ns, input_ns - 1)
+        )
 
     def _has_merged(self, key: str) -> bool:
         """Whether parted boards took a common new value after the heal, as they do when they add up their counts."""

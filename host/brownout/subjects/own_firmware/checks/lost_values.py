@@ -5,14 +5,16 @@ They still agree then, and some firmware is meant to begin afresh. So this gives
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
 from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from ....checkers.analysis.board_lives import Uptime
 from ....checkers.analysis.run import Run
 from ....config.faults.kinds import kind_named
-from .shown_states import INPUT, Report, ShownStates
+from .remembers import MAX_SETTINGS
+from .shown_states import INPUT, SINGLE_KEY, Report, ShownStates
 from .uptime import POWER
 
 
@@ -20,20 +22,31 @@ class Restart(NamedTuple):
     """A restart at which the boards had a value to lose.
 
     agreed: a report of that value. booted: the first report of the new boot. is_lost: all then took that one.
+    is_blackout: no board kept running, so none could pass the value on.
     """
 
     agreed: Report
     booted: Report
     is_lost: bool
+    is_blackout: bool
 
 
 def find_restarts(run: Run, states: ShownStates) -> list[Restart]:
     """In the order of time. Boards that come back together and lose one value count once."""
     restarts = sorted(_iter_restarts(run, states), key=lambda restart: restart.booted.at_ns)
-    firsts: dict[tuple[Report, bool], Restart] = {}
+    firsts: dict[tuple[Report, bool, bool], Restart] = {}
     for restart in restarts:
-        firsts.setdefault((restart.agreed, restart.is_lost), restart)
+        firsts.setdefault((restart.agreed, restart.is_lost, restart.is_blackout), restart)
     return list(firsts.values())
+
+
+def count_restarts_by_key(states: ShownStates, restarts: Iterable[Restart]) -> dict[str, int]:
+    """For each key that ever changed. Where there are many, they are data, and count as one."""
+    counts = Counter(restart.booted.key for restart in restarts)
+    if len(states.keys) > MAX_SETTINGS:
+        return {SINGLE_KEY: counts.total()}
+    texts = {key: {one.text for board in states.boards for one in states.series(board, key)} for key in states.keys}
+    return {key: counts[key] for key in states.keys if len(texts[key]) > 1}
 
 
 def _iter_restarts(run: Run, states: ShownStates) -> Iterator[Restart]:
@@ -75,7 +88,10 @@ def _examine_restart(
         return None
     after = [[one for one in series[board] if back_ns <= one.at_ns < until_ns] for board in (*holders, booted.board)]
     have_fallen_back = all(_has_fallen_back(states, reports, agreed, booted) for reports in after)
-    return Restart(agreed, booted, have_fallen_back and not states.agree(agreed, booted))
+    is_without_value = not states.agree(agreed, booted) and all(states.agree(one, booted) for one in after[-1][-1:])
+    if is_without_value and not have_fallen_back and until_ns < booted.at_ns + run.converge_ns:
+        return None  # the next input or fault came before the boards had either restored the value or lost it
+    return Restart(agreed, booted, have_fallen_back and is_without_value, not survivors)
 
 
 def _find_return_of_power(run: Run, uptimes: list[Uptime], cut_ns: int) -> int:

@@ -96,6 +96,15 @@ def _list_tested_keys(promises: Sequence[BoardEvent], comparisons: Sequence[Valu
     ]
 
 
+def _drop_unchanged(run: Run, promises: Sequence[BoardEvent]) -> list[BoardEvent]:
+    """A board that stores the value which it had loaded at first may find it again as a mere default."""
+    first_events: dict[tuple[str, str], BoardEvent] = {}
+    for event in sorted(run.of("found", "promised"), key=lambda event: (event.received_ns, event.sequence)):
+        first_events.setdefault((event.board, event.fields["key"]), event)
+    defaults = {place: event.fields["value"] for place, event in first_events.items() if event.kind == "found"}
+    return [one for one in promises if one.fields["value"] != defaults.get((one.board, one.fields["key"]))]
+
+
 def _count_checks_by_setting(promises: Sequence[BoardEvent], tested_keys: Sequence[str]) -> dict[str, int]:
     """Keys that differ only in numbers, as a log's records do, are one setting: no restart follows the last of them."""
     counts = {NUMBER.sub("N", promise.fields["key"]): 0 for promise in promises}
@@ -107,7 +116,8 @@ def _count_checks_by_setting(promises: Sequence[BoardEvent], tested_keys: Sequen
 def _conclude(
     run: Run, promises: Sequence[BoardEvent], comparisons: Sequence[ValueComparison], findings: Findings
 ) -> Check:
-    promise_count, tested_keys = len(promises), _list_tested_keys(promises, comparisons)
+    promise_count, new_promises = len(promises), _drop_unchanged(run, promises)
+    tested_keys = _list_tested_keys(new_promises, comparisons)
     if not comparisons:
         if not promise_count:
             return findings.not_tested("no board reported a stored value")
@@ -119,7 +129,7 @@ def _conclude(
         "promises": promise_count,
         "looked_at": len(comparisons),
         AFTER_PROMISE_KEY: len(tested_keys),
-        BY_SETTING_KEY: _count_checks_by_setting(promises, tested_keys),
+        BY_SETTING_KEY: _count_checks_by_setting(new_promises, tested_keys),
         "kept": sum(not (comparison.is_lost or comparison.undecided_reason) for comparison in comparisons),
         "by_moment": [asdict(bucket) for bucket in _count_cuts_by_delay(comparisons) if bucket.cuts],
     }
