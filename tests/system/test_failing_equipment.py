@@ -61,9 +61,11 @@ def spoil_hub(bench, home, action, misbehaviour):
 )
 def test_hub_of_slow_bench_fails(tmp_path, action, misbehaviour, allowances, verdict, lost_boards):
     home, notify = tmp_path / "user", 'echo "$BROWNOUT_FOUND" >> notices'
+    # News are printed only while the campaign lasts, and a busy machine delays them.
+    text = CUTS.replace("duration_s = 15", "duration_s = 45") + allowances
     with NamespaceBench(tmp_path / "lab", {"east": BOARDS}, instant=False) as bench:
         spoil_hub(bench, home, action, misbehaviour)
-        with CampaignProcess(home, CUTS + allowances, "--rig", bench.rig.source, "--notify", notify) as campaign:
+        with CampaignProcess(home, text, "--rig", bench.rig.source, "--notify", notify) as campaign:
             if verdict == "unknown":  # the notice comes while the run is still going on
                 notices = home / "notices"
                 wait_until(lambda: notices.exists() and "set aside" in notices.read_text(), "a notice", 200.0)
