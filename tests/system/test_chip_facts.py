@@ -17,6 +17,7 @@ PROGRAMS = Path(__file__).parent / "devices" / "facts"
 CASES = {
     "no rssi": (1, "Wi-Fi lost", "ports/esp32/network_wlan.c: status() raises the error of esp_wifi_sta_get_ap_info"),
     "late notice": (1, "Wi-Fi lost", "ESP-IDF's esp_wifi.h: esp_wifi_set_inactive_time, by default 6 s for a station"),
+    "aborted request": (1, "Wi-Fi lost", "ESP-IDF's Wi-Fi guide: on STA_DISCONNECTED, lwIP aborts all TCP connections"),
     "searching": (2, "Wi-Fi lost", "docs/library/espnow.rst: MicroPython re-scans wifi channels"),
     "other channel": (2, "router on another channel", "docs/library/espnow.rst: Disable automatic channel assignment"),
     "short queue": (2, "split", "extmod/modlwip.c: LWIP_INCOMING_PACKET_QUEUE_LEN; ESP-IDF's LWIP_UDP_RECVMBOX_SIZE"),

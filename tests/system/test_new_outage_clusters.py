@@ -95,6 +95,10 @@ def test_requests_do_not_hide_a_missed_update(tmp_path, new_outage):
     wanted = "len(presses) % 2\n    if link.read(99): print('asked'), radio.send(PEER, bytes([on]))"
     result = new_outage(RADIO + REMOTE.format(start=SUBSCRIBE, wanted=wanted), RADIO + LAMPS["low LED"])
     assert "the run sends" in result.stderr
+    by_hand = (tmp_path / "outage.toml").read_text().replace("also_without = true", "also_without = false")
+    (tmp_path / "by_hand.toml").write_text(by_hand)
+    verdict = run_brownout_json(tmp_path, "run", "by_hand.toml", "--rig", "sim", "--seed", "1", "--outage", "split")
+    assert "hide a missed update" in " ".join(verdict["notes"])
     assert judge_with_twin(tmp_path) == [["agreement"], "valid"], result.stderr
 
 
@@ -187,7 +191,10 @@ while True: print("tick"), time.sleep(1)
     [
         (RADIO + "radio.add_peer('your MAC here')", "If its MAC is a placeholder"),
         ("import config\nint(config.LEDS)", "lacks config.py"),
-        ("class MQTTClient: pass\nwhile True: print('tick'), time.sleep(1)", "never logged in"),
+        (
+            "class Cloud: connect = publish = subscribe = print\nwhile True: print('tick'), time.sleep(1)",
+            "never logged in",
+        ),
     ],
     ids=["placeholder", "unfilled settings", "no login"],
 )

@@ -25,7 +25,7 @@ from ..subjects.own_firmware.lab.listening import OutputCapture
 from ..subjects.own_firmware.lab.obstacles import HEARS_ITSELF_NOTE, prepare_project
 from ..subjects.own_firmware.lab.storage_patterns import captured_keys
 from ..subjects.own_firmware.lab.trial_run import TrialOptions, try_virtual_boards
-from ..subjects.own_firmware.projects.project import list_roles, load_project
+from ..subjects.own_firmware.projects.project import Project, list_roles, load_project
 from ..util.atomic_write import write_text
 from ..util.toml_reader import read_toml
 from ..util.toml_writer import format_table
@@ -33,7 +33,6 @@ from .common import find_local_rig_files
 from .new_outage_steps import RIG_FILE, CampaignOptions, adapt_fault_targets, interview_with_notes, print_next_steps
 from .printing import echo_line
 
-UNKNOWN_BOARD_NOTE = "assuming --board esp32; the project does not say, so outages of Wi-Fi are also tried on a pico-w"
 MAX_IDLE_SHARE = 0.1  # of a processor, for boards that mostly wait
 
 
@@ -50,6 +49,8 @@ def write_campaign(
             notify(HEARS_ITSELF_NOTE)
     interview = interview_with_notes(observations, options.patterns)
     settings, path = trial.under_test, options.path
+    for name in interview.idle_boards:
+        notify(f"warning: {name} showed no sign of work, so a run will fail it; have it print a line regularly")
     named_boards = {}
     for name in observations.lines:
         # Each board has a port of its own, so it needs an identity only where that removes an obstacle.
@@ -134,32 +135,62 @@ def _limit_labs(rig: Rig, under_test: UnderTest, observations: OutputCapture) ->
 
 def add_project(trial: TrialOptions, paths: Sequence[Path], library: str, board_kind: str | None) -> TrialOptions:
     """Returns the options with which virtual boards run this project, and says what they get beside its files."""
-    if library and not is_index_url(library):
-        if not Path(library).is_dir():
-            raise UsageError(f"--library: {library} is no folder; allowed: a folder, or the URL of an index for mip")
-        library = str(Path(library).absolute())
+    library = _resolve_library(library)
     roles = list_roles(paths[0]) if len(paths) == 1 else list(paths)
-    names = [*(f"b{number}" for number in range(1, len(roles))), OTHERS]
-    programs = {name: str(role.absolute()) for name, role in zip(names, roles, strict=True)} if roles[1:] else {}
-    projects, bundled = [load_project(role, library) for role in roles], load_campaign("outage").under_test
-    assert bundled is not None
-    kinds = {project.find_board() for project in projects} - {""}
-    board = board_kind or (min(kinds) if len(kinds) == 1 else "")  # without it, each role has its own kind
-    notes = [f"b{number} runs {role} (`program`)" for number, role in enumerate(roles, 1) if programs]
+    projects = [load_project(role, library) for role in roles]
+    notes = [f"b{number} runs {role} (`program`)" for number, role in enumerate(roles, 1) if len(roles) > 1]
     notes += dict.fromkeys(note for project in projects for note in project.notes)
     if not board_kind:
-        notes.append(f"assuming --board {' and '.join(sorted(kinds))}" if kinds else UNKNOWN_BOARD_NOTE)
+        board_kind, board_note = _choose_board(projects)
+        notes.append(board_note)
     for note in notes:
         echo_line(f"note      {note}", err=True)
-    # A settings.json is written for a program that reads one and has none, or has one with {host} or {port} in it.
+    under_test = replace(
+        trial.under_test,
+        program=str(roles[0].absolute()),
+        programs=_assign_programs(roles),
+        library=library,
+        board=board_kind,
+        files=_choose_settings_files(projects),
+    )
+    return replace(trial, under_test=under_test)
+
+
+def _resolve_library(library: str) -> str:
+    if not library or is_index_url(library):
+        return library
+    if not Path(library).is_dir():
+        raise UsageError(f"--library: {library} is no folder; allowed: a folder, or the URL of an index for mip")
+    return str(Path(library).absolute())
+
+
+def _assign_programs(roles: Sequence[Path]) -> dict[str, str]:
+    """Each role gets one board, and the last gets all others. Empty if there is only one."""
+    if len(roles) == 1:
+        return {}
+    names = [*(f"b{number}" for number in range(1, len(roles))), OTHERS]
+    return {name: str(role.absolute()) for name, role in zip(names, roles, strict=True)}
+
+
+def _choose_board(projects: Sequence[Project]) -> tuple[str, str]:
+    """Returns the campaign's `board` and a note. The key stays empty for a guess, and if the roles differ."""
+    if kinds := sorted({project.find_board() for project in projects} - {""}):
+        return kinds[0] if len(kinds) == 1 else "", f"assuming --board {' and '.join(kinds)}"
+    guesses = " and ".join(sorted({project.guess_board() for project in projects}))
+    return "", f"assuming --board {guesses}; the code does not say, so outages of Wi-Fi are tried on both kinds"
+
+
+def _choose_settings_files(projects: Sequence[Project]) -> dict[str, str]:
+    """A settings.json is written for a program that reads one and has none, or has one with {host} or {port} in it."""
+    bundled = load_campaign("outage").under_test
+    assert bundled is not None
     files = {}
     for name, default_text in bundled.files.items():
         readers = [project for project in projects if name in project.source]
         texts = {project.files.get(name, default_text.encode()).decode(errors="replace") for project in readers}
         if len(texts) == 1 and re.search("{host}|{port}", text := texts.pop()):
             files[name] = text
-    settings = replace(trial.under_test, program=str(roles[0].absolute()), programs=programs)
-    return replace(trial, under_test=replace(settings, library=library, board=board, files=files))
+    return files
 
 
 def rig_file_runs_command() -> bool:

@@ -93,6 +93,7 @@ class Radio:
     has_given_up: bool = False  # its tries were used up before the router returned, though it has not said so yet
     has_uplink: bool = True
     network: str | None = None
+    last_visit: tuple[int, str] | None = None  # the port and the request for which the host last got a page
     leases: dict[str, str] = field(default_factory=dict)  # station -> its address at this board's access point
 
 
@@ -127,6 +128,7 @@ class Air:
         self.router_channel = DEFAULT_CHANNEL
         self.own_names: set[str] = set()  # of the networks that boards offer, or will
         self.on_change: Callable[[], None] = lambda: None
+        self.before_router_goes: Callable[[Radio], None] = lambda _radio: None
         self.draw_latency_s: Callable[[str], float] = lambda _sender: 0.0  # in real time, the machine makes enough
         self._last_due_s: dict[tuple[str, str], float] = {}  # by pair
         self._last_addresses: dict[str, list[str]] = {}  # by board; they stay known while it is off
@@ -161,6 +163,7 @@ class Air:
         """The proxy calls this for each board whenever the rules change."""
         if radio := self.radios.get(board):
             if radio.has_wifi and not is_there:
+                self.before_router_goes(radio)
                 radio.wifi_lost_s = asyncio.get_running_loop().time()
                 self.witness.note_departure(board, is_loss=radio.activity.needs_router)
             elif is_there and not radio.has_wifi:

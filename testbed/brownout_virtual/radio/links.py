@@ -15,6 +15,7 @@ from ..program_board import ProgramBoard
 from .air import DEFAULT_SUBNET, Air, Radio, subnet_of
 from .datagrams import SOCKET_NAME, DatagramServer, DatagramSwitch
 from .streams import StreamSwitch
+from .visits import interrupt_visit
 
 OFFERED_NAME = re.compile(r"""\.config\([^)]*?\be?ssid\s*=\s*(?:b?["']([^"'\n]+)["']|(?:\w+\.)*(\w+))""")
 
@@ -50,6 +51,7 @@ class DirectLinks:
         self._addresses = assign_addresses(rules.boards, chosen)
         self.datagrams = DatagramSwitch(self.air)
         self.streams = StreamSwitch(self.air)
+        self.air.before_router_goes = partial(interrupt_visit, self.streams)
         self._datagram_server: DatagramServer | None = None
         self.stream_port = 0
 
@@ -77,7 +79,6 @@ class DirectLinks:
             "unique_id": settings["unique_id"][:-12] + mac,
             "access_point_mac": access_point_mac,
             "name": board,
-            "has_peers": len(self._addresses) > 1,
             "radio_socket": f"../{SOCKET_NAME}",  # from the folder of the ROM, since a socket's path must be short
             "stream_port": self.stream_port,
         }
@@ -91,8 +92,8 @@ class DirectLinks:
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
         board.on_read = partial(air.note_frame_read, board.name)
         board.on_stream_read = partial(self._note_stream_read, board.name)
+        self._proxy.has_unread_messages[board.name] = False
         if len(air.rules.boards) > 1:
-            self._proxy.has_unread_messages[board.name] = False
             air.own_names |= find_offered_names(source)
         air.refresh()
 

@@ -7,8 +7,9 @@ import re
 from typing import Any
 
 from brownout.on_gateway.links.rules import HOST
+from brownout.subjects.own_firmware.projects.chip_facts import ABORTED_REQUEST, NOTICE_S_BY_PLATFORM
 
-from .air import Air, Radio
+from .air import ROUTER, Air, Radio
 from .streams import BoardEnd, StreamSwitch
 
 LINGER_S = 2.0  # how long it waits for more of a page whose length it does not know
@@ -86,5 +87,32 @@ async def visit(
         error = "no page came"
     else:
         error = f"HTTP status {int(status[1])}" if status and int(status[1]) >= 400 else ""
+    if request and not error:
+        radio.last_visit = port, request
     radio.activity.was_visited |= not error
     return {"error": error, "page": visitor.page.decode(errors="replace")}
+
+
+def interrupt_visit(switch: StreamSwitch, radio: Radio) -> None:
+    """Lets a visitor connect just before the router goes. Visits are too short for an outage to meet one by chance.
+
+    An ESP32 aborts that connection when it notices the loss. What a Pico W does is not known, so it is spared.
+    """
+    if radio.last_visit is None or radio.network != ROUTER or radio.platform != "esp32":
+        return
+    port, request = radio.last_visit
+    visitor = Visitor(switch)
+    visitor.data_received(f"connect {HOST} {radio.board} {port}\n".encode())
+
+    def abort() -> None:
+        if visitor.peer is None:  # a program that accepts it later finds an ordinary request
+            visitor.data_received(request.encode())
+        elif not visitor.peer.has_closed:
+            radio.activity.facts.add(ABORTED_REQUEST)
+            visitor.peer.reset()
+        visitor.close()
+
+    if visitor.is_connected:
+        asyncio.get_running_loop().call_later(NOTICE_S_BY_PLATFORM[radio.platform], abort)
+    else:
+        visitor.close()

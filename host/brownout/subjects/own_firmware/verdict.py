@@ -16,7 +16,7 @@ from ...checkers.asked_for import require_what_was_asked_for
 from ...config.faults.kinds import ROAMING
 from ...history.folder import TRIALS_KEY
 from ...history.manifest import CrashEntry
-from ...history.types import Check
+from ...history.types import Check, Verdict
 from ...history.verdict import VerdictDocument
 from .checks import agreement, kind_results, power_cuts, provisions, trial_verdicts
 from .checks.bench_outages import doubt_findings_after_outages
@@ -28,7 +28,11 @@ from .checks.terms import find_terms
 from .projects.activity import ASSUMED_KIND_KEY
 from .subject import OwnFirmware
 
-ASSUMED_KIND_NOTE = "this holds for an ESP32; a Pico W gives up on Wi-Fi sooner, so set `board` in [under_test]"
+ASSUMED_KIND_NOTE = "the kind of board is a guess, and each loses Wi-Fi in its own way; set `board` in [under_test]"
+ASKED_NOTE = (
+    "the boards agreed while `ask` kept sending messages; if those set or spread the state, they hide a missed update."
+    " Run it without `ask` too, as `by_kind` does with `also_without = true` in `ask`"
+)
 
 
 class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
@@ -68,20 +72,32 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
             [power_cuts.check(run)] if self.under_test.search_s else []
         )
         document = build_verdict(run.history, checks, run)
-        if trials.notes:
-            document["notes"] = [*document.get("notes", ()), *trials.notes]
+        if notes := trials.notes + self._warn_of_requests(checks):
+            document["notes"] = [*document.get("notes", ()), *notes]
         return document | {
             "first": trials.first or document["first"],
             "outages": trials.rows,
             "provisions": provisions.build_provision_rows(checks, trials.rows),
         }
 
+    def _warn_of_requests(self, checks: Sequence[Check]) -> list[str]:
+        """Such messages may come in the field too, or be all that shows the state, so the verdict stands."""
+        request = self.under_test.ask
+        if request is None or (request.also_without and self.under_test.by_kind):
+            return []
+        passed = [check.name for check in checks if check.tested and check.verdict is Verdict.VALID]
+        return [ASKED_NOTE] if "agreement" in passed else []
+
     def add_to_verdict(self, document: VerdictDocument, run: Run, checks: list[Check]) -> None:
-        if lost_values := [text for check in checks for text in check.metrics.get(agreement.LOST_VALUES_KEY, ())]:
-            document["notes"] = [f"{lost_values[0]}; `lasts = true` in `state` would forbid that"]
-        has_lost_wifi = any(record.kind == ROAMING for record in run.history.faults)
-        if has_lost_wifi and run.history.manifest.get(ASSUMED_KIND_KEY) and not self.under_test.only:
-            document["notes"] = [*document.get("notes", ()), ASSUMED_KIND_NOTE]
+        lost_values = [text for check in checks for text in check.metrics.get(agreement.LOST_VALUES_KEY, ())]
+        notes = [f"{text}; `lasts = true` in `state` would forbid that" for text in lost_values[:1]]
+        if not self.under_test.only:
+            notes += self._warn_of_requests(checks)
+            has_lost_wifi = any(record.kind == ROAMING for record in run.history.faults)
+            if has_lost_wifi and run.history.manifest.get(ASSUMED_KIND_KEY):
+                notes.append(ASSUMED_KIND_NOTE)
+        if notes:
+            document["notes"] = [*document.get("notes", ()), *notes]
         document["outages"] = kind_results.summarise_outages(run, checks)
         document["provisions"] = provisions.build_provision_rows(checks, document["outages"])
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ....config.campaign.under_test import ESP32, UnderTest
+from ....config.campaign.under_test import UnderTest
 from ....history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_history
 from ....history.stored_plan import StoredPlan
 from ....history.types import NOT_TESTED, Check, History, Verdict, check_status
@@ -41,7 +41,7 @@ class TrialVerdicts:
                 # The project may not be meant for that board, so a failure there leaves the verdict as it is.
                 if result.result != "valid" and all(one.result == "valid" for one in results if one.outage == kind):
                     self.notes.append(
-                        f"{kind} is valid on an {ESP32}, but {result.result} on a {trial['other_board']}:"
+                        f"{kind} is valid on the assumed board, but {result.result} on the {trial['other_board']}:"
                         f" {result.detail}. Set `board` in [under_test] to yours"
                     )
                 continue

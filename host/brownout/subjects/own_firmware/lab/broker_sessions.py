@@ -40,6 +40,9 @@ class BoardSession:
     topics: dict[str, int] = field(default_factory=dict)  # where it has published, and when it last did
     heard_seconds: dict[str, int] = field(default_factory=dict)  # another board -> when it last got a message of it
     unread_senders: set[str] = field(default_factory=set)  # the boards whose messages wait in its socket
+    has_got_request: bool = False  # at any time in the run
+    must_read: bool = False  # it has yet to read a request on a connection that is new, or was interrupted
+    has_unread_request: bool = False
     will_topic: str = ""
     will_texts: deque[str] = field(default_factory=lambda: deque(maxlen=MAX_WILL_TEXTS))
     notice_by_ns: int | None = None  # while it holds a dead connection
@@ -87,13 +90,32 @@ class BrokerSessions:
                 self._note_senders(event, now_ns)
             if event["kind"] == READ_FROM_BROKER:
                 self._record_contacts(event, now_ns)
+                self._note_read(event["board"])
             elif event["board"] in self._sessions:
                 self._on_link_event(
                     event["board"], event["kind"], {**event["fields"], "ago_ms": event["ago_ms"]}, now_ns
                 )
+                if event["kind"] == MqttEventKind.DELIVERY:
+                    self._note_request(event)
         for board, session in self._sessions.items():
             if session.notice_by_ns is not None and now_ns > session.notice_by_ns:
                 self.end_dead_connection(board)
+
+    def _note_request(self, delivery: Mapping[str, Any]) -> None:
+        """After an outage, a delivery shows work only once the board has read one, if its lab can see that."""
+        board, session = delivery["board"], self._sessions[delivery["board"]]
+        if not self._is_request_topic(board, delivery["fields"]["topic"]):
+            return
+        session.has_got_request = True
+        session.has_unread_request = session.must_read and bool(delivery.get("is_unread"))
+        if not session.has_unread_request:
+            self._recorder.record_delivered_request(board)
+
+    def _note_read(self, board: str) -> None:
+        session = self._sessions[board]
+        if session.has_unread_request:
+            session.must_read = session.has_unread_request = False
+            self._recorder.record_delivered_request(board)
 
     def _note_senders(self, delivery: Mapping[str, Any], now_ns: int) -> None:
         """Nothing shows when a real board reads a message, so there the delivery has to count."""
@@ -136,12 +158,11 @@ class BrokerSessions:
             fields["asked"] = self._is_request_topic(board, fields["topic"])
         self._recorder.record_mqtt_event(board, kind, fields)
         if kind in (MqttEventKind.ATTEMPT, MqttEventKind.RESUMED):
-            session.is_unanswered = False
+            session.is_unanswered = session.has_unread_request = False
+            session.must_read = session.has_got_request
             self.end_dead_connection(board)
         elif kind in (MqttEventKind.UNANSWERED, MqttEventKind.RESET):
             session.is_unanswered = kind == MqttEventKind.UNANSWERED
-        elif kind == MqttEventKind.DELIVERY and fields["asked"]:
-            self._recorder.record_delivered_request(board)
         elif kind == MqttEventKind.LOGIN and fields["will_topic"]:
             session.will_topic = fields["will_topic"]
             session.will_texts.append(fields["will_text"])

@@ -52,24 +52,30 @@ def _list_state_choices(
     under_test: UnderTest, capture: OutputCapture, all_suggestions: Sequence[Suggestion], mirror: Mirror | None
 ) -> list[StateChoice]:
     """For a project, what a press was seen to change on several boards comes first, whatever its words."""
-    survey, choices = capture.survey, cluster_suggestions.suggest_states(capture.lines, all_suggestions, under_test)
+    survey = capture.survey
+    choices = cluster_suggestions.suggest_states(capture.lines, all_suggestions, under_test)
     if not survey.presses:
         return choices
-    pressed_lines = {board: [(0.0, text) for text in survey.list_lines(board)] for board in capture.lines}
     known_signs = {choice.sign for choice in choices}
-    choices += [
-        one for one in cluster_suggestions.suggest_states(pressed_lines, [], under_test) if one.sign not in known_signs
-    ]
-    choices += [
-        StateChoice(StateSign(expression=text), f"the output {text}", False) for text in survey.list_common_outputs()
-    ]
+    choices += [choice for choice in _suggest_pressed_states(under_test, capture) if choice.sign not in known_signs]
     shared = [choice for choice in choices if not choice.sign.expression and survey.is_shared_by_presses(choice.sign)]
     if mirror is not None and all(choice.sign != mirror.sign for choice in shared):
         # A line that only a press brings is missing after a restart, while an output can always be read.
         is_line_steady = capture.request is None and any(choice.sign in known_signs for choice in shared[:1])
         shared.insert(len(shared) if is_line_steady else 0, StateChoice(mirror.sign, mirror.description, True))
         choices = [choice for choice in choices if choice.sign != mirror.sign]
-    return [*(choice._replace(is_likely=True) for choice in shared), *(one for one in choices if one not in shared)]
+    likely = [choice._replace(is_likely=True) for choice in shared]
+    return likely + [choice for choice in choices if choice not in shared]
+
+
+def _suggest_pressed_states(under_test: UnderTest, capture: OutputCapture) -> list[StateChoice]:
+    """The lines and the outputs that the boards showed while their buttons were tried."""
+    survey = capture.survey
+    lines = {board: [(0.0, text) for text in survey.list_lines(board)] for board in capture.lines}
+    choices = cluster_suggestions.suggest_states(lines, [], under_test)
+    for text in survey.list_common_outputs():
+        choices.append(StateChoice(StateSign(expression=text), f"the output {text}", False))
+    return choices
 
 
 def add_shared_state(

@@ -66,6 +66,10 @@ def prepare_project(
 def _name_remaining_obstacles(survey: Survey, notify: Callable[[str], None]) -> None:
     if peers := sorted({peer for activity in survey.activities.values() for peer in activity.unknown_peers}):
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
+    for board, activity in survey.activities.items():
+        has_link = activity.uses_sockets or activity.uses_web or activity.uses_espnow or board in survey.mqtt_boards
+        if activity.joins_router and not has_link:
+            notify(f"warning: {board} joined Wi-Fi but called nobody; if it should, check its settings")
     for board, error in survey.page_errors.items():
         outcome = f"{survey.pages[board].path} answers" if board in survey.pages else "its server is not tested"
         notify(f"note      {board} gave no front page ({error}); {outcome}")

@@ -9,14 +9,14 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ....config.campaign.file import Campaign
-from ....config.campaign.under_test import HTTP, PICO_W, PORT, UnderTest
+from ....config.campaign.file import Campaign, FaultSpec
+from ....config.campaign.under_test import ESP32, HTTP, PICO_W, PORT, UnderTest
 from ....config.faults.kinds import ROAMING
 from ....config.faults.outage_kinds import WRITE_CUT, fault_end_s, group_into_outages, name_outage
 from ....errors import RigError, UsageError
@@ -49,33 +49,56 @@ def select_outage(campaign: Campaign, kind: str) -> Campaign:
 
 def split_into_trials(campaign: Campaign) -> list[Trial]:
     """Each trial begins with the campaign's time before its first fault, and keeps the pause after each outage."""
-    under_test, outages = campaign.under_test, group_into_outages(campaign.faults)
+    under_test = campaign.under_test
     assert under_test is not None
-    if campaign.nemesis is not None or not outages:
+    if campaign.nemesis is not None or not campaign.faults:
         raise UsageError(f"{campaign.source}: `by_kind` and --outage need [[fault]] tables, and no [nemesis]")
-    trials: dict[str, Trial] = {}
-    kinds = [name_outage(faults) for faults in outages]
-    if under_test.only and under_test.only not in kinds:
-        raise UsageError(
-            f"{campaign.source} has no outage {under_test.only!r}{spelling_hint(under_test.only, kinds)};"
-            f" allowed: {', '.join(map(repr, dict.fromkeys(kinds)))}"
-        )
-    ends_s = [*(faults[0].at_s for faults in outages[1:]), campaign.duration_s]
-    for index, (kind, faults, end_s) in enumerate(zip(kinds, outages, ends_s, strict=True)):
-        size = 1 if under_test.every_s > MAX_QUICK_EVERY_S else MAX_WRITE_CUTS if kind == WRITE_CUT else len(kinds)
-        part = kinds[:index].count(kind) // size
-        name = re.sub(r"\W+", "-", kind.lower()) + (f"-{part + 1}" if part else "")
-        settings = replace(under_test, by_kind=False, only=kind, search_s=0.0)
-        empty = replace(campaign, under_test=settings, faults=(), duration_s=outages[0][0].at_s, expects=())
-        earlier = trials[name].campaign if name in trials else empty
-        shift_s = earlier.duration_s - faults[0].at_s
-        shifted = [replace(fault, at_s=round(fault.at_s + shift_s, 3)) for fault in faults]
-        duration_s = round(max(end_s + shift_s, *(fault_end_s(fault) + fault.jitter_s for fault in shifted)), 3)
-        trials[name] = Trial(kind, name, replace(earlier, faults=(*earlier.faults, *shifted), duration_s=duration_s))
-    chosen = [trial for trial in trials.values() if under_test.only in ("", trial.kind)]
+    trials = _build_trials(campaign, under_test)
+    if under_test.only:
+        trials = _select_trials(trials, under_test.only, campaign.source)
     if under_test.ask and under_test.ask.also_without:
-        chosen += [_repeat_trial(trial, "without-ask", ask=None) for trial in chosen]
-    return chosen
+        trials += [_repeat_trial(trial, "without-ask", ask=None) for trial in trials]
+    return trials
+
+
+def _build_trials(campaign: Campaign, under_test: UnderTest) -> list[Trial]:
+    outages = group_into_outages(campaign.faults)
+    kinds = [name_outage(faults) for faults in outages]
+    warm_up = replace(campaign, faults=(), duration_s=outages[0][0].at_s, expects=())
+    ends_s = [*(faults[0].at_s for faults in outages[1:]), campaign.duration_s]
+    trials: dict[str, Trial] = {}
+    for index, (kind, faults, end_s) in enumerate(zip(kinds, outages, ends_s, strict=True)):
+        name = _name_folder(kind, kinds[:index].count(kind), under_test)
+        settings = replace(under_test, by_kind=False, only=kind, search_s=0.0)
+        earlier = trials[name].campaign if name in trials else replace(warm_up, under_test=settings)
+        trials[name] = Trial(kind, name, _append_outage(earlier, faults, end_s))
+    return list(trials.values())
+
+
+def _name_folder(kind: str, earlier_count: int, under_test: UnderTest) -> str:
+    """Outages with the same folder are one trial. earlier_count: how many of this kind came before."""
+    part = 0
+    if under_test.every_s > MAX_QUICK_EVERY_S:
+        part = earlier_count
+    elif kind == WRITE_CUT:
+        part = earlier_count // MAX_WRITE_CUTS
+    return re.sub(r"\W+", "-", kind.lower()) + (f"-{part + 1}" if part else "")
+
+
+def _append_outage(campaign: Campaign, faults: Sequence[FaultSpec], end_s: float) -> Campaign:
+    """Moves the faults to the campaign's end. end_s: when the pause after them ended, before they were moved."""
+    shift_s = campaign.duration_s - faults[0].at_s
+    shifted = [replace(fault, at_s=round(fault.at_s + shift_s, 3)) for fault in faults]
+    duration_s = max(end_s + shift_s, *(fault_end_s(fault) + fault.jitter_s for fault in shifted))
+    return replace(campaign, faults=(*campaign.faults, *shifted), duration_s=round(duration_s, 3))
+
+
+def _select_trials(trials: list[Trial], kind: str, source: str) -> list[Trial]:
+    kinds = list(dict.fromkeys(trial.kind for trial in trials))
+    if kind not in kinds:
+        allowed = ", ".join(map(repr, kinds))
+        raise UsageError(f"{source} has no outage {kind!r}{spelling_hint(kind, kinds)}; allowed: {allowed}")
+    return [trial for trial in trials if trial.kind == kind]
 
 
 def _repeat_trial(trial: Trial, suffix: str, **keys: Any) -> Trial:
@@ -84,15 +107,18 @@ def _repeat_trial(trial: Trial, suffix: str, **keys: Any) -> Trial:
     return Trial(trial.kind, f"{trial.folder_name}-{suffix}", campaign, keys.get("board", ""))
 
 
-def _repeat_on_pico(trials: list[Trial], under_test: UnderTest) -> list[Trial]:
-    """For a project that is only assumed to be for an ESP32, whose driver keeps trying where a Pico's gives up."""
+def _repeat_on_other_board(trials: list[Trial], under_test: UnderTest) -> list[Trial]:
+    """For a project whose board is only a guess. An ESP32's driver keeps trying where a Pico's gives up."""
     wifi_trials = [trial for trial in trials if any(fault.kind == ROAMING for fault in trial.campaign.faults)]
     if under_test.board or not (under_test.program and wifi_trials):
         return []
     paths = under_test.programs.values() or [under_test.program]
-    if any(load_project(Path(path), under_test.library).find_board() for path in paths):
+    projects = [load_project(Path(path), under_test.library) for path in paths]
+    if any(project.find_board() for project in projects):
         return []
-    return [_repeat_trial(trial, PICO_W, board=PICO_W) for trial in wifi_trials]
+    guesses = {project.guess_board() for project in projects}
+    others = [board for board in (ESP32, PICO_W) if guesses != {board}]
+    return [_repeat_trial(trial, board, board=board) for board in others for trial in wifi_trials]
 
 
 class TrialsSession(OutageSession):
@@ -103,7 +129,7 @@ class TrialsSession(OutageSession):
     def __init__(self, trials: list[Trial], run_campaign: Callable[..., object], *arguments: Any) -> None:
         super().__init__(*arguments)
         if self.plan.under_test and runs_projects(self.rig):
-            trials = [*trials, *_repeat_on_pico(trials, self.plan.under_test)]
+            trials = [*trials, *_repeat_on_other_board(trials, self.plan.under_test)]
         self._trials = trials
         folder: Path = self.record.path.absolute() / TRIALS_FOLDER
         self._runs = {

@@ -12,6 +12,7 @@ MANIFEST_KEY = "chip_facts"  # board -> the facts that it met
 # The stand-ins in rom/lib report the first three by these names.
 LATE_NOTICE, NO_RSSI, SHORT_LONG = "late notice", "no rssi", "short long"
 SEARCHING, OTHER_CHANNEL, SHORT_QUEUE = "searching", "other channel", "short queue"
+ABORTED_REQUEST = "aborted request"
 NOTICE_S_BY_PLATFORM = {"esp32": 6.0, "rp2": 0.0}  # until a lost access point is noticed; for a Pico W it is not known
 DATAGRAMS_BY_PLATFORM = {"esp32": 6, "rp2": 4}  # that a socket keeps
 
@@ -34,6 +35,9 @@ CHIP_FACTS = {
     SEARCHING: ChipFact(
         "a station misses ESP-NOW messages while it searches for its access point",
         "set config(reconnects=0), and try to join only now and then",
+    ),
+    ABORTED_REQUEST: ChipFact(
+        "an ESP32 that loses Wi-Fi aborts the request that it is serving", "catch OSError around each request"
     ),
     LATE_NOTICE: ChipFact(
         "isconnected() stays true for 6 s after an ESP32 has lost its access point",

@@ -90,20 +90,23 @@ class Project:
         """Without the lines that are only a comment."""
         return COMMENT_LINE.sub("", "\n".join(self.files[name].decode(errors="replace") for name in self.modules))
 
-    def guess_board(self) -> str:
-        return self.find_board() or ESP32
+    @property
+    def _own_code(self) -> str:
+        """Without the libraries that have code for every board."""
+        texts = [self.files[name].decode(errors="replace") for name in self.modules]
+        return "\n".join(text for text in texts if not re.search(r"\bplatform\b", text))
 
     def find_board(self) -> str:
-        """By its own code, or else by its README and its name. Empty if they name both kinds, or neither."""
-        # Libraries have code for every board.
-        texts = [self.files[name].decode(errors="replace") for name in self.modules]
-        code = "\n".join(text for text in texts if not re.search(r"\bplatform\b", text))
-        if PICO_SIGNS.search(code) or ESP32_SIGNS.search(code):
-            return ESP32 if ESP32_SIGNS.search(code) else PICO_W
-        readme = b"".join(data for name, data in self.files.items() if name.lower().startswith("readme")).lower()
-        words = readme + os.fsencode(self.name.lower()) + code.lower().encode()
-        boards = [board for board, word in ((PICO_W, b"pico"), (ESP32, b"esp32")) if word in words]
-        return boards[0] if len(boards) == 1 else ""
+        """The kind that its code needs. Empty if it could run on either."""
+        code = COMMENT_LINE.sub("", self._own_code)
+        return ESP32 if ESP32_SIGNS.search(code) else PICO_W if PICO_SIGNS.search(code) else ""
+
+    def guess_board(self) -> str:
+        """Where the code does not tell, this goes by the README, the comments and the name, which may be wrong."""
+        readme = b"".join(data for name, data in self.files.items() if name.lower().startswith("readme"))
+        words = (readme + os.fsencode(self.name) + self._own_code.encode()).lower()
+        suggests_pico = PICO_SIGNS.search(self._own_code) or (b"pico" in words and b"esp32" not in words)
+        return self.find_board() or (PICO_W if suggests_pico else ESP32)
 
 
 def list_roles(path: Path) -> list[Path]:

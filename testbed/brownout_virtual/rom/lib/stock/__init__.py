@@ -23,7 +23,7 @@ stepped = sys.modules.get("stepped")  # loaded only in the simulator
 schedule = stepped.turns.schedule if stepped else micropython.schedule
 _REST_MS = 5
 _BUSY_CALLS = 20  # in one millisecond
-_MQTT_CLASS = "MQTTClient"  # the libraries for MicroPython all give their class this name
+_MQTT_CLIENT = "MQTT client"
 _build_plain_class = builtins.__build_class__
 _used = set()
 _busy = [0, 0]  # a millisecond, and the calls of `rest` in it
@@ -59,13 +59,15 @@ def keep(name, value):
 
 def has_mqtt_client():
     """Whether the program has loaded one."""
-    return _MQTT_CLASS in _used
+    return _MQTT_CLIENT in _used
 
 
 def _build_class(body, name, *bases):
-    if name == _MQTT_CLASS:
-        _report_once("loads", name)
-    return _build_plain_class(body, name, *bases)
+    """A client that never calls shows nothing on the network, so it is known by what it can do."""
+    built = _build_plain_class(body, name, *bases)
+    if hasattr(built, "connect") and hasattr(built, "publish") and hasattr(built, "subscribe"):
+        _report_once("loads", _MQTT_CLIENT)
+    return built
 
 
 def rest():

@@ -281,7 +281,7 @@ class socket(io.IOBase):
 
     def _report_read(self, result):
         """Tells the lab that the program has taken data from a stream, since only then has it heard the sender."""
-        if result and settings.get("has_peers") and self._is_stream and self._is_real():
+        if result and self._is_stream and self._is_real():
             brownout_rom.power.write("takes %s\n" % self._peer[0] if self._is_between_boards else "takes\n")
         return result
 
