@@ -25,7 +25,7 @@ from .flash_image import ROM
 # What a program finds free on the stock image of each platform. The same objects take 1 / 0.7 as much with 64 bits.
 FREE_BYTES_BY_PLATFORM = {"esp32": 140 * 1024, "rp2": 190 * 1024}
 SIZE_WITH_32_BITS = 0.7
-STAND_IN_HEAP_BYTES = 94 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
+STAND_IN_HEAP_BYTES = 97 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
 WATCH_HEAP_BYTES = 8 * 1024  # for rom/lib/stock/watch.py, which a real board does not have
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
@@ -33,6 +33,7 @@ DEFAULT_HEAP_BYTES = 224 * 1024
 MAX_MEMORY_SAMPLES = 48
 VOLATILE_SETTINGS = ("clock_ahead_ns", "rtc_memory")
 DEEP_SLEEP = "deep sleep"
+RUNNING_LINE, RUNNING_PERIOD_S = b"\nbrownout: the program runs\n", 0.5
 PROGRAM_BOOT = BOOT.replace(
     "rom.run(globals())",
     """\
@@ -115,6 +116,8 @@ class ProgramBoard(Chip):
         self.platform: str = settings["platform"]
         self.activity = Activity()
         self._memory_log = MemoryLog()
+        self._is_asleep = False
+        self._wake_reasons: dict[tuple[int, int], int] = {}  # by pin and level; what machine.wake_reason() then gives
 
     def set_wifi(self, is_there: bool, has_uplink: bool = True) -> None:
         with self._wifi_file.open("r+b") as file:
@@ -130,6 +133,10 @@ class ProgramBoard(Chip):
         """level: from 0 to 1; None lets the pin go."""
         with self._pins_file.open("a", encoding="utf-8") as file:
             file.write(json.dumps([number, level]) + "\n")
+        reason = None if level is None else self._wake_reasons.get((number, int(level >= 0.5)))
+        if reason and self.on and self._is_asleep:
+            self._settings["wake_reason"] = reason
+            self.reset(DEEP_SLEEP)
 
     def set_surroundings(self, surroundings: Mapping[str, Any]) -> None:
         if surroundings != self._surroundings:
@@ -168,6 +175,7 @@ class ProgramBoard(Chip):
         for name in VOLATILE_SETTINGS if cause == "power on" else ():
             self._settings.pop(name, None)
         self._memory_log.begin_boot()
+        self._is_asleep, self._wake_reasons = False, {}
         super()._start_process(cause)
 
     def _banner(self, cause: str) -> bytes:
@@ -199,14 +207,37 @@ class ProgramBoard(Chip):
             name, value = json.loads(argument)
             self._settings[name] = value
         elif request == "sleep":
-            self.activity.sleeps = True
-            self.pull()
-            self.on = True
-            self._reap_process(powered=True)
-            if sleep_ms := int(argument):
-                self._restart_timer = self._loop.call_later(sleep_ms / 1000, self._start_process, DEEP_SLEEP)
+            self._sleep_deeply(int(argument))
+        elif request == "wakes":
+            pin, level, reason = map(int, argument.split())
+            self._wake_reasons[pin, level] = reason
+            self.activity.wake_levels[str(pin)] = level
+        elif request == "calls":
+            host, port = argument.split()
+            self.activity.outside_hosts.setdefault(port, host)
         else:
             super()._handle_rom_request(request, argument)
+
+    def _sleep_deeply(self, sleep_ms: int) -> None:
+        self.activity.sleeps = True
+        self.pull()
+        self.on = True
+        self._reap_process(powered=True)
+        self._is_asleep = True
+        self._settings.pop("wake_reason", None)
+        if sleep_ms:
+            self._restart_timer = self._loop.call_later(sleep_ms / 1000, self._start_process, DEEP_SLEEP)
+        if (sleep_ms or self._wake_reasons) and self.name in self._settings["watched"].get("quiet_boards", ()):
+            self._show_running_while_asleep(self.starts)
+
+    def _show_running_while_asleep(self, start_count: int) -> None:
+        """A sleep that something will end is part of the program, so this stands in for rom/lib/stock/watch.py."""
+        if self.on and self.starts == start_count:
+            self._add_to_console(RUNNING_LINE)
+            self._loop.call_later(RUNNING_PERIOD_S, self._show_running_while_asleep, start_count)
+
+    def _add_to_console(self, data: bytes) -> None:
+        self.cable.send_to_host(data)
 
     def state(self) -> dict[str, Any]:
         used_links = self.used_links | ({TCP} if self.activity.was_visited else set())

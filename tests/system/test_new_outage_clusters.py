@@ -114,6 +114,38 @@ time.sleep(9999)
     assert judge_with_twin(tmp_path) == [["reconnects"], "valid"]
 
 
+@pytest.mark.parametrize(
+    "remote",
+    [
+        "import esp32\nif machine.wake_reason() == machine.EXT0_WAKE: ring()\n"
+        "esp32.wake_on_ext0(Pin(5), 1), machine.deepsleep()",
+        "Pin(5, Pin.IN).irq(ring, Pin.IRQ_FALLING)",
+    ],
+    ids=["deep sleep", "main.py ends"],
+)
+def test_remote_that_only_waits_for_its_button_is_pressed(tmp_path, new_outage, remote):
+    ring = "def ring(_pin=None): radio.send(PEER, 'ring')\n"
+    bell = "radio.recv()\nwhile radio.recv(20000)[0] or SOUND: pass\ntime.sleep(9999)"
+    result = new_outage(RADIO + ring + remote, RADIO + bell)
+    assert result.returncode == 0, result.stderr
+    assert judge_with_twin(tmp_path) == [["reconnects"], "valid"]
+
+
+def test_web_client_is_led_to_the_board_that_serves_its_port(tmp_path, new_outage):
+    join = 'wlan.connect("home", "example")\n'
+    client = """import requests
+while True:
+    time.sleep(3)
+    print("told", [requests.get(url).status_code for url in ("http://192.168.0.9/", "http://hub:8123/")])
+"""
+    server = r"""server = socket.socket()
+server.bind(("", 80)), server.listen()
+while link := server.accept()[0]:
+    time.sleep(0.1), link.recv(999), link.write("HTTP/1.0 201 OK\r\n\r\n"), link.close()
+"""
+    assert "told [201, 200]" in new_outage(join + client, join + server).stderr
+
+
 def test_press_that_ends_the_program_is_named(new_outage):
     result = new_outage(
         RADIO + "while True: print('tick', 1 // Pin(5, Pin.IN)()), time.sleep(1)", RADIO + "radio.recv(-1)"

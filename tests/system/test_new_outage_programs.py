@@ -127,8 +127,9 @@ def test_page_is_the_sign_of_work_but_not_in_a_setup_portal(tmp_path, monkeypatc
 
 
 @pytest.mark.long
-def test_program_with_a_thread_is_tried_and_visited_in_real_time(tmp_path, monkeypatch):
-    source = "import _thread\n_thread.start_new_thread(print, ())" + JOIN + SERVER
+def test_program_that_cannot_be_simulated_is_tried_and_visited_in_real_time(tmp_path, monkeypatch):
+    source = "import _thread\ndef spin():\n    while not is_up: pass\nis_up = False\n_thread.start_new_thread(spin, ())"
+    source += JOIN + "is_up = True" + SERVER
     assert "run outage.toml --rig virtual" in accept_defaults(tmp_path, monkeypatch, source).stdout
     assert run_outage(tmp_path, "power cut", "virtual") == "valid"
 

@@ -147,6 +147,36 @@ link = socket.socket()
 link.connect(("broker.example", 1883))
 link.write(b"\x10\x0e\0\4MQTT\5\2\0\0\0\0\1a")
 """
+THREADS = """
+import _thread, random, time
+lock, total = _thread.allocate_lock(), 0
+def add(name):
+    global total
+    for _ in range(20):
+        with lock:
+            before, garbage = total, bytes(20000)
+            time.sleep_ms(random.randint(1, 30))
+            total = before + 1
+        print("added", name, time.ticks_us(), total)
+        time.sleep_ms(random.randint(0, 60))
+def report():
+    while True: print("alive", total), time.sleep(1)
+for name in "ab":
+    _thread.start_new_thread(add, (name,))
+_thread.start_new_thread(report, ())
+while total < 3: pass
+add("main")
+"""
+
+
+def test_threads_take_turns_repeatably_and_outlive_main(tmp_path):
+    campaign = write_campaign(tmp_path, THREADS, boards=1)
+    first, second = (list_lines(simulate_campaign(campaign).history, "a") for _ in range(2))
+    assert first == second
+    assert first[-1] == "alive 60"
+    assert {line.split()[1] for line in first[:20]} >= {"a", "b", "main"}
+
+
 STUCK_CALLBACK = """import machine
 def spin(_timer):
     while True: pass
@@ -158,14 +188,10 @@ spin(None)
 @pytest.mark.parametrize(
     ("source", "reason"),
     [
-        ("import _thread\ntry: _thread.start_new_thread(print, ())\nexcept: pass", "starts a thread"),
         (MQTT_5_LOGIN, "speaks MQTT 5"),
-        pytest.param(
-            "import _thread\nl = _thread.allocate_lock()\nl.acquire()\nl.acquire()", "lock", marks=pytest.mark.rest
-        ),
         pytest.param(STUCK_CALLBACK, "loops without a pause", marks=pytest.mark.long),
     ],
-    ids=["thread", "mqtt5", "lock", "callback"],
+    ids=["mqtt5", "callback"],
 )
 def test_what_cannot_be_simulated_is_refused(tmp_path, source, reason):
     write_campaign(tmp_path, f"print('alive')\n{source}")

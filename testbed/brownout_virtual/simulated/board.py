@@ -8,8 +8,8 @@ All that a board does in a turn happens at the time at which the turn began. Mes
     READ or PEEK or READ_LINE, -, descriptor, size    length, whether there is more; then the data
 
 The horizon is the time of the simulator's next event. A board that has nothing to tell sleeps up to it without asking.
-Besides the boot ROM's requests, a board writes `connect DESCRIPTOR PORT`, `send DESCRIPTOR HEX`, `close DESCRIPTOR`
-and `unsupported WHAT`.
+Besides the boot ROM's requests, a board writes `connect DESCRIPTOR PORT`, `send DESCRIPTOR HEX` and
+`close DESCRIPTOR`.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ ROM_LINK = ".rom"  # in the folder of the flash files; tracebacks show the simul
 WAIT, HALT = 0, 1
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
-STEPPED_HEAP_BYTES = 25 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
+STEPPED_HEAP_BYTES = 28 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
 
 
 @dataclass(frozen=True)
@@ -102,6 +102,9 @@ class SimulatedBoard(ProgramBoard):
 
     def _create_cable(self, port: Path) -> Any:
         return SimulatedCable(self._loop, port)
+
+    def _add_to_console(self, data: bytes) -> None:
+        self.cable.carry(data)
 
     def _heap_bytes(self) -> tuple[int, int]:
         heap_bytes = super()._heap_bytes()[0] + STEPPED_HEAP_BYTES
@@ -235,8 +238,6 @@ class SimulatedBoard(ProgramBoard):
                 socket.close()
                 readable, writable, failed = (mask & ~(1 << int(number)) for mask in self._masks)
                 self._masks = readable, writable, failed
-        elif request == "unsupported":
-            self._simulation.refuse_run(f"the program of {self.name} {argument}")
         else:
             super()._handle_rom_request(request, argument)
 

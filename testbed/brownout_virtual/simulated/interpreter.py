@@ -9,6 +9,7 @@ import struct
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from ..process import process_state, processor_time_s
 
@@ -69,11 +70,12 @@ class InterpreterFiles:
         """Goes by processor time and by the process's state, so that a busy machine is not taken for a hang."""
         limit_s, blocked_looks = processor_time_s(pid) + MAX_TURN_S, 0
         while not self._poller.poll(LOOK_INTERVAL_MS):
-            blocked_looks = blocked_looks + 1 if process_state(pid) == "S" else 0
+            states = {process_state(int(thread.name)) for thread in Path(f"/proc/{pid}/task").iterdir()}
+            blocked_looks = blocked_looks + 1 if states == {"S"} else 0
             if blocked_looks >= MAX_BLOCKED_LOOKS:
-                raise EndlessTurnError("blocks inside the interpreter, perhaps on a lock")
+                raise EndlessTurnError("blocks inside the interpreter")
             if processor_time_s(pid) > limit_s:
-                raise EndlessTurnError("loops without a pause in a callback or in machine code")
+                raise EndlessTurnError("loops without a pause in a callback, in a thread or in machine code")
 
     @staticmethod
     def take_contents(fd: int) -> bytes:

@@ -2,6 +2,7 @@
 
 import binascii
 
+import machine
 from stock import Inert, keep, settings, use
 
 HEAP_DATA, HEAP_EXEC = 4, 1
@@ -27,11 +28,20 @@ def idf_heap_info(capabilities):
     return [(200000, 100000, 80000, 90000)]
 
 
-def wake_on_ext0(*arguments, **options):
-    """Does nothing: no pin ever changes."""
+def wake_on_ext0(pin=None, level=False):
+    machine.wake_on_pins([pin], level, machine.EXT0_WAKE)
 
 
-wake_on_ext1 = wake_on_touch = wake_on_ulp = wake_on_gpio = gpio_deep_sleep_hold = wake_on_ext0
+def wake_on_ext1(pins=None, level=False):
+    machine.wake_on_pins(pins or (), level, machine.EXT1_WAKE)
+
+
+def wake_on_touch(*arguments, **options):
+    """Does nothing: only pins and the timer end a deep sleep."""
+
+
+wake_on_gpio = wake_on_ext1
+wake_on_ulp = gpio_deep_sleep_hold = wake_on_touch
 
 
 class Partition(Inert):

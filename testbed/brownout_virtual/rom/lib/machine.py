@@ -30,6 +30,17 @@ def drive_pin(number, level):
             handler(pin)
 
 
+def has_pin_handlers():
+    return any(handler for _pin, handler, _trigger in _interrupts.values())
+
+
+def wake_on_pins(pins, level, reason):
+    """Has the supervisor end the next deep sleep when one of these pins gets that level."""
+    for pin in pins:
+        if pin is not None:
+            brownout_rom.power.write("wakes %d %d %d\n" % (pin._id if isinstance(pin, Pin) else pin, level, reason))
+
+
 def read_level(number):
     return _levels.get(number, 1) if _driven.get(number) is None else int(_driven[number] >= 0.5)
 
@@ -50,12 +61,12 @@ def reset_cause():
 
 
 def wake_reason():
-    return TIMER_WAKE if reset_cause() == DEEPSLEEP_RESET else 0
+    return settings.get("wake_reason", TIMER_WAKE) if reset_cause() == DEEPSLEEP_RESET else 0
 
 
 def deepsleep(time_ms=0):
-    """Without a time, nothing wakes the board but its power."""
-    brownout_rom.request_and_halt("sleep %d\n" % time_ms)
+    """Without a time, only a pin wakes the board, or an ESP8266's alarm."""
+    brownout_rom.request_and_halt("sleep %d\n" % (time_ms or RTC.alarm_ms))
 
 
 def lightsleep(time_ms=0):
@@ -116,7 +127,7 @@ class Pin:
         if settings["watched"] and mode == self.OUT:
             outputs["machine.Pin(%r).value()" % self._id] = lambda: read_level(self._id)
             inputs.pop(self._id, None)
-        elif mode == self.IN:
+        elif mode == self.IN or (mode == -1 and pull in (self.PULL_UP, self.PULL_DOWN)):
             inputs[self._id] = int(pull != self.PULL_DOWN)
         if value is not None:
             self.value(value)
@@ -148,6 +159,8 @@ class Pin:
     def irq(self, handler=None, trigger=IRQ_FALLING | IRQ_RISING, *arguments, **options):
         inputs[self._id] = _levels.get(self._id, 1)
         _interrupts[self._id] = self, handler, trigger
+        if (options.get("wake") or 0) & DEEPSLEEP:
+            wake_on_pins([self], trigger == self.WAKE_HIGH, EXT0_WAKE)
 
     def __repr__(self):
         return "Pin(%s)" % self._id
@@ -220,9 +233,17 @@ class PWM(Inert):
     def duty_u16(self, value=None):
         return self._access("duty_u16", value)
 
+    def duty_ns(self, value=None):
+        return self._access("duty_ns", value)
+
 
 class RTC(Inert):
     """Its time and its memory last through resets and deep sleep, but not through a power cut."""
+
+    alarm_ms = 0
+
+    def alarm(self, id, time_ms):
+        RTC.alarm_ms = time_ms
 
     def datetime(self, date=None):
         if date is None:

@@ -1,9 +1,116 @@
-"""The interpreter's `_thread`. Locks work, but the order in which threads run is not the simulator's to choose."""
+"""The interpreter's `_thread`, whose threads take turns in a fixed order, so that a seed always gives the same run.
 
-from _thread import LockType, allocate_lock, exit, get_ident, stack_size  # noqa: F401
+Only one runs at a time, until it waits. The board's turn ends when all have had theirs. The interpreter counts branches
+only in the main thread; the others spend time in the stand-ins that they call.
+"""
+
+import _thread
+import sys
+from _thread import exit, get_ident  # noqa: F401
 
 from . import turns
 
+_LOCK_US = 20
+_STACK_BYTES = 512 * 1024
+_threads = []  # the running one first, and the others in the order of their turns
 
-def start_new_thread(*arguments):
-    turns.request_and_halt("unsupported starts a thread\n")
+
+class _Thread:
+    """has_news: what it waits for may have happened. It runs whenever its `baton` is released."""
+
+    def __init__(self):
+        self.until_us, self.has_news, self.has_run = 0, False, False
+        self.is_watching = False  # it waits for something else than the time
+        self.baton = _thread.allocate_lock()
+        self.baton.acquire()
+
+
+def _choose_next():
+    """Puts the thread first that is to run now, and lets time pass until there is one."""
+    while True:
+        for _ in range(len(_threads)):
+            _threads.append(_threads.pop(0))
+            thread = _threads[0]
+            if not thread.has_run and (thread.has_news or thread.until_us <= turns.now_us):
+                thread.has_run, thread.has_news = True, False
+                return thread
+        turns.end_turn(max(turns.now_us, min(0 if one.has_news else one.until_us for one in _threads)))
+        for thread in _threads:
+            thread.has_run, thread.has_news = False, thread.is_watching
+
+
+def _switch(until_us, is_watching):
+    own = _threads[0]
+    own.until_us, own.is_watching = until_us, is_watching
+    _choose_next().baton.release()
+    own.baton.acquire()
+
+
+def _run(own, has_started, function, arguments):
+    has_started.release()
+    own.baton.acquire()
+    turns.release(False)
+    try:
+        function(*arguments)
+    except BaseException as error:
+        if not isinstance(error, SystemExit):
+            print("Unhandled exception in thread")
+            sys.print_exception(error)
+    turns.hold()
+    _threads.remove(own)
+    _choose_next().baton.release()
+
+
+def start_new_thread(function, arguments):
+    was_held = turns.hold()
+    try:
+        if not _threads:
+            _threads.append(_Thread())
+            turns.switch_thread = _switch
+        thread, has_started = _Thread(), _threads[0].baton
+        _thread.stack_size(_STACK_BYTES)
+        identity = _thread.start_new_thread(_run, (thread, has_started, function, arguments))
+        has_started.acquire()
+        _threads.append(thread)
+        return identity
+    finally:
+        turns.release(was_held)
+
+
+class LockType:
+    """Threads get it in the order in which they asked."""
+
+    def __init__(self):
+        self._tickets = []  # the first is the holder's
+
+    def locked(self):
+        return bool(self._tickets)
+
+    def acquire(self, may_wait=True, timeout=-1):
+        """Ignores the timeout, as MicroPython does."""
+        turns.compute(_LOCK_US)
+        ticket = object()
+        self._tickets.append(ticket)
+        if self._tickets[0] is ticket:
+            return True
+        if may_wait:
+            return turns.wait(turns.FOREVER, lambda: self._tickets[0] is ticket)
+        self._tickets.remove(ticket)
+        return False
+
+    def release(self):
+        if not self._tickets:
+            raise RuntimeError
+        was_held = turns.hold()
+        self._tickets.pop(0)
+        for thread in _threads if self._tickets else ():
+            thread.has_news = thread.is_watching
+        turns.release(was_held)
+
+    __enter__ = acquire
+
+    def __exit__(self, *error):
+        self.release()
+
+
+allocate_lock = LockType

@@ -33,6 +33,7 @@ descriptors = select.poll()  # those of the sockets; it reports the ones that ha
 _callbacks = []
 _spun_turns = 0  # in a row, without a wait or a rest
 _is_held, _is_counting, _is_in_callback = True, False, False
+switch_thread = None  # lets the program's other threads run, once it has some; see threads.py
 check_timers = None  # schedules the callbacks that are due, and returns the millisecond of the next, or None
 
 
@@ -121,7 +122,11 @@ def wait(until_us, is_ready=None):
                 return None
             if _callbacks and not (_is_in_callback or was_held):
                 due_ms = 0
-            _end_turn(max(now_us, until_us if due_ms is None else min(until_us, 1000 * due_ms)))
+            wake_us = max(now_us, until_us if due_ms is None else min(until_us, 1000 * due_ms))
+            if switch_thread:
+                switch_thread(wake_us, bool(is_ready or check_timers))
+            else:
+                end_turn(wake_us)
             has_waited = True
     finally:
         release(was_held)
@@ -149,7 +154,7 @@ def report_closed_sockets():
         requests.write("close %d\n" % descriptor)
 
 
-def _end_turn(until_us):
+def end_turn(until_us):
     global now_us, _turn_us, _turn_end_us, _horizon_us, readable, writable, failed
     report_closed_sockets()
     # The lab empties both files after each turn. If there is nothing in them, it need not know of a short wait.

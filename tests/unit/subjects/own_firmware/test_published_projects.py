@@ -154,3 +154,10 @@ def test_missing_package_stops_only_a_project_that_needs_it(tmp_path):
 def test_name_of_the_file_tells_the_board_if_nothing_else_does(tmp_path):
     (tmp_path / "Pico W server.py").write_text("import network")
     assert load_project(tmp_path / "Pico W server.py").guess_board() == "pico-w"
+
+
+def test_role_gets_the_modules_that_lie_beside_its_folder(tmp_path):
+    files = {"a/main.py": "import link, machine", "b/main.py": "", "common/link.py": "import config"}
+    write_files(tmp_path, files | {"config.py": "CHANNEL = 3", "machine.py": "", "deploy.py": ""})
+    project = load_project(tmp_path / "a")
+    assert (sorted(project.files), project.unfilled_files) == (["config.py", "link.py", "main.py"], [])

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +30,7 @@ PORTAL_ERROR = (
     "{board} waits in a setup portal: it has no network, and its page asks for one. Put the file that the portal would"
     " save into the project; any name and password will do"
 )
+HOME_ADDRESS = re.compile(r"(?:10|192\.168|172\.(?:1[6-9]|2\d|3[01]))\.")
 Remedy = tuple[str, dict[str, Any], str]  # a board, its keys, and a note for the user
 
 
@@ -50,6 +53,7 @@ def prepare_project(
         notify(HEARS_ITSELF_NOTE)
     for _ in range(MAX_ROUNDS):
         remedies = [*_separate_client_ids(survey, under_test), *_assign_unknown_peers(survey, under_test)]
+        remedies = remedies or [*_assign_server_addresses(survey, under_test)]
         if not remedies:
             break
         for board, keys, note in remedies:
@@ -70,6 +74,11 @@ def _name_remaining_obstacles(survey: Survey, notify: Callable[[str], None]) -> 
         has_link = activity.uses_sockets or activity.uses_web or activity.uses_espnow or board in survey.mqtt_boards
         if activity.joins_router and not has_link:
             notify(f"warning: {board} joined Wi-Fi but called nobody; if it should, check its settings")
+    for caller, _host, server in _iter_missed_servers(survey):
+        notify(
+            f"note      {caller} calls another host at a port of {server}. If it means {server}, replace that host in"
+            " its settings by an address such as 192.168.1.50"
+        )
     for board, error in survey.page_errors.items():
         outcome = f"{survey.pages[board].path} answers" if board in survey.pages else "its server is not tested"
         notify(f"note      {board} gave no front page ({error}); {outcome}")
@@ -134,6 +143,24 @@ def _assign_unknown_peers(survey: Survey, under_test: UnderTest) -> Iterator[Rem
             if candidates[0] in callers:
                 note += ", which then calls itself; if each board needs its own settings, give each a --program"
             yield candidates[0], {key: peer}, note
+
+
+def _iter_missed_servers(survey: Survey) -> Iterator[tuple[str, str, str]]:
+    """Yields a board, a host for which the lab answered it, and another board that listens at the same port."""
+    for caller, server in permutations(survey.activities, 2):
+        calling, serving = survey.activities[caller], survey.activities[server]
+        for port, host in calling.outside_hosts.items():
+            if int(port) in serving.tcp_ports and server not in calling.peers:
+                yield caller, host, server
+
+
+def _assign_server_addresses(survey: Survey, under_test: UnderTest) -> Iterator[Remedy]:
+    """One at a time, since several boards may call that address, or listen at that port."""
+    taken = {own.address for own in under_test.boards.values()}
+    for caller, host, server in _iter_missed_servers(survey):
+        if HOME_ADDRESS.match(host) and host not in taken and not under_test.board_overrides(server).address:
+            yield server, {"address": host}, f"{caller} calls {host}, so that is the `address` of {server}"
+            return
 
 
 def _could_answer(callee: Activity, caller: Activity, key: str) -> bool:

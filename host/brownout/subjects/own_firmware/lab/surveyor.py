@@ -18,6 +18,7 @@ from ..projects.activity import HEARD, Activity
 from ..projects.hints import list_page_paths
 from ..projects.project import load_project
 from .command_topics import rank_harmless_topics
+from .listening import REPL_BANNER
 from .setup_portal import find_wifi_form
 from .survey import FLAG, OUTPUT, Page, Sighting, Survey
 from .trial_labs import TrialLab, use_trial_lab
@@ -105,6 +106,8 @@ class Surveyor:
         lab.clock.sleep(seconds)
         for board, state in lab.switches.power.state(lab.names).items():
             survey.activities[board] = Activity.from_json(state.evidence["activity"])
+            for pin, level in survey.activities[board].wake_levels.items():
+                self._idle_levels[board][int(pin)] = 1 - level
             if survey.activities[board].has_mqtt_client:
                 survey.mqtt_boards.add(board)
         for event in lab.request("link", "events"):
@@ -188,7 +191,8 @@ class Surveyor:
                 kind, _, name = key.partition(" ")
                 self._on_finding(board, kind, name, value)
             return
-        if notices.is_end_of_program(text):
+        # A main.py may return at once, and leave the work to timers, threads or interrupts.
+        if REPL_BANNER.match(text) or (self._survey.presses[1:] and notices.is_end_of_program(text)):
             last_line = "".join(self._survey.list_lines(board)[-1:])
             sighting = Sighting(board, LINE, "", last_line, len(self._survey.presses) - 1)
             self._survey.last_sightings.setdefault(board, sighting)

@@ -313,7 +313,8 @@ class TrialRun:
                 if not capture.request_times_s:
                     self._require_complete_project(name)
                 details = self._quote(name) + self._advise_on_settings(name)
-                raise ProgramEndedError(f"the program ended, and left the board at its prompt{details}")
+                owner = f"{name}'s" if len(self._names) > 1 else "the"
+                raise ProgramEndedError(f"{owner} program ended, and left the board at its prompt{details}")
 
     def _require_logins(self) -> None:
         """A campaign without the broker's outages would pass a program whose only link was never tried."""

@@ -32,6 +32,8 @@ class Activity:
     called_ports: set[int] = field(default_factory=set)  # to which it has sent, or tried to connect
     peers: set[str] = field(default_factory=set)  # the boards with which it has exchanged packets, in either direction
     unknown_peers: set[str] = field(default_factory=set)  # MACs and addresses to which it has sent, and no board has
+    wake_levels: dict[str, int] = field(default_factory=dict)  # pin -> the level at which it ends a deep sleep
+    outside_hosts: dict[str, str] = field(default_factory=dict)  # port -> the first host that the lab answered for
     facts: set[str] = field(default_factory=set)  # those of chip_facts.py that it has met
 
     @property

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import os
 import re
+import sys
 import warnings
 from collections.abc import Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
@@ -35,8 +36,20 @@ PICO_SIGNS = re.compile(
     re.MULTILINE,
 )
 ESP32_SIGNS = re.compile(r"^\s*(?:import|from) esp(?:32)?\b|\b(?:AIO)?ESPNow\(|ATTN_11DB|DEEPSLEEP_RESET", re.MULTILINE)
-# Names that older images had: old -> new.
-RENAMED_MODULES = {"urequests": "requests", "ussl": "ssl", "ubluetooth": "bluetooth"}
+SHARED_FOLDERS = (".", "lib", "libs", "common", "shared")
+# Beside the roles' folders, a file with such a name is for a computer, and must not hide the board's module.
+BUILT_IN_MODULES = sys.stdlib_module_names - {"secrets"} | {
+    "machine",
+    "network",
+    "espnow",
+    "esp",
+    "esp32",
+    "neopixel",
+    "dht",
+    "requests",
+}
+# Names that older images had, or that tutorials give a copy: old -> new.
+RENAMED_MODULES = {"urequests": "requests", "ussl": "ssl", "ubluetooth": "bluetooth", "umqttsimple": "umqtt.simple"}
 
 
 class _LazyFiles(MutableMapping[str, bytes]):
@@ -114,7 +127,17 @@ def list_roles(path: Path) -> list[Path]:
     if path.is_file() or any((path / name).is_file() for name in START_FILES):
         return [path]
     folders = sorted({file.parent for file in _list_files(path) if file.name == "main.py"})
+    folders = folders or sorted({file.parent for file in _list_files(path) if file.name == "boot.py"})
     return folders if 1 < len(folders) <= MAX_ROLES else [path]
+
+
+def _list_shared_modules(root: Path) -> dict[str, Path]:
+    """For one of several roles: the modules that lie beside the roles' folders, to be copied to each board."""
+    parent = root.resolve().parent
+    if (parent / "main.py").exists() or not 1 < len([*parent.glob("*/main.py")]) <= MAX_ROLES:
+        return {}
+    files = [file for folder in SHARED_FOLDERS for file in (parent / folder).glob("*.py")]
+    return {file.stem: file for file in files if file.stem not in BUILT_IN_MODULES}
 
 
 def find_start(path: Path) -> tuple[Path, str]:
@@ -144,7 +167,7 @@ def load_project(path: Path, library_source: str = "") -> Project:
     elif root != path:
         project.notes.append(f"the board gets the folder {root}")
     examples = {EXAMPLE_MARK.sub("", name): name for name in project.files if EXAMPLE_MARK.search(name)}
-    _follow_imports(project, examples, library_source)
+    _follow_imports(project, examples, _list_shared_modules(root), library_source)
     source = project.source
     for name, example in examples.items():
         if name not in project.files and not name.endswith(".py") and PurePosixPath(name).name in source:
@@ -191,7 +214,9 @@ def _copy_example(project: Project, example: str, name: str) -> None:
     project.notes.append(f"the project has no {name}, so the board gets {example} under that name")
 
 
-def _follow_imports(project: Project, examples: Mapping[str, str], library_source: str) -> None:
+def _follow_imports(
+    project: Project, examples: Mapping[str, str], shared: Mapping[str, Path], library_source: str
+) -> None:
     """Fills `modules`, and adds the files that an import would otherwise miss."""
     project.modules = [name for name in START_FILES if name in project.files]
     missing_settings = {}
@@ -202,10 +227,13 @@ def _follow_imports(project: Project, examples: Mapping[str, str], library_sourc
             if project.files.keys().isdisjoint(names):
                 if example_name := next((name for name in names if name in examples), ""):
                     _copy_example(project, examples[example_name], example_name)
-                elif module in RENAMED_MODULES:
+                elif module in RENAMED_MODULES and not (is_optional and RENAMED_MODULES[module] in library.VERSIONS):
                     project.files[f"lib/{module}.py"] = f"from {RENAMED_MODULES[module]} import *\n".encode()
                 elif module in library.VERSIONS:
                     _add_package(project, module, library_source, is_optional=is_optional)
+                elif module in shared and not is_optional:
+                    project.files[f"{module}.py"] = shared[module].read_bytes()
+                    project.notes.append(f"{module} is from {shared[module].parent}")
                 elif SETTINGS_MODULE.fullmatch(module) and not is_optional and not _has_folder(project, stem):
                     missing_settings[module] = True
             name = next((name for name in names if name in project.files), "")

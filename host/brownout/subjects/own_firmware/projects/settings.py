@@ -15,6 +15,9 @@ SETTINGS_MODULE = re.compile(r"(?:\w*_|my|wifi|mqtt)?(?:config|conf|secrets?|cre
 VALUES = {
     r"topic|feed": None,  # text, whatever else is in the name
     r"port$": 1883,
+    r"(?:^|_)ip(?:_addr\w*)?$": "192.168.1.50",
+    r"(?:^|_)mac(?:_addr\w*)?$": b"\x02\0\0\0\0\x01",
+    r"(?:wifi|now)_channel$": 1,
     r"keep_?alive": 60,
     r"_ms$": 5000,
     r"interval|period|delay|timeout|sleep|sec(?:ond)?s$": 5,

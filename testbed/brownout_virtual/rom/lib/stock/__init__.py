@@ -95,7 +95,7 @@ class Inert:
 def _replace_modules():
     import asyncio  # noqa: F401 - first, since its C part needs the interpreter's own clock
 
-    from . import clock, interpreter, packing, polling, sockets, system, system_os
+    from . import clock, interpreter, packing, polling, sockets, system, system_os, threads
 
     for name, module in (("time", clock), ("socket", sockets), ("os", system_os), ("sys", system), ("select", polling)):
         sys.modules[name] = sys.modules["u" + name] = module
@@ -111,11 +111,11 @@ def _replace_modules():
         sys.modules["tls"] = plain_tls
     import machine
 
-    sys.modules["umachine"] = machine
+    sys.modules["umachine"], sys.modules["_thread"] = machine, threads
 
 
 def run(names):
-    """Runs boot.py and main.py. Timers go on afterwards, as they do at a board's prompt."""
+    """Runs boot.py and main.py. Timers, threads and interrupts go on afterwards, as they do at a board's prompt."""
     _replace_modules()
     builtins.__build_class__ = _build_class
     for name in ("machine", "rp2") if IS_PICO else ("gc", "vfs"):  # what the port's own _boot.py leaves behind
@@ -143,7 +143,15 @@ def _run_program(names):
         if not timers.are_running():
             raise
         sys.print_exception(error)
-    if timers.are_running():
+    if _has_work_left():
         print("MicroPython %s; %s" % (sys.modules["os"].uname().version, MACHINE))
-    while timers.are_running():
+    while _has_work_left():
         host_time.sleep_ms(20)
+
+
+def _has_work_left():
+    import machine
+
+    from . import threads, timers
+
+    return timers.are_running() or threads.running or machine.has_pin_handlers()

@@ -1,7 +1,7 @@
 """`socket` for a board that reaches the lab's broker, the other boards, and nothing else.
 
     TCP to a board's address    goes there, through the lab's radio/streams.py
-    HTTP to a web port          is answered here, with status 200 and an empty JSON object
+    HTTP to other hosts         is answered here, with status 200 and an empty JSON object
     any other TCP               goes to the board's port at the lab's proxy
     UDP                         goes to the lab's radio/datagrams.py, which also answers NTP
 
@@ -41,6 +41,7 @@ _MAX_SOCKETS = 10  # an ESP32's
 _CONNECT_TIMEOUT_S = 18  # when lwIP gives up
 _REPORT_INTERVAL_MS = 900
 _WEB_PORTS = (80, 443, 8080, 8086)
+_HTTP_STARTS = (b"GET", b"POS", b"PUT", b"PAT", b"HEA", b"DEL")
 _BROKER_PORTS = (1883, 8883, settings["port"])
 _ANY_HOST = "192.0.2.1"  # what every name resolves to
 _DNS_PORT, _NTP_PORT = 53, 123
@@ -99,6 +100,11 @@ def _is_other_board(host, port):
         return False
     # A board that has no use for a broker may be calling one that has yet to take its address.
     return not has_mqtt_client()
+
+
+def _may_be_web_port(port):
+    """Servers at home have all kinds of ports. The first byte that the program sends then shows what it speaks."""
+    return port in _WEB_PORTS or not (port in _BROKER_PORTS or has_mqtt_client() or settings["has_tls"])
 
 
 class _WebServer:
@@ -166,7 +172,8 @@ class socket(io.IOBase):
         self._link = link
         if _is_other_board(*self._peer):
             self._call_board()
-        elif address[1] in _WEB_PORTS:
+        elif _may_be_web_port(address[1]):
+            brownout_rom.power.write("calls %s %d\n" % self._peer)
             self._is_undecided = True
             self._wait_for_uplink()
         else:
@@ -228,6 +235,9 @@ class socket(io.IOBase):
 
     def _readable(self, flags=0):
         rest()
+        if self._is_undecided and self._peer[1] not in _WEB_PORTS:  # a client of HTTP would speak first
+            self._is_undecided = False
+            self._connect_to_broker(None)
         raw = self._usable()
         if self._is_calling and not self._take_answer(0):
             raise OSError(errno.EAGAIN)
@@ -239,7 +249,8 @@ class socket(io.IOBase):
     def _writable(self, data):
         if self._is_undecided:
             self._is_undecided = False
-            if bytes(data[:1] if not isinstance(data, str) else b"G") != bytes((_MQTT_CONNECT,)):
+            start = data[:3].encode() if isinstance(data, str) else bytes(data[:3])
+            if start in _HTTP_STARTS or (self._peer[1] in _WEB_PORTS and start[:1] != bytes((_MQTT_CONNECT,))):
                 self._raw = _WebServer()
             else:
                 self._connect_to_broker(None)
