@@ -146,11 +146,19 @@ while link := server.accept()[0]:
     assert "told [201, 200]" in new_outage(join + client, join + server).stderr
 
 
+def test_sender_gets_the_mac_that_its_receiver_expects(new_outage):
+    receiver = "FRIEND = bytes(range(2, 8))\nfor mac, _ in radio: print('friend', mac == FRIEND)"
+    assert (
+        "friend True" in new_outage(RADIO + "while True: radio.send(PEER, 'x'), time.sleep(2)", RADIO + receiver).stderr
+    )
+
+
 def test_press_that_ends_the_program_is_named(new_outage):
     result = new_outage(
         RADIO + "while True: print('tick', 1 // Pin(5, Pin.IN)()), time.sleep(1)", RADIO + "radio.recv(-1)"
     )
     assert "ended when pin 5 of b1 was pressed: ZeroDivisionError" in result.stderr
+    assert "b2 showed no sign of work" not in result.stderr
 
 
 @pytest.mark.long

@@ -34,7 +34,11 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     """The last resort for boards that print only when something happens. Their state or a peer shows their work."""
     working_boards = {board for other in others if not other.mentions_failure for board in other.periods_s}
     quiet_boards = [board for board in capture.lines if board not in working_boards]
-    if not (quiet_boards and capture.survey.is_cluster):
+    survey = capture.survey
+    # Where ESP-NOW is the only link and carried nothing, the run says so. A board that waits for it is not to blame.
+    radios = {board for board, activity in survey.activities.items() if activity.uses_espnow}
+    are_waiting = working_boards and radios >= {*quiet_boards} and not (capture.clients or survey.pages)
+    if not (quiet_boards and (survey.is_cluster or are_waiting)):
         return []
     return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
 

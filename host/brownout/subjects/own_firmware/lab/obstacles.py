@@ -54,6 +54,7 @@ def prepare_project(
     for _ in range(MAX_ROUNDS):
         remedies = [*_separate_client_ids(survey, under_test), *_assign_unknown_peers(survey, under_test)]
         remedies = remedies or [*_assign_server_addresses(survey, under_test)]
+        remedies = remedies or [*_assign_expected_mac(survey, under_test)]
         if not remedies:
             break
         for board, keys, note in remedies:
@@ -143,6 +144,18 @@ def _assign_unknown_peers(survey: Survey, under_test: UnderTest) -> Iterator[Rem
             if candidates[0] in callers:
                 note += ", which then calls itself; if each board needs its own settings, give each a --program"
             yield candidates[0], {key: peer}, note
+
+
+def _assign_expected_mac(survey: Survey, under_test: UnderTest) -> Iterator[Remedy]:
+    """A receiver never calls its sender, but may ignore all other MACs, or have a key only for that one."""
+    taken = {own.mac for own in under_test.boards.values()}
+    for receiver, activity in survey.activities.items():
+        macs = {bytes.fromhex(mac).hex(":") for mac in survey.known_macs.get(receiver, ())} - taken
+        senders = [board for board in activity.peers if not under_test.board_overrides(board).mac]
+        if under_test.programs and activity.uses_espnow and len(macs) == len(senders) == 1:
+            mac, sender = macs.pop(), senders[0]
+            yield sender, {"mac": mac}, f"{receiver} knows {mac}, so that is the `mac` of {sender}"
+            return
 
 
 def _iter_missed_servers(survey: Survey) -> Iterator[tuple[str, str, str]]:

@@ -111,6 +111,8 @@ def _replace_modules():
         sys.modules["tls"] = plain_tls
     import machine
 
+    if settings["has_espnow"]:  # compiling it later would take memory that the program may need by then
+        import espnow  # noqa: F401
     sys.modules["umachine"], sys.modules["_thread"] = machine, threads
 
 
