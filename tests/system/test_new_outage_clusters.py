@@ -43,7 +43,7 @@ radio.send(PEER, b"\0")
 CONSOLE = "console = select.poll()\nconsole.register(sys.stdin, select.POLLIN)\nradio.send(PEER, bytes(1))"
 LAMPS = {
     "low LED": "led = Pin(2, Pin.OUT, value=1)\nfor _, text in radio: led(not text[0])",
-    "PWM": "led = machine.PWM(Pin(2))\nfor _, text in radio: led.duty(700 * text[0])",
+    "PWM": "led = machine.PWM(Pin(2), 1000)\nfor _, text in radio: led.duty(700 * text[0])",
     "NeoPixel": "import neopixel\nstrip = neopixel.NeoPixel(Pin(2), 1)\nstrip.write()\n"
     "for _, text in radio: strip.fill((9 * text[0], 0, 0)), strip.write()",
 }

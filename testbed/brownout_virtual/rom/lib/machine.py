@@ -209,8 +209,9 @@ class ADC(_AnalogueInput):
 
 
 class PWM(Inert):
-    def __init__(self, pin, **options):
+    def __init__(self, pin, *values, **options):
         super().__init__()
+        options.update(zip(("freq", "duty"), values))  # noqa: B905 - MicroPython's zip has no `strict`
         self._values, self._number = options, pin._id if isinstance(pin, Pin) else pin
         duties[self._number] = options.get("duty_u16", options.get("duty", 0))
         if settings["watched"]:
