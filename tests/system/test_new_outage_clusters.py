@@ -133,7 +133,8 @@ def test_remote_that_only_waits_for_its_button_is_pressed(tmp_path, new_outage, 
 
 def test_web_client_is_led_to_the_board_that_serves_its_port(tmp_path, new_outage):
     join = 'wlan.connect("home", "example")\n'
-    client = """import requests
+    client = """import asyncio, requests
+asyncio.run(asyncio.open_connection("hub", 8123))
 while True:
     time.sleep(3)
     print("told", [requests.get(url).status_code for url in ("http://192.168.0.9/", "http://hub:8123/")])

@@ -73,7 +73,7 @@ def _name_remaining_obstacles(survey: Survey, notify: Callable[[str], None]) -> 
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
     for board, activity in survey.activities.items():
         has_link = activity.uses_sockets or activity.uses_web or activity.uses_espnow or board in survey.mqtt_boards
-        if activity.joins_router and not has_link:
+        if activity.joins_router and not has_link and board not in survey.last_sightings:
             notify(f"warning: {board} joined Wi-Fi but called nobody; if it should, check its settings")
     for caller, _host, server in _iter_missed_servers(survey):
         notify(

@@ -389,12 +389,14 @@ class socket(io.IOBase):
         self._closer.close()
 
     def ioctl(self, request, argument):
-        if request == _GET_FILENO and self._is_real() and not self._is_calling:
+        if request == _GET_FILENO and self._is_real() and not (self._is_calling or self._is_undecided):
             return self._raw.fileno()  # so that the kernel does the polling
         if request != _POLL:
             return -errno.EINVAL
         if not self._is_real():
             return _POLL_INVALID if self._raw is None else argument & (_POLL_IN | _POLL_OUT)
+        if self._is_undecided:  # whoever is there waits for the program to speak
+            return argument & _POLL_OUT
         if self._is_calling:
             events = self._wait_for(_POLL_IN, 0)
             if events != _POLL_IN:  # there is no answer yet, or a refusal, which the next read or write reports
