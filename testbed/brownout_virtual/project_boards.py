@@ -21,7 +21,7 @@ from .process import LabError
 from .program_board import ProgramBoard, describe_board
 from .radio.links import DirectLinks
 
-LARGE_MODULE_BYTES = 20 * 1024
+LARGE_MODULE_BYTES = 40 * 1024
 Board = TypeVar("Board", bound=ProgramBoard)
 
 
