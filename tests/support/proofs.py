@@ -237,6 +237,22 @@ def _lost_update(proof, key, writer, board):
     return is_older and write["at_s"] < end["at_s"] and bool(kept) != ("no value" in end["note"])
 
 
+@rule(r"(\w+) did not get the write of '(.*)' at (\w+) in time")
+def _late_update(proof, board, key, writer):
+    (deadline,), (write, *kept) = find(proof, evidence_type="deadline"), find(proof, key=key)
+    is_older = all(entry["board"] == board and entry["stamp"] <= write["stamp"] for entry in kept)
+    return is_older and write["board"] == writer and write["at_s"] + deadline["limit_s"] <= deadline["at_s"]
+
+
+@rule(r"(\w+) answered read of '(.*)' with '(.*)', although it had stored the newer value '(.*)'")
+def _stale_read(proof, board, key, answer, value):
+    (stored,), (read,) = (
+        find(proof, board=board, key=key, value=value),
+        find(proof, board=board, key=key, result=answer),
+    )
+    return answer != value and stored["at_s"] < read["invoked_s"]
+
+
 @rule(r"(\w+) acknowledged a (\w+) of '(.*)', and no board ever had it")
 def _unreported_write(proof, board, operation, key):
     return find(proof, board=board, operation=operation, key=key, outcome="ok") and not find(proof, step="written")

@@ -68,8 +68,9 @@ def test_etcd_is_valid_under_faults_at_its_leader_and_its_log_confirms_the_figur
         healed_ns = min(change["earliest_ns"] for change in records["healed"].evidence["changes"])
         back_ms = measure_until_ms(logs[leader], healed_ns, HAS_APPLIED_ALL if row["kind"] == "cut" else NEW_LEADER)
         back_ms -= (records["healed"].at_ns - healed_ns) / 1e6
-        assert row["unavailable_ms"] == pytest.approx(election_ms, abs=1000), row
-        assert row["catch_up"]["store"]["ms"] == pytest.approx(back_ms, abs=1000), row
+        # Clients learn of a recovery only by their next request, which a busy machine delays.
+        for figure_ms, logged_ms in ((row["unavailable_ms"], election_ms), (row["catch_up"]["store"]["ms"], back_ms)):
+            assert -1000 <= figure_ms - logged_ms <= 1500 + row["dated_within_ms"]["fault"], row
 
 
 @pytest.mark.parametrize(("wake_s", "exit_code"), [(3, 0), (500, 1)])

@@ -71,7 +71,9 @@ def _report_forgotten_state(run: Run, findings: Findings) -> None:
         if run.stretches.is_excused(board, causes=FLASH_DAMAGING_KINDS):
             continue
         for row in rows:
-            note = f"{row['protocol']}, {row['part']}: now {row['now']}, after a boot from its journal {row['then']}"
+            note = (
+                f"{row['protocol']}, {row['part']}: now {row['now']}, but {row['then']} after a boot from its journal"
+            )
             trial = {"board": board, "at_s": row["at_ns"] / 1e9, "note": note}
             findings.wrong(f"{board} would not keep its state through a restart; {note}", trial, kind=FindingKind.LOST)
 

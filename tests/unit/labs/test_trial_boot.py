@@ -22,7 +22,7 @@ def test_state_that_is_not_stored_is_invalid_without_a_restart():
     run = run_on_sim(campaign, parts=lambda _config: BoardFactories(node=BrokenNode))
     detail = find_check(run, "examination")["detail"]
     assert detail.startswith("b2 would not keep its state through a restart; vote, sessions, at 1")
-    assert detail.endswith("after a boot from its journal nothing")
+    assert detail.endswith("but nothing after a boot from its journal")
 
 
 def test_every_kept_part_can_be_read():
