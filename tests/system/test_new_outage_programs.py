@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 
 import pytest
 from brownout.config.campaign.file import load_campaign
@@ -165,3 +166,29 @@ def test_module_too_large_to_parse_with_64_bits_is_imported(tmp_path, monkeypatc
     (tmp_path / "app" / "large.py").write_text("".join(f"def f{count}(number):\n{body}" for count in range(140)))
     result = run_in_process("new", "outage", "--program", "app", "--works", "^sum 3", folder=tmp_path)
     assert result.returncode == 0, result.stderr
+
+
+def test_lack_of_memory_is_named(tmp_path):
+    write_program(tmp_path, "frame = bytearray(2_000_000)")
+    result = run_in_process("new", "outage", "--program", "app", "--works", "^up", folder=tmp_path)
+    assert (result.returncode, "raise `heap`" in result.stderr) == (4, True)
+
+
+def test_crash_at_a_peers_power_cut_is_not_blamed_on_files(tmp_path):
+    start = f"{JOIN}link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)\n"
+    (tmp_path / "display.py").write_text(
+        start + "link.bind(('', 4000)), link.settimeout(3)\nwhile True: print('up', link.recv(9))"
+    )
+    (tmp_path / "sensor.py").write_text(
+        start + "while True: print('up', link.sendto('21', ('10.0.0.7', 4000))), time.sleep(1)"
+    )
+    (tmp_path / "outage.toml").write_text(
+        'fault = [{ kind = "cut", select = ["b2"], at_s = 2, for_s = 5 }]\n'
+        '[campaign]\nname = "peer"\nduration_s = 12\nboards = 2\n'
+        '[under_test]\nprogram = { b1 = "display.py", others = "sensor.py" }\nworks.line = "^up"\nevery_s = 2\n'
+        'boards.b1.address = "10.0.0.7"\n'
+    )
+    result = run_in_process("run", "outage.toml", "--rig", "sim", "--json", folder=tmp_path)
+    assert result.returncode == 1, result.stderr
+    (row,) = (row for row in json.loads(result.stdout)["outages"] if row["outage"] == "power cut")
+    assert "catch it and connect again" in row["detail"]

@@ -224,6 +224,10 @@ def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> str:
             remedy = "catch it and connect again"
             boots = sorted_board_events(run, crash["board"], "boot")
             is_after_boot = not any(crash["at_ns"] < boot.received_ns < until_ns for boot in boots)
+            records = (record for record in run.history.faults if from_ns <= record.at_ns <= crash["at_ns"])
+            cut_boards = {board for record in records for board in record.boards}
+            if kind in POWER_KINDS and cut_boards and crash["board"] not in cut_boards:
+                return f"{text}; {remedy}"  # it was another board that lost its power
             if kind in POWER_KINDS or (kind in OUTAGE_KINDS and OUTAGE_KINDS[kind].at_boot and is_after_boot):
                 advice = OUTAGE_KINDS[POWER_CUT if kind in POWER_KINDS else kind].remedy
                 remedy = advice if kind in (*POWER_KINDS, RETAINED_COMMAND) else f"catch it, and {advice}"

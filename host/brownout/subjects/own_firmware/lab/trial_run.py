@@ -329,6 +329,8 @@ class TrialRun:
             raise CannotStartError(problem + self._quote(board) + advice)
 
     def _advise_on_settings(self, board: str) -> str:
+        if "\n  MemoryError" in self._quote(board):
+            return "\nThe virtual board ran out of memory. Write the campaign by hand, and raise `heap` in a rig file"
         under_test = self._options.under_test
         names = load_project(Path(under_test.program_for_board(board)), under_test.library).unfilled_files
         return f"\nThe project lacks {' and '.join(names)}; add that with your own values filled in" if names else ""
