@@ -168,3 +168,14 @@ def test_each_changed_key_must_outlast_the_blackout(habit, counts):
     check = find_check(script.history(), "agreement")
     assert check["metrics"]["blackouts_by_key"] == counts
     assert check["verdict"] == ("valid" if habit == "keeps" else "unknown")
+
+
+@pytest.mark.parametrize(("healed_s", "verdicts"), [(11.5, ("valid", "unknown")), (11.9, ("unknown", "valid"))])
+def test_fault_ends_when_its_link_returns_however_late_that_is_recorded(healed_s, verdicts):
+    script = ClusterScript(board_count=2, state=COLOUR, **ROLES).split(4, 12, "b1", "b2").say(0, "b1 b2", "colour 0")
+    script.say(0.5, "b1", "leading").say(6, "b1", "colour 1").say(11.7, "b2", "colour 1", "leading")
+    history, at_ns = script.say(13, "b2", "following").history(), int(healed_s * 1e9)
+    change = {"resource": "link rule", "board": "b2", "is_taken": False, "earliest_ns": at_ns, "latest_ns": at_ns}
+    *records, healed = history.faults
+    history = replace(history, faults=[*records, replace(healed, evidence={"changes": [change]})])
+    assert tuple(find_check(history, name)["verdict"] for name in ("agreement", "one leader")) == verdicts

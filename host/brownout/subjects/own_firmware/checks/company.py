@@ -14,7 +14,7 @@ from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.interval_index import Span, subtract_spans
 from ....checkers.analysis.run import Run
 from ....config.faults.kinds import kind_named
-from ....history.types import MqttEventKind
+from ....history.types import MqttEventKind, observed_changes
 from ....util.plurals import join_names
 from .needed_boards import find_lacks
 from .uptime import NETWORK, event_time_ns, sorted_board_events, under_test_config
@@ -55,6 +55,12 @@ class Company:
         faults = (fault for name in sorted(names) for fault in self._run.stretches.excuses(name, 0, at_ns, FAULTS))
         ended = (fault for fault in faults if fault.in_place[1] <= at_ns)
         return max(ended, key=lambda fault: fault.in_place[1], default=None)
+
+
+def find_earliest_end_ns(fault: Excuse) -> int:
+    """On a rig that runs in real time, boards may hear each other again before the heal is recorded."""
+    returns_ns = {change.board: change.earliest_ns for change in observed_changes(fault.records) if not change.is_taken}
+    return max(fault.in_place[0], min([fault.in_place[1], *returns_ns.values()]))
 
 
 def describe_end(fault: Excuse) -> str:

@@ -17,7 +17,7 @@ from ....checkers.analysis.excuses import Excuse
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.run_index import POWER_OFF_KINDS
 from ....config.faults.kinds import kind_named
-from .company import PARTITION_KINDS, Company
+from .company import PARTITION_KINDS, Company, find_earliest_end_ns
 from .shown_states import INPUT, Report, ShownStates
 from .uptime import under_test_config
 
@@ -49,6 +49,7 @@ class FaultEffect:
     def __init__(self, run: Run, states: ShownStates, company: Company, fault: Excuse) -> None:
         self._run, self._states, self.fault = run, states, fault
         self._from_ns, self._healed_ns = fault.in_place
+        self._earliest_end_ns = find_earliest_end_ns(fault)
         self.is_partition = fault.cause in PARTITION_KINDS
         self._cut_links = run.timeline.period_at(sum(fault.in_place) // 2).cut_links
         # For each board that lost its power or its network: by when it has shown what it came back with.
@@ -80,7 +81,8 @@ class FaultEffect:
         if any(map(self._was_overwritten, self._states.keys)):
             return False
         return any(
-            self._differs_at(self._healed_ns, key)
+            self._differs_at(self._earliest_end_ns, key)
+            or self._differs_at(self._healed_ns, key)
             or self._has_returned_changed(key)
             or self._has_merged(key)
             or self._has_got_through(key)
@@ -132,7 +134,8 @@ class FaultEffect:
         """Whether parted boards took a common new value after the heal, as they do when they add up their counts."""
         later_faults_ns = (outage.from_ns for outage in self._run.outages if outage.from_ns > self._healed_ns)
         until_ns = min(self._due_ns, self._find_next_input_ns() - 1, *later_faults_ns)
-        return any(self._has_common_change(link, key, self._healed_ns, until_ns) for link in self._list_cut_links())
+        links = self._list_cut_links()
+        return any(self._has_common_change(link, key, self._earliest_end_ns, until_ns) for link in links)
 
     def _has_got_through(self, key: str) -> bool:
         """Whether a change found a way around the fault, such as through a third board."""

@@ -18,7 +18,7 @@ from ....checkers.evidence import Findings
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 from ....util.plurals import format_count, join_names
-from .company import Company, describe_end
+from .company import Company, describe_end, find_earliest_end_ns
 from .shown_states import NO_STATE, ROLE
 from .terms import find_lapse_ns, find_terms
 from .uptime import find_console_gaps, under_test_config
@@ -79,7 +79,7 @@ class LeaderJudge:
 
     def _is_takeover(self, fault: Excuse, old: Term, new: Term) -> bool:
         """Boards that never notice a missing leader still elect one when they boot, or when the old one returns."""
-        if old.board == new.board or new.from_ns > fault.in_place[1]:
+        if old.board == new.board or new.from_ns > find_earliest_end_ns(fault):
             return False
         uptimes = self._run.timeline.uptimes[new.board]
         booted_ns = max(uptime.from_ns for uptime in uptimes if uptime.from_ns <= new.from_ns)
