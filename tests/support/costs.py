@@ -22,7 +22,7 @@ HEADER = "test\tCPU seconds a case, without fixtures\tseconds a case, with fixtu
 MIN_CPU_S, MIN_WALL_S = 0.3, 3.0  # for all cases of a test together; one that stays below both gets no row
 MAX_QUICK_CPU_S = 0.3  # what `make test` spends on one test; its further cases are left to `make test-rest`
 MAX_BROAD_CPU_S = 1.5  # the same for a test that is marked `broad`
-SLICE_CPU_S = 100.0
+SLICE_CPU_S = 80.0
 UNKNOWN_LONG_CPU_S = 5.0
 
 
@@ -90,14 +90,14 @@ class CostRecorder:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    help_text = "Update tests/costs.tsv, or FILE, for the tests that run."
-    parser.addoption("--record-costs", nargs="?", const=COSTS_FILE, type=Path, metavar="FILE", help=help_text)
+    parser.addoption("--record-costs", action="store_true", help="Update the costs of the tests that run.")
+    parser.addoption("--costs-file", default=COSTS_FILE, type=Path, help="Where --record-costs keeps them.")
     parser.addoption("--slice", metavar="SEED", help="Of the selected tests, run only those that this text draws.")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if (path := config.getoption("--record-costs")) and not hasattr(config, "workerinput"):
-        config.pluginmanager.register(CostRecorder(path))
+    if config.getoption("--record-costs") and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(CostRecorder(config.getoption("--costs-file")))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -123,6 +123,7 @@ time.sleep(9999)
     ],
     ids=["deep sleep", "main.py ends"],
 )
+@pytest.mark.repeats(keep=1)
 def test_remote_that_only_waits_for_its_button_is_pressed(tmp_path, new_outage, remote):
     ring = "def ring(_pin=None): radio.send(PEER, 'ring')\n"
     bell = "radio.recv()\nwhile radio.recv(20000)[0] or SOUND: pass\ntime.sleep(9999)"

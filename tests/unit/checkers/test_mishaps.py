@@ -101,6 +101,7 @@ DEAF_AFTER_REBOOT = (
 
 @pytest.mark.rest
 @pytest.mark.parametrize("bug", ["deaf after a reboot", "dead-stay-dead", "quorum-off-by-one"])
+@pytest.mark.repeats(keep=1)
 def test_planted_bug_is_invalid_despite_mishap(bug, tmp_path):
     if bug == "deaf after a reboot":
         firmware = copy_and_patch_firmware(tmp_path / "firmware", *DEAF_AFTER_REBOOT)

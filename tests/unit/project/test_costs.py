@@ -17,7 +17,7 @@ def test_recorded_cost_includes_child_processes(root, tmp_path):
     (tmp_path / "test_a.py").write_text(TESTS)
     (tmp_path / "costs.tsv").write_text(f"{HEADER}test_gone.py::test\t1\t1\ntest_a.py::test_not_run\t7\t8\n")
     environment = {**os.environ, "PYTHONPATH": str(root / "tests/support"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    command = [sys.executable, "-m", "pytest", "-p", "costs", "--record-costs=costs.tsv"]
+    command = [sys.executable, "-m", "pytest", "-p", "costs", "--record-costs", "--costs-file=costs.tsv"]
     subprocess.run(command, cwd=tmp_path, env=environment, check=True, capture_output=True)
     costs = read_costs(tmp_path / "costs.tsv")
     assert costs.keys() == {"test_a.py::test_dear", "test_a.py::test_not_run"}

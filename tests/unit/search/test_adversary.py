@@ -66,6 +66,7 @@ def describe_run(simulated):
 
 
 @pytest.mark.parametrize("subject", [*ONE_BUG_BY_PROTOCOL, "built-in", "program"])
+@pytest.mark.repeats(keep=3)
 def test_saved_record_repeats_the_attack_on_sound_code(tmp_path, subject):
     if subject == "built-in":
         campaign = load_campaign("demo")
