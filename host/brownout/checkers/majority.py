@@ -162,6 +162,8 @@ class ProgressChecker:
         """Yields each time (from, until) from a request to the next progress, or to the end of the campaign."""
         run = self._run
         end_ns = max(run.healed_ns, *(run.undone_ns(outage) for outage in run.outages), 0)
+        if storm := run.manifest.storm:  # it may have ended the campaign before any heal was recorded
+            end_ns = max(end_ns, min(storm["until_ns"], run.zero_ns + int(run.history.plan["duration_s"] * 1e9)))
         progress_ns = [at_ns for at_ns in self._find_progress_times_ns() if run.zero_ns < at_ns < end_ns]
         for from_ns, until_ns in pairwise([run.zero_ns, *progress_ns, end_ns]):
             requests = self._requests_between(from_ns, until_ns)

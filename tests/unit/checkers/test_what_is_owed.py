@@ -28,6 +28,7 @@ INDISTINGUISHABLE = {
     "work-post-silence-.*": "a post takes seconds, in which its client asks the other boards too",
     "work-post-refusal-(rebooted|long-run)": "enough posts were waiting to fill half a queue",
     "work-deafness-(rebooted|long-run)": "blocks are found by luck, and a client waits longer than the harm lasts",
+    "sampling-deafness-other-down": "a poll among four boards needs them all, so sound ones decide nothing either",
     "sampling-deafness-long-run": "all keys were decided before the harm began, so the board has nothing left to hear",
 }
 CASES = {str(case): case for case in all_timed_cases()}
