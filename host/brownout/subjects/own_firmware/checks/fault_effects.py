@@ -13,7 +13,7 @@ from bisect import bisect_left, bisect_right
 from itertools import combinations, pairwise, permutations, product
 
 from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.excuses import Excuse
+from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.run_index import POWER_OFF_KINDS
 from ....config.faults.kinds import kind_named
@@ -132,7 +132,8 @@ class FaultEffect:
 
     def _has_merged(self, key: str) -> bool:
         """Whether parted boards took a common new value after the heal, as they do when they add up their counts."""
-        later_faults_ns = (outage.from_ns for outage in self._run.outages if outage.from_ns > self._healed_ns)
+        starts_ns = (fault.in_place[0] for fault in self._run.stretches.excuses(None, causes=FAULTS))
+        later_faults_ns = (at_ns for at_ns in starts_ns if at_ns > self._healed_ns)
         until_ns = min(self._due_ns, self._find_next_input_ns() - 1, *later_faults_ns)
         links = self._list_cut_links()
         return any(self._has_common_change(link, key, self._earliest_end_ns, until_ns) for link in links)
