@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 from brownout.checkers import check_history
+from brownout.config.campaign.shared_state import BoardInput
 from cluster_script import COLOUR, ROLES, ClusterScript
 
 BOARDS = ("b1", "b2", "b3")
@@ -179,3 +180,17 @@ def test_fault_ends_when_its_link_returns_however_late_that_is_recorded(healed_s
     *records, healed = history.faults
     history = replace(history, faults=[*records, replace(healed, evidence={"changes": [change]})])
     assert tuple(find_check(history, name)["verdict"] for name in ("agreement", "one leader")) == verdicts
+
+
+def test_input_just_after_a_network_outage_is_no_catching_up():
+    script = ClusterScript(state=COLOUR).say(0, "b1 b2 b3", "colour 0").add_fault("isolate", 4, 12, ["b3"])
+    observer = script.script.observer
+    script.do(4, lambda: observer.record_network_change(["b3"], available=False, reason="isolate"))
+    script.do(12, lambda: observer.record_network_change(["b3"], available=True, reason="isolate"))
+    assert press(script, 12.5, "b1").say(12.6, "b1 b2 b3", "colour 1").judge()[0] == "unknown"
+
+
+@pytest.mark.parametrize(("from_s", "status"), [(2, "valid"), (14, "unknown")])
+def test_steady_inputs_excuse_only_the_faults_that_they_span(from_s, status):
+    script = change_alike(inputs=(BoardInput(at_s=from_s, every_s=4, pin=0),))
+    assert press(script, 14, "b1").say(14.1, "b1 b2 b3", "colour 2").judge()[0] == status

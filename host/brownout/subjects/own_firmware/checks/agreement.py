@@ -24,7 +24,7 @@ from ....util.plurals import format_count, join_names
 from .coincidences import iter_coincidences
 from .company import Company, describe_end
 from .differences import Difference, find_boot, find_shown, may_sample_one_counter
-from .fault_effects import REPORT_DELAY_NS, FaultEffect, has_steady_inputs
+from .fault_effects import REPORT_DELAY_NS, FaultEffect
 from .lost_values import Restart, count_restarts_by_key, find_restarts
 from .remembers import MAX_SETTINGS
 from .shown_holdings import ShownStateMeter
@@ -131,7 +131,7 @@ def _conclude(
     return findings.check(
         f"{len(states.boards)} boards agreed within {run.converge_ns / 1e9:g} s whenever they were connected;"
         f" the state changed during {len(with_changes)} of {format_count(len(faults), 'fault')}"
-        + "".join(f"; {caveat}" for caveat in _iter_caveats(run, states, with_changes))
+        + "".join(f"; {caveat}" for caveat in _iter_caveats(states, with_changes))
     )
 
 
@@ -142,12 +142,12 @@ def _list_idle_outages(effects: Sequence[FaultEffect]) -> list[str]:
     return sorted({effect.fault.cause for effect in outages} - tested_kinds)
 
 
-def _iter_caveats(run: Run, states: ShownStates, effects: Sequence[FaultEffect]) -> Iterator[str]:
+def _iter_caveats(states: ShownStates, effects: Sequence[FaultEffect]) -> Iterator[str]:
     if len(states.keys) <= MAX_SETTINGS:
         idle_keys = [f"`{key}`" for key in states.keys if not any(effect.has_changed(key) for effect in effects)]
         if idle_keys:
             yield f"{join_names(idle_keys)} changed during none"
-    if has_steady_inputs(run):
+    if any(effect.has_steady_inputs for effect in effects):
         yield "inputs never paused, so a new one may have replaced a lost update"
     if states.error_ns:
         yield f"boards show a change up to {states.error_ns / 1e9:.2f} s late"

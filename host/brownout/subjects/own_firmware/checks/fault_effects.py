@@ -25,11 +25,6 @@ NETWORK_GROUPS = ("link", "broker")  # of the kinds of fault
 REPORT_DELAY_NS = 1_000_000_000  # how soon a board that is back shows what happened while it was away
 
 
-def has_steady_inputs(run: Run) -> bool:
-    """Whether inputs never pause for `converge_within_s`. Firmware may then rely on the next one."""
-    return any(0 < entry.every_s * 1e9 <= run.converge_ns for entry in under_test_config(run).inputs)
-
-
 def _time_ns(report: Report) -> int:
     return report.at_ns
 
@@ -64,6 +59,13 @@ class FaultEffect:
     def is_network_outage(self) -> bool:
         """Whether it took the network from a board that kept running."""
         return bool(self._back_ns) and kind_named(self.fault.cause).group in NETWORK_GROUPS and not self.is_partition
+
+    @property
+    def has_steady_inputs(self) -> bool:
+        """Whether inputs began before the heal, and repeat within `converge_within_s`. Firmware may rely on those."""
+        run = self._run
+        begun = (entry for entry in under_test_config(run).inputs if (entry.at_s or 0) < run.since_s(self._healed_ns))
+        return any(0 < entry.every_s * 1e9 <= run.converge_ns for entry in begun)
 
     def has_changed(self, key: str) -> bool:
         """Whether a board showed another value during the fault, or came back from it with one."""
@@ -106,9 +108,10 @@ class FaultEffect:
         return series[index - 1] if index else None, series[index] if index < len(series) else None
 
     def _has_returned_changed(self, key: str) -> bool:
-        for board in self._back_ns:
+        for board, back_ns in self._back_ns.items():
+            until_ns = min(back_ns, self._find_next_input_ns() - 1)
             before, after = self._find_reports_around(self._healed_ns, board, key)
-            if before and after and after.at_ns <= self._back_ns[board] and self._is_change(before, after):
+            if before and after and after.at_ns <= until_ns and self._is_change(before, after):
                 return True
         return False
 
@@ -117,8 +120,8 @@ class FaultEffect:
         return any(self._is_change(*pair) for pair in combinations(shown, 2))
 
     def _find_next_input_ns(self) -> int:
-        """After the heal. Steady inputs do not count."""
-        if has_steady_inputs(self._run):
+        """When the first input came after the heal; NEVER_NS if none did, or if inputs are steady."""
+        if self.has_steady_inputs:
             return NEVER_NS
         times_ns = (event.received_ns for event in self._run.of(INPUT))
         return min((at_ns for at_ns in times_ns if at_ns > self._healed_ns), default=NEVER_NS)
