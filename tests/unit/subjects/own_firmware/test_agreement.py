@@ -138,7 +138,7 @@ def test_value_that_is_lost_at_a_restart_is_named_or_forbidden(lasts, winner, ha
         7, "b1 b2", f"colour {winner}"
     )
     if has_input:
-        script.do(6.9, lambda: script.script.observer.record_input("b1", "a press"))
+        script.do(6.9, lambda: script.script.observer.record_input("b1", "a press", 0))
     document, is_lost = check_history(script.history()), winner == "off" and not has_input
     status_with_lasts = "invalid" if is_lost else "unknown" if has_input else "valid"
     assert script.judge()[0] == (status_with_lasts if lasts else "valid")

@@ -15,8 +15,8 @@ def find_check(history, name):
     return next(check for check in check_history(history)["checks"] if check["name"] == name)
 
 
-def press(script, at_s, board):
-    return script.do(at_s, lambda: script.script.observer.record_input(board, "a press"))
+def press(script, at_s, board, entry_index=0):
+    return script.do(at_s, lambda: script.script.observer.record_input(board, "a press", entry_index))
 
 
 def play_counters(seed, *, resends):
@@ -194,3 +194,10 @@ def test_input_just_after_a_network_outage_is_no_catching_up():
 def test_steady_inputs_excuse_only_the_faults_that_they_span(from_s, status):
     script = change_alike(inputs=(BoardInput(at_s=from_s, every_s=4, pin=0),))
     assert press(script, 14, "b1").say(14.1, "b1 b2 b3", "colour 2").judge()[0] == status
+
+
+@pytest.mark.parametrize(("entry_index", "status"), [(0, "valid"), (1, "unknown"), (2, "unknown")])
+def test_steady_input_excuses_no_other_input(entry_index, status):
+    inputs = BoardInput(at_s=2, every_s=4, pin=5), BoardInput(at_s=14, pin=0), BoardInput(at_s=14, every_s=4, pin=0)
+    script = press(change_alike(inputs=inputs), 14, "b1", entry_index)
+    assert script.say(14.1, "b1 b2 b3", "colour 2").judge()[0] == status

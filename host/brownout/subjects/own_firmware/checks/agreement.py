@@ -147,7 +147,7 @@ def _iter_caveats(states: ShownStates, effects: Sequence[FaultEffect]) -> Iterat
         idle_keys = [f"`{key}`" for key in states.keys if not any(effect.has_changed(key) for effect in effects)]
         if idle_keys:
             yield f"{join_names(idle_keys)} changed during none"
-    if any(effect.has_steady_inputs for effect in effects):
+    if any(effect.steady_entries for effect in effects):
         yield "inputs never paused, so a new one may have replaced a lost update"
     if states.error_ns:
         yield f"boards show a change up to {states.error_ns / 1e9:.2f} s late"

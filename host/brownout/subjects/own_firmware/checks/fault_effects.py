@@ -61,11 +61,14 @@ class FaultEffect:
         return bool(self._back_ns) and kind_named(self.fault.cause).group in NETWORK_GROUPS and not self.is_partition
 
     @property
-    def has_steady_inputs(self) -> bool:
-        """Whether inputs began before the heal, and repeat within `converge_within_s`. Firmware may rely on those."""
+    def steady_entries(self) -> set[int]:
+        """The `inputs` that began before the heal, and repeat within `converge_within_s`. Boards may rely on those."""
         run = self._run
-        begun = (entry for entry in under_test_config(run).inputs if (entry.at_s or 0) < run.since_s(self._healed_ns))
-        return any(0 < entry.every_s * 1e9 <= run.converge_ns for entry in begun)
+        return {
+            index
+            for index, entry in enumerate(under_test_config(run).inputs)
+            if (entry.at_s or 0) < run.since_s(self._healed_ns) and 0 < entry.every_s * 1e9 <= run.converge_ns
+        }
 
     def has_changed(self, key: str) -> bool:
         """Whether a board showed another value during the fault, or came back from it with one."""
@@ -120,10 +123,12 @@ class FaultEffect:
         return any(self._is_change(*pair) for pair in combinations(shown, 2))
 
     def _find_next_input_ns(self) -> int:
-        """When the first input came after the heal; NEVER_NS if none did, or if inputs are steady."""
-        if self.has_steady_inputs:
-            return NEVER_NS
-        times_ns = (event.received_ns for event in self._run.of(INPUT))
+        """When the first input came after the heal, leaving out the steady ones; NEVER_NS if none did."""
+        steady_entries = self.steady_entries
+        # Stored runs may not say which entry an input came from. It is then taken for a steady one, if there is any.
+        default_entry = min(steady_entries, default=None)
+        inputs = self._run.of(INPUT)
+        times_ns = (one.received_ns for one in inputs if one.fields.get("entry", default_entry) not in steady_entries)
         return min((at_ns for at_ns in times_ns if at_ns > self._healed_ns), default=NEVER_NS)
 
     def _was_overwritten(self, key: str) -> bool:

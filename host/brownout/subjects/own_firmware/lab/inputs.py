@@ -5,7 +5,6 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from itertools import count, takewhile
 from math import inf
 from typing import Any, NamedTuple
@@ -60,7 +59,7 @@ class InputGiver:
         self._inputs: Sequence[BoardInput] = testbed.under_test.inputs
         self._publish: Publish | None = testbed.open_publisher() if any(one.topic for one in self._inputs) else None
         self._releases_ns: dict[tuple[str, int], int] = {}  # (board, pin) -> when to let it go
-        self._repeats: list[tuple[int, BoardInput, str]] = []  # further presses: when, and on which board
+        self._repeats: list[tuple[int, int, str]] = []  # further presses: when, of which entry, on which board
         self._is_cancelled = False
         self.task = testbed.clock.start(self._give_inputs, "gives inputs")
 
@@ -77,7 +76,7 @@ class InputGiver:
             # Boards get different texts, so that their changes conflict if a partition keeps them apart.
             for position, board in enumerate(entry.boards or self._testbed.names[:1]):
                 with suppress(RigError):  # a fault may have taken the cable or the broker away
-                    self._give(entry, board, due.number + position, next(counts))
+                    self._give(due.index_in_campaign, board, due.number + position, next(counts))
         while (self._releases_ns or self._repeats) and self._wait():
             continue
 
@@ -90,24 +89,29 @@ class InputGiver:
                     self._testbed.drive_pin(board, pin, None)
         for repeat in [repeat for repeat in self._repeats if self._testbed.now_ns() >= repeat[0]]:
             self._repeats.remove(repeat)
+            _, index, board = repeat
             with suppress(RigError):
-                self._give(*repeat[1:], 1, 0)
+                self._drive_pin(index, board, self._inputs[index].level)
         return not (self._testbed.requester.stop_signal.wait(POLL_INTERVAL_S) or self._is_cancelled)
 
-    def _give(self, entry: BoardInput, board: str, number: int, given_count: int) -> None:
-        testbed = self._testbed
+    def _drive_pin(self, index: int, board: str, level: float) -> None:
+        testbed, entry = self._testbed, self._inputs[index]
+        assert entry.pin is not None
+        testbed.observer.record_input(board, f"level {level:g} at pin {entry.pin}", index)
+        testbed.drive_pin(board, entry.pin, level)
+        if entry.for_s:
+            self._releases_ns[board, entry.pin] = testbed.now_ns() + int(entry.for_s * 1e9)
+
+    def _give(self, index: int, board: str, number: int, given_count: int) -> None:
+        testbed, entry = self._testbed, self._inputs[index]
         if entry.pin is not None:
-            level = 1 - entry.level if entry.flips and number % 2 == 0 else entry.level
-            testbed.observer.record_input(board, f"level {level:g} at pin {entry.pin}")
-            testbed.drive_pin(board, entry.pin, level)
-            if entry.for_s:
-                self._releases_ns[board, entry.pin] = testbed.now_ns() + int(entry.for_s * 1e9)
+            self._drive_pin(index, board, 1 - entry.level if entry.flips and number % 2 == 0 else entry.level)
             for repeat in range(1, entry.times[(number - 1) % len(entry.times)] if entry.times else 1):
                 at_ns = testbed.now_ns() + int(repeat * (entry.for_s + REPEAT_PAUSE_S) * 1e9)
-                self._repeats.append((at_ns, replace(entry, times=()), board))
+                self._repeats.append((at_ns, index, board))
             return
         text = fill_placeholders(entry.text[(number - 1) % len(entry.text)], {"board": board, "count": given_count})
-        testbed.observer.record_input(board, f'"{text}"')
+        testbed.observer.record_input(board, f'"{text}"', index)
         if self._publish is not None and entry.topic:
             topic = testbed.under_test.topic_for_board(board, entry.topic)
             for name in testbed.names:  # so that the message is not taken for a board's own

@@ -204,10 +204,10 @@ class BoardObserver(Telemetry):
             fields = {"text": str(text)} | ({} if count is None else {"count": count})
             self._emit_event(board, "asked", fields, HOST_CHANNEL)
 
-    def record_input(self, board: str, what: str) -> None:
-        """Records that the host gave a board one of the campaign's `inputs`."""
+    def record_input(self, board: str, what: str, entry_index: int) -> None:
+        """Records that the host gave a board one of the campaign's `inputs`. entry_index: which of them."""
         with self._state_lock:
-            self._emit_event(board, INPUT, {"what": what}, HOST_CHANNEL)
+            self._emit_event(board, INPUT, {"what": what, "entry": entry_index}, HOST_CHANNEL)
 
     # What the boards do.
 
