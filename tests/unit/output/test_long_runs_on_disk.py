@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 from collections import Counter
 from pathlib import Path
 
 import pytest
-from brownout.checkers.analysis.long_run_summary import summarise_verdict
+from brownout.checkers.analysis.long_run_summary import summarise_long_run
 from brownout.checkers.analysis.run_summary import summarise_run_folder
 from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.execution.recording import on_disk, recording, stream
+from brownout.history.folder import RunFolder
 from brownout.output.export import shiviz
 from brownout.output.replay.engine import RunReplay
 from brownout.output.replay.stepper import ReplayStepper
@@ -96,9 +98,12 @@ def test_shiviz_in_stretches_has_the_same_clocks(folder: Path, tmp_path: Path, m
     assert count_steps(streamed) == count_steps(whole) and len(whole) > 2000
 
 
-def test_metrics_from_a_verdict_are_those_of_the_whole_run(folder: Path) -> None:
+def test_metrics_from_a_verdict_are_those_of_the_whole_run(folder: Path, tmp_path: Path) -> None:
     verdict = judge_in_pieces(folder, should_cut=cut_at_random(1))
-    picked, (computed, _) = summarise_verdict(verdict["metrics"]), summarise_run_folder(folder)
+    copy = shutil.copytree(folder, tmp_path / "copy")
+    RunFolder(copy).write_verdict(verdict)
+    assert summarise_long_run(copy, fits=lambda _count: True) is None
+    picked, (computed, _) = summarise_long_run(copy, fits=lambda _count: False), summarise_run_folder(folder)
     assert verdict["pieces"] > 1 and len(picked) > 25
     for name, figure in picked.items():
         assert figure.value == pytest.approx(computed[name].value, rel=0.01, abs=0.01), name

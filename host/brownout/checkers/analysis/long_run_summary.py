@@ -6,22 +6,22 @@ delays between votes need all events at once, so such a run does not have them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from ...config.campaign.record_size import WINDOW_EVENTS
+from ...config.campaign.record_size import fits_in_memory
 from ...history.folder import count_events
 from ...history.integrity import VERDICT, read_verdict
 from .distribution import Duration, Figure, duration_percentile
 from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
 
-MIN_UNLOADED_EVENTS = 2 * WINDOW_EVENTS
+MEMORY_FACTOR = 2  # the analysis also holds an index of the messages, and tables of the events
 
 
-def summarise_long_run(folder: Path) -> dict[str, Figure] | None:
-    """Metric -> its value. None if the run is short enough to load, or was not judged in pieces."""
-    if not (folder / VERDICT).exists() or count_events(folder) < MIN_UNLOADED_EVENTS:
+def summarise_long_run(folder: Path, fits: Callable[[int], bool] = fits_in_memory) -> dict[str, Figure] | None:
+    """Metric -> its value. None if the run fits into memory, or was not judged in pieces."""
+    if not (folder / VERDICT).exists() or fits(MEMORY_FACTOR * count_events(folder)):
         return None
     verdict = read_verdict(folder)
     return summarise_verdict(verdict["metrics"]) if "pieces" in verdict else None
