@@ -1,6 +1,7 @@
 """Measures the CPU time of the verdict, analysis and report of a run with a million events, and of a replay.
 
-The run is a simulated one repeated many times (long_runs.py). Must not count the time to build it.
+The run is a simulated one repeated many times (long_runs.py). Must not count the time to build it. As at the end of
+a real run, the verdict is stored first, and the report reads it.
 """
 
 from __future__ import annotations
@@ -29,12 +30,11 @@ import json, sys, time
 from pathlib import Path
 from brownout.checkers.analysis.run_metrics import analyse_run
 from brownout.checkers.analysis.run_database import RunDatabase
-from brownout.checkers import check_history
-from brownout.history.folder import load_history
+from brownout.checkers import check_run_folder
 from brownout.output.report import write_report
 from brownout.util.peak_memory import read_peak_memory_kib
 folder, started = Path(sys.argv[1]), time.process_time()
-assert check_history(load_history(folder))["verdict"] == "valid"
+assert check_run_folder(folder)["verdict"] == "valid"
 checked = time.process_time()
 with RunDatabase(folder) as database:
     metrics = analyse_run(database)
