@@ -4,14 +4,16 @@
 
 asyncio's handling of paused connections changed during Python 3.11, and Debian 12 ships the older behaviour. This uses
 the distribution's own Python from /usr/bin or FOLDER, in an environment with only the packages that these tests import.
-If no Python there is older than the current one, it says so and exits. In CI that is a failure, unless the current one
-is itself the oldest supported minor version. It must not install anything outside that environment.
+If the current one is the oldest, a newer `python3` on the PATH is used, so that both behaviours are tested. Without
+either, it says so and exits. In CI that is a failure, unless the current one is itself the oldest supported minor
+version. It must not install anything outside that environment.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -64,6 +66,19 @@ def find_oldest_python(folder: Path, min_version: Version) -> tuple[Version, Pat
     )
 
 
+def choose_other_python(oldest: tuple[Version, Path] | None, current_version: Version) -> tuple[Version, Path] | None:
+    """Returns the oldest Python if the other tests do not use it, and otherwise a newer one from the PATH."""
+    if oldest is None or oldest[0] > current_version:
+        return None
+    if oldest[0] < current_version:
+        return oldest
+    if found := shutil.which("python3"):
+        version = query_python_version(Path(found))
+        if version is not None and version > current_version:
+            return version, Path(found)
+    return None
+
+
 def required_packages() -> list[str]:
     """Returns the packages with their version bounds from pyproject.toml."""
     lines = [*PROJECT["dependencies"], *PROJECT["optional-dependencies"]["test"]]
@@ -85,7 +100,8 @@ def create_environment(python: Path, version: Version) -> None:
 def main(folder: Path) -> int:
     min_version, current_version = min_supported_version(), sys.version_info[:3]
     oldest = find_oldest_python(folder, min_version)
-    if oldest is None or oldest[0] >= current_version:
+    other = choose_other_python(oldest, current_version)
+    if other is None:
         oldest_description = (
             f"Python {format_version(oldest[0])} is the oldest" if oldest else "there is no such Python"
         )
@@ -95,7 +111,7 @@ def main(folder: Path) -> int:
             " the links' proxy is tested under that alone. A machine with Debian 12 has an older one."
         )
         return 1 if os.environ.get("CI") and current_version[:2] != min_version else 0
-    version, python = oldest
+    version, python = other
     print(f"make oldest: the tests of the links' proxy under Python {format_version(version)} ({python})", flush=True)
     create_environment(python, version)
     paths = os.pathsep.join(str(ROOT / folder) for folder in IMPORT_FOLDERS)

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from oldest import choose_other_python
+
 
 def make_fake_pythons(folder: Path, *versions: str) -> Path:
     """Programs that answer as Pythons of these versions do."""
@@ -42,3 +44,12 @@ def test_missing_older_python_is_explained(root: Path, tmp_path: Path) -> None:
 def test_missing_older_python_fails_in_ci(root: Path, tmp_path: Path) -> None:
     result = run_oldest_tool(root, tmp_path, CI="1")
     assert result.returncode == (sys.version_info[:2] != (3, 11)), result.stdout
+
+
+def test_proxy_is_tested_under_the_python_that_the_other_tests_lack(tmp_path, monkeypatch):
+    newer = (make_fake_pythons(tmp_path, "3.11.7") / "python3.11").rename(tmp_path / "python3")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    oldest = (3, 11, 2), Path("/usr/bin/python3")
+    assert choose_other_python(oldest, (3, 11, 7)) == oldest
+    assert choose_other_python(oldest, (3, 11, 2)) == ((3, 11, 7), newer)
+    assert choose_other_python(((3, 11, 7), newer), (3, 11, 7)) is None
