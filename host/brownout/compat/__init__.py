@@ -131,9 +131,10 @@ def _resolve_former_name(module: ModuleType, name: str) -> Any:
     row = f"{module_path}.{name}"
     if name in REMOVED_CONSTANTS.get(module_path, {}):
         return REMOVED_CONSTANTS[module_path][name]
-    # Python imports a submodule only after it failed to get it as an attribute.
-    is_submodule = row not in NAMES and (row in MODULES or _module_exists(row))
-    location = None if name.startswith("__") or is_submodule else _locate_name(module_path, name)
+    # Python asks for `__path__` at each `from ... import`, so special names must not cost a look at the disk.
+    # It imports a submodule only after it failed to get it as an attribute.
+    is_left_to_python = name.startswith("__") or (row not in NAMES and (row in MODULES or _module_exists(row)))
+    location = None if is_left_to_python else _locate_name(module_path, name)
     if location is None:
         raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
     owner, current_name = location
