@@ -125,6 +125,14 @@ def test_one_stored_key_does_not_stand_for_another(late_key, counts):
     assert check["verdict"] == ("valid" if all(counts.values()) else "unknown")
 
 
+@pytest.mark.parametrize(("stored_s", "found", "status"), [(2, 1, "valid"), (9, 0, "unknown")])
+def test_numbered_settings_each_need_their_restart(stored_s, found, status):
+    script = ClusterScript(12, 1, promised=r"^put (?P<key>\S+) (?P<value>.+)").cut(4, 6, "b1", 0.1)
+    script.say(0.1, "b1", "found relay1 0", "found relay2 0").say(1, "b1", "put relay1 1")
+    script.say(stored_s, "b1", "put relay2 1").say(6.2, "b1", "found relay1 1", f"found relay2 {found}")
+    assert script.judge("remembers")[0] == status
+
+
 @pytest.mark.parametrize(("value", "status"), [(5, "unknown"), (6, "valid")])
 def test_stored_default_proves_nothing(value, status):
     script = ClusterScript(12, 1, promised=r"^put (?P<key>\S+) (?P<value>.+)").say(0.1, "b1", "found n 5")

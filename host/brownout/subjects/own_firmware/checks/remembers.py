@@ -96,20 +96,30 @@ def _list_tested_keys(promises: Sequence[BoardEvent], comparisons: Sequence[Valu
     ]
 
 
-def _drop_unchanged(run: Run, promises: Sequence[BoardEvent]) -> list[BoardEvent]:
-    """A board that stores the value which it had loaded at first may find it again as a mere default."""
+def _find_defaults(run: Run) -> dict[tuple[str, str], str]:
+    """By board and key: the value that the board loaded before it had stored any."""
     first_events: dict[tuple[str, str], BoardEvent] = {}
     for event in sorted(run.of("found", "promised"), key=lambda event: (event.received_ns, event.sequence)):
         first_events.setdefault((event.board, event.fields["key"]), event)
-    defaults = {place: event.fields["value"] for place, event in first_events.items() if event.kind == "found"}
+    return {place: event.fields["value"] for place, event in first_events.items() if event.kind == "found"}
+
+
+def _drop_unchanged(run: Run, promises: Sequence[BoardEvent]) -> list[BoardEvent]:
+    """A board that stores the value which it had loaded at first may find it again as a mere default."""
+    defaults = _find_defaults(run)
     return [one for one in promises if one.fields["value"] != defaults.get((one.board, one.fields["key"]))]
 
 
-def _count_checks_by_setting(promises: Sequence[BoardEvent], tested_keys: Sequence[str]) -> dict[str, int]:
+def _count_checks_by_setting(run: Run, promises: Sequence[BoardEvent], tested_keys: Sequence[str]) -> dict[str, int]:
     """Keys that differ only in numbers, as a log's records do, are one setting: no restart follows the last of them."""
-    counts = {NUMBER.sub("N", promise.fields["key"]): 0 for promise in promises}
+    settings = {promise.fields["key"]: NUMBER.sub("N", promise.fields["key"]) for promise in promises}
+    # A key that a board loads before it has stored it, such as `relay2`, is no new record and counts by itself.
+    finer_settings = settings | {key: key for _, key in _find_defaults(run) if key in settings}
+    if len(set(finer_settings.values())) <= MAX_SETTINGS:
+        settings = finer_settings
+    counts = dict.fromkeys(settings.values(), 0)
     for key in tested_keys:
-        counts[NUMBER.sub("N", key)] += 1
+        counts[settings[key]] += 1
     return counts if len(counts) <= MAX_SETTINGS else {}
 
 
@@ -129,7 +139,7 @@ def _conclude(
         "promises": promise_count,
         "looked_at": len(comparisons),
         AFTER_PROMISE_KEY: len(tested_keys),
-        BY_SETTING_KEY: _count_checks_by_setting(new_promises, tested_keys),
+        BY_SETTING_KEY: _count_checks_by_setting(run, new_promises, tested_keys),
         "kept": sum(not (comparison.is_lost or comparison.undecided_reason) for comparison in comparisons),
         "by_moment": [asdict(bucket) for bucket in _count_cuts_by_delay(comparisons) if bucket.cuts],
     }
