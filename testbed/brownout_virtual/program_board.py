@@ -158,11 +158,12 @@ class ProgramBoard(Chip):
         self.on_radio(None)
 
     def _heap_bytes(self) -> tuple[int, int]:
-        """The memory of the board's model, unless the rig file chooses a size, as for a board with PSRAM."""
-        if self.model.heap_bytes not in (0, DEFAULT_HEAP_BYTES):
+        """The memory of the board's model, unless the campaign or else the rig file chooses a size."""
+        chosen_bytes = self._settings.get("free_bytes")
+        if not chosen_bytes and self.model.heap_bytes not in (0, DEFAULT_HEAP_BYTES):
             heap_bytes = self.model.heap_bytes + SPARE_HEAP_BYTES
         else:
-            free_bytes = FREE_BYTES_BY_PLATFORM[self._settings["platform"]] / SIZE_WITH_32_BITS
+            free_bytes = (chosen_bytes or FREE_BYTES_BY_PLATFORM[self.platform]) / SIZE_WITH_32_BITS
             heap_bytes = int(free_bytes) + STAND_IN_HEAP_BYTES + ESPNOW_HEAP_BYTES * self._settings["has_espnow"]
             heap_bytes += WATCH_HEAP_BYTES * bool(self._settings["watched"])
         return heap_bytes, heap_bytes

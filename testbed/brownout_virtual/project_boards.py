@@ -95,6 +95,8 @@ class ProjectBoards:
             kind = self.board or project.guess_board()
             settings = describe_board(project, kind, number, port, has_tls=bool(self.certificate))
             settings["is_kind_assumed"] = not (self.board or project.find_board())
+            if heap_kib := self.roles.get(name, {}).get("heap_kib"):
+                settings["free_bytes"] = 1024 * heap_kib
             settings = links.complete_settings(name, settings | {"watched": self.watched})
             board = create_board(name, model, image, serial_folder / name, settings)
             links.add_board(board, "\n".join([project.source, *texts.values()]))

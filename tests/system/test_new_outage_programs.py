@@ -168,10 +168,53 @@ def test_module_too_large_to_parse_with_64_bits_is_imported(tmp_path, monkeypatc
     assert result.returncode == 0, result.stderr
 
 
-def test_lack_of_memory_is_named(tmp_path):
-    write_program(tmp_path, "frame = bytearray(2_000_000)")
-    result = run_in_process("new", "outage", "--program", "app", "--works", "^up", folder=tmp_path)
-    assert (result.returncode, "raise `heap`" in result.stderr) == (4, True)
+KEEP_WORKING = "\nimport time\nwhile True: print('up'), time.sleep(1)"
+
+
+@pytest.mark.parametrize(("size", "heap_kib"), [(300_000, 320), (2_000_000, 4096)])
+def test_program_gets_the_memory_that_it_needs_to_start(tmp_path, monkeypatch, size, heap_kib):
+    result = accept_defaults(tmp_path, monkeypatch, f"frame = bytearray({size})" + KEEP_WORKING)
+    assert "warning: b1 ran out of memory" in result.stderr
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.heap_kib == heap_kib
+
+
+def test_leak_gets_no_heap_that_would_hide_it(tmp_path, monkeypatch):
+    source = "import config, time\nkept = []\nwhile True: kept.append(bytes(8000)), print('up'), time.sleep(0.1)"
+    result = accept_defaults(tmp_path, monkeypatch, source)
+    assert (result.returncode, "Unless the program leaks" in result.stderr) == (4, True)
+    assert "lacks config.py" not in result.stderr
+
+
+CHECK_SENSOR = "import machine\nassert machine.I2C(0).readfrom_mem({}, 0, 1)[0] == 0xA0"
+
+
+def test_common_sensor_has_its_id(tmp_path, monkeypatch):
+    assert accept_defaults(tmp_path, monkeypatch, CHECK_SENSOR.format(0x28) + KEEP_WORKING).returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("source", "advice"),
+    [
+        (CHECK_SENSOR.format(0x11), "== 0xA0`\nA virtual board has no real device on its I2C"),
+        ("# xx:xx:xx:xx:xx:xx\nPEER = 'XX:XX:XX:XX:XX:XX'\nint(PEER[:2], 16)", "a placeholder at main.py:2."),
+        ("print('MemoryError is caught')\nprint('sent')", "repeat that in a loop"),
+        ("from esp import espnow", "by `import espnow`"),
+        ("print('1: send')\nmode = input('mode?')", "If it waits at main.py:2,"),
+    ],
+    ids=["unknown sensor", "placeholder", "ends", "old ESP-NOW", "menu"],
+)
+def test_what_keeps_a_program_from_working_is_named(tmp_path, monkeypatch, source, advice):
+    result = accept_defaults(tmp_path, monkeypatch, source, "--listen", "4")
+    assert result.returncode == 4
+    assert advice in result.stderr
+
+
+def test_button_that_leaves_a_menu_is_named(tmp_path, monkeypatch):
+    start = f"{JOIN}link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)\n"
+    (tmp_path / "sensor.py").write_text(start + "while True: link.sendto('21', ('192.0.2.101', 4000)), time.sleep(1)")
+    menu = "link.bind(('', 4000))\nwhile machine.Pin(5, machine.Pin.IN).value(): time.sleep(0.1)\n"
+    result = accept_defaults(tmp_path, monkeypatch, start + menu + "while True: link.recv(9)", "--program", "sensor.py")
+    assert "b1 read no message until its pin 5 was pressed" in result.stderr
 
 
 def test_crash_at_a_peers_power_cut_is_not_blamed_on_files(tmp_path):

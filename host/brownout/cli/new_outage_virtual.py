@@ -22,7 +22,8 @@ from ..subjects.own_firmware.lab import command_for_search, wizard
 from ..subjects.own_firmware.lab.cluster_suggestions import do_clients_talk
 from ..subjects.own_firmware.lab.field_outages import FaultTargets
 from ..subjects.own_firmware.lab.listening import OutputCapture
-from ..subjects.own_firmware.lab.obstacles import HEARS_ITSELF_NOTE, prepare_project
+from ..subjects.own_firmware.lab.obstacles import HEARS_ITSELF_NOTE
+from ..subjects.own_firmware.lab.project_trial import try_project
 from ..subjects.own_firmware.lab.storage_patterns import captured_keys
 from ..subjects.own_firmware.lab.trial_run import TrialOptions, try_virtual_boards
 from ..subjects.own_firmware.projects.project import Project, list_roles, load_project
@@ -34,6 +35,7 @@ from .new_outage_steps import RIG_FILE, CampaignOptions, adapt_fault_targets, in
 from .printing import echo_line
 
 MAX_IDLE_SHARE = 0.1  # of a processor, for boards that mostly wait
+TRIAL_SETTINGS = ("program", "programs", "library", "certificate", "key", "files", "board_files", "board", "heap_kib")
 
 
 def write_campaign(
@@ -51,15 +53,7 @@ def write_campaign(
     settings, path = trial.under_test, options.path
     for name in interview.idle_boards:
         notify(f"warning: {name} showed no sign of work, so a run will fail it; have it print a line regularly")
-    named_boards = {}
-    for name in observations.lines:
-        # Each board has a port of its own, so it needs an identity only where that removes an obstacle.
-        identity = {key: getattr(settings.board_overrides(name), key) for key in ("client_id", "mac", "address")}
-        if (overrides := replace(interview.under_test.board_overrides(name), **identity)) != BoardOverrides():
-            named_boards[name] = overrides
-    paths = {name: getattr(settings, name) for name in ("program", "programs", "library", "certificate", "key")}
-    paths["board_files"] = settings.board_files
-    under_test = replace(interview.under_test, boards=named_boards, files=settings.files, board=settings.board, **paths)
+    under_test = _add_trial_settings(interview.under_test, settings, [*observations.lines])
     if not options.night:
         under_test = replace(under_test, labs=_limit_labs(rig, under_test, observations))
     boards = [*observations.lines]
@@ -73,6 +67,30 @@ def write_campaign(
     )
     fault_targets = adapt_fault_targets(fault_targets, observations, interview, options.long_outage_s)
     campaign = wizard.build_campaign(under_test, fault_targets, night=options.night)
+    _note_missing_write_cuts(rig, observations)
+    with suppress(UsageError):  # without a flash there is nothing to search
+        command_for_search(rig)
+        campaign = wizard.add_power_cut_search(campaign)
+    if rig_text is not None:
+        write_text(RIG_FILE, rig_text)
+    rig_name = "sim" if can_simulate else rig.name if settings.program else rig.source
+    campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, path.parent)
+    write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
+    print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
+
+
+def _add_trial_settings(answers: UnderTest, settings: UnderTest, boards: Sequence[str]) -> UnderTest:
+    """Adds to the interview's answers the settings with which the boards were tried."""
+    named_boards = {}
+    for name in boards:
+        # Each board has a port of its own, so it needs an identity only where that removes an obstacle.
+        identity = {key: getattr(settings.board_overrides(name), key) for key in ("client_id", "mac", "address")}
+        if (overrides := replace(answers.board_overrides(name), **identity)) != BoardOverrides():
+            named_boards[name] = overrides
+    return replace(answers, boards=named_boards, **{name: getattr(settings, name) for name in TRIAL_SETTINGS})
+
+
+def _note_missing_write_cuts(rig: Rig, observations: OutputCapture) -> None:
     if rig.support["cut_mid_write"] is Support.ABSENT:
         requirement = rig.place.describe_missing_support("cut_mid_write", ())
         echo_line(
@@ -85,15 +103,6 @@ def write_campaign(
             " if it writes rarely, use a longer --listen",
             err=True,
         )
-    with suppress(UsageError):  # without a flash there is nothing to search
-        command_for_search(rig)
-        campaign = wizard.add_power_cut_search(campaign)
-    if rig_text is not None:
-        write_text(RIG_FILE, rig_text)
-    rig_name = "sim" if can_simulate else rig.name if settings.program else rig.source
-    campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, path.parent)
-    write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
-    print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
 
 
 def _try_project(
@@ -103,19 +112,14 @@ def _try_project(
     role_count = len(trial.under_test.programs)
     if board_count is not None and board_count < role_count:
         raise UsageError(f"--boards: the project has {role_count} programs, and each needs a board")
-
-    def try_on(rig: Rig) -> tuple[TrialOptions, OutputCapture, bool]:
-        under_test, survey = prepare_project(rig, board_count or role_count or None, trial.under_test, notify)
-        prepared = replace(trial, under_test=under_test, survey=survey)
-        return prepared, try_virtual_boards(rig, len(survey.activities), prepared, notify), rig is not virtual_rig
-
+    board_count = board_count or role_count or None
     if not trial.under_test.certificate:
         try:
-            return try_on(load_rig("sim"))
+            return *try_project(load_rig("sim"), board_count, trial, notify), True
         except NotSimulatedError as error:
             notify(f"note      {error}")
     notify("Trying the project's buttons and pages in real time ...")
-    return try_on(virtual_rig)
+    return *try_project(virtual_rig, board_count, trial, notify), False
 
 
 def _limit_labs(rig: Rig, under_test: UnderTest, observations: OutputCapture) -> int:

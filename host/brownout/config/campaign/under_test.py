@@ -146,6 +146,7 @@ class UnderTest:
     follows: StateSign | None = None
     inputs: tuple[BoardInput, ...] = ()
     needs: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    heap_kib: int = 0
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -356,6 +357,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         None),
     "board": Key(one_of(BOARDS),
         "the hardware that a virtual board imitates, `esp32` or `pico-w`; by default guessed from `program`", None),
+    "heap_kib": Key(integer_in(0, 32_768),
+        "the memory that `program` finds free on a virtual board, in KiB; by default that of `board`", None),
     "backoff_s": Key(seconds_in(0, 3600),
         "extra recovery time for firmware that waits longer after each failed connection attempt. The length of a"
         " network outage, but at most this value, is added to `back_within_s`. Only the time since the board's last"

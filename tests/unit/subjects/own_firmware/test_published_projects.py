@@ -161,3 +161,13 @@ def test_role_gets_the_modules_that_lie_beside_its_folder(tmp_path):
     write_files(tmp_path, files | {"config.py": "CHANNEL = 3", "machine.py": "", "deploy.py": ""})
     project = load_project(tmp_path / "a")
     assert (sorted(project.files), project.unfilled_files) == (["config.py", "link.py", "main.py"], [])
+
+
+def test_role_gets_the_examples_beside_its_folder_with_usable_macs(tmp_path):
+    files = {"a/main.py": "import keys\nopen('site.json')", "b/main.py": "", "package.json": ""}
+    files["site.example.json"] = json.dumps(["XX:XX:XX:XX:XX:XX"] * 2)
+    files["keys_sample.py"] = r"PEER = b'\xXX\xXX\xXX\xXX\xXX\xXX'"
+    project = load_project(write_files(tmp_path, files) / "a")
+    assert sorted(project.files) == ["keys.py", "main.py", "site.json"]
+    assert json.loads(project.files["site.json"]) == ["02:00:00:00:00:01", "02:00:00:00:00:02"]
+    assert project.files["keys.py"] == rb"PEER = b'\x02\x00\x00\x00\x00\x01'"

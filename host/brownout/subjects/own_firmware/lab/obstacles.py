@@ -15,9 +15,9 @@ from ....config.rig.file import Rig
 from ....config.rig.health_checks import BoardOverrides
 from ....errors import CannotStartError
 from ..projects.activity import Activity
-from ..projects.hints import list_role_constants
+from ..projects.hints import CONSOLE_QUESTION, describe_placeholders, find_lines, list_role_constants
 from ..projects.imitated_links import describe_unknown_peers
-from ..projects.project import load_project
+from ..projects.project import Project, load_project
 from .other_inputs import try_other_inputs
 from .survey import Survey
 from .surveyor import survey_project
@@ -38,19 +38,44 @@ def prepare_project(
     rig: Rig, board_count: int | None, under_test: UnderTest, notify: Callable[[str], None]
 ) -> tuple[UnderTest, Survey]:
     """board_count: None if the user has not chosen one. The survey that is returned has the boards to use."""
-    survey = survey_project(rig, board_count or 1, under_test)
+    under_test, survey = _pass_setup_portal(rig, board_count or 1, under_test, notify)
+    under_test, survey = _try_known_macs(rig, board_count, under_test, survey, notify)
+    if board_count is None and not survey.is_cluster:
+        survey = _add_wanted_boards(rig, under_test, survey, notify)
+    under_test, survey = _assign_identities(rig, under_test, survey, notify)
+    _name_remaining_obstacles(survey, under_test, notify)
+    _name_menus(survey, under_test, notify)
+    _name_role_constants(survey, under_test, notify)
+    # Only simulated time is cheap enough for many more starts.
+    return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
+
+
+def _pass_setup_portal(
+    rig: Rig, board_count: int, under_test: UnderTest, notify: Callable[[str], None]
+) -> tuple[UnderTest, Survey]:
+    """Makes the first survey, and another if a setup portal has saved something."""
+    survey = survey_project(rig, board_count, under_test)
     if survey.portal_files:
         under_test = _add_portal_files(survey, under_test, notify)
-        survey = survey_project(rig, board_count or 1, under_test)
+        survey = survey_project(rig, board_count, under_test)
     if survey.portal_files:
         raise CannotStartError(PORTAL_ERROR.format(board=min(survey.portal_files)))
-    under_test, survey = _try_known_macs(rig, board_count, under_test, survey, notify)
-    board_count = len(survey.activities) if survey.is_cluster else board_count
-    if board_count is None and (wanted_count := _count_wanted_boards(survey)) > 1:
+    return under_test, survey
+
+
+def _add_wanted_boards(rig: Rig, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]) -> Survey:
+    if (wanted_count := _count_wanted_boards(survey)) > 1:
         notify(f"note      the program talks to other boards, so assuming --boards {wanted_count}")
-        survey = survey_project(rig, wanted_count, under_test)
-    elif board_count is None and any(survey.hears(board, board) for board in survey.activities):
+        return survey_project(rig, wanted_count, under_test)
+    if any(survey.hears(board, board) for board in survey.activities):
         notify(HEARS_ITSELF_NOTE)
+    return survey
+
+
+def _assign_identities(
+    rig: Rig, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]
+) -> tuple[UnderTest, Survey]:
+    """Gives the boards the client ids, MACs and addresses with which they find each other."""
     for _ in range(MAX_ROUNDS):
         remedies = [*_separate_client_ids(survey, under_test), *_assign_unknown_peers(survey, under_test)]
         remedies = remedies or [*_assign_server_addresses(survey, under_test)]
@@ -62,13 +87,31 @@ def prepare_project(
             under_test = replace(under_test, boards={**under_test.boards, board: overrides})
             notify(f"note      {note}")
         survey = survey_project(rig, len(survey.activities), under_test)
-    _name_remaining_obstacles(survey, notify)
-    _name_role_constants(survey, under_test, notify)
-    # Only simulated time is cheap enough for many more starts.
-    return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
+    return under_test, survey
 
 
-def _name_remaining_obstacles(survey: Survey, notify: Callable[[str], None]) -> None:
+def _load_project(under_test: UnderTest, board: str) -> Project:
+    return load_project(Path(under_test.program_for_board(board)), under_test.library)
+
+
+def _name_menus(survey: Survey, under_test: UnderTest, notify: Callable[[str], None]) -> None:
+    """Nobody is there to leave a menu after each power cut of a run."""
+    for board, activity in survey.activities.items():
+        if press := survey.find_opening_press(board):
+            notify(
+                f"warning: {board} read no message until its pin {press.pin} was pressed. If it starts in a menu,"
+                " have it skip that in a copy of the project"
+            )
+        is_linked = activity.peers or board in survey.client_ids or board in survey.pages
+        may_wait = activity.reads_console and not is_linked
+        if may_wait and (places := find_lines(_load_project(under_test, board), CONSOLE_QUESTION)):
+            notify(
+                f"note      {board} reads its console, and has reached nobody. If it waits at {' or '.join(places)},"
+                " replace that input() by the answer in a copy of the project"
+            )
+
+
+def _name_remaining_obstacles(survey: Survey, under_test: UnderTest, notify: Callable[[str], None]) -> None:
     if peers := sorted({peer for activity in survey.activities.values() for peer in activity.unknown_peers}):
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
     for board, activity in survey.activities.items():
@@ -76,9 +119,10 @@ def _name_remaining_obstacles(survey: Survey, notify: Callable[[str], None]) -> 
         if activity.joins_router and not has_link and board not in survey.last_sightings:
             notify(f"warning: {board} joined Wi-Fi but called nobody; if it should, check its settings")
     for caller, _host, server in _iter_missed_servers(survey):
+        placeholders = describe_placeholders(_load_project(under_test, caller))
         notify(
             f"note      {caller} calls another host at a port of {server}. If it means {server}, replace that host in"
-            " its settings by an address such as 192.168.1.50"
+            " its settings by an address such as 192.168.1.50" + (f". {placeholders}" if placeholders else "")
         )
     for board, error in survey.page_errors.items():
         outcome = f"{survey.pages[board].path} answers" if board in survey.pages else "its server is not tested"

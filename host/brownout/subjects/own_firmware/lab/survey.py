@@ -57,6 +57,7 @@ class Survey:
     portal_files: dict[str, dict[str, bytes]] = field(default_factory=dict)  # what its setup portal has saved
     idle_contacts_s: dict[str, list[float]] = field(default_factory=dict)  # when it was heard before any press
     heard_presses: set[int] = field(default_factory=set)  # those after which the pressed board was heard
+    first_reads: dict[str, int] = field(default_factory=dict)  # the last press before it first heard another board
     last_sightings: dict[str, Sighting] = field(default_factory=dict)  # the last line of a program that has ended
 
     @property
@@ -70,6 +71,12 @@ class Survey:
 
     def _find_longest_pause_s(self, board: str) -> float:
         return max((later - earlier for earlier, later in pairwise(self.idle_contacts_s.get(board, ()))), default=0.0)
+
+    def find_opening_press(self, board: str) -> BoardInput | None:
+        """The press on this board with which it began to read its peers, unless they only answered it."""
+        index = self.first_reads.get(board, 0)
+        press = self.presses[index] if index > 0 else None
+        return press if press and board in press.boards and index not in self.heard_presses else None
 
     def hears(self, receiver: str, sender: str) -> bool:
         """Whether one has subscribed to something that the other has published."""

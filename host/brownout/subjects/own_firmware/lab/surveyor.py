@@ -127,6 +127,7 @@ class Surveyor:
             if any(topic_matches_sub(topic_filter, fields["topic"]) for topic_filter in filters):
                 self._note_contact(board, event["ago_ms"])
         elif kind == HEARD:
+            survey.first_reads.setdefault(board, len(survey.presses) - 1)
             self._note_contact(fields["sender"], event["ago_ms"])
 
     def _note_contact(self, sender: str, ago_ms: int) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
@@ -26,7 +26,8 @@ from ....on_gateway.links.rules import HOST
 from ....util.patterns import TimeLimitedPattern
 from ..projects.chip_facts import NOTICE_S_BY_PLATFORM
 from ..projects.missing import explain_missing_part
-from ..projects.project import load_project
+from ..projects.project import Project, load_project
+from ..projects.start_failures import advise_on_ending, advise_on_settings, find_start_failure
 from . import command_topics
 from .health import describe_unsupported_protocol, require_capable_broker
 from .listening import OutputCapture
@@ -64,6 +65,14 @@ class TrialOptions:
 
 class ProgramEndedError(CannotStartError):
     """The message quotes its last lines."""
+
+
+class OutOfMemoryError(ProgramEndedError):
+    """after_s: from when the board got power."""
+
+    def __init__(self, message: str, board: str, after_s: float) -> None:
+        super().__init__(message)
+        self.board, self.after_s = board, after_s
 
 
 def try_virtual_boards(
@@ -312,9 +321,16 @@ class TrialRun:
             if not self._is_command and name in capture.prompt_line_counts:
                 if not capture.request_times_s:
                     self._require_complete_project(name)
-                details = self._quote(name) + self._advise_on_settings(name)
-                owner = f"{name}'s" if len(self._names) > 1 else "the"
-                raise ProgramEndedError(f"{owner} program ended, and left the board at its prompt{details}")
+                raise self._explain_ending(name, state.evidence.get("stand_ins", ()))
+
+    def _explain_ending(self, board: str, stand_ins: Collection[str]) -> ProgramEndedError:
+        failure = find_start_failure(self._list_program_lines(board))
+        owner = f"{board}'s" if len(self._names) > 1 else "the"
+        problem = f"{owner} program ended, and left the board at its prompt{self._quote(board)}"
+        message = "\n".join([problem, *advise_on_ending(self._load_project(board), failure, stand_ins)])
+        if failure and failure.exception == "MemoryError":
+            return OutOfMemoryError(message, board, failure.at_s - (self._capture.powered_s or 0.0))
+        return ProgramEndedError(message)
 
     def _require_logins(self) -> None:
         """A campaign without the broker's outages would pass a program whose only link was never tried."""
@@ -325,15 +341,13 @@ class TrialRun:
                 self._notify(f"note      {problem}, so that link is not tested")
                 continue
             self._require_complete_project(board)
-            advice = self._advise_on_settings(board) or "\nCheck its settings; if it is slow, give a longer --listen"
-            raise CannotStartError(problem + self._quote(board) + advice)
+            advice = advise_on_settings(self._load_project(board))
+            advice = advice or ["Check its settings; if it is slow, give a longer --listen"]
+            raise CannotStartError("\n".join([problem + self._quote(board), *advice]))
 
-    def _advise_on_settings(self, board: str) -> str:
-        if "\n  MemoryError" in self._quote(board):
-            return "\nThe virtual board ran out of memory. Write the campaign by hand, and raise `heap` in a rig file"
+    def _load_project(self, board: str) -> Project:
         under_test = self._options.under_test
-        names = load_project(Path(under_test.program_for_board(board)), under_test.library).unfilled_files
-        return f"\nThe project lacks {' and '.join(names)}; add that with your own values filled in" if names else ""
+        return load_project(Path(under_test.program_for_board(board)), under_test.library)
 
     def _require_complete_project(self, board: str) -> None:
         under_test, lines = self._options.under_test, [text for _, text in self._capture.lines[board]]
@@ -341,11 +355,14 @@ class TrialRun:
         if program and (advice := explain_missing_part(Path(program), under_test.library, lines)):
             raise CannotStartError(advice + self._quote(board))
 
-    def _quote(self, board: str = "") -> str:
-        capture, board = self._capture, board or self._names[0]
+    def _list_program_lines(self, board: str) -> list[tuple[float, str]]:
+        """Those up to the end of its program, each with its time."""
+        capture = self._capture
         end = capture.line_count_at_exit if self._is_command else capture.prompt_line_counts.get(board)
-        lines = [text for _, text in capture.lines[board][:end] if not notices.is_end_of_program(text)]
-        lines = without_lab_frames(lines)
+        return [(at_s, text) for at_s, text in capture.lines[board][:end] if not notices.is_end_of_program(text)]
+
+    def _quote(self, board: str) -> str:
+        lines = without_lab_frames([text for _, text in self._list_program_lines(board)])
         start = max(0, len(lines) - QUOTED_LINE_COUNT)
         while start and lines[start].startswith(" "):  # the frames of a traceback
             start -= 1

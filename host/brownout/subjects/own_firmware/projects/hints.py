@@ -7,8 +7,35 @@ import re
 from collections import Counter
 
 from .project import Project, parse_source
+from .settings import PLACEHOLDER_MAC
 
 PAGE_PATH = re.compile(r"""["'](?:GET )?(/[a-zA-Z][\w./-]*) ?["']""")
+# Such as "192.168.x.x", "YOUR_SERVER_IP" or "<receiver mac>".
+PLACEHOLDER = re.compile(
+    rf"""{PLACEHOLDER_MAC.pattern}|\b(?:(?:\d+|x+)\.){{3}}x+\b"""
+    r"""|["'/](?:<|your|enter|insert)[\w -]{0,30}(?<![a-z])(?:ip|mac|host|address)\b""",
+    re.IGNORECASE,
+)
+CONSOLE_QUESTION = re.compile(r"(?<![\w.])input\(")
+MAX_NAMED_LINES = 3
+
+
+def find_lines(project: Project, pattern: re.Pattern[str]) -> list[str]:
+    """The first places in its own code and settings that match outside a comment, such as `main.py:7`."""
+    source = project.source
+    settings = [name for name in project.files if name.endswith(".json") and name in source]
+    places = []
+    for name in _list_own_modules(project) + settings:
+        for number, line in enumerate(project.files[name].splitlines(), 1):
+            if pattern.search(line.decode(errors="replace").partition("#")[0]):
+                places.append(f"{name}:{number}")
+    return places[:MAX_NAMED_LINES]
+
+
+def describe_placeholders(project: Project) -> str:
+    """Empty if it seems to have none for a MAC or an address."""
+    places = find_lines(project, PLACEHOLDER)
+    return f"There seems to be a placeholder at {' and '.join(places)}" if places else ""
 
 
 def _list_own_modules(project: Project) -> list[str]:

@@ -16,6 +16,11 @@ PLACEHOLDER_ADVICE = (
     "ESP-NOW refused a peer. If its MAC is a placeholder, replace that by any MAC of a single device, such as"
     r" b'\x02\x00\x00\x00\x00\x01'; `new outage` then gives it to the other board"
 )
+OLD_ESPNOW_ERROR = "ImportError: can't import name espnow"
+OLD_ESPNOW_ADVICE = (
+    "the project is for an ESP-NOW from before MicroPython 1.21. Replace `from esp import espnow` by `import espnow`,"
+    " and its `init()` by `active(True)`"
+)
 
 
 def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) -> str:
@@ -26,6 +31,8 @@ def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) 
             return _explain_missing_module(root, match[1], load_project(path, library_source))
         if REFUSED_PEER.search(line):
             return PLACEHOLDER_ADVICE
+        if line.startswith(OLD_ESPNOW_ERROR):
+            return OLD_ESPNOW_ADVICE
         if "ENOENT" in line:
             return _explain_missing_files(root, load_project(path, library_source))
         if re.match(r"\w*(?:Error|Exception)\b", line):  # it failed for another reason

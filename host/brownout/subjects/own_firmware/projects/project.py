@@ -11,7 +11,7 @@ import os
 import re
 import sys
 import warnings
-from collections.abc import Iterator, Mapping, MutableMapping
+from collections.abc import Container, Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
@@ -19,7 +19,7 @@ from ....config.campaign.under_test import ESP32, PICO_W, is_index_url
 from ....errors import RigError, UsageError
 from ....history.folder import MANIFEST, PLAN
 from . import library
-from .settings import SETTINGS_MODULE, make_up_settings
+from .settings import SETTINGS_MODULE, fill_in_macs, make_up_settings
 
 START_FILES = ("boot.py", "main.py")
 BLOCK_BYTES = 4096
@@ -131,13 +131,15 @@ def list_roles(path: Path) -> list[Path]:
     return folders if 1 < len(folders) <= MAX_ROLES else [path]
 
 
-def _list_shared_modules(root: Path) -> dict[str, Path]:
-    """For one of several roles: the modules that lie beside the roles' folders, to be copied to each board."""
+def _list_shared_files(root: Path) -> dict[str, Path]:
+    """For one of several roles: the modules and settings beside the roles' folders, by their names on a board."""
     parent = root.resolve().parent
     if (parent / "main.py").exists() or not 1 < len([*parent.glob("*/main.py")]) <= MAX_ROLES:
         return {}
-    files = [file for folder in SHARED_FOLDERS for file in (parent / folder).glob("*.py")]
-    return {file.stem: file for file in files if file.stem not in BUILT_IN_MODULES}
+    files = [file for folder in SHARED_FOLDERS for file in sorted((parent / folder).glob("*")) if file.is_file()]
+    # A file itself wins over its example.
+    shared = {EXAMPLE_MARK.sub("", file.name): file for file in files} | {file.name: file for file in files}
+    return {name: file for name, file in shared.items() if name.removesuffix(".py") not in BUILT_IN_MODULES}
 
 
 def find_start(path: Path) -> tuple[Path, str]:
@@ -167,11 +169,9 @@ def load_project(path: Path, library_source: str = "") -> Project:
     elif root != path:
         project.notes.append(f"the board gets the folder {root}")
     examples = {EXAMPLE_MARK.sub("", name): name for name in project.files if EXAMPLE_MARK.search(name)}
-    _follow_imports(project, examples, _list_shared_modules(root), library_source)
-    source = project.source
-    for name, example in examples.items():
-        if name not in project.files and not name.endswith(".py") and PurePosixPath(name).name in source:
-            _copy_example(project, example, name)
+    shared = _list_shared_files(root)
+    _follow_imports(project, examples, shared, library_source)
+    _add_data_files(project, examples, shared)
     _keep_what_fits(project, {name: files.size_of(name) + BLOCK_BYTES for name in files})
     return project
 
@@ -208,10 +208,40 @@ def _list_files(folder: Path) -> list[Path]:
     return sorted(filter(Path.is_file, files))
 
 
-def _copy_example(project: Project, example: str, name: str) -> None:
-    project.files[name] = project.files[example]
+def _add_data_files(project: Project, examples: Mapping[str, str], shared: Mapping[str, Path]) -> None:
+    """Adds the missing files that the code names, from their examples or from beside the roles' folders."""
+    source = project.source
+    for name, example in examples.items():
+        if name not in project.files and not name.endswith(".py") and PurePosixPath(name).name in source:
+            _copy_example(project, example, name, project.files[example])
+    for name, file in shared.items():
+        if name not in project.files and name.endswith(".json") and name in source:
+            _copy_shared_file(project, file, name)
+
+
+def _copy_example(project: Project, example: str, name: str, data: bytes) -> None:
+    project.files[name] = fill_in_macs(data)
     project.unfilled_files.append(name)
-    project.notes.append(f"the project has no {name}, so the board gets {example} under that name")
+    change = "" if project.files[name] == data else ", with made-up MACs"
+    project.notes.append(f"the project has no {name}, so the board gets {example} under that name{change}")
+
+
+def _copy_shared_file(project: Project, file: Path, name: str) -> None:
+    if file.name == name:
+        project.files[name] = file.read_bytes()
+        project.notes.append(f"{name.removesuffix('.py')} is from {file.parent}")
+    else:
+        _copy_example(project, str(file), name, file.read_bytes())
+
+
+def _list_module_files(module: str) -> list[str]:
+    """Where a board looks for this module, in that order."""
+    stem = module.replace(".", "/")
+    return [f"{folder}{stem}{end}" for folder in ("", "lib/") for end in ("/__init__.py", ".py", ".mpy")]
+
+
+def _find_module(files: Container[str], module: str) -> str:
+    return next((name for name in _list_module_files(module) if name in files), "")
 
 
 def _follow_imports(
@@ -219,27 +249,43 @@ def _follow_imports(
 ) -> None:
     """Fills `modules`, and adds the files that an import would otherwise miss."""
     project.modules = [name for name in START_FILES if name in project.files]
-    missing_settings = {}
+    missing_modules = []
     for importer in project.modules:  # which grows
         for module, is_optional in _find_imports(importer, project.files[importer]):
-            stem = module.replace(".", "/")
-            names = [f"{folder}{stem}{end}" for folder in ("", "lib/") for end in ("/__init__.py", ".py", ".mpy")]
-            if project.files.keys().isdisjoint(names):
-                if example_name := next((name for name in names if name in examples), ""):
-                    _copy_example(project, examples[example_name], example_name)
-                elif module in RENAMED_MODULES and not (is_optional and RENAMED_MODULES[module] in library.VERSIONS):
-                    project.files[f"lib/{module}.py"] = f"from {RENAMED_MODULES[module]} import *\n".encode()
-                elif module in library.VERSIONS:
-                    _add_package(project, module, library_source, is_optional=is_optional)
-                elif module in shared and not is_optional:
-                    project.files[f"{module}.py"] = shared[module].read_bytes()
-                    project.notes.append(f"{module} is from {shared[module].parent}")
-                elif SETTINGS_MODULE.fullmatch(module) and not is_optional and not _has_folder(project, stem):
-                    missing_settings[module] = True
-            name = next((name for name in names if name in project.files), "")
+            if not _find_module(project.files, module):
+                _supply_module(project, module, examples, shared, library_source, is_optional=is_optional)
+            name = _find_module(project.files, module)
             if name and name not in project.modules:
                 project.modules.append(name)
-    for module in missing_settings:
+            elif not (name or is_optional):
+                missing_modules.append(module)
+    _add_made_up_settings(project, dict.fromkeys(missing_modules))
+
+
+def _supply_module(
+    project: Project,
+    module: str,
+    examples: Mapping[str, str],
+    shared: Mapping[str, Path],
+    library_source: str,
+    *,
+    is_optional: bool,
+) -> None:
+    """Adds a module that the project lacks, if there is a place to take it from."""
+    if name := _find_module(examples, module):
+        _copy_example(project, examples[name], name, project.files[examples[name]])
+    elif module in RENAMED_MODULES and not (is_optional and RENAMED_MODULES[module] in library.VERSIONS):
+        project.files[f"lib/{module}.py"] = f"from {RENAMED_MODULES[module]} import *\n".encode()
+    elif module in library.VERSIONS:
+        _add_package(project, module, library_source, is_optional=is_optional)
+    elif f"{module}.py" in shared and not is_optional:
+        _copy_shared_file(project, shared[f"{module}.py"], f"{module}.py")
+
+
+def _add_made_up_settings(project: Project, missing_modules: Iterable[str]) -> None:
+    for module in missing_modules:
+        if not SETTINGS_MODULE.fullmatch(module) or _has_folder(project, module):
+            continue
         text = make_up_settings(module, [parse_source(project.files[name]) for name in project.modules])
         if text is not None:
             project.files[f"{module}.py"] = text

@@ -9,14 +9,17 @@ import ast
 import builtins
 import re
 from collections.abc import Iterable
+from itertools import count
 
 SETTINGS_MODULE = re.compile(r"(?:\w*_|my|wifi|mqtt)?(?:config|conf|secrets?|credentials|creds|settings|keys)|env")
+MADE_UP_MAC = b"\x02\0\0\0\0\x01"
+PLACEHOLDER_MAC = re.compile(r"(?:xx:){5}xx|(?:\\xxx){6}", re.IGNORECASE)
 # Words in a name -> its value. Anything else is text.
 VALUES = {
     r"topic|feed": None,  # text, whatever else is in the name
     r"port$": 1883,
     r"(?:^|_)ip(?:_addr\w*)?$": "192.168.1.50",
-    r"(?:^|_)mac(?:_addr\w*)?$": b"\x02\0\0\0\0\x01",
+    r"(?:^|_)mac(?:_addr\w*)?$": MADE_UP_MAC,
     r"(?:wifi|now)_channel$": 1,
     r"keep_?alive": 60,
     r"_ms$": 5000,
@@ -26,6 +29,17 @@ VALUES = {
     r"debug|ssl$|tls$": False,
     r"country": "XX",
 }
+
+
+def fill_in_macs(example: bytes) -> bytes:
+    """Replaces each XX:XX:XX:XX:XX:XX, which no program can use, by a MAC of its own in the same notation."""
+    numbers = count(int.from_bytes(MADE_UP_MAC))
+
+    def format_next_mac(match: re.Match[str]) -> str:
+        mac = next(numbers).to_bytes(6)
+        return mac.hex(":") if ":" in match[0] else "".join(f"\\x{byte:02x}" for byte in mac)
+
+    return PLACEHOLDER_MAC.sub(format_next_mac, example.decode("latin-1")).encode("latin-1")
 
 
 def make_up_settings(module: str, sources: Iterable[ast.Module]) -> bytes | None:

@@ -1,0 +1,40 @@
+"""Surveys and tries a MicroPython project for `new outage`, with more memory if it cannot start otherwise."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import cache
+
+from ....config.rig.file import Rig
+from .listening import OutputCapture
+from .obstacles import prepare_project
+from .trial_run import OutOfMemoryError, TrialOptions, try_virtual_boards
+
+LARGER_HEAPS_KIB = (320, 4096)  # enough to compile with 64 bits what a plain board can; and a board with PSRAM
+SAME_MOMENT_S = 2.0  # boots differ in length
+
+
+def try_project(
+    rig: Rig, board_count: int | None, options: TrialOptions, notify: Callable[[str], None]
+) -> tuple[TrialOptions, OutputCapture]:
+    """Returns the options with the keys that the boards need, and what the boards did."""
+    notify_once = cache(notify)
+    larger_heaps_kib = list(LARGER_HEAPS_KIB)
+    first_failures_s: dict[str, float] = {}
+    while True:
+        under_test, survey = prepare_project(rig, board_count, options.under_test, notify_once)
+        prepared = replace(options, under_test=under_test, survey=survey)
+        try:
+            return prepared, try_virtual_boards(rig, len(survey.activities), prepared, notify_once)
+        except OutOfMemoryError as error:
+            # A program that merely lasts longer with more memory has a leak, which a large heap would hide.
+            is_leak = error.after_s > first_failures_s.setdefault(error.board, error.after_s) + SAME_MOMENT_S
+            if is_leak or not larger_heaps_kib:
+                raise
+            heap_kib = larger_heaps_kib.pop(0)
+            notify(
+                f"warning: {error.board} ran out of memory, so the boards get `heap_kib = {heap_kib}`. A run then does"
+                " not show whether the program fits a board without PSRAM"
+            )
+            options = replace(options, under_test=replace(options.under_test, heap_kib=heap_kib))
