@@ -7,6 +7,7 @@ import json
 
 import pytest
 from brownout.config.campaign.file import load_campaign
+from brownout.config.rig.health_checks import RUNNING_SIGN
 from cli_runner import run_brownout_json, run_in_process
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
@@ -215,6 +216,19 @@ def test_button_that_leaves_a_menu_is_named(tmp_path, monkeypatch):
     menu = "link.bind(('', 4000))\nwhile machine.Pin(5, machine.Pin.IN).value(): time.sleep(0.1)\n"
     result = accept_defaults(tmp_path, monkeypatch, start + menu + "while True: link.recv(9)", "--program", "sensor.py")
     assert "b1 read no message until its pin 5 was pressed" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("rest", "sign"),
+    [("while True: print('slow'), time.sleep(12)", "^slow"), ("time.sleep(9999)", RUNNING_SIGN[1])],
+    ids=["slow", "quiet"],
+)
+def test_role_that_no_board_hears_gets_a_sign_of_work(tmp_path, monkeypatch, rest, sign):
+    (tmp_path / "other.py").write_text(LOG_IN.replace(r"\1a", r"\1b") + rest)
+    reporting = r"while True: link.write(b'\x30\x06\0\3lux7'), time.sleep(1)"
+    result = accept_defaults(tmp_path, monkeypatch, LOG_IN + reporting, "--program", "other.py")
+    assert "not seen to hear each other" in result.stderr
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.health_checks("b2")["works"] == ("line", sign)
 
 
 def test_crash_at_a_peers_power_cut_is_not_blamed_on_files(tmp_path):

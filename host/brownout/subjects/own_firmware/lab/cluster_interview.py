@@ -38,7 +38,9 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     # Where ESP-NOW is the only link and carried nothing, the run says so. A board that waits for it is not to blame.
     radios = {board for board, activity in survey.activities.items() if activity.uses_espnow}
     are_waiting = working_boards and radios >= {*quiet_boards} and not (capture.clients or survey.pages)
-    if not (quiet_boards and (survey.is_cluster or are_waiting)):
+    # Beside a board that works, a project's quiet MQTT client is judged by its logins.
+    are_clients = working_boards and survey.client_ids.keys() >= {*quiet_boards}
+    if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients)):
         return []
     return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
 

@@ -47,7 +47,11 @@ def prepare_project(
     _name_menus(survey, under_test, notify)
     _name_role_constants(survey, under_test, notify)
     # Only simulated time is cheap enough for many more starts.
-    return under_test, try_other_inputs(rig, under_test, survey) if rig.place.imports_firmware else survey
+    if rig.place.imports_firmware:
+        survey = try_other_inputs(rig, under_test, survey)
+    if under_test.programs and not (survey.is_cluster or survey.has_ended):
+        notify("warning: the boards were not seen to hear each other, so a run may test only each by itself")
+    return under_test, survey
 
 
 def _pass_setup_portal(

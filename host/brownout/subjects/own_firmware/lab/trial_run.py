@@ -174,7 +174,8 @@ class TrialRun:
         signs, clients = self._find_signs(), self._capture.clients.values()
         survey = self._options.survey
         working_boards = {*survey.pages, *(board for sign in signs for board in sign.periods_s)}
-        if survey.is_cluster and len(working_boards) < len(self._names) and elapsed_s < LOGIN_TIMEOUT_S:
+        may_differ = survey.is_cluster or self._options.under_test.programs
+        if may_differ and len(working_boards) < len(self._names) and elapsed_s < LOGIN_TIMEOUT_S:
             return False
         if self._find_reports() or (working_boards and not clients):
             return True
