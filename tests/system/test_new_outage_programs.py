@@ -7,7 +7,10 @@ import json
 
 import pytest
 from brownout.config.campaign.file import load_campaign
+from brownout.config.campaign.under_test import UnderTest
+from brownout.config.rig.file import load_rig
 from brownout.config.rig.health_checks import RUNNING_SIGN
+from brownout.subjects.own_firmware.lab.surveyor import survey_project
 from cli_runner import run_brownout_json, run_in_process
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
@@ -189,8 +192,14 @@ def test_leak_gets_no_heap_that_would_hide_it(tmp_path, monkeypatch):
 CHECK_SENSOR = "import machine\nassert machine.I2C(0).readfrom_mem({}, 0, 1)[0] == 0xA0"
 
 
-def test_common_sensor_has_its_id(tmp_path, monkeypatch):
-    assert accept_defaults(tmp_path, monkeypatch, CHECK_SENSOR.format(0x28) + KEEP_WORKING).returncode == 0
+def test_stand_ins_satisfy_a_driver_an_advertiser_and_an_updater(tmp_path, monkeypatch):
+    source = f"""{JOIN}{CHECK_SENSOR.format(0x28)}
+import bluetooth, requests
+assert bytes(bluetooth.UUID("ff0e0d0c-0b0a-0908-0706-050403020100")) == bytes(list(range(15)) + [255])
+assert [requests.get("https://a.example/" + name).status_code for name in ("main.py", "api")] == [404, 200]
+"""
+    result = accept_defaults(tmp_path, monkeypatch, source + KEEP_WORKING)
+    assert result.returncode == 0, result.stderr
 
 
 @pytest.mark.parametrize(
@@ -199,10 +208,11 @@ def test_common_sensor_has_its_id(tmp_path, monkeypatch):
         (CHECK_SENSOR.format(0x11), "== 0xA0`\nA virtual board has no real device on its I2C"),
         ("# xx:xx:xx:xx:xx:xx\nPEER = 'XX:XX:XX:XX:XX:XX'\nint(PEER[:2], 16)", "a placeholder at main.py:2."),
         ("print('MemoryError is caught')\nprint('sent')", "repeat that in a loop"),
+        ("import btree", "test this program on a real board"),
         ("from esp import espnow", "by `import espnow`"),
         ("print('1: send')\nmode = input('mode?')", "If it waits at main.py:2,"),
     ],
-    ids=["unknown sensor", "placeholder", "ends", "old ESP-NOW", "menu"],
+    ids=["unknown sensor", "placeholder", "ends", "btree", "old ESP-NOW", "menu"],
 )
 def test_what_keeps_a_program_from_working_is_named(tmp_path, monkeypatch, source, advice):
     result = accept_defaults(tmp_path, monkeypatch, source, "--listen", "4")
@@ -210,12 +220,14 @@ def test_what_keeps_a_program_from_working_is_named(tmp_path, monkeypatch, sourc
     assert advice in result.stderr
 
 
-def test_button_that_leaves_a_menu_is_named(tmp_path, monkeypatch):
+def test_button_that_leaves_a_menu_is_found(tmp_path):
     start = f"{JOIN}link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)\n"
     (tmp_path / "sensor.py").write_text(start + "while True: link.sendto('21', ('192.0.2.101', 4000)), time.sleep(1)")
     menu = "link.bind(('', 4000))\nwhile machine.Pin(5, machine.Pin.IN).value(): time.sleep(0.1)\n"
-    result = accept_defaults(tmp_path, monkeypatch, start + menu + "while True: link.recv(9)", "--program", "sensor.py")
-    assert "b1 read no message until its pin 5 was pressed" in result.stderr
+    (tmp_path / "display.py").write_text(start + menu + "while True: link.recv(9)")
+    programs = {"b1": str(tmp_path / "display.py"), "others": str(tmp_path / "sensor.py")}
+    survey = survey_project(load_rig("sim"), 2, UnderTest(RUNNING_SIGN, program=programs["b1"], programs=programs))
+    assert (survey.find_opening_press("b1").pin, survey.find_opening_press("b2")) == (5, None)
 
 
 @pytest.mark.parametrize(
@@ -229,6 +241,15 @@ def test_role_that_no_board_hears_gets_a_sign_of_work(tmp_path, monkeypatch, res
     result = accept_defaults(tmp_path, monkeypatch, LOG_IN + reporting, "--program", "other.py")
     assert "not seen to hear each other" in result.stderr
     assert load_campaign(str(tmp_path / "outage.toml")).under_test.health_checks("b2")["works"] == ("line", sign)
+
+
+def test_roles_that_only_a_radio_module_links_are_not_valid(tmp_path, monkeypatch):
+    start = "import machine, time\nradio = machine.SPI(0)\n"
+    (tmp_path / "remote.py").write_text(start + "while True: radio.write(b'go'), time.sleep(1)")
+    assert accept_defaults(tmp_path, monkeypatch, start + KEEP_WORKING, "--program", "remote.py").returncode == 0
+    result = run_in_process("run", "outage.toml", "--rig", "sim", "--outage", "power cut", "--json", folder=tmp_path)
+    assert json.loads(result.stdout)["verdict"] == "unknown"
+    assert "no link between the boards was tested: SPI" in result.stdout
 
 
 def test_crash_at_a_peers_power_cut_is_not_blamed_on_files(tmp_path):

@@ -6,6 +6,9 @@ FLAG_READ, FLAG_WRITE_NO_RESPONSE, FLAG_WRITE, FLAG_NOTIFY, FLAG_INDICATE = 2, 4
 
 
 def UUID(value):
+    """Its bytes, the lowest first, as a board's UUID gives them."""
+    if isinstance(value, str):
+        return int(value.replace("-", ""), 16).to_bytes(16, "little")
     return value.to_bytes(2, "little") if isinstance(value, int) else value
 
 

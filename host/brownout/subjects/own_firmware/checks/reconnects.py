@@ -17,7 +17,7 @@ from ....config.faults.kinds import kind_named, kinds_where
 from ....history.types import Check, MqttEventKind
 from ....util.plurals import format_count
 from ..projects.activity import MQTT_ONLY_KEY, WITNESSED_KEY
-from ..projects.imitated_links import IMITATED_LINK_NOTE, describe_unknown_peers, list_imitated_links
+from ..projects.imitated_links import IMITATED_LINK_NOTE, describe_unknown_peers, list_imitated_links, list_radio_buses
 from . import in_touch, lockstep
 from .causes import (
     advise,
@@ -44,6 +44,17 @@ def _is_visited(run: Run) -> bool:
     return any(under_test_config(run).health_checks(board)["works"][0] in (PORT, HTTP) for board in run.boards)
 
 
+def _describe_untested_buses(run: Run) -> str:
+    """Boards with different programs and no other link presumably talk through a cable or a radio module."""
+    buses = list_radio_buses(run.manifest.stand_ins)
+    if not buses or len({under_test_config(run).program_for_board(board) for board in run.boards}) < 2:
+        return ""
+    return (
+        f"no link between the boards was tested: {' and '.join(buses)} {IMITATED_LINK_NOTE}. Use real boards, or test"
+        " each program by itself"
+    )
+
+
 def check(run: Run) -> Check:
     findings = Findings("reconnects")
     in_touch.report_missing_joins(run, findings)
@@ -61,6 +72,9 @@ def check(run: Run) -> Check:
     if imitated_links and not (has_link or may_be_silent):
         detail = f"the program's only link was not tested: {imitated_links} {IMITATED_LINK_NOTE}"
         findings.open("; ".join(filter(None, [detail, peers_note])))
+        return findings.check("")
+    if not (has_link or may_be_silent) and (doubt := _describe_untested_buses(run)):
+        findings.open(doubt)
         return findings.check("")
     link_notes = [imitated_links and f"not tested: {imitated_links} {IMITATED_LINK_NOTE}", peers_note]
     if not any(attempts_by_board.values()):

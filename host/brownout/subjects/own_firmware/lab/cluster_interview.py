@@ -11,6 +11,7 @@ from ....config.campaign.shared_state import StateSign
 from ....config.campaign.under_test import UnderTest
 from ....config.rig.health_checks import RUNNING_SIGN
 from ....errors import RigError
+from ..projects.imitated_links import list_radio_buses
 from . import cluster_suggestions, suggestions
 from .cluster_suggestions import StateChoice
 from .command_topics import NO_ANSWER, PromptFunction
@@ -35,9 +36,10 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     working_boards = {board for other in others if not other.mentions_failure for board in other.periods_s}
     quiet_boards = [board for board in capture.lines if board not in working_boards]
     survey = capture.survey
-    # Where ESP-NOW is the only link and carried nothing, the run says so. A board that waits for it is not to blame.
+    # Where a radio is the only link and carried nothing, the run says so. A board that waits for it is not to blame.
     radios = {board for board, activity in survey.activities.items() if activity.uses_espnow}
-    are_waiting = working_boards and radios >= {*quiet_boards} and not (capture.clients or survey.pages)
+    have_radios = radios >= {*quiet_boards} or list_radio_buses(capture.stand_ins)
+    are_waiting = working_boards and have_radios and not (capture.clients or survey.pages)
     # Beside a board that works, a project's quiet MQTT client is judged by its logins.
     are_clients = working_boards and survey.client_ids.keys() >= {*quiet_boards}
     if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients)):

@@ -13,11 +13,16 @@ LINKS_BY_STAND_IN = {
     "web server": "HTTP",
     "a server without visitors": TCP,
 }
+RADIO_BUSES = ("SPI", "UART")  # by which a board drives a module such as an nRF24L01, or one for LoRa
 IMITATED_LINK_NOTE = "had only a stand-in, with no real peer"
 
 
 def list_imitated_links(stand_ins: Iterable[str]) -> list[str]:
     return [LINKS_BY_STAND_IN[name] for name in stand_ins if name in LINKS_BY_STAND_IN]
+
+
+def list_radio_buses(stand_ins: Iterable[str]) -> list[str]:
+    return [name for name in stand_ins if name in RADIO_BUSES]
 
 
 def describe_unknown_peers(peers: Sequence[str]) -> str:

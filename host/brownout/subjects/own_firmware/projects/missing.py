@@ -41,6 +41,8 @@ def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) 
 
 
 def _explain_missing_module(root: Path, module: str, project: Project) -> str:
+    if module == "btree":  # it is written in C, so the user cannot add it
+        return "the project imports btree, which a virtual board lacks; test this program on a real board"
     if match := re.search(rf"^\s*(?:from|import) +({re.escape(module)}\.[\w.]+)", project.source, re.MULTILINE):
         module = match[1]  # the error names only the first part that is missing
     package, _, rest = module.partition(".")
