@@ -103,7 +103,7 @@ def _name_menus(survey: Survey, under_test: UnderTest, notify: Callable[[str], N
     for board, activity in survey.activities.items():
         if press := survey.find_opening_press(board):
             notify(
-                f"warning: {board} read no message until its pin {press.pin} was pressed. If it starts in a menu,"
+                f"note      {board} read no message until its pin {press.pin} was pressed. If it starts in a menu,"
                 " have it skip that in a copy of the project"
             )
         is_linked = activity.peers or board in survey.client_ids or board in survey.pages

@@ -12,6 +12,7 @@ from .obstacles import prepare_project
 from .trial_run import OutOfMemoryError, TrialOptions, try_virtual_boards
 
 LARGER_HEAPS_KIB = (320, 4096)  # enough to compile with 64 bits what a plain board can; and a board with PSRAM
+MAX_START_S = 15.0  # a program that runs out of memory later did have enough to start
 SAME_MOMENT_S = 2.0  # boots differ in length
 
 
@@ -30,7 +31,7 @@ def try_project(
         except OutOfMemoryError as error:
             # A program that merely lasts longer with more memory has a leak, which a large heap would hide.
             is_leak = error.after_s > first_failures_s.setdefault(error.board, error.after_s) + SAME_MOMENT_S
-            if is_leak or not larger_heaps_kib:
+            if is_leak or error.after_s > MAX_START_S or not larger_heaps_kib:
                 raise
             heap_kib = larger_heaps_kib.pop(0)
             notify(

@@ -21,7 +21,7 @@ _REGISTERS = {
     0x68: {0x75: b"\x68"},  # MPU-6050
     0x69: {0x75: b"\x68"},  # the same at its other address
     0x28: {0x00: b"\xa0"},  # BNO055
-    # VL53L0X: idle, and its id. At 0x92, the one id of a TCS34725 that all its common drivers accept.
+    # VL53L0X: idle, and its id. At 0x92, an id that drivers for the TCS34725 accept.
     0x29: {0x00: b"\x00", 0x92: b"\x10", 0xC0: b"\xee\xaa\x10"},
     0x39: {0x92: b"\xab"},  # APDS-9960
     0x57: {0xFF: b"\x15"},  # MAX30102

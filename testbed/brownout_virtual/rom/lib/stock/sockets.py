@@ -42,6 +42,7 @@ _CONNECT_TIMEOUT_S = 18  # when lwIP gives up
 _REPORT_INTERVAL_MS = 900
 _WEB_PORTS = (80, 443, 8080, 8086)
 _HTTP_STARTS = (b"GET", b"POS", b"PUT", b"PAT", b"HEA", b"DEL")
+_MAX_LINE_BYTES = 300  # that are kept of a request
 _BROKER_PORTS = (1883, 8883, settings["port"])
 _ANY_HOST = "192.0.2.1"  # what every name resolves to
 _DNS_PORT, _NTP_PORT = 53, 123
@@ -121,8 +122,8 @@ class _WebServer:
         self.readline, self.readinto = answer.readline, answer.readinto
 
     def write(self, data, *limits):
-        if b"\n" not in self._request and len(self._request) < 300:
-            self._request += data[:300]
+        if b"\n" not in self._request and len(self._request) < _MAX_LINE_BYTES:
+            self._request += data[:_MAX_LINE_BYTES]
             # An updater would replace the program by the usual answer.
             if self._request.startswith(b"GET") and (b".py HTTP" in self._request or b".mpy HTTP" in self._request):
                 self._set_answer(b"HTTP/1.0 404 Not Found\r\nContent-Length: 0\r\n\r\n")
