@@ -6,14 +6,23 @@ module must not hide an error in the check: it reports the error with its line.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 from ..errors import UsageError
+from ..history.truth_tests import TruthTest, watch_truth_tests
 from ..history.types import Check, Verdict
 from ..protocols.check_file import CHECK, execute_check_file
+from ..protocols.idle_rules import find_dropped_call
+from ..protocols.reach import find_names_used_by
 from ..protocols.registry import error_location
 from .analysis.own_metrics import is_number
 from .analysis.run import Run
+from .library import agree, durable, grows, linearizable
+
+HELPERS = (agree, durable, grows, linearizable)
+PASS_RESULT_ON = "return that result, or pass it to `findings.add`"
 
 
 def check(run: Run, file: str, source: str) -> Check:
@@ -21,11 +30,13 @@ def check(run: Run, file: str, source: str) -> Check:
 
     A result whose verdict is none of the three is `unknown`, since the word may mean a failure.
     """
-    check_function = execute_check_file(file, source).get(CHECK)
+    names = execute_check_file(file, source)
+    check_function = names.get(CHECK)
     if not callable(check_function):
         raise UsageError(f"{file}: not a check; it has to define check(run)")
     try:
-        result = check_function(run)
+        with watch_truth_tests() as truth_tests:
+            result = check_function(run)
     except (Exception, SystemExit) as error:
         raise UsageError(f"{error_location(error, file)}: {type(error).__name__}: {error}") from error
     if not isinstance(result, Check):
@@ -38,4 +49,18 @@ def check(run: Run, file: str, source: str) -> Check:
         detail = f"{file} returned the verdict {result.verdict!r}; allowed: {allowed}. It said: {result.detail}"
         is_failure = isinstance(result.verdict, str) and result.verdict.lower() == Verdict.INVALID
         return replace(result, verdict=Verdict.INVALID if is_failure else Verdict.UNKNOWN, detail=detail)
+    if result.verdict == Verdict.VALID and (detail := _describe_lost_result(file, source, names, truth_tests)):
+        return replace(result, verdict=Verdict.UNKNOWN, tested=True, detail=detail, remedy=PASS_RESULT_ON)
     return replace(result, verdict=Verdict(result.verdict))
+
+
+def _describe_lost_result(file: str, source: str, names: Mapping[str, Any], truth_tests: Sequence[TruthTest]) -> str:
+    """Where the check has ignored the verdict of another that it called; empty if it has not."""
+    for test in truth_tests:
+        if test.file == file:
+            return f"{file}:{test.line}: Python takes every Check for True, also this one: {test.detail}"
+    helper_names = {name for name, value in names.items() if any(value is helper for helper in HELPERS)}
+    helper_names |= {f"brownout.{helper.__name__}" for helper in HELPERS}
+    if dropped := find_dropped_call(source, helper_names, find_names_used_by(names[CHECK], names)):
+        return f"{file}:{dropped[0]}: the result of `{dropped[1]}` is dropped"
+    return ""

@@ -23,7 +23,8 @@ from ..history.finding_kinds import FindingKind, Remedy
 from ..history.observation_log import PartialObservation, iter_logged_observations
 from ..history.observation_reports import LeftOutError
 from ..history.types import Check
-from ..protocols.observation_rules import ALLOWED_RESULTS, ObservationRules
+from ..protocols.check_file import EVENTUALLY
+from ..protocols.observation_rules import ALLOWED_RESULTS, KEEP_APART, ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
 from .analysis.interval_index import Span, subtract_spans
@@ -68,6 +69,7 @@ def check(run: Run) -> Check:
 class EventualityJudge:
     def __init__(self, run: Run, rules: ObservationRules) -> None:
         self._run, self._rules = run, rules
+        self._list_unshared = rules.watch_variables(EVENTUALLY)
         self._series = _read_observations(run)
         self._disturbances = _list_disturbances(run)
         self._unknown_names: set[str] = set()
@@ -94,6 +96,8 @@ class EventualityJudge:
                 is_unfinished |= not _has_held_in_the_end(spells)
         for sentence in self._rules.unclear_results.values():
             findings.open(sentence, remedy=ALLOWED_RESULTS)
+        for sentence in self._list_unshared():
+            findings.open(sentence, remedy=KEEP_APART)
         if not tested_count:
             if not findings.unknown:
                 detail = f"`eventually` was not tested: no boards were left alone for {run.converge_ns / 1e9:g} s"

@@ -15,8 +15,9 @@ from ..history.evidence_types import CHANGE_KEY
 from ..history.manifest import ObservedRun
 from ..history.observation_reports import SETTLED_NS, LeftOutError, ReportedObservation
 from ..history.types import Check
+from ..protocols.check_file import ALWAYS
 from ..protocols.hooks import OBSERVED_EVENT, find_hook_use
-from ..protocols.observation_rules import ALLOWED_RESULTS, ObservationRules
+from ..protocols.observation_rules import ALLOWED_RESULTS, KEEP_APART, ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
 from .analysis.reported_states import ReportedStates, read_reported_states
@@ -64,6 +65,8 @@ def _judge_steps(run: Run, rules: ObservationRules, findings: Findings, observed
         findings.wrong(violation["words"], *steps, board=violation["changes"][-1]["board"])
     for sentence in observed.get("unclear", {}).values():
         findings.open(sentence, remedy=ALLOWED_RESULTS)
+    for sentence in observed.get("unshared", ()):
+        findings.open(sentence, remedy=KEEP_APART)
     for name, value in observed["values"].items():
         findings.measure(name, value, rules.metrics[name].unit, rules.metrics[name].better)
     for name, curve in observed["series"].items():
@@ -92,10 +95,13 @@ def _judge_reports(run: Run, rules: ObservationRules, findings: Findings) -> Che
             lines = {file: find_hook_use(text).observe_line for file, text in run.plan.sources.items()}
             places = " or ".join(f"{file}:{line}" for file, line in lines.items() if line)
             raise UsageError(f"{places}: observe {report.complaint}, on {event.board}")
+    list_unshared = rules.watch_variables(ALWAYS)
     held, untested = _judge_always(run, rules, findings) if rules.always and any(reports.values()) else ("", [])
     is_timed = _measure_settled_boards(run, rules, findings, reports)
     for sentence in rules.unclear_results.values():
         findings.open(sentence, remedy=ALLOWED_RESULTS)
+    for sentence in list_unshared():
+        findings.open(sentence, remedy=KEEP_APART)
     untested += [f"the metric {name}" for name in rules.metrics if name not in findings.metrics]
     untested += ["the time of `until`"] if rules.until and not is_timed else []
     note = f"not tested on this rig: {'; '.join(untested)}" if untested else ""

@@ -67,6 +67,7 @@ class ObservedRun(TypedDict):
     violation: NotRequired[BrokenInvariant]
     log: NotRequired[list[tuple[int, str, dict[str, str | None]]]]  # for `eventually`; see observation_log.py
     unclear: NotRequired[dict[str, str]]  # see ObservationRules.unclear_results
+    unshared: NotRequired[list[str]]  # see ObservationRules.watch_variables
     error: NotRequired[str]  # in the user's `observe` or check
 
 

@@ -13,12 +13,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
-from functools import lru_cache, partial
-from types import CodeType, FrameType, FunctionType, ModuleType
+from functools import lru_cache
+from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
 from ..errors import UsageError
 from .idle_rules import find_slip, list_definitions, list_replaced_functions
+from .reach import find_names_used_by
 from .registry import execute_source
 
 Observations = Mapping[str, Mapping[str, Any]]  # board -> what its `observe` returned
@@ -115,9 +116,9 @@ def _inspect_module(file: str, source: str) -> CheckFile:
     parts = {CHECK} if callable(names.get(CHECK)) else set()
     if any(isinstance(value, ObservedMetric) for value in names.values()):
         parts.add(MEASURES)
-    used_names |= _find_names_used_by(names.get(CHECK), names)
+    used_names |= find_names_used_by(names.get(CHECK), names)
     # `eventually` is newer than the other rules, so it may be a helper of theirs too.
-    used_names |= {EVENTUALLY} & _find_names_used_by([names.get(ALWAYS), names.get(UNTIL)], names)
+    used_names |= {EVENTUALLY} & find_names_used_by([names.get(ALWAYS), names.get(UNTIL)], names)
     may_have_helpers = parts == {CHECK}
     helpers, plain_rules, idle_rules = [], set(), []
     for name, argument_counts in ARGUMENT_COUNTS_BY_RULE.items():
@@ -135,7 +136,7 @@ def _inspect_module(file: str, source: str) -> CheckFile:
             helpers.append(name)
             continue
         parts.add(name)
-        if name != UNTIL and (slip := find_slip(source, name, _find_names_used_by(function, names))):
+        if name != UNTIL and (slip := find_slip(source, name, find_names_used_by(function, names))):
             idle_rules.append((name, f"{file}:{slip[0]}: `{name}` {slip[1]}"))
         if not may_have_helpers or (is_named_as_rule and not has_other_use):
             plain_rules.add(name)
@@ -154,7 +155,7 @@ def _inspect_module(file: str, source: str) -> CheckFile:
 def _find_misspelt(names: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     missing_rules = [rule for rule in ARGUMENT_COUNTS_BY_RULE if rule not in names]
     metrics = [value.function for value in names.values() if isinstance(value, ObservedMetric)]
-    used_names = _find_names_used_by([*map(names.get, (CHECK, *ARGUMENT_COUNTS_BY_RULE)), *metrics], names)
+    used_names = find_names_used_by([*map(names.get, (CHECK, *ARGUMENT_COUNTS_BY_RULE)), *metrics], names)
     misspelt = []
     for name, value in names.items():
         if name in used_names or getattr(value, "__module__", None) != names["__name__"]:
@@ -191,26 +192,3 @@ def _watch_calls_without_observations() -> Iterator[set[str]]:
         yield names
     finally:
         sys.settrace(earlier_trace)
-
-
-def _find_names_used_by(start: object, names: Mapping[str, Any]) -> set[str]:
-    """The module's names for everything that this object can reach through the module's functions and containers."""
-    reached: dict[int, object] = {}
-    pending = [start]
-    while pending:
-        if id(value := pending.pop()) in reached:
-            continue
-        reached[id(value)] = value
-        if isinstance(value, CodeType):
-            pending += [*value.co_consts, *(names[name] for name in value.co_names if name in names)]
-        elif isinstance(value, FunctionType) and value.__globals__ is names:
-            pending += [value.__code__, value.__defaults__]
-            with suppress(ValueError):  # a variable that is not set yet
-                pending += [cell.cell_contents for cell in value.__closure__ or ()]
-        elif isinstance(value, list | tuple | set | dict):
-            pending += value.values() if isinstance(value, dict) else value
-        elif isinstance(value, partial):
-            pending += [value.func, value.args, value.keywords]
-        elif getattr(value, "__module__", None) == names["__name__"]:  # a class, its instance, or a wrapped function
-            pending += [type(value), getattr(value, "__wrapped__", None), *getattr(value, "__dict__", {}).values()]
-    return {name for name, value in names.items() if id(value) in reached}

@@ -34,7 +34,9 @@ def list_replaced_functions(source: str) -> list[tuple[str, int]]:
 def find_slip(source: str, rule: str, used_names: Collection[str]) -> tuple[int, str] | None:
     """Returns a line and what is wrong there. used_names: of everything in the file that the rule can reach."""
     definitions = list_definitions(source)
-    reached = [node for name, one in definitions.items() if name in used_names for node in ast.walk(one)]
+    reached = _list_reached_nodes(source, used_names)
+    if line := _find_unread_report(reached):
+        return line, "reports to `Findings`, which count only in check(run)"
     for node in reached:
         if isinstance(node, ast.Assert) and (kind := ALWAYS_TRUE.get(type(node.test))):
             return node.lineno, f"asserts {kind}, which is always true"
@@ -55,6 +57,29 @@ def find_slip(source: str, rule: str, used_names: Collection[str]) -> tuple[int,
             case ast.Expr(value=ast.Call(func=ast.Name(id=name))) if name in predicates:
                 return node.lineno, f"drops the result of `{name}`, and so never fails"
     return None
+
+
+def find_dropped_call(source: str, functions: Collection[str], used_names: Collection[str]) -> tuple[int, str] | None:
+    """The line and the name of a call of one of these functions that is a statement by itself."""
+    for node in _list_reached_nodes(source, used_names):
+        match node:
+            case ast.Expr(value=ast.Call(func=called)) if ast.unparse(called) in functions:
+                return node.lineno, ast.unparse(called)
+    return None
+
+
+def _list_reached_nodes(source: str, used_names: Collection[str]) -> list[ast.AST]:
+    return [node for name, one in list_definitions(source).items() if name in used_names for node in ast.walk(one)]
+
+
+def _find_unread_report(nodes: Collection[ast.AST]) -> int | None:
+    """The line of a call of `Findings.wrong`, unless the rule also looks at what it has reported."""
+    attributes = {node.attr for node in nodes if isinstance(node, ast.Attribute)}
+    has_own_method = any(isinstance(node, ast.FunctionDef) and node.name == "wrong" for node in nodes)
+    if has_own_method or attributes & {"invalid", "verdict"}:
+        return None
+    called = (node.func for node in nodes if isinstance(node, ast.Call))
+    return next((one.lineno for one in called if isinstance(one, ast.Attribute) and one.attr == "wrong"), None)
 
 
 def _may_raise(node: ast.AST) -> bool:

@@ -8,20 +8,22 @@ from __future__ import annotations
 import inspect
 import reprlib
 import traceback
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Sequence
 from functools import partial
 from numbers import Real
 from typing import Any
 
 from ..errors import UsageError
-from .check_file import ALWAYS, EVENTUALLY, UNTIL, can_take, execute_check_file, read_check_file
+from .check_file import ALWAYS, CHECK, EVENTUALLY, UNTIL, can_take, execute_check_file, read_check_file
 from .check_file import Observations as Observations
 from .check_file import ObservedMetric as ObservedMetric
+from .reach import describe_contents, find_variables_read_by
 from .registry import error_location
 
 Invariant = Callable[[Observations, Observations], object]
 BOOLEAN_TYPE_NAMES = ("bool", "bool_")  # NumPy has a type of its own
 ALLOWED_RESULTS = "let the rule use `assert`, or return True or False"
+KEEP_APART = "let the function that records a value also judge it, or have the boards show that value in `observe`"
 
 
 def metric(function: Any = None, *, unit: str = "", better: str | None = "lower") -> Any:
@@ -42,6 +44,15 @@ def _takes_earlier_observations(always: Callable[..., object]) -> bool:
         return False
     defaults = [parameter.default for parameter in inspect.signature(always).parameters.values()][1:2]
     return not any(isinstance(default, Real | str | list | set) for default in defaults)
+
+
+def _iter_with_result(generator: Generator[object, None, object]) -> Iterator[tuple[str, object]]:
+    """What a generator yields, and then what it returns, each with that verb."""
+    try:
+        while True:
+            yield "yielded", next(generator)
+    except StopIteration as end:
+        yield "returned", end.value
 
 
 class ObservationRules:
@@ -66,6 +77,27 @@ class ObservationRules:
         self.metrics = {name: value for name, value in names.items() if isinstance(value, ObservedMetric)}
         self.unclear_results: dict[str, str] = {}
         self._held_rules: set[str] = set()
+
+    def watch_variables(self, rule: str) -> Callable[[], list[str]]:
+        """Returns a function that describes what has changed since now, and is read by another copy of the file.
+
+        rule: EVENTUALLY, or ALWAYS for all the functions that run with it. `check(run)` has a third copy.
+        """
+        names, parts = self._names, read_check_file(self.file, self._source).parts
+        stepwise = {*self.metrics, *parts & {ALWAYS, UNTIL}}
+        writers = stepwise if rule == ALWAYS else {rule}
+        readers = sorted((stepwise | (parts & {EVENTUALLY, CHECK})) - writers)
+        reader_by_name = {name: one for one in readers for name in find_variables_read_by(one, writers, names)}
+
+        def describe(name: str) -> object:
+            return describe_contents(names.get(name), names["__name__"])
+
+        at_start = {name: describe(name) for name in reader_by_name}
+        return lambda: [
+            f"{self.file}: `{reader}` reads `{name}`, but runs separately and cannot see how a rule has changed it"
+            for name, reader in sorted(reader_by_name.items())
+            if describe(name) != at_start[name]
+        ]
 
     def restart(self) -> ObservationRules:
         """The same rules, without anything that the file's own variables remember."""
@@ -100,8 +132,7 @@ class ObservationRules:
         return self.find_violation(lambda boards, _before: rule(boards, *arguments), group, {}, EVENTUALLY)
 
     def _read_result(self, rule: str, result: object) -> str | None:
-        verb, values = ("yielded", result) if inspect.isgenerator(result) else ("returned", [result])
-        for value in values:
+        for verb, value in _iter_with_result(result) if inspect.isgenerator(result) else [("returned", result)]:
             if type(value).__name__ in BOOLEAN_TYPE_NAMES:
                 if not value:
                     return f"`{rule}` {verb} False"

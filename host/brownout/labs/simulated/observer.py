@@ -19,6 +19,7 @@ from ...checkers.analysis.observed_series import SeriesRecorder
 from ...errors import UsageError
 from ...history.manifest import ObservedChangeEntry, ObservedRun
 from ...history.observation_log import ObservationLog
+from ...protocols.check_file import ALWAYS
 from ...protocols.hooks import find_hook_use
 from ...protocols.observation_rules import Invariant, ObservationRules
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
@@ -89,6 +90,7 @@ class Observer:
         # Called with a board and the names of the values that a step of it has changed.
         self.change_listener: Callable[[str, list[str]], None] | None = None
         self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}, "unclear": rules.unclear_results}
+        self._list_unshared = rules.watch_variables(ALWAYS)
         self._log = ObservationLog() if rules.eventually else None
         if self._log is not None:
             self.outcome["log"] = self._log.changes
@@ -97,6 +99,12 @@ class Observer:
     def is_over(self) -> bool:
         """Whether `until` holds, or the user's code is at fault."""
         return "until_ns" in self.outcome or "error" in self.outcome
+
+    def conclude(self) -> ObservedRun:
+        """The outcome, for the run's manifest."""
+        if sentences := self._list_unshared():
+            self.outcome["unshared"] = sentences
+        return self.outcome
 
     # What boards tell it.
 
