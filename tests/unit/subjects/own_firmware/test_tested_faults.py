@@ -209,3 +209,25 @@ def test_steady_input_excuses_no_other_input(entry_index, status):
     inputs = BoardInput(at_s=2, every_s=4, pin=5), BoardInput(at_s=14, pin=0), BoardInput(at_s=14, every_s=4, pin=0)
     script = press(change_alike(inputs=inputs), 14, "b1", entry_index)
     assert script.say(14.1, "b1 b2 b3", "colour 2").judge()[0] == status
+
+
+@pytest.mark.parametrize(
+    ("cut_s", "agreed_s", "status"), [(10, 16.2, "unknown"), (14, 16.2, "unknown"), (14, 13, "valid")]
+)
+def test_restart_does_not_settle_a_partition(cut_s, agreed_s, status):
+    script = ClusterScript(board_count=2, state=COLOUR).split(4, 12, "b1", "b2").cut(cut_s, 16, "b2")
+    script.say(0, "b1 b2", "colour 0").say(6, "b1", "colour 1").say(agreed_s, "b2", "colour 1")
+    assert script.say(16.3, "b2", "colour 1").judge()[0] == status
+
+
+@pytest.mark.parametrize(("other_program", "status"), [("hub", "valid"), ("node", "unknown")])
+def test_each_program_needs_its_own_restart(other_program, status):
+    programs = {"b1": "hub", "b2": other_program}
+    script = ClusterScript(12, 2, programs=programs, promised=r"^put (?P<key>\S+) (?P<value>.+)")
+    script.say(1, "b1 b2", "put n 5").cut(4, 6, "b2", 0.1).say(6.2, "b2", "found n 5")
+    assert script.judge("remembers")[0] == status
+
+
+def test_restart_before_the_only_promise_does_not_test_it():
+    script = ClusterScript(12, 1).say(0.1, "b1", "found n 0").cut(4, 6, "b1", 0.1).say(6.2, "b1", "found n 0")
+    assert script.say(9, "b1", "promised n 1").judge("remembers")[0] == "unknown"

@@ -38,7 +38,9 @@ MEND_INPUTS = (
 )
 LET_STATE_REST = "let the state rest for `converge_within_s` after each fault, or show a count of its changes with it"
 NOTHING_TO_SETTLE = "no {} left the boards a difference to settle by themselves"
-LET_SIDES_DIFFER = "during the fault, give one input to a board that cannot reach all others, and none just after it"
+LET_SIDES_DIFFER = (
+    "during the fault, give one input to a board that cannot reach all others; let no input or restart follow soon"
+)
 KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
 # Among the check's metrics.
 LOST_VALUES_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "partitions_untested"

@@ -21,7 +21,7 @@ from .agreement import (
     UNTESTED_PARTITIONS_KEY,
 )
 from .one_leader import ELECTIONS_KEY
-from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY
+from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY, CUT_AFTER_STORING
 from .shown_states import SINGLE_KEY
 from .uptime import under_test_config
 
@@ -109,8 +109,7 @@ DEMANDS = (
            "cut the leader's power for longer than `converge_within_s`; if it may be any board, cut each in turn",
            _find_gap_in_leaders),
     Demand(("under_test.promised", "under_test.found", "under_test.forgot"), "the stored values", "remembers",
-           _if_set(_names_stored_values), "add a power cut that comes after a board has stored a new value",
-           _find_gap_in_stored_values),
+           _if_set(_names_stored_values), CUT_AFTER_STORING, _find_gap_in_stored_values),
     Demand(("under_test.reason",), "`reason`", "reset reasons", _if_set(lambda one: one.reason),
            "add a power cut, and let `reason` match a line that follows it"),
     Demand(("under_test.alone",), "`alone`", "works alone", _if_set(_names_local_work),

@@ -10,6 +10,7 @@ A change of the state during the fault is not enough. Firmware that never repeat
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
 from itertools import combinations, pairwise, permutations, product
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -85,6 +86,8 @@ class FaultEffect:
             return True
         if any(map(self._was_overwritten, self._states.keys)):
             return False
+        if self.is_partition and any(map(self._was_left_to_restart, self._states.keys)):
+            return False
         return any(
             self._differs_at(self._earliest_end_ns, key)
             or self._differs_at(self._healed_ns, key)
@@ -118,8 +121,8 @@ class FaultEffect:
                 return True
         return False
 
-    def _differs_at(self, at_ns: int, key: str) -> bool:
-        shown = [self._find_reports_around(at_ns, board, key)[0] for board in self._states.showing_boards]
+    def _differs_at(self, at_ns: int, key: str, boards: Sequence[str] = ()) -> bool:
+        shown = [self._find_reports_around(at_ns, board, key)[0] for board in boards or self._states.showing_boards]
         return any(self._is_change(*pair) for pair in combinations(shown, 2))
 
     def _find_next_input_ns(self) -> int:
@@ -137,6 +140,24 @@ class FaultEffect:
         return input_ns < self._due_ns and all(
             self._differs_at(at_ns, key) for at_ns in (self._healed_ns, input_ns - 1)
         )
+
+    def _was_left_to_restart(self, key: str) -> bool:
+        """Whether each difference at the heal lasted until a restart. Firmware may ask for the state only at boot."""
+        pairs = combinations(self._states.showing_boards, 2)
+        differing_pairs = [pair for pair in pairs if self._differs_at(self._healed_ns, key, pair)]
+        return bool(differing_pairs) and all(
+            any(self._differs_at(at_ns, key, pair) for at_ns in self._list_restarts_ns(pair))
+            for pair in differing_pairs
+        )
+
+    def _list_restarts_ns(self, pair: Sequence[str]) -> list[int]:
+        """In the time to agree: when one of these boards was first without power, or when another got it back."""
+        times_ns = (
+            max(cut.in_place[0], self._healed_ns) if any(map(cut.touches, pair)) else find_earliest_end_ns(cut)
+            for cut in self._run.stretches.excuses(None, causes=POWER_OFF_KINDS)
+            if cut.in_place[1] + REPORT_DELAY_NS > self._healed_ns
+        )
+        return [at_ns for at_ns in times_ns if at_ns < self._due_ns]
 
     def _has_merged(self, key: str) -> bool:
         """Whether parted boards took a common new value after the heal, as they do when they add up their counts."""

@@ -37,6 +37,7 @@ BY_SETTING_KEY = "looked_at_by_setting"
 MAX_SETTINGS = 8  # more keys than this are data, of which a part may stand for all
 NUMBER = re.compile(r"\b[0-9a-fA-F]*\d[0-9a-fA-F]*\b|\d+")
 BUCKET_LIMITS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # bucket limits for the time from a promise to the next cut
+CUT_AFTER_STORING = "add a power cut that comes after a board has stored a new value"
 ANNOUNCE_HINT = "let it count up, or print `saving KEY VALUE` before each write"
 SIGKILL_CAVEAT = "a cut is a SIGKILL, which does not test files that were never synced"
 
@@ -85,14 +86,12 @@ def _judge_board(
     return comparisons
 
 
-def _list_tested_keys(promises: Sequence[BoardEvent], comparisons: Sequence[ValueComparison]) -> list[str]:
+def _list_tested_values(promises: Sequence[BoardEvent], comparisons: Sequence[ValueComparison]) -> list[BoardEvent]:
     """One for each comparison that follows a promise of its key. What is loaded before that may be a mere default."""
     stored_ns = {(promise.board, promise.fields["key"]): promise.received_ns for promise in reversed(promises)}
     events = (comparison.expected_event for comparison in comparisons)
     return [
-        event.fields["key"]
-        for event in events
-        if event.received_ns >= stored_ns.get((event.board, event.fields["key"]), NEVER_NS)
+        event for event in events if event.received_ns >= stored_ns.get((event.board, event.fields["key"]), NEVER_NS)
     ]
 
 
@@ -110,36 +109,51 @@ def _drop_unchanged(run: Run, promises: Sequence[BoardEvent]) -> list[BoardEvent
     return [one for one in promises if one.fields["value"] != defaults.get((one.board, one.fields["key"]))]
 
 
-def _count_checks_by_setting(run: Run, promises: Sequence[BoardEvent], tested_keys: Sequence[str]) -> dict[str, int]:
+def _count_checks_by_setting(
+    run: Run, promises: Sequence[BoardEvent], tested_values: Sequence[BoardEvent]
+) -> dict[str, int]:
     """Keys that differ only in numbers, as a log's records do, are one setting: no restart follows the last of them."""
     settings = {promise.fields["key"]: NUMBER.sub("N", promise.fields["key"]) for promise in promises}
     # A key that a board loads before it has stored it, such as `relay2`, is no new record and counts by itself.
     finer_settings = settings | {key: key for _, key in _find_defaults(run) if key in settings}
     if len(set(finer_settings.values())) <= MAX_SETTINGS:
         settings = finer_settings
-    counts = dict.fromkeys(settings.values(), 0)
-    for key in tested_keys:
-        counts[settings[key]] += 1
-    return counts if len(counts) <= MAX_SETTINGS else {}
+    if len(set(settings.values())) > MAX_SETTINGS:
+        return {}
+    roles = _name_roles(run)
+    counts = {settings[event.fields["key"]] + roles[event.board]: 0 for event in promises}
+    for event in tested_values:
+        counts[settings[event.fields["key"]] + roles[event.board]] += 1
+    return counts
+
+
+def _name_roles(run: Run) -> dict[str, str]:
+    """By board: a suffix with the first board that has its program. One program's restart says nothing of another."""
+    program_of = under_test_config(run).program_for_board
+    first_boards = {program_of(board): board for board in reversed(run.boards)}
+    return {board: f" on {first_boards[program_of(board)]}" if len(first_boards) > 1 else "" for board in run.boards}
 
 
 def _conclude(
     run: Run, promises: Sequence[BoardEvent], comparisons: Sequence[ValueComparison], findings: Findings
 ) -> Check:
     promise_count, new_promises = len(promises), _drop_unchanged(run, promises)
-    tested_keys = _list_tested_keys(new_promises, comparisons)
+    tested_values = _list_tested_values(new_promises, comparisons)
     if not comparisons:
         if not promise_count:
             return findings.not_tested("no board reported a stored value")
         if not _has_storing_board_lost_power(run):
             return findings.not_tested("no board that stores values lost its power")
-        if not findings.unknown:
-            findings.open(f"{format_count(promise_count, 'promise')}, but no board was seen to restart after one")
+    # Restarts that all came too early have compared only defaults. For a trial, another one may make up for that.
+    is_too_early = new_promises and not tested_values and not under_test_config(run).only
+    if (is_too_early or not comparisons) and not findings.unknown and _has_storing_board_lost_power(run):
+        detail = f"{format_count(promise_count, 'promise')}, but no board was seen to restart after one"
+        findings.open(detail, remedy=CUT_AFTER_STORING if comparisons else "")
     findings.metrics |= {
         "promises": promise_count,
         "looked_at": len(comparisons),
-        AFTER_PROMISE_KEY: len(tested_keys),
-        BY_SETTING_KEY: _count_checks_by_setting(run, new_promises, tested_keys),
+        AFTER_PROMISE_KEY: len(tested_values),
+        BY_SETTING_KEY: _count_checks_by_setting(run, new_promises, tested_values),
         "kept": sum(not (comparison.is_lost or comparison.undecided_reason) for comparison in comparisons),
         "by_moment": [asdict(bucket) for bucket in _count_cuts_by_delay(comparisons) if bucket.cuts],
     }
