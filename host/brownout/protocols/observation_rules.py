@@ -46,7 +46,7 @@ def _takes_earlier_observations(always: Callable[..., object]) -> bool:
     return not any(isinstance(default, Real | str | list | set) for default in defaults)
 
 
-def _iter_with_result(generator: Generator[object, None, object]) -> Iterator[tuple[str, object]]:
+def _iter_with_result(generator: Generator[object, Any, object]) -> Iterator[tuple[str, object]]:
     """What a generator yields, and then what it returns, each with that verb."""
     try:
         while True:

@@ -21,9 +21,12 @@ from .agreement import (
     UNTESTED_PARTITIONS_KEY,
 )
 from .one_leader import ELECTIONS_KEY
-from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY, CUT_AFTER_STORING
+from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY
 from .shown_states import SINGLE_KEY
 from .uptime import under_test_config
+
+CUT_AFTER_STORING = "add a power cut that comes after a board has stored a new value"
+NO_RESTART_AFTER_STORING = "no board restarted after it had stored a new value"
 
 
 def _if_set(is_set: Callable[[UnderTest], object]) -> Callable[[Run], object]:
@@ -68,9 +71,15 @@ def _find_gap_in_stored_values(_run: Run, check: Check) -> str:
     if not check.tested:
         return check.detail
     if check.metrics.get("promises") and not check.metrics.get(AFTER_PROMISE_KEY):
-        return "no board restarted after it had stored a new value"
+        return NO_RESTART_AFTER_STORING
     keys = [f"`{key}`" for key, count in check.metrics.get(BY_SETTING_KEY, {}).items() if not count]
     return f"no board restarted after it had stored a new {join_names(keys)}" if keys else ""
+
+
+def _find_early_restarts(_run: Run, check: Check) -> str:
+    """Even the default patterns ask for a test once the firmware makes promises and the campaign restarts it."""
+    has_new_promises = check.metrics.get(BY_SETTING_KEY)
+    return NO_RESTART_AFTER_STORING if has_new_promises and not check.metrics[AFTER_PROMISE_KEY] else ""
 
 
 def _find_gap_in_retries(_run: Run, check: Check) -> str:
@@ -110,6 +119,8 @@ DEMANDS = (
            _find_gap_in_leaders),
     Demand(("under_test.promised", "under_test.found", "under_test.forgot"), "the stored values", "remembers",
            _if_set(_names_stored_values), CUT_AFTER_STORING, _find_gap_in_stored_values),
+    Demand(("under_test.promised",), "the stored values", "remembers", _if_set(lambda one: not one.by_kind),
+           CUT_AFTER_STORING, _find_early_restarts),
     Demand(("under_test.reason",), "`reason`", "reset reasons", _if_set(lambda one: one.reason),
            "add a power cut, and let `reason` match a line that follows it"),
     Demand(("under_test.alone",), "`alone`", "works alone", _if_set(_names_local_work),

@@ -37,7 +37,6 @@ BY_SETTING_KEY = "looked_at_by_setting"
 MAX_SETTINGS = 8  # more keys than this are data, of which a part may stand for all
 NUMBER = re.compile(r"\b[0-9a-fA-F]*\d[0-9a-fA-F]*\b|\d+")
 BUCKET_LIMITS_S = (0.1, 0.5, 1.0, 5.0, 30.0)  # bucket limits for the time from a promise to the next cut
-CUT_AFTER_STORING = "add a power cut that comes after a board has stored a new value"
 ANNOUNCE_HINT = "let it count up, or print `saving KEY VALUE` before each write"
 SIGKILL_CAVEAT = "a cut is a SIGKILL, which does not test files that were never synced"
 
@@ -144,11 +143,8 @@ def _conclude(
             return findings.not_tested("no board reported a stored value")
         if not _has_storing_board_lost_power(run):
             return findings.not_tested("no board that stores values lost its power")
-    # Restarts that all came too early have compared only defaults. For a trial, another one may make up for that.
-    is_too_early = new_promises and not tested_values and not under_test_config(run).only
-    if (is_too_early or not comparisons) and not findings.unknown and _has_storing_board_lost_power(run):
-        detail = f"{format_count(promise_count, 'promise')}, but no board was seen to restart after one"
-        findings.open(detail, remedy=CUT_AFTER_STORING if comparisons else "")
+        if not findings.unknown:
+            findings.open(f"{format_count(promise_count, 'promise')}, but no board was seen to restart after one")
     findings.metrics |= {
         "promises": promise_count,
         "looked_at": len(comparisons),
