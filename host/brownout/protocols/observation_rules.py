@@ -17,12 +17,13 @@ from ..errors import UsageError
 from .check_file import ALWAYS, CHECK, EVENTUALLY, UNTIL, can_take, execute_check_file, read_check_file
 from .check_file import Observations as Observations
 from .check_file import ObservedMetric as ObservedMetric
-from .reach import describe_contents, find_variables_read_by
+from .reach import describe_variable, find_variables_read_by
 from .registry import error_location
 
 Invariant = Callable[[Observations, Observations], object]
 BOOLEAN_TYPE_NAMES = ("bool", "bool_")  # NumPy has a type of its own
 ALLOWED_RESULTS = "let the rule use `assert`, or return True or False"
+UNSHARED = "{file}: `{reader}` reads {variable}, but runs separately and cannot see how a rule has changed it"
 KEEP_APART = "let the function that records a value also judge it, or have the boards show that value in `observe`"
 
 
@@ -87,16 +88,15 @@ class ObservationRules:
         stepwise = {*self.metrics, *parts & {ALWAYS, UNTIL}}
         writers = stepwise if rule == ALWAYS else {rule}
         readers = sorted((stepwise | (parts & {EVENTUALLY, CHECK})) - writers)
-        reader_by_name = {name: one for one in readers for name in find_variables_read_by(one, writers, names)}
-
-        def describe(name: str) -> object:
-            return describe_contents(names.get(name), names["__name__"])
-
-        at_start = {name: describe(name) for name in reader_by_name}
+        at_start = {
+            (reader, name): describe_variable(name, reader, names)
+            for reader in readers
+            for name in sorted(find_variables_read_by(reader, writers, names) & names.keys())
+        }
         return lambda: [
-            f"{self.file}: `{reader}` reads `{name}`, but runs separately and cannot see how a rule has changed it"
-            for name, reader in sorted(reader_by_name.items())
-            if describe(name) != at_start[name]
+            UNSHARED.format(file=self.file, reader=reader, variable="a variable" if name == reader else f"`{name}`")
+            for (reader, name), contents in at_start.items()
+            if describe_variable(name, reader, names) != contents
         ]
 
     def restart(self) -> ObservationRules:

@@ -6,7 +6,7 @@ import dis
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import lru_cache, partial
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, MethodType
 from typing import Any
 
 MAX_DEPTH = 6  # of nested values that are compared
@@ -26,17 +26,36 @@ def find_variables_read_by(reader: str, writers: Collection[str], names: Mapping
     # A helper that both sides call, such as one with a cache, works as well with a copy for each.
     common_objects = _follow_references([names[writer] for writer in writers], names)
     codes = (value for key, value in own_objects.items() if isinstance(value, CodeType) and key not in common_objects)
-    return {name for code in codes for name in _list_loaded_names(code)}
+    # The reader itself stands for the variables of its closure, or of the object whose method it is.
+    return {reader} | {name for code in codes for name in _list_loaded_names(code)}
 
 
-def describe_contents(value: object, module: str, depth: int = MAX_DEPTH) -> object:
-    """Something that compares unequal once the value has changed. It looks into the objects of that module."""
-    if depth and isinstance(value, list | tuple | dict):
-        members = value.items() if isinstance(value, dict) else enumerate(value)
-        return [(key, describe_contents(member, module, depth - 1)) for key, member in members]
-    if depth and getattr(value, "__module__", None) == module and hasattr(value, "__dict__"):
-        return describe_contents(dict(vars(value)), module, depth - 1)
-    return repr(value)
+def describe_variable(name: str, reader: str, names: Mapping[str, Any]) -> object:
+    """Something that compares unequal once the variable has changed in a part that `reader` can see."""
+    codes = (value for value in _follow_references(names[reader], names).values() if isinstance(value, CodeType))
+    attributes = {attribute for code in codes for attribute in code.co_names}
+
+    def describe(value: object, depth: int) -> object:
+        members = _list_members(value, names["__name__"], attributes) if depth else None
+        return repr(value) if members is None else [(key, describe(member, depth - 1)) for key, member in members]
+
+    return describe(names.get(name), MAX_DEPTH)
+
+
+def _list_members(value: object, module: str, attributes: Collection[str]) -> list[tuple[object, object]] | None:
+    """The keys and values in a container, or in an object of that module. None for anything else."""
+    if isinstance(value, dict):
+        return [*value.items()]
+    if isinstance(value, list | tuple):
+        return [*enumerate(value)]
+    if getattr(value, "__module__", None) != module:
+        return None
+    if isinstance(value, MethodType):
+        return [("self", value.__self__)]
+    members = [member for member in getattr(value, "__dict__", {}).items() if member[0] in attributes]
+    with suppress(ValueError):  # a variable that is not set yet
+        members += enumerate(cell.cell_contents for cell in getattr(value, "__closure__", None) or ())
+    return members if hasattr(value, "__dict__") else None
 
 
 @lru_cache(256)
@@ -60,6 +79,8 @@ def _follow_references(start: object, names: Mapping[str, Any]) -> dict[int, obj
                 pending += [cell.cell_contents for cell in value.__closure__ or ()]
         elif isinstance(value, list | tuple | set | dict):
             pending += value.values() if isinstance(value, dict) else value
+        elif isinstance(value, MethodType):
+            pending.append(value.__func__)
         elif isinstance(value, partial):
             pending += [value.func, value.args, value.keywords]
         elif getattr(value, "__module__", None) == names["__name__"]:  # a class, its instance, or a wrapped function

@@ -70,6 +70,29 @@ def test_variable_that_another_copy_reads_is_named(tmp_path, memory, writer, rea
         assert f"`{reader}` reads" in invariants.check(as_on_boards).detail
 
 
+METHODS = """
+class Rules:
+    def __init__(self): self.top = self.low = 0
+    def always(self, boards): self.top = max(self.top, boards["b1"]["n"])
+    def eventually(self, boards): assert boards["b1"]["n"] >= self.LIMIT
+rules = Rules()
+always, eventually = rules.always, rules.eventually
+"""
+CLOSURES = """
+def make_rules(top=0, low=0):
+    def always(boards): nonlocal top; top = max(top, boards["b1"]["n"])
+    return always, lambda boards: boards["b1"]["n"] >= LIMIT
+always, eventually = make_rules()
+"""
+
+
+@pytest.mark.parametrize("rules", [METHODS, CLOSURES], ids=["methods", "closures"])
+def test_rules_may_share_an_object_if_they_use_separate_parts(tmp_path, rules):
+    assert list_doubts(simulate_with(tmp_path, rules.replace("LIMIT", "low"))) == []
+    (doubt,) = list_doubts(simulate_with(tmp_path, rules.replace("LIMIT", "top")))
+    assert "`eventually` reads a variable" in doubt
+
+
 def test_constants_caches_and_private_variables_may_stay(tmp_path):
     rules = """
 import re
