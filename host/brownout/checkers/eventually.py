@@ -24,7 +24,7 @@ from ..history.observation_log import PartialObservation, iter_logged_observatio
 from ..history.observation_reports import LeftOutError
 from ..history.types import Check
 from ..protocols.check_file import EVENTUALLY
-from ..protocols.observation_rules import ALLOWED_RESULTS, KEEP_APART, ObservationRules
+from ..protocols.observation_rules import ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
 from .analysis.interval_index import Span, subtract_spans
@@ -32,6 +32,7 @@ from .analysis.reported_states import LOST_TAIL_NS, StateChange, read_reported_s
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
 from .evidence import Findings, deadline
+from .invariants import report_rule_doubts
 
 WRONG = (
     "the function `eventually` of your own check did not hold for a group of connected boards that had been left alone"
@@ -94,10 +95,7 @@ class EventualityJudge:
                 failed_until_ns = max((spell.until_ns for spell in spells if spell.has_held is False), default=from_ns)
                 times_s.append(round((failed_until_ns - from_ns) / 1e9, 6))
                 is_unfinished |= not _has_held_in_the_end(spells)
-        for sentence in self._rules.unclear_results.values():
-            findings.open(sentence, remedy=ALLOWED_RESULTS)
-        for sentence in self._list_unshared():
-            findings.open(sentence, remedy=KEEP_APART)
+        report_rule_doubts(findings, self._rules.unclear_results.values(), self._list_unshared())
         if not tested_count:
             if not findings.unknown:
                 detail = f"`eventually` was not tested: no boards were left alone for {run.converge_ns / 1e9:g} s"

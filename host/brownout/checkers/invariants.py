@@ -7,6 +7,7 @@ reports, whose times have errors; certain_violations.py judges those.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -44,6 +45,14 @@ def check(run: Run) -> Check:
         raise UsageError(rules.describe_error(error)) from error
 
 
+def report_rule_doubts(findings: Findings, unclear_results: Iterable[str], unshared_variables: Iterable[str]) -> None:
+    """Makes the check unknown for each sentence on why the user's rules may have missed a violation."""
+    for sentence in unclear_results:
+        findings.open(sentence, remedy=ALLOWED_RESULTS)
+    for sentence in unshared_variables:
+        findings.open(sentence, remedy=KEEP_APART)
+
+
 def _mark_until(result: Check, mark: str) -> Check:
     """mark: `more_than` if the time is a lower bound, or `at_most` if it is an upper one."""
     return replace(result, measures={**result.measures, UNTIL_METRIC: {**result.measures[UNTIL_METRIC], mark: True}})
@@ -63,10 +72,7 @@ def _judge_steps(run: Run, rules: ObservationRules, findings: Findings, observed
             for change in violation["changes"]
         ]
         findings.wrong(violation["words"], *steps, board=violation["changes"][-1]["board"])
-    for sentence in observed.get("unclear", {}).values():
-        findings.open(sentence, remedy=ALLOWED_RESULTS)
-    for sentence in observed.get("unshared", ()):
-        findings.open(sentence, remedy=KEEP_APART)
+    report_rule_doubts(findings, observed.get("unclear", {}).values(), observed.get("unshared", ()))
     for name, value in observed["values"].items():
         findings.measure(name, value, rules.metrics[name].unit, rules.metrics[name].better)
     for name, curve in observed["series"].items():
@@ -98,10 +104,7 @@ def _judge_reports(run: Run, rules: ObservationRules, findings: Findings) -> Che
     list_unshared = rules.watch_variables(ALWAYS)
     held, untested = _judge_always(run, rules, findings) if rules.always and any(reports.values()) else ("", [])
     is_timed = _measure_settled_boards(run, rules, findings, reports)
-    for sentence in rules.unclear_results.values():
-        findings.open(sentence, remedy=ALLOWED_RESULTS)
-    for sentence in list_unshared():
-        findings.open(sentence, remedy=KEEP_APART)
+    report_rule_doubts(findings, rules.unclear_results.values(), list_unshared())
     untested += [f"the metric {name}" for name in rules.metrics if name not in findings.metrics]
     untested += ["the time of `until`"] if rules.until and not is_timed else []
     note = f"not tested on this rig: {'; '.join(untested)}" if untested else ""

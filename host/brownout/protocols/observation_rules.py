@@ -80,9 +80,10 @@ class ObservationRules:
         self._held_rules: set[str] = set()
 
     def watch_variables(self, rule: str) -> Callable[[], list[str]]:
-        """Returns a function that describes what has changed since now, and is read by another copy of the file.
+        """Call this before the rule runs, and its result afterwards, for a sentence on each wrongly shared variable.
 
-        rule: EVENTUALLY, or ALWAYS for all the functions that run with it. `check(run)` has a third copy.
+        The file is executed once for `always`, `until` and the metrics, once for `eventually`, and once for `check`.
+        A variable is wrongly shared if this rule's copy changes it, and a function of another copy reads it.
         """
         names, parts = self._names, read_check_file(self.file, self._source).parts
         stepwise = {*self.metrics, *parts & {ALWAYS, UNTIL}}

@@ -23,7 +23,8 @@ def find_variables_read_by(reader: str, writers: Collection[str], names: Mapping
     own_objects = _follow_references(names[reader], names)
     if called_writers := {writer for writer in writers if id(names[writer]) in own_objects}:
         return called_writers  # it fills the variables by itself, unless it only reads a writer's attributes
-    # A helper that both sides call, such as one with a cache, works as well with a copy for each.
+    # A helper that both sides call is left out, since a cache works as well with a copy for each. That also hides a
+    # helper whose result depends on the other side's calls.
     common_objects = _follow_references([names[writer] for writer in writers], names)
     codes = (value for key, value in own_objects.items() if isinstance(value, CodeType) and key not in common_objects)
     # The reader itself stands for the variables of its closure, or of the object whose method it is.

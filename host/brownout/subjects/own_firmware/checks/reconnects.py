@@ -55,6 +55,19 @@ def _describe_untested_buses(run: Run) -> str:
     )
 
 
+def _describe_untested_link(run: Run, imitated_links: str, peers_note: str) -> str:
+    """For boards that called no broker: a sentence if their only link was a stand-in, and otherwise nothing."""
+    under_test = under_test_config(run)
+    # Boards may talk only after an input, which a short power cut swallows. `agreement` asks for a test in some trial.
+    may_be_silent = under_test.only and under_test.state and under_test.inputs
+    if may_be_silent or run.manifest.direct_links or _is_visited(run):
+        return ""
+    if not imitated_links:
+        return _describe_untested_buses(run)
+    detail = f"the program's only link was not tested: {imitated_links} {IMITATED_LINK_NOTE}"
+    return "; ".join(filter(None, [detail, peers_note]))
+
+
 def check(run: Run) -> Check:
     findings = Findings("reconnects")
     in_touch.report_missing_joins(run, findings)
@@ -66,14 +79,7 @@ def check(run: Run) -> Check:
     _report_unused_clients(run, attempts_by_board, findings)
     imitated_links = " and ".join(list_imitated_links(run.manifest.stand_ins))
     peers_note = describe_unknown_peers(run.manifest.unknown_peers)
-    # Boards may talk only after an input, which a short power cut swallows. `agreement` asks for a test in some trial.
-    may_be_silent = under_test_config(run).only and under_test_config(run).state and under_test_config(run).inputs
-    has_link = any(attempts_by_board.values()) or run.manifest.direct_links or _is_visited(run)
-    if imitated_links and not (has_link or may_be_silent):
-        detail = f"the program's only link was not tested: {imitated_links} {IMITATED_LINK_NOTE}"
-        findings.open("; ".join(filter(None, [detail, peers_note])))
-        return findings.check("")
-    if not (has_link or may_be_silent) and (doubt := _describe_untested_buses(run)):
+    if not any(attempts_by_board.values()) and (doubt := _describe_untested_link(run, imitated_links, peers_note)):
         findings.open(doubt)
         return findings.check("")
     link_notes = [imitated_links and f"not tested: {imitated_links} {IMITATED_LINK_NOTE}", peers_note]
