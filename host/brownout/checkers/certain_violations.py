@@ -81,13 +81,34 @@ def _shift_time(shares: dict[str, float], change: StateChange) -> float:
     return change.latest_ns - shares[change.board] * (change.latest_ns - change.earliest_ns)
 
 
+def sort_changes(states: ReportedStates) -> list[StateChange]:
+    return sorted((change for changes in states.changes.values() for change in changes), key=LATEST)
+
+
+def iter_rule_arguments(
+    states: ReportedStates, order: Iterable[StateChange]
+) -> Iterator[tuple[StateChange, Boards, Boards]]:
+    """Yields each report with the two arguments of `always`, once all boards have shown something."""
+    board_count = sum(map(bool, states.changes.values()))
+    running: Boards = {}
+    last_reports: Boards = {}
+    for change in order:
+        if change.shown is None:
+            running.pop(change.board, None)
+        elif change.before is not None:
+            running[change.board] = last_reports[change.board] = change.shown
+            if len(last_reports) == board_count:
+                # The board that has changed comes first, so that a rule about single boards needs no other.
+                yield change, {change.board: change.shown, **running}, {**last_reports, change.board: change.before}
+
+
 class ViolationSearch:
     """was_late: whether the host may have held boards up around that time, so that their states were out of date."""
 
     def __init__(self, rules: ObservationRules, states: ReportedStates, was_late: Callable[[int], bool]) -> None:
         self._rules, self._states, self._was_late = rules, states, was_late
         self._changes = {board: changes for board, changes in states.changes.items() if changes}
-        self._in_order = sorted((change for changes in self._changes.values() for change in changes), key=LATEST)
+        self._in_order = sort_changes(states)
         self._wake_times_ns = sorted(end_ns for spans in states.pauses.values() for _, end_ns in spans)
         self._read_names: dict[str, set[str]] = {board: set() for board in self._changes}
         for change in self._in_order:
@@ -99,7 +120,7 @@ class ViolationSearch:
     def run(self) -> RuleOutcome:
         outcome, failing_since_ns = self._outcome, None
         report_times_ns = [change.latest_ns for change in self._in_order if change.before is not None]
-        for change, boards, before in self._iter_calls(self._in_order):
+        for change, boards, before in iter_rule_arguments(self._states, self._in_order):
             outcome.call_count += 1
             try:
                 failure = _call_rule(self._rules, change, boards, before)
@@ -126,19 +147,6 @@ class ViolationSearch:
             elif outcome.suspicion is None:
                 outcome.suspicion = Failure(failure.words, change, boards, failure.error, doubt)
         return outcome
-
-    def _iter_calls(self, changes: Iterable[StateChange]) -> Iterator[tuple[StateChange, Boards, Boards]]:
-        """Yields each report with the rule's two arguments, once all boards have shown something."""
-        running: Boards = {}
-        last_reports: Boards = {}
-        for change in changes:
-            if change.shown is None:
-                running.pop(change.board, None)
-            elif change.before is not None:
-                running[change.board] = last_reports[change.board] = change.shown
-                if len(last_reports) == len(self._changes):
-                    # The board that has changed comes first, so that a rule about single boards needs no other.
-                    yield change, {change.board: change.shown, **running}, {**last_reports, change.board: change.before}
 
     def _examine(self, failure: Failure, before: Boards, until_ns: int) -> tuple[Certainty, str]:
         """Returns how certain it is, and any reason not to rely on that. until_ns: the time of the next report."""
@@ -312,7 +320,7 @@ class ViolationSearch:
         self, order: Iterable[StateChange], rules: ObservationRules | None = None
     ) -> StateChange | None:
         rules = rules or self._rules.restart()
-        for change, boards, before in self._iter_calls(order):
+        for change, boards, before in iter_rule_arguments(self._states, order):
             with suppress(LeftOutError):
                 if _call_rule(rules, change, boards, before) is not None:
                     return change

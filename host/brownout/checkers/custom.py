@@ -13,30 +13,73 @@ from typing import Any
 from ..errors import UsageError
 from ..history.truth_tests import TruthTest, watch_truth_tests
 from ..history.types import Check, Verdict
-from ..protocols.check_file import CHECK, execute_check_file
+from ..protocols.check_file import CHECK, EVENTUALLY
 from ..protocols.idle_rules import find_dropped_call
-from ..protocols.reach import find_names_used_by
+from ..protocols.observation_rules import ObservationRules
+from ..protocols.reach import find_names_used_by, may_share_variables, watch_variables
 from ..protocols.registry import error_location
 from .analysis.own_metrics import is_number
 from .analysis.run import Run
+from .eventually import EventualityJudge
 from .library import agree, durable, grows, linearizable
+from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt
 
 HELPERS = (agree, durable, grows, linearizable)
 PASS_RESULT_ON = "return that result, or pass it to `findings.add`"
 
 
 def check(run: Run, file: str, source: str) -> Check:
-    """Runs the check in `source`, the text of `file`. Raises UsageError if it defines no check, or the check raises.
-
-    A result whose verdict is none of the three is `unknown`, since the word may mean a failure.
-    """
-    names = execute_check_file(file, source)
-    check_function = names.get(CHECK)
-    if not callable(check_function):
+    """Runs the check in `source`, the text of `file`. Raises UsageError if it defines no check, or the check raises."""
+    rules = ObservationRules(file, source)
+    if not callable(rules.names.get(CHECK)):
         raise UsageError(f"{file}: not a check; it has to define check(run)")
+    other_functions = [*rules.stepwise, *rules.late - {CHECK}]
+    if not may_share_variables([CHECK], other_functions, rules.names):
+        return _call_check(run, rules)
+    has_changed_variables = watch_variables([CHECK], rules.names)
+    replay = RuleReplay(run, rules, rules.late)
+    if EVENTUALLY in rules.late:
+        EventualityJudge(run, replay).call_rule()
+    replay.advance()
+    result = _judge_with_variables(run, rules, other_functions) if has_changed_variables() else _call_check(run, rules)
+    return replay.review(result, lambda: _call_check(run, rules.restart()))
+
+
+def _judge_with_variables(run: Run, rules: ObservationRules, other_functions: Sequence[str]) -> Check:
+    """A check that also writes to the shared variables may expect them to be empty, so it is tried both ways."""
+    fresh = rules.restart()
+    has_written = watch_variables(other_functions, fresh.names)
+    alone = _try_check(run, fresh)
+    if alone is None or not has_written():
+        return _call_check(run, rules)
+    # If even its own leftovers change its verdict, it was written for empty variables.
+    again = _try_check(run, fresh)
+    if again is None or again.verdict is not alone.verdict:
+        return alone
+    together = _try_check(run, rules)
+    if together is not None and together.verdict is alone.verdict:
+        return together if again.measures == alone.measures else alone
+    outcome = "raises an error" if together is None else f"is {together.verdict} ({together.detail})"
+    detail = (
+        f"{rules.file}: `check` is {alone.verdict} alone, but {outcome} with the variables that the rules have left"
+    )
+    return replace_by_doubt(alone, detail, KEEP_APART)
+
+
+def _try_check(run: Run, rules: ObservationRules) -> Check | None:
+    """None if the check raises an error."""
+    try:
+        return _call_check(run, rules)
+    except UsageError:
+        return None
+
+
+def _call_check(run: Run, rules: ObservationRules) -> Check:
+    """A result whose verdict is none of the three is `unknown`, since the word may mean a failure."""
+    file, source, names = rules.file, rules.source, rules.names
     try:
         with watch_truth_tests() as truth_tests:
-            result = check_function(run)
+            result = names[CHECK](run)
     except (Exception, SystemExit) as error:
         raise UsageError(f"{error_location(error, file)}: {type(error).__name__}: {error}") from error
     if not isinstance(result, Check):

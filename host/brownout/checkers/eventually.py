@@ -8,10 +8,12 @@ and a value counts only while it is certain.
 
 from __future__ import annotations
 
+import heapq
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from itertools import groupby
+from operator import itemgetter
 from typing import NamedTuple
 
 from ..config.campaign.network import abbreviate_boards
@@ -22,9 +24,10 @@ from ..history.evidence_types import OFFENCE_KEY
 from ..history.finding_kinds import FindingKind, Remedy
 from ..history.observation_log import PartialObservation, iter_logged_observations
 from ..history.observation_reports import LeftOutError
-from ..history.types import Check
+from ..history.types import Check, Verdict
 from ..protocols.check_file import EVENTUALLY
 from ..protocols.observation_rules import ObservationRules
+from ..protocols.reach import may_share_variables
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
 from .analysis.interval_index import Span, subtract_spans
@@ -32,7 +35,8 @@ from .analysis.reported_states import LOST_TAIL_NS, StateChange, read_reported_s
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
 from .evidence import Findings, deadline
-from .invariants import report_rule_doubts
+from .invariants import report_unclear_results
+from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt
 
 WRONG = (
     "the function `eventually` of your own check did not hold for a group of connected boards that had been left alone"
@@ -54,48 +58,90 @@ class Spell(NamedTuple):
     has_held: bool | None
 
 
+@dataclass
+class Stretch:
+    """A time in which a group of boards was connected.
+
+    calm: its parts in which the boards were left alone for long enough to be judged.
+    complaints: the time of each call of the rule, with its complaint; empty if it held, and None if that is not known.
+    """
+
+    group: Group
+    from_ns: int
+    until_ns: int
+    calm: list[Span]
+    complaints: list[tuple[int, str | None]] = field(default_factory=list)
+
+    def list_spells(self) -> list[Spell]:
+        results = [(at_ns, None if complaint is None else not complaint) for at_ns, complaint in self.complaints]
+        starts = [next(rows) for _has_held, rows in groupby(results, key=itemgetter(1))]
+        ends_ns = [*(at_ns for at_ns, _has_held in starts[1:]), self.until_ns]
+        return [Spell(at_ns, end_ns, has_held) for (at_ns, has_held), end_ns in zip(starts, ends_ns, strict=True)]
+
+
 def check(run: Run) -> Check:
     """Raises UsageError if the user's rule is at fault."""
     file = run.history.plan["checker"]
     rules = ObservationRules(file, run.plan.sources[file])
-    judge = EventualityJudge(run, rules)
-    result = judge.check()
+    replay = RuleReplay(run, rules, [EVENTUALLY])
+    result = EventualityJudge(run, replay).check()
     # A text counts as a complaint only once the rule has been seen to hold, and this rule mostly fails at first.
-    if rules.unclear_results:
-        rules.unclear_results.clear()
-        result = judge.check()
-    return result
+    if EVENTUALLY in rules.unclear_results:
+        replay = RuleReplay(run, rules.restart(), [EVENTUALLY])
+        result = EventualityJudge(run, replay).check()
+    if result.verdict is Verdict.VALID and (function := _find_dependent_function(run, replay)):
+        detail = f"{file}: `{function}` depends on a variable that `eventually` changes, but runs before it"
+        return replace_by_doubt(result, detail, KEEP_APART)
+    return replay.review(result, lambda: EventualityJudge(run, RuleReplay(run, rules.restart(), [])).check())
+
+
+def _find_dependent_function(run: Run, replay: RuleReplay) -> str | None:
+    """One that gave other results between the calls of `eventually` than it gives without them."""
+    if not replay.results:
+        return None
+    alone = RuleReplay(run, replay.rules.restart(), [EVENTUALLY])
+    alone.advance()
+    return next((function for function in alone.results if alone.results[function] != replay.results[function]), None)
 
 
 class EventualityJudge:
-    def __init__(self, run: Run, rules: ObservationRules) -> None:
-        self._run, self._rules = run, rules
-        self._list_unshared = rules.watch_variables(EVENTUALLY)
+    def __init__(self, run: Run, replay: RuleReplay) -> None:
+        self._run, self._replay, self._rules = run, replay, replay.rules
         self._series = _read_observations(run)
-        self._disturbances = _list_disturbances(run)
         self._unknown_names: set[str] = set()
+
+    def call_rule(self) -> list[Stretch]:
+        """Calls it at each change in each group, in the order of time, and with the file's other functions between."""
+        stretches = list(_iter_stretches(self._run))
+        # A rule that remembers anything also has to see the stretches that are too short to be judged.
+        functions = [*self._rules.stepwise, *self._rules.late]
+        may_remember = may_share_variables([EVENTUALLY], functions, self._rules.names)
+        calls = [self._iter_calls(stretch) for stretch in stretches if stretch.calm or may_remember]
+        for at_ns, stretch, observations in heapq.merge(*calls, key=itemgetter(0)):
+            self._replay.advance(at_ns)
+            try:
+                stretch.complaints.append((at_ns, self._find_complaint(observations)))
+            except Exception as error:
+                if stretch.calm:
+                    raise UsageError(self._rules.describe_error(error)) from error
+        self._replay.advance()
+        return stretches
 
     def check(self) -> Check:
         run, findings = self._run, Findings("eventually", kind=FindingKind.LATE)
         times_s, is_unfinished, tested_count = [], False, 0
-        stretches = [(group, span) for group, spans in run.stretches.of_groups.items() for span in spans]
-        switchings = _list_switchings(run)
-        for group, (from_ns, recorded_until_ns) in stretches:
-            # Boards may notice the change that ends a stretch before the host has recorded it.
-            early_ends_ns = (start_ns for start_ns, end_ns in switchings if start_ns < recorded_until_ns <= end_ns)
-            until_ns = max(from_ns, min(early_ends_ns, default=recorded_until_ns))
-            calm = overlaps_of(
-                subtract_spans([(from_ns, until_ns)], self._disturbances), from_ns, until_ns, run.converge_ns + 1
-            )
-            if not calm:
+        stretches = self.call_rule()
+        for stretch in stretches:
+            if not stretch.calm:
                 continue
-            spells = self._list_spells(group, from_ns, until_ns)
-            if sum(self._judge(group, spells, span, findings) for span in calm):
+            from_ns, spells = stretch.from_ns, stretch.list_spells()
+            if sum(self._judge(stretch, spells, span, findings) for span in stretch.calm):
                 tested_count += 1
                 failed_until_ns = max((spell.until_ns for spell in spells if spell.has_held is False), default=from_ns)
                 times_s.append(round((failed_until_ns - from_ns) / 1e9, 6))
                 is_unfinished |= not _has_held_in_the_end(spells)
-        report_rule_doubts(findings, self._rules.unclear_results.values(), self._list_unshared())
+        if sentence := self._rules.unclear_results.get(EVENTUALLY):
+            report_unclear_results(findings, [sentence])
         if not tested_count:
             if not findings.unknown:
                 detail = f"`eventually` was not tested: no boards were left alone for {run.converge_ns / 1e9:g} s"
@@ -124,26 +170,20 @@ class EventualityJudge:
         except LeftOutError as error:
             self._unknown_names.add(str(error))
             return None
-        except Exception as error:
-            raise UsageError(self._rules.describe_error(error)) from error
 
-    def _list_spells(self, group: Group, from_ns: int, until_ns: int) -> list[Spell]:
+    def _iter_calls(self, stretch: Stretch) -> Iterator[tuple[int, Stretch, dict[str, Observation]]]:
+        group, from_ns, until_ns = stretch.group, stretch.from_ns, stretch.until_ns
         changes: dict[int, dict[str, Observation]] = {from_ns: self._observe(group, from_ns)}
         for board in group:
             for at_ns, observation in self._series[board]:
                 if from_ns < at_ns < until_ns:
                     changes.setdefault(at_ns, {})[board] = observation
         observations: dict[str, Observation] = {}
-        results = []
         for at_ns in sorted(changes):
-            observations |= changes[at_ns]
-            complaint = self._find_complaint(observations)
-            results.append((at_ns, None if complaint is None else not complaint))
-        starts = [next(rows) for _has_held, rows in groupby(results, key=lambda row: row[1])]
-        ends_ns = [*(at_ns for at_ns, _has_held in starts[1:]), until_ns]
-        return [Spell(at_ns, end_ns, has_held) for (at_ns, has_held), end_ns in zip(starts, ends_ns, strict=True)]
+            observations = observations | changes[at_ns]
+            yield at_ns, stretch, observations
 
-    def _judge(self, group: Group, spells: Sequence[Spell], calm: Span, findings: Findings) -> bool:
+    def _judge(self, stretch: Stretch, spells: Sequence[Spell], calm: Span, findings: Findings) -> bool:
         """Returns whether the record tells how the rule fared in this calm time."""
         due_ns, until_ns = calm[0] + self._run.converge_ns, calm[1]
         due = [
@@ -154,7 +194,7 @@ class EventualityJudge:
         if failures := [spell for spell in due if spell.has_held is False]:
             has_held = any(spell.has_held and spell.from_ns < failures[0].from_ns for spell in due)
             is_only_late = not has_held and _has_held_in_the_end(due)
-            self._report(group, calm[0], failures[0].from_ns, findings, has_held=has_held, is_only_late=is_only_late)
+            self._report(stretch, calm[0], failures[0].from_ns, findings, has_held=has_held, is_only_late=is_only_late)
             return True
         unknown_ns = sum(spell.until_ns - spell.from_ns for spell in due if spell.has_held is None)
         if unknown_ns <= (1 - MIN_KNOWN_SHARE) * (until_ns - due_ns):
@@ -162,17 +202,18 @@ class EventualityJudge:
         # The last moments before a board loses its power are never known.
         if unknown_ns > 2 * LOST_TAIL_NS:
             findings.open(
-                f"`eventually` cannot be judged for {abbreviate_boards(group)} from {self._run.moment(due_ns)}:"
+                f"`eventually` cannot be judged for {abbreviate_boards(stretch.group)} from {self._run.moment(due_ns)}:"
                 f" the record lacks {', '.join(sorted(self._unknown_names)) or 'their observations'}",
                 remedy="let `observe` return values that are smaller, and change less often",
             )
         return False
 
     def _report(
-        self, group: Group, from_ns: int, at_ns: int, findings: Findings, *, has_held: bool, is_only_late: bool
+        self, stretch: Stretch, from_ns: int, at_ns: int, findings: Findings, *, has_held: bool, is_only_late: bool
     ) -> None:
+        group = stretch.group
         observations = self._observe(group, at_ns)
-        complaint = self._find_complaint(observations)
+        _called_ns, complaint = stretch.complaints[bisect_right(stretch.complaints, at_ns, key=itemgetter(0)) - 1]
         names = sorted({name for one in observations.values() if one is not None for name in one.read_names})
         # Boards that show something unlike the others come first.
         boards_by_text: dict[str, list[str]] = {}
@@ -197,6 +238,17 @@ class EventualityJudge:
 
 def _has_held_in_the_end(spells: Sequence[Spell]) -> bool:
     return next((spell.has_held for spell in reversed(spells) if spell.has_held is not None), False)
+
+
+def _iter_stretches(run: Run) -> Iterator[Stretch]:
+    switchings, disturbances = _list_switchings(run), _list_disturbances(run)
+    for group, spans in run.stretches.of_groups.items():
+        for from_ns, recorded_until_ns in spans:
+            # Boards may notice the change that ends a stretch before the host has recorded it.
+            early_ends_ns = (start_ns for start_ns, end_ns in switchings if start_ns < recorded_until_ns <= end_ns)
+            until_ns = max(from_ns, min(early_ends_ns, default=recorded_until_ns))
+            undisturbed = subtract_spans([(from_ns, until_ns)], disturbances)
+            yield Stretch(group, from_ns, until_ns, overlaps_of(undisturbed, from_ns, until_ns, run.converge_ns + 1))
 
 
 def _list_switchings(run: Run) -> list[Span]:

@@ -16,9 +16,8 @@ from ..history.evidence_types import CHANGE_KEY
 from ..history.manifest import ObservedRun
 from ..history.observation_reports import SETTLED_NS, LeftOutError, ReportedObservation
 from ..history.types import Check
-from ..protocols.check_file import ALWAYS
 from ..protocols.hooks import OBSERVED_EVENT, find_hook_use
-from ..protocols.observation_rules import ALLOWED_RESULTS, KEEP_APART, ObservationRules
+from ..protocols.observation_rules import ALLOWED_RESULTS, ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
 from .analysis.reported_states import ReportedStates, read_reported_states
@@ -45,12 +44,10 @@ def check(run: Run) -> Check:
         raise UsageError(rules.describe_error(error)) from error
 
 
-def report_rule_doubts(findings: Findings, unclear_results: Iterable[str], unshared_variables: Iterable[str]) -> None:
-    """Makes the check unknown for each sentence on why the user's rules may have missed a violation."""
-    for sentence in unclear_results:
+def report_unclear_results(findings: Findings, sentences: Iterable[str]) -> None:
+    """Makes the check unknown for each sentence on a result that may have meant a violation."""
+    for sentence in sentences:
         findings.open(sentence, remedy=ALLOWED_RESULTS)
-    for sentence in unshared_variables:
-        findings.open(sentence, remedy=KEEP_APART)
 
 
 def _mark_until(result: Check, mark: str) -> Check:
@@ -72,7 +69,7 @@ def _judge_steps(run: Run, rules: ObservationRules, findings: Findings, observed
             for change in violation["changes"]
         ]
         findings.wrong(violation["words"], *steps, board=violation["changes"][-1]["board"])
-    report_rule_doubts(findings, observed.get("unclear", {}).values(), observed.get("unshared", ()))
+    report_unclear_results(findings, observed.get("unclear", {}).values())
     for name, value in observed["values"].items():
         findings.measure(name, value, rules.metrics[name].unit, rules.metrics[name].better)
     for name, curve in observed["series"].items():
@@ -101,10 +98,9 @@ def _judge_reports(run: Run, rules: ObservationRules, findings: Findings) -> Che
             lines = {file: find_hook_use(text).observe_line for file, text in run.plan.sources.items()}
             places = " or ".join(f"{file}:{line}" for file, line in lines.items() if line)
             raise UsageError(f"{places}: observe {report.complaint}, on {event.board}")
-    list_unshared = rules.watch_variables(ALWAYS)
     held, untested = _judge_always(run, rules, findings) if rules.always and any(reports.values()) else ("", [])
     is_timed = _measure_settled_boards(run, rules, findings, reports)
-    report_rule_doubts(findings, rules.unclear_results.values(), list_unshared())
+    report_unclear_results(findings, rules.unclear_results.values())
     untested += [f"the metric {name}" for name in rules.metrics if name not in findings.metrics]
     untested += ["the time of `until`"] if rules.until and not is_timed else []
     note = f"not tested on this rig: {'; '.join(untested)}" if untested else ""

@@ -67,7 +67,7 @@ class ObservedRun(TypedDict):
     violation: NotRequired[BrokenInvariant]
     log: NotRequired[list[tuple[int, str, dict[str, str | None]]]]  # for `eventually`; see observation_log.py
     unclear: NotRequired[dict[str, str]]  # see ObservationRules.unclear_results
-    unshared: NotRequired[list[str]]  # see ObservationRules.watch_variables
+    calls: NotRequired[list[str] | None]  # see rule_calls.py; None if they are needed, but could not be kept
     error: NotRequired[str]  # in the user's `observe` or check
 
 

@@ -17,14 +17,11 @@ from ..errors import UsageError
 from .check_file import ALWAYS, CHECK, EVENTUALLY, UNTIL, can_take, execute_check_file, read_check_file
 from .check_file import Observations as Observations
 from .check_file import ObservedMetric as ObservedMetric
-from .reach import describe_variable, find_variables_read_by
 from .registry import error_location
 
 Invariant = Callable[[Observations, Observations], object]
 BOOLEAN_TYPE_NAMES = ("bool", "bool_")  # NumPy has a type of its own
 ALLOWED_RESULTS = "let the rule use `assert`, or return True or False"
-UNSHARED = "{file}: `{reader}` reads {variable}, but runs separately and cannot see how a rule has changed it"
-KEEP_APART = "let the function that records a value also judge it, or have the boards show that value in `observe`"
 
 
 def metric(function: Any = None, *, unit: str = "", better: str | None = "lower") -> Any:
@@ -59,12 +56,15 @@ def _iter_with_result(generator: Generator[object, Any, object]) -> Iterator[tup
 class ObservationRules:
     """A check's file, executed anew, so that what it keeps in its module lasts for one run. Raises UsageError.
 
+    names: those of the executed file.
+    stepwise: the names of its functions that the simulator calls during a run. late: of those that run afterwards.
+    call_listener: it is told of each call of a rule or metric, with the function's name and its arguments.
     unclear_results: rule -> a sentence about its first result that meant neither that it held nor that it failed.
     """
 
     def __init__(self, file: str, source: str) -> None:
-        self.file, self._source = file, source
-        names = self._names = execute_check_file(file, source)
+        self.file, self.source = file, source
+        names = self.names = execute_check_file(file, source)
         contents = read_check_file(file, source)
         parts, self._idle_rules = contents.parts, dict(contents.idle_rules)
         names |= {rule: lambda _boards: None for rule in self._idle_rules if not inspect.isfunction(names[rule])}
@@ -76,33 +76,15 @@ class ObservationRules:
         self.eventually: Callable[..., object] | None = names[EVENTUALLY] if EVENTUALLY in parts else None
         self._takes_all_names = self.eventually is not None and not can_take(self.eventually, 1)
         self.metrics = {name: value for name, value in names.items() if isinstance(value, ObservedMetric)}
+        self.stepwise = [*sorted(parts & {ALWAYS, UNTIL}), *self.metrics]
+        self.late = parts & {EVENTUALLY, CHECK}
+        self.call_listener: Callable[[str, Sequence[Observations]], None] | None = None
         self.unclear_results: dict[str, str] = {}
         self._held_rules: set[str] = set()
 
-    def watch_variables(self, rule: str) -> Callable[[], list[str]]:
-        """Call this before the rule runs, and its result afterwards, for a sentence on each wrongly shared variable.
-
-        The file is executed once for `always`, `until` and the metrics, once for `eventually`, and once for `check`.
-        A variable is wrongly shared if this rule's copy changes it, and a function of another copy reads it.
-        """
-        names, parts = self._names, read_check_file(self.file, self._source).parts
-        stepwise = {*self.metrics, *parts & {ALWAYS, UNTIL}}
-        writers = stepwise if rule == ALWAYS else {rule}
-        readers = sorted((stepwise | (parts & {EVENTUALLY, CHECK})) - writers)
-        at_start = {
-            (reader, name): describe_variable(name, reader, names)
-            for reader in readers
-            for name in sorted(find_variables_read_by(reader, writers, names) & names.keys())
-        }
-        return lambda: [
-            UNSHARED.format(file=self.file, reader=reader, variable="a variable" if name == reader else f"`{name}`")
-            for (reader, name), contents in at_start.items()
-            if describe_variable(name, reader, names) != contents
-        ]
-
     def restart(self) -> ObservationRules:
         """The same rules, without anything that the file's own variables remember."""
-        rules = ObservationRules(self.file, self._source)
+        rules = ObservationRules(self.file, self.source)
         rules._held_rules = self._held_rules
         return rules
 
@@ -110,6 +92,8 @@ class ObservationRules:
         self, invariant: Invariant, boards: Observations, before: Observations, rule: str = ALWAYS
     ) -> str | None:
         """The author's words if the rule fails an assertion, or gives False or a message. Other errors pass."""
+        if self.call_listener is not None:
+            self.call_listener(rule, (boards, before))
         if rule in self._idle_rules:
             self.unclear_results.setdefault(rule, self._idle_rules[rule])
         try:
@@ -123,7 +107,7 @@ class ObservationRules:
             return None
         except AssertionError as error:
             frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == self.file]
-            line = self._source.splitlines()[(frames[-1].lineno or 1) - 1].strip() if frames else ""
+            line = self.source.splitlines()[(frames[-1].lineno or 1) - 1].strip() if frames else ""
             return str(error).strip() or f"`{line}` failed ({error_location(error, self.file)})"
 
     def find_unmet_promise(self, group: Observations, all_names: Sequence[str]) -> str | None:
@@ -147,7 +131,9 @@ class ObservationRules:
         return None
 
     def _call_until(self, boards: Observations) -> bool:
-        result = self._names[UNTIL](boards)
+        if self.call_listener is not None:
+            self.call_listener(UNTIL, (boards,))
+        result = self.names[UNTIL](boards)
         if isinstance(result, Iterator | AsyncIterator | Coroutine):  # Python takes each for true, unevaluated
             self._note_unclear_result(UNTIL, "returned", result)
             return False
@@ -157,7 +143,7 @@ class ObservationRules:
         if inspect.iscoroutine(value):
             value.close()
         if rule not in self.unclear_results:
-            code = getattr(inspect.unwrap(self._names[rule]), "__code__", None)
+            code = getattr(inspect.unwrap(self.names[rule]), "__code__", None)
             place = f"{code.co_filename}:{code.co_firstlineno}" if code else self.file
             is_plain = isinstance(value, Real | str | list | tuple | dict)
             shown = reprlib.repr(value) if is_plain else f"a {type(value).__name__}"
@@ -165,12 +151,21 @@ class ObservationRules:
 
     def evaluate(self, name: str, boards: Observations) -> float | None:
         """The value of a metric. Raises UsageError if it is no number."""
+        if self.call_listener is not None:
+            self.call_listener(name, (boards,))
         function = self.metrics[name].function
         value = function(boards)
         if value is not None and not isinstance(value, Real):
             line = function.__code__.co_firstlineno
             raise UsageError(f"{self.file}:{line}: {name} returned {type(value).__name__}; a metric must be a number")
         return None if value is None else float(value)
+
+    def repeat_call(self, name: str, arguments: Sequence[Observations]) -> object:
+        """Calls one of the stepwise functions. Returns whether a rule held, or the value of a metric."""
+        if name == ALWAYS and self.always is not None:
+            boards, before = arguments
+            return self.find_violation(self.always, boards, before) is None
+        return self._call_until(*arguments) if name == UNTIL else self.evaluate(name, *arguments)
 
     def describe_error(self, error: Exception) -> str:
         if isinstance(error, UsageError):

@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 import dis
-from collections.abc import Collection, Mapping
+import gc
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from functools import lru_cache, partial
-from types import CodeType, FunctionType, MethodType
+from functools import lru_cache
+from numbers import Number
+from re import Pattern
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType, NoneType
 from typing import Any
 
-MAX_DEPTH = 6  # of nested values that are compared
+ATOM_TYPES = (NoneType, Number, str, bytes, range, Pattern, ModuleType)
+# An object of these types changes only by an assignment to one of its attributes, if at all.
+STEADY_TYPES = (*ATOM_TYPES, tuple, frozenset, type, CodeType, FunctionType, BuiltinFunctionType)
+ASSIGNING_STEPS = ("STORE_GLOBAL", "STORE_ATTR", "DELETE_GLOBAL", "DELETE_ATTR")
+# With these, code can use a variable without naming it.
+INDIRECT_NAMES = frozenset(("globals", "vars", "getattr", "hasattr", "setattr", "__dict__"))
 
 
 def find_names_used_by(start: object, names: Mapping[str, Any]) -> set[str]:
@@ -18,50 +26,48 @@ def find_names_used_by(start: object, names: Mapping[str, Any]) -> set[str]:
     return {name for name, value in names.items() if id(value) in reached}
 
 
-def find_variables_read_by(reader: str, writers: Collection[str], names: Mapping[str, Any]) -> set[str]:
-    """The variables in which `reader` may expect to find what the functions `writers` have left there."""
-    own_objects = _follow_references(names[reader], names)
-    if called_writers := {writer for writer in writers if id(names[writer]) in own_objects}:
-        return called_writers  # it fills the variables by itself, unless it only reads a writer's attributes
-    # A helper that both sides call is left out, since a cache works as well with a copy for each. That also hides a
-    # helper whose result depends on the other side's calls.
-    common_objects = _follow_references([names[writer] for writer in writers], names)
-    codes = (value for key, value in own_objects.items() if isinstance(value, CodeType) and key not in common_objects)
-    # The reader itself stands for the variables of its closure, or of the object whose method it is.
-    return {reader} | {name for code in codes for name in _list_loaded_names(code)}
+def may_share_variables(first: Collection[str], second: Collection[str], names: Mapping[str, Any]) -> bool:
+    """False if nothing can be handed on between these two groups of the module's functions. In doubt it is True."""
+    if not (first and second):
+        return False
+    ours, theirs = (_follow_references([names[name] for name in group], names) for group in (first, second))
+    if any(not isinstance(ours[key], STEADY_TYPES) for key in ours.keys() & theirs.keys()):
+        return True
+    our_names, their_names = _collect_names(ours.values()), _collect_names(theirs.values())
+    codes = (value for value in (ours | theirs).values() if isinstance(value, CodeType))
+    assigned_names = {name for code in codes for name in _list_assigned_names(code)}
+    return bool(assigned_names & our_names & their_names or INDIRECT_NAMES & (our_names | their_names))
 
 
-def describe_variable(name: str, reader: str, names: Mapping[str, Any]) -> object:
-    """Something that compares unequal once the variable has changed in a part that `reader` can see."""
-    codes = (value for value in _follow_references(names[reader], names).values() if isinstance(value, CodeType))
-    attributes = {attribute for code in codes for attribute in code.co_names}
+def watch_variables(functions: Collection[str], names: Mapping[str, Any]) -> Callable[[], bool]:
+    """Returns a function that tells whether anything has changed since, among what these functions can reach."""
+    reached = _follow_references([names[name] for name in functions], names)
+    if "globals" in _collect_names(reached.values()):
+        reached = _follow_references(names, names)
 
-    def describe(value: object, depth: int) -> object:
-        members = _list_members(value, names["__name__"], attributes) if depth else None
-        return repr(value) if members is None else [(key, describe(member, depth - 1)) for key, member in members]
+    def describe_objects() -> list[object]:
+        # The objects are kept alive by `reached`, so a new one never has the id of an old one.
+        return [([*map(id, _list_members(value, names))], _read_raw_contents(value)) for value in reached.values()]
 
-    return describe(names.get(name), MAX_DEPTH)
+    at_start = describe_objects()
+    return lambda: describe_objects() != at_start
 
 
-def _list_members(value: object, module: str, attributes: Collection[str]) -> list[tuple[object, object]] | None:
-    """The keys and values in a container, or in an object of that module. None for anything else."""
-    if isinstance(value, dict):
-        return [*value.items()]
-    if isinstance(value, list | tuple):
-        return [*enumerate(value)]
-    if getattr(value, "__module__", None) != module:
-        return None
-    if isinstance(value, MethodType):
-        return [("self", value.__self__)]
-    members = [member for member in getattr(value, "__dict__", {}).items() if member[0] in attributes]
-    with suppress(ValueError):  # a variable that is not set yet
-        members += enumerate(cell.cell_contents for cell in getattr(value, "__closure__", None) or ())
-    return members if hasattr(value, "__dict__") else None
+def _read_raw_contents(value: Any) -> object:
+    """What an object holds besides references to others, as an array or a counter does."""
+    with suppress(TypeError, ValueError):
+        return bytes(memoryview(value))
+    return repr(value) if isinstance(value, Iterator) else None
+
+
+def _collect_names(objects: Iterable[object]) -> set[str]:
+    """The names of the global variables and attributes that the code among these objects uses."""
+    return {name for value in objects if isinstance(value, CodeType) for name in value.co_names}
 
 
 @lru_cache(256)
-def _list_loaded_names(code: CodeType) -> list[str]:
-    return [step.argval for step in dis.get_instructions(code) if step.opname == "LOAD_GLOBAL"]
+def _list_assigned_names(code: CodeType) -> list[str]:
+    return [step.argval for step in dis.get_instructions(code) if step.opname in ASSIGNING_STEPS]
 
 
 def _follow_references(start: object, names: Mapping[str, Any]) -> dict[int, object]:
@@ -69,21 +75,25 @@ def _follow_references(start: object, names: Mapping[str, Any]) -> dict[int, obj
     reached: dict[int, object] = {}
     pending = [start]
     while pending:
-        if id(value := pending.pop()) in reached:
-            continue
-        reached[id(value)] = value
-        if isinstance(value, CodeType):
-            pending += [*value.co_consts, *(names[name] for name in value.co_names if name in names)]
-        elif isinstance(value, FunctionType) and value.__globals__ is names:
-            pending += [value.__code__, value.__defaults__]
-            with suppress(ValueError):  # a variable that is not set yet
-                pending += [cell.cell_contents for cell in value.__closure__ or ()]
-        elif isinstance(value, list | tuple | set | dict):
-            pending += value.values() if isinstance(value, dict) else value
-        elif isinstance(value, MethodType):
-            pending.append(value.__func__)
-        elif isinstance(value, partial):
-            pending += [value.func, value.args, value.keywords]
-        elif getattr(value, "__module__", None) == names["__name__"]:  # a class, its instance, or a wrapped function
-            pending += [type(value), getattr(value, "__wrapped__", None), *getattr(value, "__dict__", {}).values()]
+        if id(value := pending.pop()) not in reached:
+            reached[id(value)] = value
+            pending += _list_members(value, names)
     return reached
+
+
+def _list_members(value: object, names: Mapping[str, Any]) -> list[object]:
+    """The objects to which this one refers. The code and classes of other modules are not looked into."""
+    if isinstance(value, ATOM_TYPES) or value is names.get("__builtins__"):
+        return []
+    if isinstance(value, CodeType):
+        return [*value.co_consts, *(names[name] for name in value.co_names if name in names)]
+    if isinstance(value, FunctionType):
+        # Another module's function may be a decorator's wrapper around one of this module.
+        members = [*(value.__closure__ or ()), *vars(value).values()]
+        if value.__globals__ is names:
+            members += [value.__code__, value.__defaults__, *(value.__kwdefaults__ or {}).values()]
+        return members
+    if isinstance(value, type):
+        return [*value.__bases__, *vars(value).values()] if value.__module__ == names["__name__"] else []
+    # Python's garbage collector knows the members of any other object, except for a dictionary's keys of text.
+    return [*gc.get_referents(value), *(value if isinstance(value, dict) else ())]

@@ -1,11 +1,16 @@
 """A violation that a check's file has seen never ends as `valid`, however the file hands it on."""
 
+import base64
+import pickle
+import zlib
 from dataclasses import replace
+from random import Random
 
 import pytest
 from brownout import Run, plan, read_campaign, simulate
-from brownout.checkers import check_history, invariants
+from brownout.checkers import check_history, custom, eventually
 from brownout.history.observation_reports import WITH_MASKS
+from brownout.history.rule_calls import RuleCallLog, iter_logged_calls
 from sim_runner import SIM_RIG
 
 # Each board counts to 2, and falls back to 1.
@@ -35,18 +40,33 @@ MEMORIES = {
     "object": ("class Box: top = 0\nboxes = [Box()]", "boxes[0].top = max(boxes[0].top, n)", "boxes[0].top"),
     "class": ("class Box: top = 0", "Box.top = max(Box.top, n)", "Box.top"),
     "helpers": ("seen = [0]\ndef put(n): seen.append(n)\ndef get(): return max(seen)", "put(n)", "get()"),
+    "common helper": ("top = 0\ndef note(n): global top; top = max(top, n); return top", "note(n)", "note(0)"),
+    "default": ("def seen(all=[0]): return all", "seen().append(n)", "max(seen())"),
+    "keyword": ("def seen(*, all=[0]): return all", "seen().append(n)", "max(seen())"),
+    "cached": ("import functools\n@functools.cache\ndef seen(): return [0]\nseen()", "seen().append(n)", "max(seen())"),
+    "slots": ("class Box: __slots__ = ['top']\nbox = Box(); box.top = 0", "box.top = max(box.top, n)", "box.top"),
+    "bound": ("seen = {0}\nput = seen.add", "put(n)", "max(seen)"),
+    "keys": ("seen = {'0': None}", "seen[str(n)] = None", "int(max(seen))"),
+    "bytes": ("top = bytearray(1)", "top[0] = max(top[0], n)", "top[0]"),
+    "attribute": ("def box(): pass", "box.top = max(getattr(box, 'top', 0), n)", "getattr(box, 'top', 0)"),
+    "by name": ("top = 0", "globals()['top'] = max(globals()['top'], n)", "globals()['top']"),
+}
+WRITERS = {
+    "always": "def always(boards): n = boards['b1']['n']; assert n >= 0; {}",
+    "eventually": "def eventually(boards): n = boards['b1']['n']; assert n >= 0; {}",
+    "series": "@series\ndef count(boards): n = boards['b1']['n']; {}; return n",
 }
 READERS = {
-    "eventually": "def eventually(boards): assert boards['b1']['n'] >= {}",
-    "check": "def check(run): return Check('mine', 'invalid' if {} > 1 else 'valid', 'fell')",
+    "eventually": "def eventually(boards): assert {} == LIMIT, 'fell'",
+    "check": "def check(run): return Check('mine', 'valid' if {} == LIMIT else 'invalid', 'fell')",
 }
 
 
-def simulate_with(folder, rules):
+def simulate_with(folder, rules, faults="", seed=1):
     (folder / "counter.py").write_text(PROTOCOL)
-    (folder / "rules.py").write_text(f"from brownout import Check, Findings, grows\n{rules}\n")
-    (folder / "c.toml").write_text(CAMPAIGN)
-    planned = plan(read_campaign(folder / "c.toml"), SIM_RIG, 1)
+    (folder / "rules.py").write_text(f"from brownout import Check, Findings, grows, metric, series\n{rules}\n")
+    (folder / "c.toml").write_text(f"{CAMPAIGN}fault = [{faults}]")
+    planned = plan(read_campaign(folder / "c.toml"), SIM_RIG, seed)
     options = {**planned.options, "brownout_observe": {"counter": WITH_MASKS}}
     return simulate(replace(planned, options=options), SIM_RIG).history
 
@@ -57,17 +77,103 @@ def list_doubts(history):
     ]
 
 
-@pytest.mark.parametrize("memory", MEMORIES)
-@pytest.mark.parametrize(("writer", "reader"), [("always", "eventually"), ("always", "check"), ("eventually", "check")])
-def test_variable_that_another_copy_reads_is_named(tmp_path, memory, writer, reader):
+def share(memory, writer, reader, limit):
     head, store, load = MEMORIES[memory]
-    rule = f"def {writer}(boards):\n    n = boards['b1']['n']\n    assert n >= 0\n    {store}"
-    history = simulate_with(tmp_path, f"{head}\n{rule}\n{READERS[reader].format(load)}")
+    return f"LIMIT = {limit}\n{head}\n{WRITERS[writer].format(store)}\n{READERS[reader].format(load)}"
+
+
+@pytest.mark.parametrize(
+    ("memory", "writer", "reader"),
+    [
+        *((memory, "always", reader) for memory in MEMORIES for reader in READERS),
+        *(
+            ("common helper", *pair)
+            for pair in [("eventually", "check"), ("series", "check"), ("series", "eventually")]
+        ),
+    ],
+)
+def test_function_sees_what_another_has_stored(tmp_path, memory, writer, reader):
+    assert list_doubts(simulate_with(tmp_path, share(memory, writer, reader, limit=2))) == []
+    (doubt,) = list_doubts(simulate_with(tmp_path, share(memory, writer, reader, limit=0)))
+    assert doubt.startswith("invalid fell")
+
+
+@pytest.mark.parametrize("reader", READERS)
+@pytest.mark.parametrize(("limit", "verdict"), [(2, "valid"), (0, "unknown"), (7, "invalid")])
+def test_on_boards_a_violation_is_certain_only_without_the_variables(tmp_path, reader, limit, verdict):
+    history = simulate_with(tmp_path, share("common helper", "always", reader, limit))
+    run = Run(replace(history, manifest={**history.manifest, "rung": "virtual"}))
+    source = run.plan.sources["rules.py"]
+    assert (custom.check(run, "rules.py", source) if reader == "check" else eventually.check(run)).verdict == verdict
+
+
+@pytest.mark.parametrize("reader", READERS)
+def test_run_whose_calls_could_not_be_kept_is_unknown(tmp_path, reader):
+    history = simulate_with(tmp_path, share("set", "always", reader, limit=0))
+    history.manifest["observed"]["calls"] = None
     (doubt,) = list_doubts(history)
-    assert doubt.startswith(f"unknown rules.py: `{reader}` reads")
-    if writer == "always":
-        as_on_boards = Run(replace(history, manifest={**history.manifest, "rung": "virtual"}))
-        assert f"`{reader}` reads" in invariants.check(as_on_boards).detail
+    assert doubt.startswith("unknown the functions of rules.py share variables")
+
+
+def test_eventually_remembers_stretches_that_are_too_short_to_be_judged(tmp_path):
+    rules = "sizes = set()\ndef eventually(boards): sizes.add(len(boards)); assert sizes == {2}, 'was alone'"
+    assert list_doubts(simulate_with(tmp_path, rules)) == []
+    (doubt,) = list_doubts(simulate_with(tmp_path, rules, '{ kind = "cut", at_s = 0.3, for_s = 0.3 }'))
+    assert doubt.startswith("invalid was alone")
+
+
+def test_always_that_waits_for_eventually_is_unknown(tmp_path):
+    rules = """
+seen = {0}
+def eventually(boards): seen.add(boards["b1"]["n"]); assert boards
+def always(boards): assert boards["b1"]["n"] >= max(seen)
+"""
+    (doubt,) = list_doubts(simulate_with(tmp_path, rules))
+    assert doubt.startswith("unknown rules.py: `always` depends on a variable that `eventually` changes")
+
+
+@pytest.mark.parametrize(("counts", "verdicts"), [("0, 1, 2", []), ("1,", ["unknown"]), ("3, 2", ["invalid"])])
+def test_check_that_fills_the_variables_may_expect_them_empty(tmp_path, counts, verdicts):
+    rules = f"""
+seen = [0]
+def is_highest(n): seen.append(n); return n == max(seen)
+def always(boards): assert is_highest(boards["b1"]["n"]) or boards["b1"]["n"] == 1
+def check(run): return Check("mine", "valid" if all(map(is_highest, ({counts}))) else "invalid", "fell")
+"""
+    assert [doubt.split()[0] for doubt in list_doubts(simulate_with(tmp_path, rules))] == verdicts
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_repeated_calls_are_those_of_the_simulator(tmp_path, seed):
+    rules = """
+import zlib
+calls, sums = [], []
+def always(boards, before): calls.append(repr((boards, before))); assert boards
+@series(every_s=0.3)
+def sampled(boards): calls.append(repr(boards)); return 1
+@metric
+def live(boards): sums.append(zlib.crc32(repr(calls).encode())); return sums[0]
+def check(run): return Check("mine", "valid", "", metrics={"repeated": sums[0]})
+"""
+    random = Random(seed)
+    kind = random.choice(["cut", "pause", "blackout"])
+    fault = f'{{ kind = "{kind}", at_s = {random.uniform(0.1, 0.9):.2f}, for_s = 0.4 }}'
+    run = Run(simulate_with(tmp_path, rules, fault, seed))
+    result = custom.check(run, "rules.py", run.plan.sources["rules.py"])
+    assert result.metrics["repeated"] == run.manifest.observed["values"]["live"]
+
+
+def test_log_of_calls_is_whole_or_missing():
+    calls = [(at_ns, "always", [{"b1": {"n": [at_ns, b"x", {1.5}, frozenset(), (None,)]}}]) for at_ns in range(2500)]
+    whole, small, odd = RuleCallLog(), RuleCallLog(max_characters=100), RuleCallLog()
+    for call in calls:
+        whole.append(*call)
+        small.append(*call)
+    odd.append(0, "always", [{"b1": {"n": {object(): 1}}}])
+    assert list(iter_logged_calls(whole.finish())) == calls
+    assert small.finish() is odd.finish() is None
+    with pytest.raises(pickle.UnpicklingError):
+        list(iter_logged_calls([base64.b64encode(zlib.compress(pickle.dumps([len])))]))
 
 
 METHODS = """
@@ -87,10 +193,10 @@ always, eventually = make_rules()
 
 
 @pytest.mark.parametrize("rules", [METHODS, CLOSURES], ids=["methods", "closures"])
-def test_rules_may_share_an_object_if_they_use_separate_parts(tmp_path, rules):
+def test_rules_may_share_an_object(tmp_path, rules):
     assert list_doubts(simulate_with(tmp_path, rules.replace("LIMIT", "low"))) == []
     (doubt,) = list_doubts(simulate_with(tmp_path, rules.replace("LIMIT", "top")))
-    assert "`eventually` reads a variable" in doubt
+    assert doubt.startswith("invalid")
 
 
 def test_constants_caches_and_private_variables_may_stay(tmp_path):

@@ -19,9 +19,10 @@ from ...checkers.analysis.observed_series import SeriesRecorder
 from ...errors import UsageError
 from ...history.manifest import ObservedChangeEntry, ObservedRun
 from ...history.observation_log import ObservationLog
-from ...protocols.check_file import ALWAYS
+from ...history.rule_calls import RuleCallLog
 from ...protocols.hooks import find_hook_use
 from ...protocols.observation_rules import Invariant, ObservationRules
+from ...protocols.reach import may_share_variables, watch_variables
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
 from ...util.value_changes import describe_value_changes
 from .engine import SimEngine
@@ -90,7 +91,10 @@ class Observer:
         # Called with a board and the names of the values that a step of it has changed.
         self.change_listener: Callable[[str, list[str]], None] | None = None
         self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}, "unclear": rules.unclear_results}
-        self._list_unshared = rules.watch_variables(ALWAYS)
+        self._calls = RuleCallLog()
+        self._has_changed_variables = watch_variables(rules.late, rules.names)
+        if may_share_variables(rules.stepwise, rules.late, rules.names):
+            rules.call_listener = lambda function, arguments: self._calls.append(engine.now_ns, function, arguments)
         self._log = ObservationLog() if rules.eventually else None
         if self._log is not None:
             self.outcome["log"] = self._log.changes
@@ -102,8 +106,10 @@ class Observer:
 
     def conclude(self) -> ObservedRun:
         """The outcome, for the run's manifest."""
-        if sentences := self._list_unshared():
-            self.outcome["unshared"] = sentences
+        if self._rules.call_listener is not None and self._has_changed_variables():
+            self.outcome["calls"] = self._calls.finish()
+        elif self._rules.eventually and (batches := self._calls.finish()):  # a variable may have changed back
+            self.outcome["calls"] = batches
         return self.outcome
 
     # What boards tell it.
