@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from brownout.history.consoles import notices
-from brownout.subjects.own_firmware.projects.activity import Activity
+from brownout.subjects.own_firmware.projects.activity import LARGER_HEAP_KEY, Activity
 from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
 from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, TCP
 from brownout.subjects.own_firmware.projects.project import PICO_W, Project
@@ -194,6 +194,8 @@ class ProgramBoard(Chip):
             self.on_stream_read(argument)
         elif request == "loads":
             self.activity.has_mqtt_client = True
+        elif request == "polls":
+            self.activity.read_buses.add(argument)
         elif request == "meets":
             self.activity.facts.add(argument)
         elif request == "listens":
@@ -247,6 +249,7 @@ class ProgramBoard(Chip):
             **super().state(),
             "stand_ins": sorted(stand_ins),
             "is_kind_assumed": self._settings.get("is_kind_assumed", False),
+            LARGER_HEAP_KEY: self._settings.get("free_bytes", 0) > FREE_BYTES_BY_PLATFORM[self.platform],
             "memory": self._memory_log.to_json(),
             "activity": self.activity.to_json(),
         }

@@ -245,8 +245,9 @@ def test_role_that_no_board_hears_gets_a_sign_of_work(tmp_path, monkeypatch, res
 
 def test_roles_that_only_a_radio_module_links_are_not_valid(tmp_path, monkeypatch):
     start = "import machine, time\nradio = machine.SPI(0)\n"
+    receiver = f"{start}radio.read(2)\n{KEEP_WORKING}"
     (tmp_path / "remote.py").write_text(start + "while True: radio.write(b'go'), time.sleep(1)")
-    assert accept_defaults(tmp_path, monkeypatch, start + KEEP_WORKING, "--program", "remote.py").returncode == 0
+    assert accept_defaults(tmp_path, monkeypatch, receiver, "--program", "remote.py").returncode == 0
     result = run_in_process("run", "outage.toml", "--rig", "sim", "--outage", "power cut", "--json", folder=tmp_path)
     assert json.loads(result.stdout)["verdict"] == "unknown"
     assert "no link between the boards was tested: SPI" in result.stdout

@@ -77,7 +77,7 @@ def test_board_that_never_calls_its_broker_is_not_valid(tmp_path, start, faults)
 )
 def test_verdict_that_rests_on_the_default_board_says_so(tmp_path, keys, start, step, warning):
     verdict, _rows, notes = judge(tmp_path, NONE_AT_BOOT, keys, start, step)
-    assert verdict == "valid" and warning in notes and bool(notes) == bool(warning), notes
+    assert verdict == "valid" and warning in notes and ("`board`" in notes) == bool(warning), notes
 
 
 SILENT_SWITCH = r"""

@@ -98,7 +98,10 @@ def interrupt_visit(switch: StreamSwitch, radio: Radio) -> None:
 
     An ESP32 aborts that connection when it notices the loss. What a Pico W does is not known, so it is spared.
     """
-    if radio.last_visit is None or radio.network != ROUTER or radio.platform != "esp32":
+    if radio.last_visit is None or radio.network != ROUTER:
+        return
+    if radio.platform != "esp32":
+        radio.activity.was_spared = True
         return
     port, request = radio.last_visit
     visitor = Visitor(switch)

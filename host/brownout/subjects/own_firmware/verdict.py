@@ -20,6 +20,7 @@ from ...history.types import Check, Verdict
 from ...history.verdict import VerdictDocument
 from .checks import agreement, kind_results, power_cuts, provisions, trial_verdicts
 from .checks.bench_outages import doubt_findings_after_outages
+from .checks.blind_spots import BlindSpots
 from .checks.demands import DEMANDS
 from .checks.logged_tracebacks import describe_caveats, find_logged_tracebacks
 from .checks.shown_holdings import ShownStateMeter
@@ -72,8 +73,8 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
             [power_cuts.check(run)] if self.under_test.search_s else []
         )
         document = build_verdict(run.history, checks, run)
-        if notes := trials.notes + self._warn_of_requests(checks):
-            document["notes"] = [*document.get("notes", ()), *notes]
+        if trials.notes:
+            document["notes"] = [*document.get("notes", ()), *trials.notes]
         return document | {
             "first": trials.first or document["first"],
             "outages": trials.rows,
@@ -96,6 +97,9 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
             has_lost_wifi = any(record.kind == ROAMING for record in run.history.faults)
             if has_lost_wifi and run.history.manifest.get(ASSUMED_KIND_KEY):
                 notes.append(ASSUMED_KIND_NOTE)
+            blind_spots = BlindSpots(self.under_test)
+            blind_spots.add(run.history)
+            notes += blind_spots.describe()
         if notes:
             document["notes"] = [*document.get("notes", ()), *notes]
         document["outages"] = kind_results.summarise_outages(run, checks)

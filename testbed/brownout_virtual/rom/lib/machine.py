@@ -3,7 +3,7 @@
 import binascii
 
 import brownout_rom
-from stock import Inert, clock, keep, rest, settings, use
+from stock import Inert, clock, keep, read_bus, rest, settings, use
 from stock.buses import I2C, SPI, UART  # noqa: F401
 from stock.timers import WDT, Timer  # noqa: F401
 
@@ -158,6 +158,7 @@ class Pin:
 
     def irq(self, handler=None, trigger=IRQ_FALLING | IRQ_RISING, *arguments, **options):
         inputs[self._id] = _levels.get(self._id, 1)
+        read_bus("SPI")  # a radio module announces a packet by a pin, and its driver need not read before that
         _interrupts[self._id] = self, handler, trigger
         if (options.get("wake") or 0) & DEEPSLEEP:
             wake_on_pins([self], trigger == self.WAKE_HIGH, EXT0_WAKE)

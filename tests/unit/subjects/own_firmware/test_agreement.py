@@ -145,6 +145,26 @@ def test_value_that_is_lost_at_a_restart_is_named_or_forbidden(lasts, winner, ha
     assert ('agreed on "red"' in "".join(document.get("notes", ()))) == (is_lost and not lasts)
 
 
+@pytest.mark.parametrize(
+    ("has_input", "shown_s", "texts", "status"),
+    [
+        pytest.param(True, 10.2, ["red", "dim in hall"], "valid", id="kept"),
+        pytest.param(True, 10.2, ["off", "dim in hall"], "invalid", id="lost"),
+        pytest.param(True, 10.2, ["red"], "unknown", id="one key is not shown again"),
+        pytest.param(True, 14.0, ["red", "dim in hall"], "unknown", id="each boot shows the default late"),
+        pytest.param(False, 10.2, ["red", "dim in hall"], "unknown", id="nothing has set it"),
+    ],
+)
+def test_value_can_last_although_no_default_is_shown(has_input, shown_s, texts, status):
+    script = ClusterScript(board_count=2, state=replace(COLOUR, lasts=True))
+    if has_input:
+        script.do(3.9, lambda: script.script.observer.record_input("b1", "a press", 0))
+    script.say(4, "b1 b2", "colour red").say(4, "b1 b2", "colour dim in hall").cut(8, 10, "b1").cut(8, 10, "b2")
+    for text in texts:
+        script.say(shown_s, "b1 b2", f"colour {text}")
+    assert script.judge()[0] == status
+
+
 def test_board_that_reports_rarely_gets_the_time_until_its_next_report():
     script = ClusterScript(40, state=COLOUR).split(4, 12.1, "b1 b2", "b3")
     script.repeat("b1 b2", lambda at_s: "colour blue" if at_s > 5 else "colour red", period_s=6)

@@ -28,7 +28,7 @@ from .fault_effects import REPORT_DELAY_NS, FaultEffect
 from .lost_values import Restart, count_restarts_by_key, find_restarts
 from .remembers import MAX_SETTINGS
 from .shown_holdings import ShownStateMeter
-from .shown_states import INPUT, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
+from .shown_states import INPUT, MAX_INPUT_DELAY_NS, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
 from .uptime import find_console_gaps, sorted_board_events, under_test_config
 
 NAME = "agreement"
@@ -54,7 +54,6 @@ REMEDIES_BY_DOUBT = {
     NOT_SHOWN: SHOW_STATE,
     OUTRUN: "show each change, or give `state` an `expression` or a `tolerance`",
 }
-MAX_INPUT_DELAY_NS = 3_000_000_000  # a change this soon after an input is told as its effect
 
 
 def check(run: Run) -> Check:
@@ -75,11 +74,12 @@ def check(run: Run) -> Check:
 
 
 def _count_restarts(run: Run, states: ShownStates, restarts: Sequence[Restart], findings: Findings) -> None:
-    findings.metrics[RESTARTS_KEY] = count_restarts_by_key(states, restarts)
+    findings.metrics[RESTARTS_KEY] = count_restarts_by_key(run, states, restarts)
     cuts = run.stretches.excuses(None, causes=POWER_OFF_KINDS)
     periods = (period for cut in cuts for period in run.timeline.periods_between(*cut.in_place))
     if any(period.running.isdisjoint(states.boards) for period in periods):
-        findings.metrics[BLACKOUTS_KEY] = count_restarts_by_key(states, (one for one in restarts if one.is_blackout))
+        blackouts = (restart for restart in restarts if restart.is_blackout)
+        findings.metrics[BLACKOUTS_KEY] = count_restarts_by_key(run, states, blackouts)
 
 
 def _report_differences(run: Run, states: ShownStates, company: Company, findings: Findings) -> None:

@@ -30,6 +30,7 @@ from ....history.types import DEAD_CONNECTION, Check, FaultStage, MqttEventKind,
 from ....history.verdict import NOT_TRIED as NOT_TRIED
 from ....history.verdict import FindingDocument, OutageRow
 from ..projects import chip_facts
+from ..projects.imitated_links import list_possible_bus_links
 from .agreement import SETTLED_KEY
 from .causes import describe_uncaught_exception, list_planned_faults
 from .company import PARTITION_KINDS
@@ -147,7 +148,14 @@ def _add_findings(
         return replace(result, result="unknown", detail="the run did not see a recovery")
     if result.outage == WRITE_CUT:
         return _require_write(run, result, from_ns, until_ns)
-    return replace(result, detail=_describe_extent(run, result.outage, checks) if is_trial else "")
+    details = [_describe_extent(run, result.outage, checks) if is_trial else ""]
+    if (buses := list_possible_bus_links(run.history.manifest)) and _has_partition(run, from_ns, until_ns):
+        details.append(f"any link over {' or '.join(buses)} was not tested")
+    return replace(result, detail="; ".join(filter(None, details)))
+
+
+def _has_partition(run: Run, from_ns: int, until_ns: int) -> bool:
+    return any(record.kind in PARTITION_KINDS and from_ns <= record.at_ns < until_ns for record in run.history.faults)
 
 
 def _require_write(run: Run, result: KindResult, from_ns: int, until_ns: int) -> KindResult:

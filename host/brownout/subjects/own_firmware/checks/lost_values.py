@@ -14,8 +14,10 @@ from ....checkers.analysis.board_lives import Uptime
 from ....checkers.analysis.run import Run
 from ....config.faults.kinds import kind_named
 from .remembers import MAX_SETTINGS
-from .shown_states import INPUT, SINGLE_KEY, Report, ShownStates
+from .shown_states import INPUT, MAX_INPUT_DELAY_NS, SINGLE_KEY, Report, ShownStates
 from .uptime import POWER
+
+MAX_BOOT_VARIATION = 2  # one boot may take this many times as long as another to show a value
 
 
 class Restart(NamedTuple):
@@ -40,13 +42,31 @@ def find_restarts(run: Run, states: ShownStates) -> list[Restart]:
     return list(firsts.values())
 
 
-def count_restarts_by_key(states: ShownStates, restarts: Iterable[Restart]) -> dict[str, int]:
+def count_restarts_by_key(run: Run, states: ShownStates, restarts: Iterable[Restart]) -> dict[str, int]:
     """For each key that ever changed. Where there are many, they are data, and count as one."""
     counts = Counter(restart.booted.key for restart in restarts)
     if len(states.keys) > MAX_SETTINGS:
         return {SINGLE_KEY: counts.total()}
-    texts = {key: {one.text for board in states.boards for one in states.series(board, key)} for key in states.keys}
-    return {key: counts[key] for key in states.keys if len(texts[key]) > 1}
+    return {key: counts[key] for key in states.keys if _has_changed(run, states, key)}
+
+
+def _has_changed(run: Run, states: ShownStates, key: str) -> bool:
+    reports = [report for report in states.reports if report.key == key]
+    return len({report.text for report in reports}) > 1 or _has_waited_for_input(run, states, reports[0])
+
+
+def _has_waited_for_input(run: Run, states: ShownStates, first: Report) -> bool:
+    """Whether a board's first report of a key came from an input, and not merely late."""
+    inputs_ns = [event.received_ns for event in run.of(INPUT) if event.received_ns <= first.at_ns]
+    if not inputs_ns or first.at_ns - max(inputs_ns) > MAX_INPUT_DELAY_NS + states.error_ns:
+        return False
+
+    # Its later boots tell how soon it shows a value that it has. Before the input it must have been silent for longer.
+    booted_ns = {uptime.boot.number: uptime.from_ns for uptime in run.timeline.uptimes[first.board]}
+    later_reports = (one for one in states.series(first.board, first.key) if one.boot > first.boot)
+    delay_ns = min((one.at_ns - booted_ns[one.boot] for one in later_reports if one.boot in booted_ns), default=0)
+    silence_ns = max(inputs_ns) - booted_ns.get(first.boot, first.at_ns)
+    return silence_ns > MAX_BOOT_VARIATION * delay_ns + states.error_ns
 
 
 def _iter_restarts(run: Run, states: ShownStates) -> Iterator[Restart]:
@@ -80,7 +100,7 @@ def _examine_restart(
     holders = sorted(survivors or series)
     agreed = _find_common_value(states, [before[board] for board in holders])
     has_input_in_cut = any(cut_ns <= event.received_ns < back_ns for event in run.of(INPUT))
-    if agreed is None or not _can_be_lost(states, agreed, before[booted.board], booted, has_input_in_cut):
+    if agreed is None or not _can_be_lost(run, states, agreed, before[booted.board], booted, has_input_in_cut):
         return None
 
     until_ns = _find_end_of_settling(run, states, booted, back_ns)
@@ -110,13 +130,14 @@ def _find_common_value(states: ShownStates, reports_by_board: list[list[Report]]
 
 
 def _can_be_lost(
-    states: ShownStates, agreed: Report, own_reports: list[Report], booted: Report, has_input_in_cut: bool
+    run: Run, states: ShownStates, agreed: Report, own_reports: list[Report], booted: Report, has_input_in_cut: bool
 ) -> bool:
     """own_reports: those of the restarted board, before its restart."""
     if not own_reports:
         return False
     if states.agree(agreed, booted):
-        return not states.agree(agreed, own_reports[0])  # otherwise it is the default
+        # The first value that it ever showed is its default, unless it shows nothing until it is given one.
+        return not states.agree(agreed, own_reports[0]) or _has_waited_for_input(run, states, own_reports[0])
     # Without an input, the others' state may only have followed the board's absence, as a count of peers does.
     return has_input_in_cut or not states.agree(booted, own_reports[-1])
 

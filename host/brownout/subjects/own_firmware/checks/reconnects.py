@@ -17,7 +17,12 @@ from ....config.faults.kinds import kind_named, kinds_where
 from ....history.types import Check, MqttEventKind
 from ....util.plurals import format_count
 from ..projects.activity import MQTT_ONLY_KEY, WITNESSED_KEY
-from ..projects.imitated_links import IMITATED_LINK_NOTE, describe_unknown_peers, list_imitated_links, list_radio_buses
+from ..projects.imitated_links import (
+    IMITATED_LINK_NOTE,
+    describe_unknown_peers,
+    list_imitated_links,
+    list_possible_bus_links,
+)
 from . import in_touch, lockstep
 from .causes import (
     advise,
@@ -46,7 +51,7 @@ def _is_visited(run: Run) -> bool:
 
 def _describe_untested_buses(run: Run) -> str:
     """Boards with different programs and no other link presumably talk through a cable or a radio module."""
-    buses = list_radio_buses(run.manifest.stand_ins)
+    buses = list_possible_bus_links(run.history.manifest)
     if not buses or len({under_test_config(run).program_for_board(board) for board in run.boards}) < 2:
         return ""
     return (

@@ -14,6 +14,7 @@ from ....history.stored_plan import StoredPlan
 from ....history.types import NOT_TESTED, Check, History, Verdict, check_status
 from ....history.verdict import FirstViolation, VerdictDocument
 from ....util.plurals import format_count
+from .blind_spots import BlindSpots
 from .kind_results import NOT_TRIED, KindResult, build_outage_rows
 
 STATUSES = (NOT_TESTED, "valid", "unknown", "invalid")  # the worst last
@@ -28,13 +29,16 @@ class TrialVerdicts:
         self.notes: list[str] = []
         self._checks_by_name: dict[str, list[tuple[str, Mapping[str, Any]]]] = {}
         self.first: FirstViolation | None = None
+        under_test = UnderTest.from_json(StoredPlan.of(history).under_test)
+        blind_spots = BlindSpots(under_test)
         results = []
         for trial in history.manifest[TRIALS_KEY]:
             kind, folder = trial["outage"], Path(history.manifest[RUN_FOLDER_KEY], trial["folder"])
             if not (folder / MANIFEST).exists():
                 results.append(self._skip_trial(kind, trial.get("error", "the run ended before it")))
                 continue
-            document = judge(load_history(folder))
+            trial_history = load_history(folder)
+            document = judge(trial_history)
             row = next(row for row in document["outages"] if row["outage"] == kind)
             result = KindResult(**{**row, "folder": trial["folder"]})
             if "other_board" in trial:
@@ -45,6 +49,7 @@ class TrialVerdicts:
                         f" {result.detail}. Set `board` in [under_test] to yours"
                     )
                 continue
+            blind_spots.add(trial_history)
             for check in document["checks"]:
                 self._checks_by_name.setdefault(check["name"], []).append((kind, check))
             if self.first is None and (first := document["first"]):
@@ -53,7 +58,8 @@ class TrialVerdicts:
                 results.append(self._skip_trial(kind, trial.get("error", row["detail"])))
             else:
                 results.append(result)
-        self.rows = build_outage_rows(results, UnderTest.from_json(StoredPlan.of(history).under_test))
+        self.rows = build_outage_rows(results, under_test)
+        self.notes += blind_spots.describe()
 
     def _skip_trial(self, kind: str, reason: str) -> KindResult:
         check = {"verdict": "unknown", "tested": True, "detail": f"not tried: {reason}", "evidence": [], "metrics": {}}

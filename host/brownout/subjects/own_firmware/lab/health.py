@@ -14,8 +14,16 @@ from ....history.consoles import notices
 from ....history.types import Crash
 from ....util.clock import Clock
 from ..projects import chip_facts
-from ..projects.activity import ASSUMED_KIND_KEY, MQTT_ONLY_KEY, WITNESSED_KEY
-from ..projects.imitated_links import describe_unknown_peers
+from ..projects.activity import (
+    ASSUMED_KIND_KEY,
+    LARGER_HEAP_KEY,
+    MQTT_ONLY_KEY,
+    NETWORK_USERS_KEY,
+    SPARED_SERVERS_KEY,
+    WITNESSED_KEY,
+    Activity,
+)
+from ..projects.imitated_links import BUS_USERS_KEY, describe_unknown_peers, list_radio_buses
 from ..projects.missing import explain_missing_part
 from .observer import BoardObserver
 from .requests import PeriodicRequester, fill_placeholders
@@ -43,17 +51,27 @@ def require_capable_broker(lacking_features: Collection[str]) -> None:
 
 def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
     """Entries for the manifest, from the states that a lab reports for its boards."""
-    activities = {board: state["activity"] for board, state in states.items() if "activity" in state}
+    activities = {
+        board: Activity.from_json(state["activity"]) for board, state in states.items() if "activity" in state
+    }
+    bus_users: dict[str, dict[str, bool]] = {}
+    for board, activity in activities.items():
+        for bus in list_radio_buses(states[board]["stand_ins"]):
+            bus_users.setdefault(bus, {})[board] = bus in activity.read_buses
     return {
+        BUS_USERS_KEY: bus_users,
+        NETWORK_USERS_KEY: [board for board, activity in activities.items() if activity.uses_network],
+        SPARED_SERVERS_KEY: [board for board, activity in activities.items() if activity.was_spared],
+        LARGER_HEAP_KEY: any(state.get(LARGER_HEAP_KEY) for state in states.values()),
         WITNESSED_KEY: bool(activities),
         ASSUMED_KIND_KEY: any(state.get("is_kind_assumed") for state in states.values()),
         MQTT_ONLY_KEY: [
             board
             for board, activity in activities.items()
-            if activity["has_mqtt_client"] and not (activity["peers"] or activity["was_visited"])
+            if activity.has_mqtt_client and not (activity.peers or activity.was_visited)
         ],
-        "joined_boards": [board for board, activity in activities.items() if activity["joins_router"]],
-        chip_facts.MANIFEST_KEY: {board: activity["facts"] for board, activity in activities.items()},
+        "joined_boards": [board for board, activity in activities.items() if activity.joins_router],
+        chip_facts.MANIFEST_KEY: {board: sorted(activity.facts) for board, activity in activities.items()},
         "stand_ins": sorted({name for state in states.values() for name in state.get("stand_ins", ())}),
         "memory": {board: state["memory"] for board, state in states.items() if "memory" in state},
     }

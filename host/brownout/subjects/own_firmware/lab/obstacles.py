@@ -119,7 +119,7 @@ def _name_remaining_obstacles(survey: Survey, under_test: UnderTest, notify: Cal
     if peers := sorted({peer for activity in survey.activities.values() for peer in activity.unknown_peers}):
         notify(f"note      {describe_unknown_peers(peers)}. For a peer with another program, repeat --program")
     for board, activity in survey.activities.items():
-        has_link = activity.uses_sockets or activity.uses_web or activity.uses_espnow or board in survey.mqtt_boards
+        has_link = activity.uses_network or board in survey.mqtt_boards
         if activity.joins_router and not has_link and board not in survey.last_sightings:
             notify(f"warning: {board} joined Wi-Fi but called nobody; if it should, check its settings")
     for caller, _host, server in _iter_missed_servers(survey):

@@ -12,6 +12,9 @@ READ_FROM_BROKER = "read_from_broker"  # for the first time since a message was 
 MQTT_ONLY_KEY = "mqtt_only_boards"  # in the manifest: they have loaded a client, and had neither peers nor visitors
 ASSUMED_KIND_KEY = "board_kind_assumed"  # in the manifest: neither the campaign nor the project names the hardware
 WITNESSED_KEY = "links_witnessed"  # in the manifest: the lab recorded all logins, joins and contacts
+NETWORK_USERS_KEY = "network_users"  # in the manifest: the boards with `uses_network`
+SPARED_SERVERS_KEY = "spared_servers"  # in the manifest: the boards with `was_spared`
+LARGER_HEAP_KEY = "has_larger_heap"  # in the manifest: `heap_kib` is more than some board really has
 
 
 @dataclass
@@ -24,6 +27,7 @@ class Activity:
     uses_web: bool = False  # it has sent a request to the internet
     broadcasts: bool = False
     was_visited: bool = False  # by the host, at a port or a page
+    was_spared: bool = False  # it served a page and lost its router, but no request was interrupted
     sleeps: bool = False  # deeply, which restarts it
     reads_console: bool = False  # only the simulator notes this
     spins: bool = False  # as a virtual board it takes a whole processor; only the simulator notes this
@@ -34,12 +38,18 @@ class Activity:
     unknown_peers: set[str] = field(default_factory=set)  # MACs and addresses to which it has sent, and no board has
     wake_levels: dict[str, int] = field(default_factory=dict)  # pin -> the level at which it ends a deep sleep
     outside_hosts: dict[str, str] = field(default_factory=dict)  # port -> the first host that the lab answered for
+    read_buses: set[str] = field(default_factory=set)  # SPI or UART, if it may be waiting for data there
     facts: set[str] = field(default_factory=set)  # those of chip_facts.py that it has met
 
     @property
     def uses_sockets(self) -> bool:
         """For anything but the broker and the internet."""
         return bool(self.tcp_ports or self.udp_ports or self.called_ports)
+
+    @property
+    def uses_network(self) -> bool:
+        """For anything but the broker."""
+        return self.uses_sockets or self.uses_web or self.uses_espnow
 
     @property
     def needs_router(self) -> bool:

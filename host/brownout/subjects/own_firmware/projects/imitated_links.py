@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
 ESP_NOW, UDP, TCP = "ESP-NOW", "UDP", "TCP between boards"
 # The name by which a stand-in reports its use -> the link.
@@ -14,6 +15,8 @@ LINKS_BY_STAND_IN = {
     "a server without visitors": TCP,
 }
 RADIO_BUSES = ("SPI", "UART")  # by which a board drives a module such as an nRF24L01, or one for LoRa
+# In the manifest: each such bus that was opened -> the boards that did so -> whether they may wait for data there.
+BUS_USERS_KEY = "bus_users"
 IMITATED_LINK_NOTE = "had only a stand-in, with no real peer"
 
 
@@ -23,6 +26,13 @@ def list_imitated_links(stand_ins: Iterable[str]) -> list[str]:
 
 def list_radio_buses(stand_ins: Iterable[str]) -> list[str]:
     return [name for name in stand_ins if name in RADIO_BUSES]
+
+
+def list_possible_bus_links(manifest: Mapping[str, Any]) -> list[str]:
+    """A link needs a bus on two boards, and a reader. Displays, which only take data, are none."""
+    users_by_bus = manifest.get(BUS_USERS_KEY, {})
+    boards = {board for users in users_by_bus.values() for board in users}
+    return sorted(bus for bus, users in users_by_bus.items() if len(boards) > 1 and any(users.values()))
 
 
 def describe_unknown_peers(peers: Sequence[str]) -> str:

@@ -25,19 +25,24 @@ _REST_MS = 5
 _BUSY_CALLS = 20  # in one millisecond
 _MQTT_CLIENT = "MQTT client"
 _build_plain_class = builtins.__build_class__
-_used = set()
+_used, _read_buses = set(), set()
 _busy = [0, 0]  # a millisecond, and the calls of `rest` in it
 
 
-def _report_once(request, name):
-    if name not in _used:
-        _used.add(name)
+def _report_once(request, name, reported=_used):
+    if name not in reported:
+        reported.add(name)
         brownout_rom.power.write("%s %s\n" % (request, name))
 
 
 def use(name):
     """Tells the lab that the program has used this stand-in."""
     _report_once("uses", name)
+
+
+def read_bus(name):
+    """Tells the lab that the program may wait for data on this bus, which could then lead to another board."""
+    _report_once("polls", name, _read_buses)
 
 
 def meet(fact):

@@ -3,7 +3,7 @@
 import io
 import struct
 
-from . import Inert, rest, settings, use
+from . import Inert, read_bus, rest, settings, use
 
 # Bosch's BMP280 data sheet has these calibration values and readings as its example: 25.08 degrees, 1006.5 hPa.
 _BOSCH_CALIBRATION = (27504, 26435, -1000, 36477, -10685, 3024, 2855, 140, -7, 15500, -14600, 6000)
@@ -85,11 +85,15 @@ class I2C(Inert):
 class SPI(Inert):
     MSB, LSB = 0, 1
 
+    def __init__(self, *arguments, **options):
+        use("SPI")  # also for a driver that derives from this class
+
     def read(self, size, write=0):
+        read_bus("SPI")
         return bytes(size)
 
     def readinto(self, buffer, write=0):
-        io.BytesIO(bytes(len(buffer))).readinto(buffer)
+        io.BytesIO(SPI.read(self, len(buffer))).readinto(buffer)
 
     def write_readinto(self, data, buffer):
         self.readinto(buffer)
@@ -103,12 +107,19 @@ class UART(io.IOBase):
     def __init__(self, *arguments, **options):
         use("UART")
 
-    def read(self, *arguments, **options):
+    def init(self, *arguments, **options):
         rest()
 
-    readline = readinto = init = deinit = flush = irq = sendbreak = read
+    deinit = flush = sendbreak = init
+
+    def read(self, *arguments, **options):
+        read_bus("UART")
+        rest()
+
+    readline = readinto = irq = read
 
     def any(self):
+        read_bus("UART")
         rest()
         return 0
 
@@ -119,4 +130,6 @@ class UART(io.IOBase):
         return len(data)
 
     def ioctl(self, request, argument):
+        if request == 3 and argument & 1:
+            read_bus("UART")
         return argument & 4 if request == 3 else -22  # a poll finds it writable; anything else is invalid

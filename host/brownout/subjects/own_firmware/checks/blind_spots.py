@@ -1,0 +1,77 @@
+"""What a run of a MicroPython project could not test, for the lines below its verdict. Gives no verdicts.
+
+Each of these is also true of some sound projects: nothing tells a radio module from a sensor on the same bus.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ....config.campaign.under_test import UnderTest
+from ....history.types import History, MqttEventKind
+from ....util.plurals import join_names
+from ..projects.activity import HEARD, LARGER_HEAP_KEY, NETWORK_USERS_KEY, SPARED_SERVERS_KEY
+from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, list_imitated_links
+
+
+class BlindSpots:
+    """Takes one run, or each of its trials. What any trial has tested is no blind spot."""
+
+    def __init__(self, under_test: UnderTest) -> None:
+        self._under_test = under_test
+        self._boards: set[str] = set()
+        self._linked_boards: set[str] = set()  # they have heard a board with another program, or were heard by one
+        self._joined_boards: set[str] = set()
+        self._network_users: set[str] = set()
+        self._spared_servers: set[str] = set()
+        self._bus_users: dict[str, set[str]] = {}
+        self._imitated_links: list[set[str]] = []  # of each trial
+        self._has_larger_heap = False
+
+    def add(self, history: History) -> None:
+        manifest = history.manifest
+        if BUS_USERS_KEY not in manifest or not self._under_test.program:  # its lab has not looked into the boards
+            return
+        self._joined_boards.update(manifest["joined_boards"])
+        self._network_users.update(manifest[NETWORK_USERS_KEY])
+        self._spared_servers.update(manifest[SPARED_SERVERS_KEY])
+        self._imitated_links.append(set(list_imitated_links(manifest["stand_ins"])))
+        self._has_larger_heap |= manifest[LARGER_HEAP_KEY]
+        for bus, boards in manifest[BUS_USERS_KEY].items():
+            self._bus_users.setdefault(bus, set()).update(boards)
+        for event in history.events:
+            self._boards.add(event.board)
+            if event.kind == HEARD:
+                pair = event.board, event.fields["sender"]
+                if len(set(map(self._under_test.program_for_board, pair))) > 1:
+                    self._linked_boards.update(pair)
+            elif event.kind == MqttEventKind.ATTEMPT:
+                self._network_users.add(event.board)
+
+    def describe(self) -> list[str]:
+        return [f"not tested: {text}" for text in self._iter_texts()]
+
+    def _iter_texts(self) -> Iterator[str]:
+        for bus, users in sorted(self._bus_users.items()):
+            yield (
+                f"the device on the {bus} of {join_names(sorted(users))}. If that is a radio module or another board,"
+                " its link carried nothing and was never cut"
+            )
+        if self._imitated_links and (links := set.intersection(*self._imitated_links)):
+            yield f"{join_names(sorted(links))}, which {IMITATED_LINK_NOTE}"
+        if boards := self._list_unheard_roles():
+            yield f"how the programs work together, since {join_names(boards)} exchanged nothing with another role"
+        if boards := sorted(self._joined_boards - self._network_users):
+            yield f"any connection of {join_names(boards)}, which joined Wi-Fi but opened none"
+        if boards := sorted(self._spared_servers):
+            yield f"losing Wi-Fi in the middle of a request to {join_names(boards)}; that is modelled only for an ESP32"
+        if self._has_larger_heap:
+            yield f"whether the program fits a board without PSRAM, since `heap_kib` is {self._under_test.heap_kib}"
+
+    def _list_unheard_roles(self) -> list[str]:
+        """Contacts are recorded only without `state` and `leads`, whose checks ask for more."""
+        programs = {board: self._under_test.program_for_board(board) for board in sorted(self._boards)}
+        if self._under_test.state_signs or len(set(programs.values())) < 2:
+            return []
+        linked_programs = {programs.get(board) for board in self._linked_boards}
+        return [board for board, program in programs.items() if program not in linked_programs]
