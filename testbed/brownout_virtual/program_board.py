@@ -43,7 +43,17 @@ __import__("stock").run(globals())""",
 )
 BOSCH_CHIP_IDS = {"bme68": 0x61, "bme280": 0x60, "bmp280": 0x58, "bmp180": 0x55}  # they share two addresses
 USUAL_I2C_ADDRESSES = (0x23, 0x27, 0x38, 0x3C, 0x40, 0x44, 0x48, 0x53, 0x62, 0x68, 0x76, 0x77)
+I2C_ADDRESS = re.compile(r"addr\w{0,20} *= *(?:const\()?(0x[0-9a-f]{2}|[1-9]\d{1,2})\b")
+I2C_ADDRESS_RANGE = range(0x08, 0x78)  # that a scan tries
 WIFI_NAME = re.compile(r"""(?:ssid\w*["'\]]*\s*[:=]|\.connect\()\s*b?["']([^"'\n]{1,32})["']""", re.IGNORECASE)
+
+
+def _list_i2c_addresses(source: str) -> list[int]:
+    """Many drivers give up unless a scan finds their device. source: in lower case."""
+    usual = [address for address in USUAL_I2C_ADDRESSES if f"0x{address:02x}" in source] or [0x3C]
+    named = {int(number, 0) for number in I2C_ADDRESS.findall(source)}
+    # A program may take the first address for that of its display, so the usual ones stay in front.
+    return usual + sorted(named.intersection(I2C_ADDRESS_RANGE).difference(usual))
 
 
 def describe_board(project: Project, board: str, number: int, port: int, *, has_tls: bool) -> dict[str, Any]:
@@ -61,7 +71,7 @@ def describe_board(project: Project, board: str, number: int, port: int, *, has_
         "joins_wifi": "wlan" in source and ".connect(" in source,
         "has_espnow": "espnow" in source,
         "wifi_names": list(dict.fromkeys(WIFI_NAME.findall("\n".join(texts))))[:8] or ["brownout"],
-        "i2c_addresses": [address for address in USUAL_I2C_ADDRESSES if f"0x{address:02x}" in source] or [0x3C],
+        "i2c_addresses": _list_i2c_addresses(source),
         "bosch_chip_id": next((chip_id for name, chip_id in BOSCH_CHIP_IDS.items() if name in source), 0x60),
     }
 

@@ -85,6 +85,7 @@ def test_roles_with_displays_are_not_taken_to_have_a_radio(tmp_path, call, expec
         pytest.param(ROLES + BY_KIND, "", "", "b1 and b2 exchanged nothing", id="roles apart in trials"),
         pytest.param(ROLES + BY_KIND, OPEN_UDP, TALK, "", id="roles that talk"),
         pytest.param(COPIES, OPEN_UDP + "import bluetooth; bluetooth.BLE()", TALK, "Bluetooth", id="second link"),
+        pytest.param(COPIES, "machine.SDCard()", "", "an SD card", id="card"),
         pytest.param(COPIES, JOIN, "", "joined Wi-Fi but opened none", id="idle station"),
         pytest.param(COPIES + BY_KIND + "heap_kib = 320", "", "", "`heap_kib` is 320", id="more memory"),
         pytest.param(COPIES + "heap_kib = 100", "", "", "", id="less memory"),

@@ -208,11 +208,14 @@ assert [requests.get("https://a.example/" + name).status_code for name in ("main
         (CHECK_SENSOR.format(0x11), "== 0xA0`\nA virtual board has no real device on its I2C"),
         ("# xx:xx:xx:xx:xx:xx\nPEER = 'XX:XX:XX:XX:XX:XX'\nint(PEER[:2], 16)", "a placeholder at main.py:2."),
         ("print('MemoryError is caught')\nprint('sent')", "repeat that in a loop"),
-        ("import btree", "test this program on a real board"),
+        ("import subprocess", "it is for a computer"),
+        ("import json\nown = json.load(open('my.json'))\nown['mqtt']['port']", '{"mqtt": {"port": 1883}}'),
+        ("import requests\nrequests.get('http://example.org/').json()['sky']", "answers only `{}`"),
+        ("import machine, time\nwhile not machine.UART(1).any(): time.sleep(1)", "no real device on its UART"),
         ("from esp import espnow", "by `import espnow`"),
         ("print('1: send')\nmode = input('mode?')", "If it waits at main.py:2,"),
     ],
-    ids=["unknown sensor", "placeholder", "ends", "btree", "old ESP-NOW", "menu"],
+    ids=["unknown sensor", "placeholder", "ends", "computer", "settings", "web", "waits", "old ESP-NOW", "menu"],
 )
 def test_what_keeps_a_program_from_working_is_named(tmp_path, monkeypatch, source, advice):
     result = accept_defaults(tmp_path, monkeypatch, source, "--listen", "4")
@@ -241,6 +244,13 @@ def test_role_that_no_board_hears_gets_a_sign_of_work(tmp_path, monkeypatch, res
     result = accept_defaults(tmp_path, monkeypatch, LOG_IN + reporting, "--program", "other.py")
     assert "not seen to hear each other" in result.stderr
     assert load_campaign(str(tmp_path / "outage.toml")).under_test.health_checks("b2")["works"] == ("line", sign)
+
+
+def test_silent_role_without_a_network_only_has_to_run(tmp_path, monkeypatch):
+    (tmp_path / "clock.py").write_text("import time\nwhile True: time.sleep(1)")
+    working = f"import machine, time\nmachine.I2C(0)\n{JOIN}{KEEP_WORKING}"
+    assert "no work" not in accept_defaults(tmp_path, monkeypatch, working, "--program", "clock.py").stderr
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.health_checks("b2")["works"] == RUNNING_SIGN
 
 
 def test_roles_that_only_a_radio_module_links_are_not_valid(tmp_path, monkeypatch):

@@ -40,6 +40,37 @@ def test_stock_modules_import_and_boards_differ(tmp_path):
         assert boards[0].lab.power_state("b1")["stand_ins"] == ["DHT22", "I2C", "Pin"]
 
 
+def test_database_on_a_card_keeps_what_was_flushed(tmp_path):
+    source = """
+        import btree, machine, os
+        os.mount(machine.SDCard(slot=2), "/sd")
+        is_first_boot = not os.listdir("/sd")
+        database = btree.open(open("/sd/log", "w+b" if is_first_boot else "r+b"))
+        if is_first_boot:
+            database["c"], database[b"a"], database["b"] = "3", "1", b"2"
+            database.flush()
+            database["d"] = "4"
+            machine.reset()
+        say(list(database), list(database.values("a", "c")), list(database.keys("b", "a", btree.DESC | btree.INCL)))
+    """
+    with run_program(tmp_path, source) as (board,):
+        assert board.next_said() == [["a", "b", "c"], ["1", "2"], ["b", "a"]]
+
+
+def test_drivers_find_what_they_look_for(tmp_path):
+    source = """
+        import bluetooth, machine
+        CLOCK_ADDR = 104
+        machine.Pin.board.GP5.off()
+        radio = bluetooth.BLE()
+        ((value, _descriptor),) = radio.gatts_register_services([(1, [(2, 0, [(3, 0)])])])
+        radio.gatts_write(value, "on")
+        say(CLOCK_ADDR in machine.I2C(0).scan(), machine.Pin(5)(), radio.gatts_read(value), len(radio.config("mac")[1]))
+    """
+    with run_program(tmp_path, source) as (board,):
+        assert board.next_said() == [True, 0, "on", 6]
+
+
 def test_own_onewire_driver_finds_the_sensor(tmp_path):
     source = """
         import _onewire as bus

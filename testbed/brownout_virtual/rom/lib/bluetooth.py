@@ -1,6 +1,6 @@
 """A Bluetooth radio with no other device in reach."""
 
-from stock import Inert
+from stock import Inert, settings
 
 FLAG_READ, FLAG_WRITE_NO_RESPONSE, FLAG_WRITE, FLAG_NOTIFY, FLAG_INDICATE = 2, 4, 8, 16, 32
 
@@ -13,5 +13,31 @@ def UUID(value):
 
 
 class BLE(Inert):
+    # Each object is the same radio.
+    _options = {"mac": (0, bytes.fromhex(settings["unique_id"])[-6:]), "gap_name": b"MPY"}  # noqa: RUF012
+    _values = {}  # noqa: RUF012 - by handle
+    _is_active = False
+
+    def active(self, on=None):
+        if on is not None:
+            BLE._is_active = bool(on)
+        return BLE._is_active
+
+    def config(self, name=None, **options):
+        self._options.update(options)
+        return name and self._options.get(name, 0)
+
     def gatts_register_services(self, services):
-        return [range(len(characteristics)) for _uuid, characteristics in services]
+        """Each characteristic gets a handle, and so does each of its descriptors."""
+        handles, first = [], 1
+        for _uuid, characteristics in services:
+            count = sum(1 + (len(entry[2] or ()) if len(entry) > 2 else 0) for entry in characteristics)
+            handles.append(tuple(range(first, first + count)))
+            first += count
+        return tuple(handles)
+
+    def gatts_read(self, handle):
+        return self._values.get(handle, b"")
+
+    def gatts_write(self, handle, data, send_update=False):
+        self._values[handle] = bytes(memoryview(data))

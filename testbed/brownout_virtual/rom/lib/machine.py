@@ -111,12 +111,20 @@ def dht_readinto(pin, buffer):
     buffer[:] = b"\x02\x00\x01\x00\x03"
 
 
+class _NamedPins:
+    def __getattr__(self, name):
+        number = name.lstrip("GPIO")
+        return Pin(int(number) if number.isdigit() else name)
+
+
 class Pin:
     """An input reads as its pull resistor has it. Without one it is high, like a button that nobody presses."""
 
     IN, OUT, OPEN_DRAIN, ALT, PULL_UP, PULL_DOWN, PULL_HOLD = 0, 1, 2, 3, 1, 2, 4
     IRQ_LOW_LEVEL, IRQ_HIGH_LEVEL, IRQ_FALLING, IRQ_RISING, WAKE_LOW, WAKE_HIGH = 1, 2, 4, 8, 4, 5
     DRIVE_0, DRIVE_1, DRIVE_2, DRIVE_3 = range(4)
+    ALT_SPI, ALT_UART, ALT_I2C, ALT_PWM, ALT_SIO, ALT_PIO0, ALT_PIO1 = range(1, 8)
+    board = cpu = _NamedPins()
 
     def __init__(self, id, *arguments, **options):
         use("Pin")
@@ -283,6 +291,10 @@ mem8 = mem16 = mem32 = _Memory()
 
 
 def __getattr__(name):
-    if name not in ("ADCBlock", "Counter", "DAC", "Encoder", "I2CTarget", "I2S", "SDCard", "USBDevice"):
+    if name == "SDCard":  # few programs need it, and it takes memory
+        from stock.card import SDCard
+
+        return SDCard
+    if name not in ("ADCBlock", "Counter", "DAC", "Encoder", "I2CTarget", "I2S", "USBDevice"):
         raise AttributeError("'module' object has no attribute '%s'" % name)
     return type(name, (Inert,), {"RX": 0, "TX": 1, "MONO": 0, "STEREO": 1})

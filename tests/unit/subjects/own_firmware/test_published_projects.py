@@ -11,6 +11,7 @@ import tracemalloc
 import pytest
 from brownout.errors import RigError, UsageError
 from brownout.subjects.own_firmware.projects import library
+from brownout.subjects.own_firmware.projects.missing import explain_missing_part
 from brownout.subjects.own_firmware.projects.project import load_project
 
 
@@ -171,3 +172,27 @@ def test_role_gets_the_examples_beside_its_folder_with_usable_macs(tmp_path):
     assert sorted(project.files) == ["keys.py", "main.py", "site.json"]
     assert json.loads(project.files["site.json"]) == ["02:00:00:00:00:01", "02:00:00:00:00:02"]
     assert project.files["keys.py"] == rb"PEER = b'\x02\x00\x00\x00\x00\x01'"
+
+
+@pytest.mark.parametrize("start", ["import app", "exec(open('app.py').read())", "__import__('app')"])
+def test_role_without_a_main_file_gets_shared_modules_too(tmp_path, start):
+    write_files(tmp_path, {"a/boot.py": start, "a/app.py": "import link", "b/boot.py": "", "lib/link.py": ""})
+    assert load_project(tmp_path / "a").modules == ["boot.py", "app.py", "link.py"]
+
+
+@pytest.mark.parametrize("main", ["import src.keys\nsrc.keys.SSID", "from src import keys\nkeys.SSID"])
+@pytest.mark.parametrize(("package", "settings"), [("", b"SSID = 'ssid'\n"), ("keys = load()", None)])
+def test_settings_are_made_up_in_a_package_that_has_none(tmp_path, main, package, settings):
+    write_files(tmp_path, {"main.py": main, "src/__init__.py": package})
+    assert load_project(tmp_path).files.get("src/keys.py") == settings
+
+
+def test_example_gets_a_name_for_its_network(tmp_path):
+    write_files(tmp_path, {"main.py": "import keys", "keys_example.py": "WIFI_SSID = ''\nUSER = ''"})
+    assert load_project(tmp_path).files["keys.py"] == b"WIFI_SSID = \"brownout\"\nUSER = ''"
+
+
+def test_missing_module_that_lies_nearby_is_named(tmp_path):
+    write_files(tmp_path, {"example/main.py": "from lib import web", "web.py": ""})
+    advice = explain_missing_part(tmp_path / "example", "", ["ImportError: no module named 'lib'"])
+    assert f"get {tmp_path}/web.py, and save it as {tmp_path}/example/lib/web.py" in advice

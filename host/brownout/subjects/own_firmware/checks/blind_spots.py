@@ -26,7 +26,7 @@ class BlindSpots:
         self._spared_servers: set[str] = set()
         self._bus_users: dict[str, set[str]] = {}
         self._imitated_links: list[set[str]] = []  # of each trial
-        self._has_larger_heap = False
+        self._has_larger_heap = self._has_card = False
 
     def add(self, history: History) -> None:
         manifest = history.manifest
@@ -37,6 +37,7 @@ class BlindSpots:
         self._spared_servers.update(manifest[SPARED_SERVERS_KEY])
         self._imitated_links.append(set(list_imitated_links(manifest["stand_ins"])))
         self._has_larger_heap |= manifest[LARGER_HEAP_KEY]
+        self._has_card |= "SDCard" in manifest["stand_ins"]
         for bus, boards in manifest[BUS_USERS_KEY].items():
             self._bus_users.setdefault(bus, set()).update(boards)
         for event in history.events:
@@ -65,6 +66,8 @@ class BlindSpots:
             yield f"any connection of {join_names(boards)}, which joined Wi-Fi but opened none"
         if boards := sorted(self._spared_servers):
             yield f"losing Wi-Fi in the middle of a request to {join_names(boards)}; that is modelled only for an ESP32"
+        if self._has_card:
+            yield "what a power cut does to an SD card, whose files were kept on the flash"
         if self._has_larger_heap:
             yield f"whether the program fits a board without PSRAM, since `heap_kib` is {self._under_test.heap_kib}"
 

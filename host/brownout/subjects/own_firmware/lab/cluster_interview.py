@@ -42,7 +42,10 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     are_waiting = working_boards and have_radios and not (capture.clients or survey.pages)
     # Beside a board that works, a project's quiet MQTT client is judged by its logins.
     are_clients = working_boards and survey.client_ids.keys() >= {*quiet_boards}
-    if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients)):
+    # A role without any network, such as a display, can only be asked to keep running.
+    offline_boards = {board for board, one in survey.activities.items() if not (one.uses_network or one.joins_router)}
+    are_offline = working_boards and offline_boards >= {*quiet_boards}
+    if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients or are_offline)):
         return []
     return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
 

@@ -27,7 +27,7 @@ from ....util.patterns import TimeLimitedPattern
 from ..projects.chip_facts import NOTICE_S_BY_PLATFORM
 from ..projects.missing import explain_missing_part
 from ..projects.project import Project, load_project
-from ..projects.start_failures import advise_on_ending, advise_on_settings, find_start_failure
+from ..projects.start_failures import advise_on_devices, advise_on_ending, advise_on_settings, find_start_failure
 from . import command_topics
 from .health import describe_unsupported_protocol, require_capable_broker
 from .listening import OutputCapture
@@ -124,7 +124,20 @@ class TrialRun:
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         self._capture.survey = survey
+        self._advise_on_idle_boards()
         return self._capture
+
+    def _advise_on_idle_boards(self) -> None:
+        """A program may catch the error that keeps it from working, and then wait, retry or restart."""
+        survey = self._options.survey
+        working_boards = {board for sign in self._find_signs(self._capture.ended_s) for board in sign.periods_s}
+        working_boards |= {*survey.pages, *self._capture.clients}
+        for board, state in self._power.state(self._names).items():
+            if self._is_command or board in working_boards or survey.list_peers(board):
+                continue
+            advice = advise_on_devices(state.evidence["stand_ins"]) + advise_on_settings(self._load_project(board))
+            if advice:
+                self._notify(f"note      {board} shows no work. {'. '.join(advice)}")
 
     def _boot_with_requests(self, topics: list[str]) -> None:
         """Finds a message that the boards answer, or at least survive: a crash on nonsense is no fault of theirs."""
@@ -203,11 +216,11 @@ class TrialRun:
     def _has_raised(self) -> bool:
         return any(TRACEBACK_HEADER in text for text in self._list_output_since_request())
 
-    def _find_signs(self) -> list[Suggestion]:
+    def _find_signs(self, until_s: float | None = None) -> list[Suggestion]:
         capture = self._capture
         lines = {board: [*entries] for board, entries in capture.lines.items()}  # another thread adds to them
         suggestions = build_suggestions(
-            lines, capture.clients, capture.start_times_s, capture.elapsed_s, capture.request_times_s
+            lines, capture.clients, capture.start_times_s, until_s or capture.elapsed_s, capture.request_times_s
         )
         return [suggestion for suggestion in suggestions if suggestion.periods_s and not suggestion.mentions_failure]
 

@@ -10,10 +10,11 @@ from .project import Project, parse_source
 from .settings import PLACEHOLDER_MAC
 
 PAGE_PATH = re.compile(r"""["'](?:GET )?(/[a-zA-Z][\w./-]*) ?["']""")
-# Such as "192.168.x.x", "YOUR_SERVER_IP" or "<receiver mac>".
+# Such as "192.168.x.x", "YOUR_SERVER_IP", "<receiver mac>" or "http://<server>".
 PLACEHOLDER = re.compile(
     rf"""{PLACEHOLDER_MAC.pattern}|\b(?:(?:\d+|x+)\.){{3}}x+\b"""
-    r"""|["'/](?:<|your|enter|insert)[\w -]{0,30}(?<![a-z])(?:ip|mac|host|address)\b""",
+    r"""|["'/](?:<|your|enter|insert)[\w -]{0,30}(?<![a-z])(?:ip|mac|host|address)\b"""
+    r"|://<",
     re.IGNORECASE,
 )
 CONSOLE_QUESTION = re.compile(r"(?<![\w.])input\(")

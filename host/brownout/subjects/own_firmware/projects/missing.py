@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from .project import Project, find_start, load_project
+from .project import Project, find_start, load_project, parse_source
+from .settings import make_up_json
 
 MISSING_MODULE = re.compile(r"no module named '([\w.]+)'")
+COMPUTER_MODULES = {"subprocess", "multiprocessing", "tkinter", "sqlite3", "serial", "flask", "paho", "numpy", "RPi"}
 FILE_NAME = re.compile(r"""["'](?:\.?/)?([\w./-]*\w\.(der|pem|crt|cer|key|json|txt|cfg|conf|ini|dat|bin))["']""")
 CERTIFICATE_SUFFIXES = ("der", "pem", "crt", "cer", "key")
 REFUSED_PEER = re.compile(r"^ValueError: invalid buffer length|^OSError.*ESP_ERR_ESPNOW_(?:NOT_FOUND|EXIST)")
@@ -41,17 +44,23 @@ def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) 
 
 
 def _explain_missing_module(root: Path, module: str, project: Project) -> str:
-    if module == "btree":  # it is written in C, so the user cannot add it
-        return "the project imports btree, which a virtual board lacks; test this program on a real board"
+    if module == "btree":
+        return "the project imports btree, which a Pico W lacks; give --board esp32"
+    if module in COMPUTER_MODULES:
+        return f"a program imports {module}, so it is for a computer; name only the boards' programs with --program"
     if match := re.search(rf"^\s*(?:from|import) +({re.escape(module)}\.[\w.]+)", project.source, re.MULTILINE):
         module = match[1]  # the error names only the first part that is missing
+    elif match := re.search(r"^\s*from +lib +import +(\w+)", project.source, re.MULTILINE):
+        module = f"lib.{match[1]}" if module == "lib" else module
     package, _, rest = module.partition(".")
     if rest and (root / f"{package}.py").is_file():
         return f"the project imports {module}, but its own {package}.py hides that package; rename or remove that file"
-    folder = root if rest and (root / package).is_dir() else root / "lib"
+    folder = root if rest and (package == "lib" or (root / package).is_dir()) else root / "lib"
+    file = folder / f"{module.replace('.', '/')}.py"
+    neighbours = (path for depth in range(3) for path in sorted(root.resolve().parent.glob("*/" * depth + file.name)))
+    origin = next(neighbours, "that module from where the project's author did")
     return (
-        f"the project imports {module}, which neither it nor a virtual board has; get that module from where the"
-        f" project's author did, and save it as {folder / module.replace('.', '/')}.py"
+        f"the project imports {module}, which neither it nor a virtual board has; get {origin}, and save it as {file}"
     )
 
 
@@ -63,4 +72,11 @@ def _explain_missing_files(root: Path, project: Project) -> str:
             " do, since a virtual board does not encrypt unless you give --certificate and --key"
         )
     names_text = f", probably {' or '.join(suffixes)}" if suffixes else ""
-    return f"the project opens a file that it does not contain{names_text}; put that into {root}"
+    advice = f"the project opens a file that it does not contain{names_text}; put that into {root}"
+    return advice + "".join(_suggest_contents(project, name) for name in suffixes if name.endswith(".json"))
+
+
+def _suggest_contents(project: Project, file: str) -> str:
+    readers = (project.files[name] for name in project.modules if file.encode() in project.files[name])
+    document = next(filter(None, map(make_up_json, map(parse_source, readers))), None)
+    return f". For {file}, this may do: {json.dumps(document)}" if document else ""

@@ -19,7 +19,7 @@ from ....config.campaign.under_test import ESP32, PICO_W, is_index_url
 from ....errors import RigError, UsageError
 from ....history.folder import MANIFEST, PLAN
 from . import library
-from .settings import SETTINGS_MODULE, fill_in_macs, make_up_settings
+from .settings import SETTINGS_MODULE, fill_in_macs, fill_in_wifi, make_up_settings
 
 START_FILES = ("boot.py", "main.py")
 BLOCK_BYTES = 4096
@@ -134,7 +134,8 @@ def list_roles(path: Path) -> list[Path]:
 def _list_shared_files(root: Path) -> dict[str, Path]:
     """For one of several roles: the modules and settings beside the roles' folders, by their names on a board."""
     parent = root.resolve().parent
-    if (parent / "main.py").exists() or not 1 < len([*parent.glob("*/main.py")]) <= MAX_ROLES:
+    starts = [*parent.glob("*/main.py")] or [*parent.glob("*/boot.py")]
+    if (parent / "main.py").exists() or not 1 < len(starts) <= MAX_ROLES:
         return {}
     files = [file for folder in SHARED_FOLDERS for file in sorted((parent / folder).glob("*")) if file.is_file()]
     # A file itself wins over its example.
@@ -220,9 +221,9 @@ def _add_data_files(project: Project, examples: Mapping[str, str], shared: Mappi
 
 
 def _copy_example(project: Project, example: str, name: str, data: bytes) -> None:
-    project.files[name] = fill_in_macs(data)
+    project.files[name] = fill_in_wifi(fill_in_macs(data))
     project.unfilled_files.append(name)
-    change = "" if project.files[name] == data else ", with made-up MACs"
+    change = "" if project.files[name] == data else ", with its blanks filled in"
     project.notes.append(f"the project has no {name}, so the board gets {example} under that name{change}")
 
 
@@ -284,15 +285,23 @@ def _supply_module(
 
 def _add_made_up_settings(project: Project, missing_modules: Iterable[str]) -> None:
     for module in missing_modules:
-        if not SETTINGS_MODULE.fullmatch(module) or _has_folder(project, module):
+        path = PurePosixPath(module.replace(".", "/"))
+        if not SETTINGS_MODULE.fullmatch(path.name) or _has_folder(project, str(path)):
+            continue
+        if "." in module and not _is_plain_folder(project, str(path.parent)):
             continue
         text = make_up_settings(module, [parse_source(project.files[name]) for name in project.modules])
         if text is not None:
-            project.files[f"{module}.py"] = text
-            project.modules.append(f"{module}.py")
-            project.unfilled_files.append(f"{module}.py")
+            project.files[f"{path}.py"] = text
+            project.modules.append(f"{path}.py")
+            project.unfilled_files.append(f"{path}.py")
             values = ", ".join(text.decode().splitlines()) or "an empty file"
-            project.notes.append(f"the project has no {module}.py, so the board gets a made-up one: {values}")
+            project.notes.append(f"the project has no {path}.py, so the board gets a made-up one: {values}")
+
+
+def _is_plain_folder(project: Project, folder: str) -> bool:
+    """Whether whatever is imported from it has to be a file."""
+    return _has_folder(project, folder) and not project.files.get(f"{folder}/__init__.py", b"").strip()
 
 
 def _has_folder(project: Project, folder: str) -> bool:
@@ -326,6 +335,17 @@ def _gets_by_without_module(handler: ast.ExceptHandler) -> bool:
     return "ImportError" in ast.dump(handler) and not any(isinstance(node, ast.Raise) for node in ast.walk(handler))
 
 
+def _find_module_run_by_name(node: ast.AST) -> str:
+    match node:
+        case ast.Call(ast.Name("__import__"), [ast.Constant(str(module))]):
+            return module
+        case ast.Call(ast.Name("exec" | "execfile"), [argument, *_]):
+            texts = (str(part.value) for part in ast.walk(argument) if isinstance(part, ast.Constant))
+            file = next((text for text in texts if text.endswith(".py")), "")
+            return file.removesuffix(".py").lstrip("./").replace("/", ".")
+    return ""
+
+
 def _find_imports(name: str, source: bytes) -> Iterator[tuple[str, bool]]:
     """Yields what may be a module that this file imports, and whether it is prepared for an ImportError."""
     tree = parse_source(source)
@@ -342,6 +362,8 @@ def _find_imports(name: str, source: bytes) -> Iterator[tuple[str, bool]]:
         elif isinstance(node, ast.ImportFrom):
             base = [*(package[: -node.level] if node.level else ()), *(node.module.split(".") if node.module else ())]
             modules = [[*base, alias.name] for alias in node.names]
+        elif module := _find_module_run_by_name(node):
+            modules = [module.split(".")]
         else:
             continue
         for parts in modules:

@@ -10,10 +10,12 @@ import builtins
 import re
 from collections.abc import Iterable
 from itertools import count
+from typing import Any
 
 SETTINGS_MODULE = re.compile(r"(?:\w*_|my|wifi|mqtt)?(?:config|conf|secrets?|credentials|creds|settings|keys)|env")
 MADE_UP_MAC = b"\x02\0\0\0\0\x01"
 PLACEHOLDER_MAC = re.compile(r"(?:xx:){5}xx|(?:\\xxx){6}", re.IGNORECASE)
+BLANK_WIFI_NAME = re.compile(rb"""(ssid["']? *[:=] *)(?:""|'')(?!["'])""", re.IGNORECASE)
 # Words in a name -> its value. Anything else is text.
 VALUES = {
     r"topic|feed": None,  # text, whatever else is in the name
@@ -42,6 +44,40 @@ def fill_in_macs(example: bytes) -> bytes:
     return PLACEHOLDER_MAC.sub(format_next_mac, example.decode("latin-1")).encode("latin-1")
 
 
+def fill_in_wifi(example: bytes) -> bytes:
+    """A program may refuse to join a network without a name."""
+    return BLANK_WIFI_NAME.sub(rb'\1"brownout"', example)
+
+
+def make_up_json(tree: ast.Module) -> dict[str, Any]:
+    """Has each key that this module looks up in what it has read by `json.load`."""
+    variables = set()
+    for node in ast.walk(tree):
+        match node:
+            case ast.Assign([target], ast.Call(ast.Attribute(ast.Name("json" | "ujson"), "load"))):
+                variables.add(ast.unparse(target))
+    paths = [keys for variable, *keys in map(_split_lookups, ast.walk(tree)) if keys and variable in variables]
+    document: dict[str, Any] = {}
+    # The longest come first, so that a key that holds a table gets no plain value.
+    for *outer_keys, key in sorted(paths, key=len, reverse=True):
+        table = document
+        for outer_key in outer_keys:
+            table = table.setdefault(outer_key, {})
+        value = make_up_value(key)
+        table.setdefault(key, value.hex(":") if isinstance(value, bytes) else value)
+    return document
+
+
+def _split_lookups(node: ast.AST) -> list[str]:
+    """For `config["wifi"]["name"]`, these three words."""
+    match node:
+        case ast.Subscript(table, ast.Constant(str(key))):
+            return [*_split_lookups(table), key]
+        case ast.Name() | ast.Attribute():
+            return [ast.unparse(node)]
+    return [""]
+
+
 def make_up_settings(module: str, sources: Iterable[ast.Module]) -> bytes | None:
     """Returns a module with each name that these files read from it; None if they call something in it."""
     names: dict[str, dict[str, None]] = {}  # each with its keys, if it is a dictionary
@@ -68,11 +104,13 @@ def _find_uses(module: str, tree: ast.Module) -> Iterable[tuple[ast.AST, str]]:
         elif isinstance(node, ast.ImportFrom) and node.module == module:
             imported |= {alias.asname or alias.name: alias.name for alias in node.names}
             yield from ((alias, alias.name) for alias in node.names if alias.name != "*")
+        elif isinstance(node, ast.ImportFrom):
+            aliases |= {alias.asname or alias.name for alias in node.names if f"{node.module}.{alias.name}" == module}
     if "*" in imported:  # then it has every name that the file does not define
         defined = {"const", *dir(builtins)} | {name for node in nodes for name in _names_bound_by(node)}
         imported |= {node.id: node.id for node in nodes if isinstance(node, ast.Name) and node.id not in defined}
     for node in nodes:
-        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in aliases:
+        if isinstance(node, ast.Attribute) and aliases and ast.unparse(node.value) in aliases:
             yield node, node.attr
         elif isinstance(node, ast.Name) and node.id in imported:
             yield node, imported[node.id]

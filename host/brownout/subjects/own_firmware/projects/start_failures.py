@@ -8,11 +8,16 @@ from typing import NamedTuple
 
 from ....history.consoles.tracebacks import FRAME_LOCATION, TracebackFinder, without_lab_frames
 from .hints import describe_placeholders
+from .imitated_links import list_imitated_links
 from .project import Project
 
 BUSES = ("I2C", "SPI", "UART", "SDCard")
 # What a driver raises when its device gives a wrong answer, or none.
 DRIVER_ERRORS = ("OSError", "RuntimeError", "ValueError", "AssertionError", "TimeoutError", "Exception")
+WEB_SERVER_ADVICE = (
+    "Each web server that is no board answers only `{}`. If the program needs more, replace that request by its result"
+    " in a copy of the project, or use real boards"
+)
 MAX_LINE_LENGTH = 120
 
 
@@ -46,13 +51,20 @@ def advise_on_ending(project: Project, failure: StartFailure | None, stand_ins: 
         return ["The board ran out of memory. Unless the program leaks, write a campaign with a larger `heap_kib`"]
     ends = dict.fromkeys(failure.frames[:1] + failure.frames[-1:])
     lines = [quote for name, number in ends if (quote := _quote_line(project, name, number))]
-    buses = [bus for bus in BUSES if bus in stand_ins]
-    if buses and failure.exception in DRIVER_ERRORS:
-        lines.append(
-            f"A virtual board has no real device on its {' or '.join(buses)}. If the program has checked for one, take"
-            " that check out in a copy of the project"
-        )
+    if failure.exception in DRIVER_ERRORS:
+        lines += advise_on_devices(stand_ins)
+    if "HTTP" in list_imitated_links(stand_ins):
+        lines.append(WEB_SERVER_ADVICE)
     return lines + advise_on_settings(project)
+
+
+def advise_on_devices(stand_ins: Collection[str]) -> list[str]:
+    if not (buses := [bus for bus in BUSES if bus in stand_ins]):
+        return []
+    return [
+        f"A virtual board has no real device on its {' or '.join(buses)}. If the program has checked for one, take"
+        " that check out in a copy of the project"
+    ]
 
 
 def advise_on_settings(project: Project) -> list[str]:

@@ -56,7 +56,7 @@ def _read_device(address, register, size):
 
 
 class I2C(Inert):
-    """Every address acknowledges. `scan` lists the usual ones that the project's source mentions."""
+    """Every address acknowledges. `scan` lists those that the project's source mentions."""
 
     _register = 0
 
