@@ -77,28 +77,39 @@ def test_roles_with_displays_are_not_taken_to_have_a_radio(tmp_path, call, expec
 
 
 @pytest.mark.parametrize(
-    ("keys", "start", "step", "line"),
+    ("keys", "start", "step", "gaps"),
     [
-        pytest.param(COPIES, "machine.UART(1).read()", "", "the UART of b1 and b2", id="copies with a radio"),
-        pytest.param(COPIES, "", "", "", id="copies by themselves"),
-        pytest.param(ROLES, "", "", "b1 and b2 exchanged nothing", id="roles apart"),
-        pytest.param(ROLES + BY_KIND, "", "", "b1 and b2 exchanged nothing", id="roles apart in trials"),
-        pytest.param(ROLES + BY_KIND, OPEN_UDP, TALK, "", id="roles that talk"),
-        pytest.param(COPIES, OPEN_UDP + "import bluetooth; bluetooth.BLE()", TALK, "Bluetooth", id="second link"),
-        pytest.param(COPIES, "machine.SDCard()", "", "an SD card", id="card"),
-        pytest.param(COPIES, JOIN, "", "joined Wi-Fi but opened none", id="idle station"),
-        pytest.param(COPIES + BY_KIND + "heap_kib = 320", "", "", "`heap_kib` is 320", id="more memory"),
-        pytest.param(COPIES + "heap_kib = 100", "", "", "", id="less memory"),
+        pytest.param(COPIES, "machine.UART(1).read()", "", ["the UART of b1 and b2"], id="copies with a radio"),
+        pytest.param(COPIES, "", "", [], id="copies by themselves"),
+        pytest.param(ROLES, "", "", ["b1 and b2 exchanged nothing"], id="roles apart"),
+        pytest.param(ROLES + BY_KIND, "", "", ["b1 and b2 exchanged nothing"], id="roles apart in trials"),
+        pytest.param(ROLES + BY_KIND, OPEN_UDP, TALK, ["has no `state`"], id="roles that talk"),
+        pytest.param(
+            COPIES,
+            OPEN_UDP + "import bluetooth; bluetooth.BLE()",
+            TALK,
+            ["Bluetooth", "has no `state`"],
+            id="second link",
+        ),
+        pytest.param(COPIES, "machine.SDCard()", "", ["an SD card"], id="card"),
+        pytest.param(COPIES, JOIN, "", ["joined Wi-Fi but opened none"], id="idle station"),
+        pytest.param(COPIES + BY_KIND + "heap_kib = 320", "", "", ["`heap_kib` is 320"], id="more memory"),
+        pytest.param(COPIES + "heap_kib = 100", "", "", [], id="less memory"),
     ],
 )
-def test_closing_screen_names_the_gap(tmp_path, keys, start, step, line):
+def test_closing_screen_names_the_gap(tmp_path, keys, start, step, gaps):
     document, ending = judge(tmp_path, keys, start, step)
     assert document["verdict"] == "valid"
-    assert line in ending and ending.count("not tested:") == bool(line), ending
+    assert all(gap in ending for gap in gaps) and ending.count("not tested:") == len(gaps), ending
 
 
-@pytest.mark.parametrize("board", ["pico-w", "esp32"])
-def test_server_whose_requests_were_spared_is_named(tmp_path, board):
-    keys = f'program = "one.py"\nworks.http = "http://{{address}}/"\nboard = "{board}"'
-    document, ending = judge(tmp_path, keys, JOIN + SERVER, fault='kind = "roaming", select = "all"')
-    assert (document["verdict"], "in the middle of a request" in ending) == ("valid", board == "pico-w")
+@pytest.mark.parametrize(
+    ("board", "rest_s", "is_spared"), [("pico-w", 0, True), ("esp32", 14, True), ("esp32", 0, False)]
+)
+def test_server_whose_requests_were_spared_is_named(tmp_path, board, rest_s, is_spared):
+    keys = f'program = "one.py"\nworks.http = "http://{{address}}/"\nboard = "{board}"\nevery_s = 40\n'
+    keys += "back_within_s = 80"
+    document, ending = judge(
+        tmp_path, keys, f"{JOIN}{SERVER}    time.sleep({rest_s})", fault='kind = "roaming", select = "all"'
+    )
+    assert (document["verdict"], "in the middle of a request" in ending) == ("valid", is_spared)

@@ -253,6 +253,31 @@ def test_silent_role_without_a_network_only_has_to_run(tmp_path, monkeypatch):
     assert load_campaign(str(tmp_path / "outage.toml")).under_test.health_checks("b2")["works"] == RUNNING_SIGN
 
 
+def test_server_that_rests_after_each_page_gets_that_time(tmp_path, monkeypatch):
+    source = """
+server = socket.socket()
+server.bind(("", 80)), server.listen()
+while True:
+    visitor = server.accept()[0]
+    try:
+        visitor.recv(999), visitor.send("<p>")
+    except OSError:
+        pass
+    visitor.close(), time.sleep(20)
+"""
+    assert accept_defaults(tmp_path, monkeypatch, JOIN + source).returncode == 0
+    result = run_in_process("run", "outage.toml", "--rig", "sim", "--outage", "Wi-Fi lost", folder=tmp_path)
+    assert result.returncode == 0, result.stdout
+
+
+@pytest.mark.parametrize(("outage", "code"), [("broker restart", 1), ("power cut", 3)])
+def test_silent_clients_can_fail_but_not_pass(tmp_path, monkeypatch, outage, code):
+    source = LOG_IN + "while True: time.sleep(9)"
+    assert accept_defaults(tmp_path, monkeypatch, source, "--boards", "2", "--listen", "8").returncode == 0
+    result = run_in_process("run", "outage.toml", "--rig", "sim", "--outage", outage, folder=tmp_path)
+    assert result.returncode == code, result.stdout
+
+
 def test_roles_that_only_a_radio_module_links_are_not_valid(tmp_path, monkeypatch):
     start = "import machine, time\nradio = machine.SPI(0)\n"
     receiver = f"{start}radio.read(2)\n{KEEP_WORKING}"

@@ -104,11 +104,12 @@ def interrupt_visit(switch: StreamSwitch, radio: Radio) -> None:
         radio.activity.was_spared = True
         return
     port, request = radio.last_visit
-    visitor = Visitor(switch)
+    visitor, boot = Visitor(switch), radio.boot
     visitor.data_received(f"connect {HOST} {radio.board} {port}\n".encode())
 
     def abort() -> None:
         if visitor.peer is None:  # a program that accepts it later finds an ordinary request
+            radio.activity.was_spared |= radio.boot == boot
             visitor.data_received(request.encode())
         elif not visitor.peer.has_closed:
             radio.activity.facts.add(ABORTED_REQUEST)

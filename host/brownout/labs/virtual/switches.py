@@ -81,9 +81,9 @@ def drive_pin(description: dict[str, Any], board: str, pin: int, level: float | 
     _ask_lab_directly(Path(description["control"]), "pin", str(pin), percent, board)
 
 
-def ask_local_lab(description: dict[str, Any], *args: str) -> Any:
+def ask_local_lab(description: dict[str, Any], *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> Any:
     """Runs a command of a lab on this machine, without its gateway."""
-    return _ask_lab_directly(Path(description["control"]), *args)
+    return _ask_lab_directly(Path(description["control"]), *args, timeout_s=timeout_s)
 
 
 def fetch_link_changes(description: dict[str, Any]) -> list[tuple[int, int]]:
@@ -97,14 +97,14 @@ def fetch_link_changes(description: dict[str, Any]) -> list[tuple[int, int]]:
         return []
 
 
-def _ask_lab_directly(control_path: Path, *args: str) -> Any:
+def _ask_lab_directly(control_path: Path, *args: str, timeout_s: float = COMMAND_TIMEOUT_S) -> Any:
     """For what is asked several times a second, where starting `labctl` would take most of the processor time."""
     try:
         with ExitStack() as stack:
             folder_fd = os.open(control_path.parent, os.O_RDONLY)
             stack.callback(os.close, folder_fd)
             connection = stack.enter_context(socket.socket(socket.AF_UNIX))
-            connection.settimeout(COMMAND_TIMEOUT_S)
+            connection.settimeout(timeout_s)
             connection.connect(f"/proc/self/fd/{folder_fd}/{control_path.name}")  # an address has only 108 bytes
             connection.sendall("\0".join(args).encode())
             connection.shutdown(socket.SHUT_WR)

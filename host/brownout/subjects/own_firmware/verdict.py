@@ -92,7 +92,8 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
     def add_to_verdict(self, document: VerdictDocument, run: Run, checks: list[Check]) -> None:
         lost_values = [text for check in checks for text in check.metrics.get(agreement.LOST_VALUES_KEY, ())]
         notes = [f"{text}; `lasts = true` in `state` would forbid that" for text in lost_values[:1]]
-        if not self.under_test.only:
+        is_trial = self.under_test.only and not self.under_test.by_kind
+        if not is_trial:
             notes += self._warn_of_requests(checks)
             has_lost_wifi = any(record.kind == ROAMING for record in run.history.faults)
             if has_lost_wifi and run.history.manifest.get(ASSUMED_KIND_KEY):

@@ -26,7 +26,7 @@ class BlindSpots:
         self._spared_servers: set[str] = set()
         self._bus_users: dict[str, set[str]] = {}
         self._imitated_links: list[set[str]] = []  # of each trial
-        self._has_larger_heap = self._has_card = False
+        self._has_larger_heap = self._has_card = self._has_contacts = False
 
     def add(self, history: History) -> None:
         manifest = history.manifest
@@ -43,6 +43,7 @@ class BlindSpots:
         for event in history.events:
             self._boards.add(event.board)
             if event.kind == HEARD:
+                self._has_contacts = True
                 pair = event.board, event.fields["sender"]
                 if len(set(map(self._under_test.program_for_board, pair))) > 1:
                     self._linked_boards.update(pair)
@@ -62,10 +63,12 @@ class BlindSpots:
             yield f"{join_names(sorted(links))}, which {IMITATED_LINK_NOTE}"
         if boards := self._list_unheard_roles():
             yield f"how the programs work together, since {join_names(boards)} exchanged nothing with another role"
+        if self._has_contacts:
+            yield "whether the boards agree, since the campaign has no `state`"
         if boards := sorted(self._joined_boards - self._network_users):
             yield f"any connection of {join_names(boards)}, which joined Wi-Fi but opened none"
         if boards := sorted(self._spared_servers):
-            yield f"losing Wi-Fi in the middle of a request to {join_names(boards)}; that is modelled only for an ESP32"
+            yield f"losing Wi-Fi in the middle of a request to {join_names(boards)}, which was busy or is a Pico W"
         if self._has_card:
             yield "what a power cut does to an SD card, whose files were kept on the flash"
         if self._has_larger_heap:

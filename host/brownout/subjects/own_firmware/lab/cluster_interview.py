@@ -40,8 +40,8 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     radios = {board for board, activity in survey.activities.items() if activity.uses_espnow}
     have_radios = radios >= {*quiet_boards} or list_radio_buses(capture.stand_ins)
     are_waiting = working_boards and have_radios and not (capture.clients or survey.pages)
-    # Beside a board that works, a project's quiet MQTT client is judged by its logins.
-    are_clients = working_boards and survey.client_ids.keys() >= {*quiet_boards}
+    # Beside other boards, a project's quiet MQTT client is judged by its logins. If all are quiet, none can pass.
+    are_clients = len(capture.lines) > 1 and survey.client_ids.keys() >= {*quiet_boards}
     # A role without any network, such as a display, can only be asked to keep running.
     offline_boards = {board for board, one in survey.activities.items() if not (one.uses_network or one.joins_router)}
     are_offline = working_boards and offline_boards >= {*quiet_boards}

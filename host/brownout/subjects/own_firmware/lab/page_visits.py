@@ -15,13 +15,17 @@ from .health import HealthCheckMixin
 from .requests import fill_placeholders
 
 VISIT_PAUSE_S = 1.0
-MIN_TIMEOUT_S, MAX_TIMEOUT_S = 3.0, 15.0  # the latter is less than a lab's command may take
+MIN_TIMEOUT_S, MAX_TIMEOUT_S = 3.0, 60.0
+USUAL_MAX_TIMEOUT_S = 15.0
+VISIT_COMMAND_TIMEOUT_S = MAX_TIMEOUT_S + 5
 
 
 def start_visits(testbed: HealthCheckMixin, ask_lab: Callable[..., Any], stop_signal: Signal) -> None:
     """The lab knows each board's address, so only the port and the path of a sign matter."""
     observer, every_s = testbed.observer, testbed.under_test.every_s
-    timeout_ms = round(1000 * min(max(MIN_TIMEOUT_S, every_s), MAX_TIMEOUT_S))
+    # A visit that an outage has swallowed must leave the board time to answer the next one.
+    longest_s = min(max(USUAL_MAX_TIMEOUT_S, testbed.under_test.back_within_s / 2), MAX_TIMEOUT_S)
+    timeout_ms = round(1000 * min(max(MIN_TIMEOUT_S, every_s), longest_s))
 
     def keep_visiting(board: str, sign_name: str, port: int, path: str) -> None:
         while not stop_signal.wait(min(VISIT_PAUSE_S, every_s / 2)):

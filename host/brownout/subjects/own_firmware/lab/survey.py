@@ -36,7 +36,7 @@ class Sighting(NamedTuple):
 class Page(NamedTuple):
     port: int
     text: str
-    seconds: float  # that a visit took
+    seconds: float  # that the slowest visit took
     path: str = "/"
 
 

@@ -32,7 +32,7 @@ SAVING_S = 15  # a setup portal may try the network before it saves it
 PRESSES_S = (BoardInput.for_s, 1.2, BoardInput.for_s)  # a program that looks rarely misses a short one
 MAX_PINS, MAX_PORTS, MAX_PATHS, MAX_SIGHTINGS = 4, 3, 8, 50_000
 HTTP_PORT = 80
-VISIT_TIMEOUT_MS = 10_000
+VISIT_TIMEOUT_MS, SIMULATED_VISIT_TIMEOUT_MS = 10_000, 45_000
 
 
 def survey_project(rig: Rig, board_count: int, under_test: UnderTest) -> Survey:
@@ -68,6 +68,8 @@ class Surveyor:
             for port in sorted(activity.tcp_ports)[:MAX_PORTS]:
                 self._find_page(board, port, under_test)
         for board, page in survey.pages.items():
+            # A server may be busy for a while after each answer, which only a second visitor notices.
+            self._visit(board, page.port, page.path)
             self._fill_in_portal(board, page)
         return survey
 
@@ -179,11 +181,15 @@ class Surveyor:
 
     def _visit(self, board: str, port: int, path: str) -> Mapping[str, str]:
         started_ns = self._lab.clock.now_ns()
-        answer: Mapping[str, str] = self._lab.request("visit", board, str(port), str(VISIT_TIMEOUT_MS), path)
+        is_patient = self._lab.is_simulated and board in self._survey.pages
+        timeout_ms = SIMULATED_VISIT_TIMEOUT_MS if is_patient else VISIT_TIMEOUT_MS
+        answer: Mapping[str, str] = self._lab.request("visit", board, str(port), str(timeout_ms), path)
         # Some servers send no status line.
         if not answer["error"] and (port == HTTP_PORT or answer["page"].lstrip().startswith(("HTTP/", "<"))):
             seconds = (self._lab.clock.now_ns() - started_ns) / 1e9
-            self._survey.pages.setdefault(board, Page(port, answer["page"], seconds, path))
+            page = self._survey.pages.setdefault(board, Page(port, answer["page"], seconds, path))
+            if (page.port, page.path) == (port, path):
+                self._survey.pages[board] = page._replace(seconds=max(page.seconds, seconds))
         return answer
 
     def _on_line(self, board: str, text: str) -> None:

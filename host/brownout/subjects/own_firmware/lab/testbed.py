@@ -41,7 +41,7 @@ from ....labs.watched_rig import WatchedRig
 from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import PARTITION_KINDS, build_lab_setup, needs_device_proxy, runs_projects
 from .observer import BoardObserver
-from .page_visits import start_visits
+from .page_visits import VISIT_COMMAND_TIMEOUT_S, start_visits
 from .requests import Publish, fill_placeholders
 from .switches import OUTPUT_DRAIN_NS, ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
 
@@ -109,7 +109,8 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self._stack.callback(self._stop_signal.set)
         signs = [sign for name in self.names for sign in self.under_test.health_checks(name).values()]
         if runs_projects(self.rig):
-            start_visits(self, partial(ask_local_lab, lab.description), self._stop_signal)
+            ask_lab = partial(ask_local_lab, lab.description, timeout_s=VISIT_COMMAND_TIMEOUT_S)
+            start_visits(self, ask_lab, self._stop_signal)
         elif any(kind in (PORT, HTTP) for kind, _text in signs):
             self.clock.start(partial(self._poll, self._probe_endpoints), "polls ports and URLs")
         self.clock.start(partial(self._poll, self.collect_link_events), "polls the links")

@@ -140,7 +140,8 @@ def _add_pages(capture: OutputCapture, others: list[Suggestion]) -> list[Suggest
     for board, page in capture.survey.pages.items():
         url = f"http://{{address}}:{page.port}{page.path}"
         suggestion = pages.setdefault(url, Suggestion((HTTP, url), f"its page at port {page.port}"))
-        suggestion.periods_s[board] = round(VISIT_PAUSE_S + page.seconds, 1)
+        # After an outage, a visitor may have to queue behind one that has given up.
+        suggestion.periods_s[board] = round(VISIT_PAUSE_S + 2 * page.seconds, 1)
     place = int(any(first.health_check[0] == TOPIC and first.periods_s for first in others[:1]))
     return [*others[:place], *pages.values(), *others[place:]]
 
