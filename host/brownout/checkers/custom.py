@@ -16,7 +16,7 @@ from ..history.types import Check, Verdict
 from ..protocols.check_file import CHECK, EVENTUALLY
 from ..protocols.idle_rules import find_dropped_call
 from ..protocols.observation_rules import ObservationRules
-from ..protocols.reach import find_names_used_by, may_share_variables, watch_variables
+from ..protocols.reach import find_names_used_by, watch_variables
 from ..protocols.registry import error_location
 from .analysis.own_metrics import is_number
 from .analysis.run import Run
@@ -34,7 +34,7 @@ def check(run: Run, file: str, source: str) -> Check:
     if not callable(rules.names.get(CHECK)):
         raise UsageError(f"{file}: not a check; it has to define check(run)")
     other_functions = [*rules.stepwise, *rules.late - {CHECK}]
-    if not may_share_variables([CHECK], other_functions, rules.names):
+    if not rules.may_share_variables([CHECK], other_functions):
         return _call_check(run, rules)
     has_changed_variables = watch_variables([CHECK], rules.names)
     replay = RuleReplay(run, rules, rules.late)

@@ -27,7 +27,6 @@ from ..history.observation_reports import LeftOutError
 from ..history.types import Check, Verdict
 from ..protocols.check_file import EVENTUALLY
 from ..protocols.observation_rules import ObservationRules
-from ..protocols.reach import may_share_variables
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
 from .analysis.interval_index import Span, subtract_spans
@@ -115,7 +114,7 @@ class EventualityJudge:
         stretches = list(_iter_stretches(self._run))
         # A rule that remembers anything also has to see the stretches that are too short to be judged.
         functions = [*self._rules.stepwise, *self._rules.late]
-        may_remember = may_share_variables([EVENTUALLY], functions, self._rules.names)
+        may_remember = self._rules.may_share_variables([EVENTUALLY], functions)
         calls = [self._iter_calls(stretch) for stretch in stretches if stretch.calm or may_remember]
         for at_ns, stretch, observations in heapq.merge(*calls, key=itemgetter(0)):
             self._replay.advance(at_ns)

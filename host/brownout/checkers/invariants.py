@@ -24,12 +24,12 @@ from .analysis.reported_states import ReportedStates, read_reported_states
 from .analysis.run import Run
 from .certain_violations import Failure, ViolationSearch
 from .evidence import Findings
+from .rule_replay import USE_SIMULATOR, always_needs_measures
 
 WRONG = "the function `always` of your own check failed on the observations of the boards"
 UNTIL_METRIC = "until_s"
 LEFT_OUT_KEY = "too_large"  # among the metrics: the values that `always` asked for in vain
 MAX_OTHER_BOARDS = 3  # a violation also shows the last change of so many boards that the author's words name
-USE_SIMULATOR = "judge this rule with --rig sim, which sees every step and values of any size"
 
 
 def check(run: Run) -> Check:
@@ -113,6 +113,12 @@ def _judge_reports(run: Run, rules: ObservationRules, findings: Findings) -> Che
 
 def _judge_always(run: Run, rules: ObservationRules, findings: Findings) -> tuple[str, list[str]]:
     """Returns a sentence on what held, which is empty if nothing was tested, and what could not be tested."""
+    if always_needs_measures(run, rules):
+        detail = (
+            "`always` depends on variables of `until` or of a series, which only the simulator calls at each change"
+        )
+        findings.open(detail, remedy=USE_SIMULATOR)
+        return "", []
     states = read_reported_states(run)
     outcome = ViolationSearch(rules, states, lambda at_ns: run.was_late(at_ns, at_ns)).run()
     if failure := outcome.violation:

@@ -18,13 +18,13 @@ from ..history.types import Check, Verdict
 from ..protocols.check_file import ALWAYS
 from ..protocols.hooks import OBSERVED_EVENT
 from ..protocols.observation_rules import ObservationRules
-from ..protocols.reach import may_share_variables, watch_variables
+from ..protocols.reach import watch_variables
 from .analysis.reported_states import read_reported_states
 from .analysis.run import Run
 from .certain_violations import iter_rule_arguments, sort_changes
 from .evidence import Findings
-from .invariants import USE_SIMULATOR
 
+USE_SIMULATOR = "judge this rule with --rig sim, which sees every step and values of any size"
 KEEP_APART = "give each function its own variables, and let the one that records a value also judge it"
 
 
@@ -40,20 +40,22 @@ class RuleReplay:
         self.results: dict[str, int] = {}
         self._run = run
         self._lacks_calls = self._lacks_values = False
-        self._calls = self._read_calls() if may_share_variables(rules.stepwise, readers, rules.names) else iter(())
+        self._calls = self._read_calls() if rules.may_share_variables(rules.stepwise, readers) else iter(())
         self._next_call = next(self._calls, None)
 
-    def advance(self, until_ns: float = math.inf) -> None:
+    def advance(self, until_ns: float = math.inf, skipped_functions: Collection[str] = ()) -> None:
         """Repeats the calls up to that time, including those at that very time."""
         while self._next_call is not None and self._next_call[0] <= until_ns:
             _at_ns, function, arguments = self._next_call
+            self._next_call = next(self._calls, None)
+            if function in skipped_functions:
+                continue
             try:
                 result = self.rules.repeat_call(function, arguments)
             except Exception as error:  # the check `invariants` reports it
                 self._lacks_values |= isinstance(error, LeftOutError)
                 result = type(error)
             self.results[function] = hash((self.results.get(function), repr(result)))
-            self._next_call = next(self._calls, None)
 
     def review(self, result: Check, judge_alone: Callable[[], Check]) -> Check:
         """Makes a reader's result unknown if it rests on variables that may have been different.
@@ -91,6 +93,17 @@ class RuleReplay:
                 yield change.latest_ns, name, (boards, before) if name == ALWAYS else (boards,)
         if boards is not None:
             yield from ((self._run.healed_ns, name, (boards,)) for name in final_functions)
+
+
+def always_needs_measures(run: Run, rules: ObservationRules) -> bool:
+    """Whether `always` gives other results once `until` and the series are called between its calls."""
+    measures = [name for name in rules.stepwise if name != ALWAYS]
+    if not rules.may_share_variables([ALWAYS], measures):
+        return False
+    together, alone = (RuleReplay(run, rules.restart(), [ALWAYS]) for _ in range(2))
+    together.advance()
+    alone.advance(skipped_functions=measures)
+    return together.results.get(ALWAYS) != alone.results.get(ALWAYS)
 
 
 def replace_by_doubt(result: Check, detail: str, remedy: str) -> Check:

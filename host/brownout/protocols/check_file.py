@@ -14,13 +14,13 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import lru_cache
-from types import FrameType, FunctionType, ModuleType
+from types import FrameType, FunctionType
 from typing import Any
 
 from ..errors import UsageError
+from .check_module import execute_check_file
 from .idle_rules import find_slip, list_definitions, list_replaced_functions
 from .reach import find_names_used_by
-from .registry import execute_source
 
 Observations = Mapping[str, Mapping[str, Any]]  # board -> what its `observe` returned
 ALWAYS, UNTIL, MEASURES, CHECK = "always", "until", "measures", "check"
@@ -68,13 +68,6 @@ class CheckFile:
     misspelt_rules: tuple[tuple[str, str], ...] = ()
     idle_rules: tuple[tuple[str, str], ...] = ()
     replaced_rules: tuple[tuple[str, int], ...] = ()
-
-
-def execute_check_file(file: str, source: str) -> dict[str, Any]:
-    """Returns the names of a new module of that file. Raises UsageError."""
-    module = ModuleType(f"brownout_own_{file.removesuffix('.py')}")
-    execute_source(file, source, module)
-    return vars(module)
 
 
 def read_check_file(file: str, source: str) -> CheckFile:
@@ -136,7 +129,7 @@ def _inspect_module(file: str, source: str) -> CheckFile:
             helpers.append(name)
             continue
         parts.add(name)
-        if name != UNTIL and (slip := find_slip(source, name, find_names_used_by(function, names))):
+        if name != UNTIL and (slip := _find_slip_in_rule(source, name, names)):
             idle_rules.append((name, f"{file}:{slip[0]}: `{name}` {slip[1]}"))
         if not may_have_helpers or (is_named_as_rule and not has_other_use):
             plain_rules.add(name)
@@ -150,6 +143,10 @@ def _inspect_module(file: str, source: str) -> CheckFile:
         tuple(idle_rules),
         tuple((name, line) for name, line in list_replaced_functions(source) if name in parts),
     )
+
+
+def _find_slip_in_rule(source: str, rule: str, names: Mapping[str, Any]) -> tuple[int, str] | None:
+    return find_slip(source, rule, find_names_used_by(names[rule], names), find_names_used_by(names.get(CHECK), names))
 
 
 def _find_misspelt(names: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:

@@ -31,11 +31,19 @@ def list_replaced_functions(source: str) -> list[tuple[str, int]]:
     return [(one.name, one.lineno) for one in functions if one.lineno != getattr(last[one.name], "lineno", None)]
 
 
-def find_slip(source: str, rule: str, used_names: Collection[str]) -> tuple[int, str] | None:
-    """Returns a line and what is wrong there. used_names: of everything in the file that the rule can reach."""
+def find_slip(
+    source: str, rule: str, used_names: Collection[str], checked_names: Collection[str]
+) -> tuple[int, str] | None:
+    """Returns a line and what is wrong there.
+
+    used_names: of everything in the file that the rule can reach. checked_names: the same for `check`.
+    """
     definitions = list_definitions(source)
     reached = _list_reached_nodes(source, used_names)
-    if line := _find_unread_report(reached):
+    shared_names = {*used_names} & {*checked_names}
+    # In a class that both use, a report may be that of `check` itself.
+    shared_classes = {name for name in shared_names if isinstance(definitions.get(name), ast.ClassDef)}
+    if line := _find_unread_report(_list_reached_nodes(source, {*used_names} - shared_classes), shared_names):
         return line, "reports to `Findings`, which count only in check(run)"
     for node in reached:
         if isinstance(node, ast.Assert) and (kind := ALWAYS_TRUE.get(type(node.test))):
@@ -72,14 +80,15 @@ def _list_reached_nodes(source: str, used_names: Collection[str]) -> list[ast.AS
     return [node for name, one in list_definitions(source).items() if name in used_names for node in ast.walk(one)]
 
 
-def _find_unread_report(nodes: Collection[ast.AST]) -> int | None:
-    """The line of a call of `Findings.wrong`, unless the rule also looks at what it has reported."""
+def _find_unread_report(nodes: Collection[ast.AST], shared_names: Collection[str]) -> int | None:
+    """The line of a call of `Findings.wrong`, unless the rule or `check` looks at what it has reported."""
     attributes = {node.attr for node in nodes if isinstance(node, ast.Attribute)}
     has_own_method = any(isinstance(node, ast.FunctionDef) and node.name == "wrong" for node in nodes)
     if has_own_method or attributes & {"invalid", "verdict"}:
         return None
     called = (node.func for node in nodes if isinstance(node, ast.Call))
-    return next((one.lineno for one in called if isinstance(one, ast.Attribute) and one.attr == "wrong"), None)
+    reports = (one for one in called if isinstance(one, ast.Attribute) and one.attr == "wrong")
+    return next((one.lineno for one in reports if ast.unparse(one.value) not in shared_names), None)
 
 
 def _may_raise(node: ast.AST) -> bool:

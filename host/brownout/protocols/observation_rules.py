@@ -8,15 +8,17 @@ from __future__ import annotations
 import inspect
 import reprlib
 import traceback
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Generator, Iterator, Sequence
 from functools import partial
 from numbers import Real
 from typing import Any
 
 from ..errors import UsageError
-from .check_file import ALWAYS, CHECK, EVENTUALLY, UNTIL, can_take, execute_check_file, read_check_file
+from .check_file import ALWAYS, CHECK, EVENTUALLY, UNTIL, can_take, read_check_file
 from .check_file import Observations as Observations
 from .check_file import ObservedMetric as ObservedMetric
+from .check_module import execute_check_file, list_imported_names
+from .reach import may_share_variables
 from .registry import error_location
 
 Invariant = Callable[[Observations, Observations], object]
@@ -81,6 +83,10 @@ class ObservationRules:
         self.call_listener: Callable[[str, Sequence[Observations]], None] | None = None
         self.unclear_results: dict[str, str] = {}
         self._held_rules: set[str] = set()
+
+    def may_share_variables(self, first: Collection[str], second: Collection[str]) -> bool:
+        """Whether one of these two groups of the file's functions may notice the calls of the other."""
+        return may_share_variables(first, second, self.names, list_imported_names(self.source))
 
     def restart(self) -> ObservationRules:
         """The same rules, without anything that the file's own variables remember."""

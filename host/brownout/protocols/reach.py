@@ -26,12 +26,15 @@ def find_names_used_by(start: object, names: Mapping[str, Any]) -> set[str]:
     return {name for name, value in names.items() if id(value) in reached}
 
 
-def may_share_variables(first: Collection[str], second: Collection[str], names: Mapping[str, Any]) -> bool:
-    """False if nothing can be handed on between these two groups of the module's functions. In doubt it is True."""
+def may_share_variables(
+    first: Collection[str], second: Collection[str], names: Mapping[str, Any], imported_names: Iterable[str]
+) -> bool:
+    """False if the module's own variables hand nothing on between these groups of functions. In doubt it is True."""
     if not (first and second):
         return False
     ours, theirs = (_follow_references([names[name] for name in group], names) for group in (first, second))
-    if any(not isinstance(ours[key], STEADY_TYPES) for key in ours.keys() & theirs.keys()):
+    imported = _follow_references([names.get(name) for name in imported_names], names)
+    if any(not isinstance(ours[key], STEADY_TYPES) for key in (ours.keys() & theirs.keys()) - imported.keys()):
         return True
     our_names, their_names = _collect_names(ours.values()), _collect_names(theirs.values())
     codes = (value for value in (ours | theirs).values() if isinstance(value, CodeType))

@@ -372,10 +372,12 @@ def _compile_source(file: str, source: str) -> CodeType:
     return compile(source, file, "exec", optimize=0)
 
 
-def execute_source(file: str, source: str, module: ModuleType) -> None:
+def execute_source(
+    file: str, source: str, module: ModuleType, compiler: Callable[[str, str], CodeType] = _compile_source
+) -> None:
     """Executes `source` in `module`. On an error, raises UsageError with the file and, if known, the line."""
     try:
-        exec(_compile_source(file, source), module.__dict__)
+        exec(compiler(file, source), module.__dict__)
     except SyntaxError as error:
         raise UsageError(f"{file}:{error.lineno}: {error.msg}") from error
     except (Exception, SystemExit) as error:

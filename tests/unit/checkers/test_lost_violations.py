@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 from brownout import Run, plan, read_campaign, simulate
-from brownout.checkers import check_history, custom, eventually
+from brownout.checkers import check_history, custom, eventually, invariants
 from brownout.history.observation_reports import WITH_MASKS
 from brownout.history.rule_calls import RuleCallLog, iter_logged_calls
 from sim_runner import SIM_RIG
@@ -33,6 +33,7 @@ campaign = { name = "c", boards = 2, duration_s = 2, protocols = ["counter.py"] 
 checks = { file = "rules.py", converge_within_s = 1 }
 """
 GROWS, FINE = "grows(run, 'counted', 'n')", "Findings('mine').check('fine')"
+SHARED_FINDINGS = "found = Findings('mine')\ndef check(run): return found.check('fine')\n"
 # How a file remembers the highest count: its first lines, how it stores `n`, and how it reads that.
 MEMORIES = {
     "global": ("top = 0", "global top; top = max(top, n)", "top"),
@@ -45,6 +46,11 @@ MEMORIES = {
     "keyword": ("def seen(*, all=[0]): return all", "seen().append(n)", "max(seen())"),
     "cached": ("import functools\n@functools.cache\ndef seen(): return [0]\nseen()", "seen().append(n)", "max(seen())"),
     "slots": ("class Box: __slots__ = ['top']\nbox = Box(); box.top = 0", "box.top = max(box.top, n)", "box.top"),
+    "dataclass": (
+        "import dataclasses\n@dataclasses.dataclass\nclass Box: top: int\nbox = Box(0)",
+        "box.top |= n & 2",
+        "box.top",
+    ),
     "bound": ("seen = {0}\nput = seen.add", "put(n)", "max(seen)"),
     "keys": ("seen = {'0': None}", "seen[str(n)] = None", "int(max(seen))"),
     "bytes": ("top = bytearray(1)", "top[0] = max(top[0], n)", "top[0]"),
@@ -113,6 +119,26 @@ def test_run_whose_calls_could_not_be_kept_is_unknown(tmp_path, reader):
     history.manifest["observed"]["calls"] = None
     (doubt,) = list_doubts(history)
     assert doubt.startswith("unknown the functions of rules.py share variables")
+
+
+@pytest.mark.parametrize("writer", [WRITERS["series"], "def until(boards): n = boards['b1']['n']; {}"])
+@pytest.mark.parametrize(("slack", "verdicts"), [(0, ["invalid", "unknown"]), (1, ["valid", "valid"])])
+def test_always_that_reads_what_a_measure_has_stored(tmp_path, writer, slack, verdicts):
+    always = f"def always(boards): assert boards['b1']['n'] + {slack} >= max(seen)"
+    history = simulate_with(tmp_path, f"seen = [0]\n{writer.format('seen.append(n)')}\n{always}")
+    as_on_boards = replace(history, manifest={**history.manifest, "rung": "virtual"})
+    assert [invariants.check(Run(one)).verdict for one in (history, as_on_boards)] == verdicts
+
+
+def test_variable_of_an_imported_module_is_not_filled_twice(tmp_path, monkeypatch):
+    (tmp_path / "counts_of_b1.py").write_text("seen = []")
+    monkeypatch.syspath_prepend(tmp_path)
+    rules = """
+from counts_of_b1 import seen
+def always(boards): seen.append(boards["b1"]["n"] > 0); assert boards
+def check(run): return Check("mine", "valid" if seen and seen == sorted(seen) else "invalid", "began again")
+"""
+    assert list_doubts(simulate_with(tmp_path, rules)) == []
 
 
 def test_eventually_remembers_stretches_that_are_too_short_to_be_judged(tmp_path):
@@ -199,6 +225,21 @@ def test_rules_may_share_an_object(tmp_path, rules):
     assert doubt.startswith("invalid")
 
 
+@pytest.mark.parametrize(("limit", "doubts"), [(2, []), (1, ["invalid too high"])])
+def test_rule_and_check_may_be_methods_of_one_object(tmp_path, limit, doubts):
+    rules = f"""
+class Rules:
+    top, found = 0, Findings("mine")
+    def always(self, boards): self.top = max(self.top, boards["b1"]["n"])
+    def check(self, run):
+        if self.top > {limit}: self.found.wrong("too high")
+        return self.found.check("fine")
+rules = Rules()
+always, check = rules.always, rules.check
+"""
+    assert list_doubts(simulate_with(tmp_path, rules)) == doubts
+
+
 def test_constants_caches_and_private_variables_may_stay(tmp_path):
     rules = """
 import re
@@ -220,6 +261,9 @@ def eventually(boards):
         ("def always(boards): yield True; return boards['b1']['n'] != 1", "invalid `always` returned False"),
         ("def always(boards): yield True; return True", None),
         ("def always(boards): boards['b1']['n'] != 1 or Findings('x').wrong('fell')", "unknown rules.py:2: `always`"),
+        (f"{SHARED_FINDINGS}def always(boards): boards['b1']['n'] != 1 or found.wrong('fell')", "invalid fell"),
+        (f"{SHARED_FINDINGS}def always(boards): boards['b1']['n'] != 7 or found.wrong('fell')", None),
+        ("n: int = 1\ndef always(boards: NotDefined): assert __annotations__['n'] is not int, 'int'", "invalid int"),
         (f"def check(run): assert {GROWS}; return {FINE}", "unknown rules.py:2: Python takes"),
         (f"def check(run): return {GROWS} and {FINE}", "unknown rules.py:2: Python takes"),
         (f"def check(run): assert all([{GROWS}]); return {FINE}", "unknown rules.py:2: Python takes"),

@@ -22,7 +22,7 @@ from ...history.observation_log import ObservationLog
 from ...history.rule_calls import RuleCallLog
 from ...protocols.hooks import find_hook_use
 from ...protocols.observation_rules import Invariant, ObservationRules
-from ...protocols.reach import may_share_variables, watch_variables
+from ...protocols.reach import watch_variables
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
 from ...util.value_changes import describe_value_changes
 from .engine import SimEngine
@@ -93,7 +93,7 @@ class Observer:
         self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}, "unclear": rules.unclear_results}
         self._calls = RuleCallLog()
         self._has_changed_variables = watch_variables(rules.late, rules.names)
-        if may_share_variables(rules.stepwise, rules.late, rules.names):
+        if rules.may_share_variables(rules.stepwise, rules.late):
             rules.call_listener = lambda function, arguments: self._calls.append(engine.now_ns, function, arguments)
         self._log = ObservationLog() if rules.eventually else None
         if self._log is not None:
