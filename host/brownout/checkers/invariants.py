@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import replace
+from itertools import pairwise
 from typing import Any
 
 from ..errors import UsageError
@@ -22,7 +23,7 @@ from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
 from .analysis.reported_states import ReportedStates, read_reported_states
 from .analysis.run import Run
-from .certain_violations import Failure, ViolationSearch
+from .certain_violations import Failure, ViolationSearch, iter_rule_arguments, sort_changes
 from .evidence import Findings
 from .rule_replay import USE_SIMULATOR, always_needs_measures
 
@@ -86,6 +87,7 @@ def _judge_steps(run: Run, rules: ObservationRules, findings: Findings, observed
     elif rules.always is None:
         result = findings.not_tested(f"there is no `always`; measured over {changes}{note}")
     else:
+        note += _describe_unseen_stops(observed.get("unseen_stops", 0))
         result = findings.check(f"`always` held at each of {changes}{note}")
     return _mark_until(result, "more_than") if is_timed and "until_ns" not in observed else result
 
@@ -143,7 +145,20 @@ def _judge_always(run: Run, rules: ObservationRules, findings: Findings) -> tupl
     )
     if outcome.close_count:
         held += f", including {format_count(outcome.close_count, 'change')} at which it may have failed"
-    return held, untested
+    return held + _describe_unseen_stops(_count_unseen_stops(states)), untested
+
+
+def _count_unseen_stops(states: ReportedStates) -> int:
+    """How often a board was in another boot than at the call before."""
+    calls = (boards for _change, boards, _before in iter_rule_arguments(states, sort_changes(states)))
+    return sum(
+        old[name].event.boot != new[name].event.boot for old, new in pairwise(calls) for name in old.keys() & new
+    )
+
+
+def _describe_unseen_stops(count: int) -> str:
+    """A rule that looks for missing boards has not noticed those restarts."""
+    return f"; at {format_count(count, 'restart')} it was not called while the board was off" if count else ""
 
 
 def _list_steps(failure: Failure, states: ReportedStates) -> list[dict[str, Any]]:

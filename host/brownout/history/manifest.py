@@ -67,6 +67,7 @@ class ObservedRun(TypedDict):
     violation: NotRequired[BrokenInvariant]
     log: NotRequired[list[tuple[int, str, dict[str, str | None]]]]  # for `eventually`; see observation_log.py
     unclear: NotRequired[dict[str, str]]  # see ObservationRules.unclear_results
+    unseen_stops: NotRequired[int]  # how often a board came back before `always` was called without it
     calls: NotRequired[list[str] | None]  # see rule_calls.py; None if they are needed, but could not be kept
     error: NotRequired[str]  # in the user's `observe` or check
 

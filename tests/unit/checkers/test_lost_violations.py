@@ -141,6 +141,15 @@ def check(run): return Check("mine", "valid" if seen and seen == sorted(seen) el
     assert list_doubts(simulate_with(tmp_path, rules)) == []
 
 
+@pytest.mark.parametrize(("at_s", "is_named"), [(0.4, False), (1.2, True)], ids=["other board changes", "all is quiet"])
+def test_restart_that_always_could_not_notice_is_named(tmp_path, at_s, is_named):
+    history = simulate_with(
+        tmp_path, "def always(boards): assert boards", f'{{ kind = "cut", at_s = {at_s}, for_s = 0.4 }}'
+    )
+    for one in (history, replace(history, manifest={**history.manifest, "rung": "virtual"})):
+        assert ("at 1 restart it was not called" in invariants.check(Run(one)).detail) == is_named
+
+
 def test_eventually_remembers_stretches_that_are_too_short_to_be_judged(tmp_path):
     rules = "sizes = set()\ndef eventually(boards): sizes.add(len(boards)); assert sizes == {2}, 'was alone'"
     assert list_doubts(simulate_with(tmp_path, rules)) == []

@@ -82,6 +82,7 @@ class Observer:
         self._booted: set[str] = set()
         self._unstarted: set[str] = set()  # running boards whose `on_start` is still to come
         self._frozen: set[str] = set()  # boards that have taken no step since they were paused
+        self._just_stopped: set[str] = set()  # boards that have stopped since the last change
         self._is_violation_pending = False  # `always` has failed, but only with what a frozen board had shown
         self._read_count, self._next_thorough_count = 0, 16
         self._began_ns: int | None = None
@@ -160,6 +161,7 @@ class Observer:
         self._frozen.discard(name)
         self._unstarted.discard(name)
         if self._running.pop(name, None) is not None:
+            self._just_stopped.add(name)
             self._run_rules(self._measure)
 
     # What the session tells it.
@@ -241,6 +243,9 @@ class Observer:
         if len(self._booted) < self._board_count:
             return
         self.outcome["changes"] += 1
+        if board.name in self._just_stopped:
+            self.outcome["unseen_stops"] = self.outcome.get("unseen_stops", 0) + 1
+        self._just_stopped.clear()
         if self._always is not None and (words := self._find_violation(self._always)):
             self._always = None  # later violations would follow from this one
             spoken = {word.strip(".,:;()'\"") for word in words.split()}
