@@ -43,7 +43,7 @@ __import__("stock").run(globals())""",
 )
 BOSCH_CHIP_IDS = {"bme68": 0x61, "bme280": 0x60, "bmp280": 0x58, "bmp180": 0x55}  # they share two addresses
 USUAL_I2C_ADDRESSES = (0x23, 0x27, 0x38, 0x3C, 0x40, 0x44, 0x48, 0x53, 0x62, 0x68, 0x76, 0x77)
-I2C_ADDRESS = re.compile(r"addr\w{0,20} *= *(?:const\()?(0x[0-9a-f]{2}|[1-9]\d{1,2})\b")
+I2C_ADDRESS = re.compile(r"addr\w{0,20} *= *(?:const)?[(\[]?(0x[0-9a-f]{2}|[1-9]\d{1,2})\b")
 I2C_ADDRESS_RANGE = range(0x08, 0x78)  # that a scan tries
 WIFI_NAME = re.compile(r"""(?:ssid\w*["'\]]*\s*[:=]|\.connect\()\s*b?["']([^"'\n]{1,32})["']""", re.IGNORECASE)
 

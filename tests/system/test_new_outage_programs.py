@@ -253,8 +253,7 @@ def test_silent_role_without_a_network_only_has_to_run(tmp_path, monkeypatch):
     assert load_campaign(str(tmp_path / "outage.toml")).under_test.health_checks("b2")["works"] == RUNNING_SIGN
 
 
-def test_server_that_rests_after_each_page_gets_that_time(tmp_path, monkeypatch):
-    source = """
+SERVE = """
 server = socket.socket()
 server.bind(("", 80)), server.listen()
 while True:
@@ -263,10 +262,13 @@ while True:
         visitor.recv(999), visitor.send("<p>")
     except OSError:
         pass
-    visitor.close(), time.sleep(20)
+    visitor.close()
 """
-    assert accept_defaults(tmp_path, monkeypatch, JOIN + source).returncode == 0
-    result = run_in_process("run", "outage.toml", "--rig", "sim", "--outage", "Wi-Fi lost", folder=tmp_path)
+
+
+def test_server_that_rests_after_each_page_gets_that_time(tmp_path, monkeypatch):
+    assert accept_defaults(tmp_path, monkeypatch, f"{JOIN}{SERVE}    time.sleep(20)").returncode == 0
+    result = run_in_process("run", "outage.toml", "--rig", "sim", "--seed=1", "--outage", "Wi-Fi lost", folder=tmp_path)
     assert result.returncode == 0, result.stdout
 
 
@@ -274,8 +276,23 @@ while True:
 def test_silent_clients_can_fail_but_not_pass(tmp_path, monkeypatch, outage, code):
     source = LOG_IN + "while True: time.sleep(9)"
     assert accept_defaults(tmp_path, monkeypatch, source, "--boards", "2", "--listen", "8").returncode == 0
-    result = run_in_process("run", "outage.toml", "--rig", "sim", "--outage", outage, folder=tmp_path)
+    result = run_in_process("run", "outage.toml", "--rig", "sim", "--seed=1", "--outage", outage, folder=tmp_path)
     assert result.returncode == code, result.stdout
+
+
+@pytest.mark.parametrize(("reconnects", "code"), [(3, 1), (-1, 0)])
+def test_station_has_to_outlast_the_board_that_is_its_access_point(tmp_path, monkeypatch, reconnects, code):
+    start = "import network, socket, time\nwlan = network.WLAN({})\nwlan.active(True)\n"
+    (tmp_path / "hub.py").write_text(start.format(1) + "wlan.config(ssid='hub')\nwhile True: time.sleep(1)")
+    station = start.format(0) + f"wlan.config(reconnects={reconnects}), wlan.connect('hub'){SERVE}"
+    assert accept_defaults(tmp_path, monkeypatch, station, "--program", "hub.py").returncode == 0
+    result = run_in_process("run", "outage.toml", "--rig", "sim", "--seed=1", "--outage", "power cut", folder=tmp_path)
+    assert result.returncode == code, result.stdout
+
+
+def test_negative_length_lets_a_socket_write_everything(tmp_path, monkeypatch):
+    source = LOG_IN + r"while link.write(b'\x30\x06\0\3lux7', -1) == 8: time.sleep(1)"
+    assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
 
 
 def test_roles_that_only_a_radio_module_links_are_not_valid(tmp_path, monkeypatch):

@@ -60,12 +60,12 @@ def test_database_on_a_card_keeps_what_was_flushed(tmp_path):
 def test_drivers_find_what_they_look_for(tmp_path):
     source = """
         import bluetooth, machine
-        CLOCK_ADDR = 104
+        CLOCK_ADDRESSES = (104, 105)
         machine.Pin.board.GP5.off()
         radio = bluetooth.BLE()
         ((value, _descriptor),) = radio.gatts_register_services([(1, [(2, 0, [(3, 0)])])])
         radio.gatts_write(value, "on")
-        say(CLOCK_ADDR in machine.I2C(0).scan(), machine.Pin(5)(), radio.gatts_read(value), len(radio.config("mac")[1]))
+        say(104 in machine.I2C(0).scan(), machine.Pin(5)(), radio.gatts_read(value), len(radio.config("mac")[1]))
     """
     with run_program(tmp_path, source) as (board,):
         assert board.next_said() == [True, 0, "on", 6]

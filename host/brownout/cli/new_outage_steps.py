@@ -133,6 +133,7 @@ def adapt_fault_targets(
         is_cluster=interview.is_cluster,
         sleeps=any(activity.sleeps for activity in activities.values()),
         joined=[*joined],
+        access_points=observations.survey.list_access_points(),
         shared_channel=next((one.channel for one in joined.values() if one.uses_espnow and one.peers - {*joined}), 0),
         long_outage_s=long_outage_s,
         writes_flash=observations.has_written_flash and targets.supports("cut_mid_write"),

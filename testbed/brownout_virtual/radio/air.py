@@ -242,6 +242,7 @@ class Air:
         radio.antenna.set_wifi(radio.network is not None, has_uplink=False)
         if radio.network is not None:
             host = self.radios[radio.network]
+            radio.activity.access_points.add(host.board)
             subnet = subnet_of(host.settings.access_point.address)
             host.leases.setdefault(radio.board, f"{subnet}.{2 + len(host.leases)}")
 

@@ -150,10 +150,12 @@ class socket(_Stream):
         return turns.fetch(turns.PEEK if flags & _MSG_PEEK else turns.READ, self._descriptor, size)
 
     def write(self, data, *limits):
-        """limits: a length, or an offset and a length."""
+        """limits: a length, or an offset and a length. A negative length is no limit, as in py/stream.c."""
         data = memoryview(data)
-        if limits:
-            data = data[limits[0] if len(limits) == 2 else 0 :][: limits[-1]]
+        if len(limits) == 2:
+            data = data[limits[0] :]
+        if limits and limits[-1] >= 0:
+            data = data[: limits[-1]]
         if not self._wait_for(POLLOUT):
             return None
         was_held = turns.hold()

@@ -196,3 +196,9 @@ def test_missing_module_that_lies_nearby_is_named(tmp_path):
     write_files(tmp_path, {"example/main.py": "from lib import web", "web.py": ""})
     advice = explain_missing_part(tmp_path / "example", "", ["ImportError: no module named 'lib'"])
     assert f"get {tmp_path}/web.py, and save it as {tmp_path}/example/lib/web.py" in advice
+
+
+def test_role_that_is_left_out_is_named(tmp_path):
+    files = {"server/main.py": "print('copy')", "server/boot.py": "", "server/example.py": "", "client/boot.py": ""}
+    (note,) = load_project(write_files(tmp_path, files)).notes[1:]
+    assert note.startswith(f"no board runs {tmp_path}/client;")

@@ -42,10 +42,10 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     are_waiting = working_boards and have_radios and not (capture.clients or survey.pages)
     # Beside other boards, a project's quiet MQTT client is judged by its logins. If all are quiet, none can pass.
     are_clients = len(capture.lines) > 1 and survey.client_ids.keys() >= {*quiet_boards}
-    # A role without any network, such as a display, can only be asked to keep running.
+    # A role without any network, such as a display, can only be asked to keep running. So can an access point.
     offline_boards = {board for board, one in survey.activities.items() if not (one.uses_network or one.joins_router)}
-    are_offline = working_boards and offline_boards >= {*quiet_boards}
-    if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients or are_offline)):
+    are_passive = working_boards and offline_boards.union(survey.list_access_points()) >= {*quiet_boards}
+    if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients or are_passive)):
         return []
     return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
 
@@ -56,6 +56,10 @@ def add_needs(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
     for board, signs in capture.dependent_signs.items():
         if (under_test.board_overrides(board).works or under_test.works) in signs:
             needs[board] = capture.survey.list_peers(board)
+    # A station's page cannot be reached without its access point. Its other signs were tried apart only in a cluster.
+    for board, activity in capture.survey.activities.items():
+        if activity.access_points and (board in capture.survey.pages or not capture.survey.is_cluster):
+            needs[board] = sorted(activity.access_points.union(needs.get(board, ())))
     return replace(under_test, needs={board: peers for board, peers in needs.items() if peers})
 
 

@@ -65,6 +65,7 @@ class FaultTargets:
     joined: Collection[str] = ()
     shared_channel: int = 0
     contact_period_s: float = 0.0  # how often they hear each other if nobody touches them
+    access_points: Collection[str] = ()  # the boards whose own network another has joined
 
     def supports(self, kind: str) -> bool:
         return self.support[kind] is not Support.ABSENT
@@ -81,6 +82,7 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
         outages += _plan_wifi_outages(targets, campaign.under_test)
     if targets.is_cluster:
         outages += _plan_partitions(targets)
+    outages += _plan_access_point_cuts(targets)
     if not targets.sleeps:  # the counters wrap once the boards have worked for a while
         outages.append([_make_fault("uptime", targets.connect_s + 2 * targets.period_s + OUTAGE_S, "all")])
     # Last, since firmware that fails here has lost its settings.
@@ -145,6 +147,14 @@ def _plan_partitions(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
     yield [_make_fault("one_way", for_s, **{"from": boards[:1], "to": boards[1:]})]
     for board in (boards[-1], boards[0]):
         yield [_make_fault("cut", for_s, (board,))]
+
+
+def _plan_access_point_cuts(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
+    """For the stations of such a board, its power cut is the loss of their Wi-Fi."""
+    already_cut = (targets.boards[0], targets.boards[-1]) if targets.is_cluster else ()
+    for board in targets.access_points:
+        if board not in already_cut:
+            yield [_make_fault("cut", ROUTER_OUTAGE_S + targets.period_s, (board,))]
 
 
 def _plan_network_outages(

@@ -95,6 +95,10 @@ class Survey:
     def is_cluster(self) -> bool:
         return any(map(self.list_peers, self.activities))
 
+    def list_access_points(self) -> list[str]:
+        """The boards whose own network another has joined."""
+        return sorted({board for activity in self.activities.values() for board in activity.access_points})
+
     def list_lines(self, board: str) -> list[str]:
         return [one.text for one in self.sightings if (one.source, one.kind) == (board, LINE)]
 

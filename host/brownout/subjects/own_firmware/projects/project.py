@@ -29,7 +29,7 @@ MAX_NAMED_FILES = 3
 MAX_ROLES = 3  # a folder with more programs is a collection, of which the user has to choose
 COMMENT_LINE = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _EXAMPLE = "(?:example|sample|template|dist|default)"
-EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}[._-]", re.IGNORECASE)
+EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}[._-](?!py$)", re.IGNORECASE)
 PICO_SIGNS = re.compile(
     r"""^\s*(?:import|from) rp2\b|Pin\(\s*["'](?:LED|WL_GPIO)|ADC\(\s*4\s*\)|0xa11140"""
     r"""|status\(\)\s*(?:[!=>]=|<)\s*3\b""",
@@ -169,6 +169,8 @@ def load_project(path: Path, library_source: str = "") -> Project:
         project.files["main.py"] = project.files[entry]
     elif root != path:
         project.notes.append(f"the board gets the folder {root}")
+        others = [file.parent for file in _list_files(path) if file.name == "boot.py" and root not in file.parents]
+        project.notes += (f"no board runs {other}; to test it too, repeat --program" for other in others[:MAX_ROLES])
     examples = {EXAMPLE_MARK.sub("", name): name for name in project.files if EXAMPLE_MARK.search(name)}
     shared = _list_shared_files(root)
     _follow_imports(project, examples, shared, library_source)

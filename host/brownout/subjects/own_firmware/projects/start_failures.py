@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 from collections.abc import Collection, Sequence
 from pathlib import PurePosixPath
 from typing import NamedTuple
@@ -12,7 +13,7 @@ from .imitated_links import list_imitated_links
 from .project import Project
 
 BUSES = ("I2C", "SPI", "UART", "SDCard")
-# What a driver raises when its device gives a wrong answer, or none.
+# What a driver raises when its device gives a wrong answer, or none. It may also have a class of its own.
 DRIVER_ERRORS = ("OSError", "RuntimeError", "ValueError", "AssertionError", "TimeoutError", "Exception")
 WEB_SERVER_ADVICE = (
     "Each web server that is no board answers only `{}`. If the program needs more, replace that request by its result"
@@ -51,7 +52,7 @@ def advise_on_ending(project: Project, failure: StartFailure | None, stand_ins: 
         return ["The board ran out of memory. Unless the program leaks, write a campaign with a larger `heap_kib`"]
     ends = dict.fromkeys(failure.frames[:1] + failure.frames[-1:])
     lines = [quote for name, number in ends if (quote := _quote_line(project, name, number))]
-    if failure.exception in DRIVER_ERRORS:
+    if failure.exception in DRIVER_ERRORS or not hasattr(builtins, failure.exception):
         lines += advise_on_devices(stand_ins)
     if "HTTP" in list_imitated_links(stand_ins):
         lines.append(WEB_SERVER_ADVICE)
