@@ -15,7 +15,7 @@ from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, list_im
 
 
 class BlindSpots:
-    """Takes one run, or each of its trials. What any trial has tested is no blind spot."""
+    """Takes one run, or each of its trials. A link that any trial has used is no blind spot."""
 
     def __init__(self, under_test: UnderTest) -> None:
         self._under_test = under_test

@@ -30,7 +30,9 @@ def list_radio_buses(stand_ins: Iterable[str]) -> list[str]:
 
 def list_possible_bus_links(manifest: Mapping[str, Any]) -> list[str]:
     """A link needs a bus on two boards, and a reader. Displays, which only take data, are none."""
-    users_by_bus = manifest.get(BUS_USERS_KEY, {})
+    if BUS_USERS_KEY not in manifest:  # an older run does not say who used them
+        return list_radio_buses(manifest.get("stand_ins", ()))
+    users_by_bus = manifest[BUS_USERS_KEY]
     boards = {board for users in users_by_bus.values() for board in users}
     return sorted(bus for bus, users in users_by_bus.items() if len(boards) > 1 and any(users.values()))
 

@@ -31,11 +31,6 @@ VERSIONS = {
     "logging": "0.6.2",
     "hmac": "3.4.4",
     "datetime": "4.1.0",
-    "aiohttp": "0.0.8",
-    "copy": "3.3.5",
-    "types": "0.0.1",
-    "functools": "0.0.7",
-    "itertools": "0.2.3",
 }
 INSTALL_TIMEOUT_S = 60.0
 OTHER_FOLDERS = {"unix-ffi", "tests", "examples"}  # of a checkout; they have modules of the same names
