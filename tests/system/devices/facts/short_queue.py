@@ -1,4 +1,4 @@
-"""A lamp whose whole state is eight datagrams, of which the last has the colour. The sound one reads between them."""
+"""A lamp whose whole state is eight datagrams, which count only together. The sound one reads between them."""
 
 import socket
 import time
@@ -7,11 +7,16 @@ import machine
 from board import IS_SOUND, join
 
 colour = 0
+last_parts = []
 
 
-def tell(value):
+def list_parts(value):
+    return [bytes([index, value]) for index in range(8)]
+
+
+def tell(part):
     try:  # noqa: SIM105 - MicroPython has no contextlib
-        link.sendto(bytes([value]), ("255.255.255.255", 5000))
+        link.sendto(part, ("255.255.255.255", 5000))
     except OSError:
         pass
 
@@ -20,7 +25,10 @@ def listen():
     global colour
     try:
         while True:
-            colour = max(colour, link.recv(1)[0])
+            part = link.recv(2)
+            last_parts[:] = last_parts[-7:] + [part]
+            if last_parts == list_parts(part[1]):
+                colour = max(colour, part[1])
     except OSError:
         pass
 
@@ -37,8 +45,8 @@ link.setblocking(False)
 machine.Pin(0, machine.Pin.IN).irq(press, machine.Pin.IRQ_FALLING)
 while True:
     print("colour", colour)
-    for value in [0] * 7 + [colour]:
-        tell(value)
+    for part in list_parts(colour):
+        tell(part)
         if IS_SOUND:
             time.sleep_ms(150)
             listen()
