@@ -52,18 +52,21 @@ def _judge_with_variables(run: Run, rules: ObservationRules, other_functions: Se
     alone = _try_check(run, fresh)
     if alone is None or not has_written():
         return _call_check(run, rules)
-    # If even its own leftovers change its verdict, it was written for empty variables.
-    again = _try_check(run, fresh)
-    if again is None or again.verdict is not alone.verdict:
-        return alone
-    together = _try_check(run, rules)
+    again, together = _try_check(run, fresh), _try_check(run, rules)
     if together is not None and together.verdict is alone.verdict:
-        return together if again.measures == alone.measures else alone
+        return together if again is not None and again.measures == alone.measures else alone
+    # If its own leftovers upset it in the same way as those of the rules, it was written for empty variables.
+    if _summarise(again) == _summarise(together):
+        return alone
     outcome = "raises an error" if together is None else f"is {together.verdict} ({together.detail})"
     detail = (
         f"{rules.file}: `check` is {alone.verdict} alone, but {outcome} with the variables that the rules have left"
     )
     return replace_by_doubt(alone, detail, KEEP_APART)
+
+
+def _summarise(result: Check | None) -> tuple[Verdict, str] | None:
+    return None if result is None else (result.verdict, result.detail)
 
 
 def _try_check(run: Run, rules: ObservationRules) -> Check | None:

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import ast
+import builtins
+import site
 import sys
-from functools import lru_cache
+import sysconfig
+from functools import lru_cache, partial
+from importlib.machinery import EXTENSION_SUFFIXES
+from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any
 
@@ -12,6 +17,8 @@ from ..errors import UsageError
 from .registry import execute_source
 
 EVALUATOR_NAME = "__evaluate_annotation__"
+OWN_MODULES_NAME = "__own_modules__"  # among the file's names: the user's modules that it has imported, by their names
+INSTALLED_FOLDERS = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
 
 
 def execute_check_file(file: str, source: str) -> dict[str, Any]:
@@ -19,19 +26,51 @@ def execute_check_file(file: str, source: str) -> dict[str, Any]:
     name = f"brownout_own_{file.removesuffix('.py')}"
     module = ModuleType(name)
     setattr(module, EVALUATOR_NAME, _evaluate_annotation)
+    own_modules: dict[str, ModuleType] = {}
+    setattr(module, OWN_MODULES_NAME, own_modules)
+    vars(module)["__builtins__"] = vars(builtins) | {"__import__": partial(_import_privately, own_modules)}
     sys.modules[name] = module  # `dataclass` and others look a class's module up there
     try:
         execute_source(file, source, module, _compile_check_file)
     except UsageError as error:
         if isinstance(error.__cause__, ModuleNotFoundError):
-            raise UsageError(f"{error}; a check is one file, and can import only installed packages") from error
+            raise UsageError(f"{error}; install that module, or add its folder to PYTHONPATH") from error
         raise
     return vars(module)
 
 
+def _import_privately(own_modules: dict[str, ModuleType], *arguments: Any, **options: Any) -> ModuleType:
+    """Gives each execution its own copy of the user's modules, so that their variables last for one run too."""
+    loaded_names = set(sys.modules)
+    for name, module in own_modules.items():
+        sys.modules.setdefault(name, module)
+    try:
+        return builtins.__import__(*arguments, **options)
+    finally:
+        new_names = sys.modules.keys() - loaded_names
+        packages = {name for name in new_names if "." not in name and _is_users_module(name)}
+        names = [name for name in new_names if name.partition(".")[0] in packages]
+        # Compiled code cannot be loaded twice.
+        if not any(_locate_module(name).endswith(tuple(EXTENSION_SUFFIXES)) for name in names):
+            own_modules.update({name: sys.modules.pop(name) for name in names})
+
+
+def _locate_module(name: str) -> str:
+    """A package's folder, or a module's file. Empty for one that is built in."""
+    attributes = getattr(sys.modules[name], "__dict__", {})
+    return str(next(iter(attributes.get("__path__", ())), attributes.get("__file__") or ""))
+
+
+def _is_users_module(name: str) -> bool:
+    path = _locate_module(name)
+    if not path or path.startswith(INSTALLED_FOLDERS) or name.startswith("brownout"):
+        return False
+    return not any(Path(path).parent.glob("*.dist-info"))  # pip can install into any folder
+
+
 @lru_cache(64)
 def list_imported_names(source: str) -> list[str]:
-    """The names that the file takes over from other modules. What they stand for is not made anew with the file."""
+    """The names that the file takes over from other modules."""
     statements = (node for node in ast.parse(source).body if isinstance(node, ast.ImportFrom))
     return [alias.asname or alias.name for statement in statements for alias in statement.names]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import dis
 import gc
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -12,10 +13,12 @@ from re import Pattern
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType, NoneType
 from typing import Any
 
+from .check_module import OWN_MODULES_NAME
+
 ATOM_TYPES = (NoneType, Number, str, bytes, range, Pattern, ModuleType)
 # An object of these types changes only by an assignment to one of its attributes, if at all.
 STEADY_TYPES = (*ATOM_TYPES, tuple, frozenset, type, CodeType, FunctionType, BuiltinFunctionType)
-ASSIGNING_STEPS = ("STORE_GLOBAL", "STORE_ATTR", "DELETE_GLOBAL", "DELETE_ATTR")
+ASSIGNING_STEPS = ("STORE_GLOBAL", "STORE_ATTR", "DELETE_GLOBAL", "DELETE_ATTR", "IMPORT_NAME")
 # With these, code can use a variable without naming it.
 INDIRECT_NAMES = frozenset(("globals", "vars", "getattr", "hasattr", "setattr", "__dict__"))
 
@@ -32,7 +35,10 @@ def may_share_variables(
     """False if the module's own variables hand nothing on between these groups of functions. In doubt it is True."""
     if not (first and second):
         return False
+    if names[OWN_MODULES_NAME]:
+        return True
     ours, theirs = (_follow_references([names[name] for name in group], names) for group in (first, second))
+    # The objects of a module that was loaded before are the same for every execution, so they need no repeated calls.
     imported = _follow_references([names.get(name) for name in imported_names], names)
     if any(not isinstance(ours[key], STEADY_TYPES) for key in (ours.keys() & theirs.keys()) - imported.keys()):
         return True
@@ -44,7 +50,7 @@ def may_share_variables(
 
 def watch_variables(functions: Collection[str], names: Mapping[str, Any]) -> Callable[[], bool]:
     """Returns a function that tells whether anything has changed since, among what these functions can reach."""
-    reached = _follow_references([names[name] for name in functions], names)
+    reached = _follow_references([names[name] for name in (*functions, OWN_MODULES_NAME)], names)
     if "globals" in _collect_names(reached.values()):
         reached = _follow_references(names, names)
 
@@ -85,8 +91,11 @@ def _follow_references(start: object, names: Mapping[str, Any]) -> dict[int, obj
 
 
 def _list_members(value: object, names: Mapping[str, Any]) -> list[object]:
-    """The objects to which this one refers. The code and classes of other modules are not looked into."""
-    if isinstance(value, ATOM_TYPES) or value is names.get("__builtins__"):
+    """The objects to which this one refers. The code and classes of installed modules are not looked into."""
+    own_modules = names[OWN_MODULES_NAME]
+    if isinstance(value, ModuleType) and value.__name__ in own_modules:
+        return [vars(value)]
+    if isinstance(value, ATOM_TYPES) or value is names["__builtins__"] or value is vars(builtins):
         return []
     if isinstance(value, CodeType):
         return [*value.co_consts, *(names[name] for name in value.co_names if name in names)]
@@ -94,9 +103,13 @@ def _list_members(value: object, names: Mapping[str, Any]) -> list[object]:
         # Another module's function may be a decorator's wrapper around one of this module.
         members = [*(value.__closure__ or ()), *vars(value).values()]
         if value.__globals__ is names:
-            members += [value.__code__, value.__defaults__, *(value.__kwdefaults__ or {}).values()]
+            members.append(value.__code__)
+        if value.__globals__ is names or value.__module__ in own_modules:
+            members += [value.__defaults__, *(value.__kwdefaults__ or {}).values()]
         return members
     if isinstance(value, type):
-        return [*value.__bases__, *vars(value).values()] if value.__module__ == names["__name__"] else []
+        return (
+            [*value.__bases__, *vars(value).values()] if value.__module__ in (names["__name__"], *own_modules) else []
+        )
     # Python's garbage collector knows the members of any other object, except for a dictionary's keys of text.
     return [*gc.get_referents(value), *(value if isinstance(value, dict) else ())]

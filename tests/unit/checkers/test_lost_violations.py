@@ -1,6 +1,7 @@
 """A violation that a check's file has seen never ends as `valid`, however the file hands it on."""
 
 import base64
+import importlib
 import pickle
 import zlib
 from dataclasses import replace
@@ -130,9 +131,10 @@ def test_always_that_reads_what_a_measure_has_stored(tmp_path, writer, slack, ve
     assert [invariants.check(Run(one)).verdict for one in (history, as_on_boards)] == verdicts
 
 
-def test_variable_of_an_imported_module_is_not_filled_twice(tmp_path, monkeypatch):
+def test_variable_of_a_module_that_the_caller_has_loaded_is_not_filled_twice(tmp_path, monkeypatch):
     (tmp_path / "counts_of_b1.py").write_text("seen = []")
     monkeypatch.syspath_prepend(tmp_path)
+    importlib.import_module("counts_of_b1")
     rules = """
 from counts_of_b1 import seen
 def always(boards): seen.append(boards["b1"]["n"] > 0); assert boards
@@ -148,6 +150,36 @@ def test_restart_that_always_could_not_notice_is_named(tmp_path, at_s, is_named)
     )
     for one in (history, replace(history, manifest={**history.manifest, "rung": "virtual"})):
         assert ("at 1 restart it was not called" in invariants.check(Run(one)).detail) == is_named
+
+
+@pytest.mark.parametrize(
+    ("head", "inside", "seen"),
+    [("import notes", "", "notes.seen"), ("from notes import seen", "", "seen"), ("", "import notes;", "notes.seen")],
+)
+def test_variable_of_the_users_module_lasts_for_one_run(tmp_path, monkeypatch, head, inside, seen):
+    (tmp_path / "notes.py").write_text("seen = []")
+    monkeypatch.syspath_prepend(tmp_path)
+    rules = f"""
+{head}
+def always(boards): {inside} {seen}.append(boards["b1"]["n"]); assert boards
+def check(run): {inside} return Check("mine", "valid", "", metrics={{"calls": len({seen}) if {seen} else 0}})
+"""
+    for run in [Run(simulate_with(tmp_path, rules)) for _ in range(2)]:
+        result = custom.check(run, "rules.py", run.plan.sources["rules.py"])
+        assert result.metrics["calls"] == run.manifest.observed["changes"] > 0
+
+
+def test_check_that_cannot_run_twice_still_sees_the_rules_variables(tmp_path):
+    rules = """
+seen, calls = [], []
+def always(boards): seen.append(boards["b1"]["n"]); assert boards
+def check(run):
+    seen.append(0), calls.append(run.boards)
+    if len(calls) > 1: return Check("mine", "invalid", "twice")
+    return Check("mine", "invalid" if max(seen) > 1 else "valid", "too high")
+"""
+    (doubt,) = list_doubts(simulate_with(tmp_path, rules))
+    assert doubt.startswith("unknown") and "too high" in doubt
 
 
 def test_eventually_remembers_stretches_that_are_too_short_to_be_judged(tmp_path):

@@ -3,6 +3,9 @@
 from stock import Inert, settings
 
 FLAG_READ, FLAG_WRITE_NO_RESPONSE, FLAG_WRITE, FLAG_NOTIFY, FLAG_INDICATE = 2, 4, 8, 16, 32
+# All objects of the class BLE stand for the same radio.
+_options = {"mac": (0, bytes.fromhex(settings["unique_id"])[-6:]), "gap_name": b"MPY"}
+_values_by_handle = {}
 
 
 def UUID(value):
@@ -13,9 +16,6 @@ def UUID(value):
 
 
 class BLE(Inert):
-    # Each object is the same radio.
-    _options = {"mac": (0, bytes.fromhex(settings["unique_id"])[-6:]), "gap_name": b"MPY"}  # noqa: RUF012
-    _values = {}  # noqa: RUF012 - by handle
     _is_active = False
 
     def active(self, on=None):
@@ -24,8 +24,8 @@ class BLE(Inert):
         return BLE._is_active
 
     def config(self, name=None, **options):
-        self._options.update(options)
-        return name and self._options.get(name, 0)
+        _options.update(options)
+        return name and _options.get(name, 0)
 
     def gatts_register_services(self, services):
         """Each characteristic gets a handle, and so does each of its descriptors."""
@@ -37,7 +37,7 @@ class BLE(Inert):
         return tuple(handles)
 
     def gatts_read(self, handle):
-        return self._values.get(handle, b"")
+        return _values_by_handle.get(handle, b"")
 
     def gatts_write(self, handle, data, send_update=False):
-        self._values[handle] = bytes(memoryview(data))
+        _values_by_handle[handle] = bytes(memoryview(data))

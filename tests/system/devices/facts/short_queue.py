@@ -14,7 +14,7 @@ def list_parts(value):
     return [bytes([index, value]) for index in range(8)]
 
 
-def tell(part):
+def broadcast(part):
     try:  # noqa: SIM105 - MicroPython has no contextlib
         link.sendto(part, ("255.255.255.255", 5000))
     except OSError:
@@ -46,7 +46,7 @@ machine.Pin(0, machine.Pin.IN).irq(press, machine.Pin.IRQ_FALLING)
 while True:
     print("colour", colour)
     for part in list_parts(colour):
-        tell(part)
+        broadcast(part)
         if IS_SOUND:
             time.sleep_ms(150)
             listen()

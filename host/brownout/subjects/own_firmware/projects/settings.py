@@ -96,16 +96,13 @@ def make_up_settings(module: str, sources: Iterable[ast.Module]) -> bytes | None
 
 def _find_uses(module: str, tree: ast.Module) -> Iterable[tuple[ast.AST, str]]:
     """Yields the nodes that stand for a name of the module, with that name."""
-    nodes, aliases = list(ast.walk(tree)), set()
+    nodes = list(ast.walk(tree))
+    aliases = {alias for node in nodes for alias in _list_module_aliases(module, node)}
     imported: dict[str, str] = {}
     for node in nodes:
-        if isinstance(node, ast.Import):
-            aliases |= {alias.asname or module for alias in node.names if alias.name == module}
-        elif isinstance(node, ast.ImportFrom) and node.module == module:
+        if isinstance(node, ast.ImportFrom) and node.module == module:
             imported |= {alias.asname or alias.name: alias.name for alias in node.names}
             yield from ((alias, alias.name) for alias in node.names if alias.name != "*")
-        elif isinstance(node, ast.ImportFrom):
-            aliases |= {alias.asname or alias.name for alias in node.names if f"{node.module}.{alias.name}" == module}
     if "*" in imported:  # then it has every name that the file does not define
         defined = {"const", *dir(builtins)} | {name for node in nodes for name in _names_bound_by(node)}
         imported |= {node.id: node.id for node in nodes if isinstance(node, ast.Name) and node.id not in defined}
@@ -114,6 +111,14 @@ def _find_uses(module: str, tree: ast.Module) -> Iterable[tuple[ast.AST, str]]:
             yield node, node.attr
         elif isinstance(node, ast.Name) and node.id in imported:
             yield node, imported[node.id]
+
+
+def _list_module_aliases(module: str, node: ast.AST) -> list[str]:
+    """The names under which this statement imports the module as a whole."""
+    if not isinstance(node, ast.Import | ast.ImportFrom):
+        return []
+    package = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+    return [alias.asname or alias.name for alias in node.names if package + alias.name == module]
 
 
 def _names_bound_by(node: ast.AST) -> list[str]:
