@@ -39,13 +39,16 @@ def execute_check_file(file: str, source: str) -> dict[str, Any]:
     return vars(module)
 
 
-def _import_privately(own_modules: dict[str, ModuleType], *arguments: Any, **options: Any) -> ModuleType:
+def _import_privately(own_modules: dict[str, ModuleType], *arguments: Any, **options: Any) -> object:
     """Gives each execution its own copy of the user's modules, so that their variables last for one run too."""
     loaded_names = set(sys.modules)
     for name, module in own_modules.items():
         sys.modules.setdefault(name, module)
+    # A warning about a deprecated module names the importing line, so the import has to come from the user's line.
+    caller = sys._getframe(1)
+    code = compile("load()", caller.f_code.co_filename, "eval").replace(co_firstlineno=caller.f_lineno)
     try:
-        return builtins.__import__(*arguments, **options)
+        return eval(code, caller.f_globals, {"load": partial(builtins.__import__, *arguments, **options)})
     finally:
         new_names = sys.modules.keys() - loaded_names
         packages = {name for name in new_names if "." not in name and _is_users_module(name)}
