@@ -50,6 +50,11 @@ def meet(fact):
     _report_once("meets", fact)
 
 
+def report_long_wait():
+    """Tells the lab that the program waits for ESP-NOW with the default timeout."""
+    _report_once("waits", "default timeout")
+
+
 def report_free_memory(is_login):
     """Tells the lab how much heap is free, so that it can find a leak."""
     gc.collect()
@@ -102,6 +107,10 @@ def _replace_modules():
 
     from . import clock, interpreter, packing, polling, sockets, system, system_os, threads
 
+    if IS_PICO:  # before `struct` is replaced, since it needs the interpreter's sizes
+        from . import patterns
+
+        sys.modules["re"] = sys.modules["ure"] = patterns
     for name, module in (("time", clock), ("socket", sockets), ("os", system_os), ("sys", system), ("select", polling)):
         sys.modules[name] = sys.modules["u" + name] = module
     sys.modules["micropython"], sys.modules["lwip"] = interpreter, sockets

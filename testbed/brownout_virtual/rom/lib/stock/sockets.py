@@ -14,6 +14,7 @@ import errno
 import gc
 import io
 import select
+import sys
 
 import brownout_rom
 import usocket as host_socket
@@ -47,6 +48,7 @@ _BROKER_PORTS = (1883, 8883, settings["port"])
 _ANY_HOST = "192.0.2.1"  # what every name resolves to
 _DNS_PORT, _NTP_PORT = 53, 123
 _JOIN_OPTIONS, _LEAVE_OPTIONS = (IP_ADD_MEMBERSHIP, 0x400), (IP_DROP_MEMBERSHIP, 0x401)  # an ESP32's and a Pico's
+_CALLBACK_OPTION = 20
 _NOTICE_BYTES = 48  # in which the lab announces a connection
 _MQTT_CONNECT, _ENFILE = 0x10, 23
 _POLL, _GET_FILENO, _POLL_IN, _POLL_OUT, _POLL_INVALID = 3, 10, 1, 4, 32
@@ -99,8 +101,12 @@ def _is_other_board(host, port):
         return True
     if not around["neighbours"] or host == _ANY_HOST or port in _WEB_PORTS + _BROKER_PORTS:
         return False
-    # A board that has no use for a broker may be calling one that has yet to take its address.
-    return not has_mqtt_client()
+    # A board that has no use for a broker or a web server may be calling one that has yet to take its address.
+    return not (has_mqtt_client() or _has_web_client())
+
+
+def _has_web_client():
+    return "requests" in sys.modules or "urequests" in sys.modules
 
 
 def _may_be_web_port(port):
@@ -376,8 +382,12 @@ class socket(io.IOBase):
         self.settimeout(None if is_blocking else 0)
 
     def setsockopt(self, level, option, value):
-        """Only joins and leaves multicast groups. lwIP's numbers mean other options on the host."""
-        if level == IPPROTO_IP and option in _JOIN_OPTIONS + _LEAVE_OPTIONS and not isinstance(value, int):
+        """Only sets a callback, or changes multicast groups. lwIP's numbers mean other options on the host."""
+        if option == _CALLBACK_OPTION:
+            from .socket_events import set_callback  # few programs need it, and it takes memory
+
+            set_callback(self, value)
+        elif level == IPPROTO_IP and option in _JOIN_OPTIONS + _LEAVE_OPTIONS and not isinstance(value, int):
             request = "join" if option in _JOIN_OPTIONS else "leave"
             self._groups.append("%s %d.%d.%d.%d" % ((request,) + tuple(value[:4])))
             if self._is_between_boards:
