@@ -16,6 +16,7 @@ from typing import Any
 from brownout.history.consoles import notices
 from brownout.subjects.own_firmware.projects.activity import LARGER_HEAP_KEY, Activity
 from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
+from brownout.subjects.own_firmware.projects.hints import list_wifi_names
 from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, TCP
 from brownout.subjects.own_firmware.projects.project import PICO_W, Project
 
@@ -45,7 +46,6 @@ BOSCH_CHIP_IDS = {"bme68": 0x61, "bme280": 0x60, "bmp280": 0x58, "bmp180": 0x55}
 USUAL_I2C_ADDRESSES = (0x23, 0x27, 0x38, 0x3C, 0x40, 0x44, 0x48, 0x53, 0x62, 0x68, 0x76, 0x77)
 I2C_ADDRESS = re.compile(r"addr\w{0,20} *= *(?:const)?[(\[]?(0x[0-9a-f]{2}|[1-9]\d{1,2})\b")
 I2C_ADDRESS_RANGE = range(0x08, 0x78)  # that a scan tries
-WIFI_NAME = re.compile(r"""(?:ssid\w*["'\]]*\s*[:=]|\.connect\()\s*b?["']([^"'\n]{1,32})["']""", re.IGNORECASE)
 
 
 def _list_i2c_addresses(source: str) -> list[int]:
@@ -59,7 +59,6 @@ def _list_i2c_addresses(source: str) -> list[int]:
 def describe_board(project: Project, board: str, number: int, port: int, *, has_tls: bool) -> dict[str, Any]:
     """The `settings` of rom/lib/stock. board: which kind. port: the one at which it finds the lab's broker."""
     source = project.source.lower()
-    texts = [data.decode(errors="replace") for name, data in project.files.items() if name.endswith((".py", ".json"))]
     is_pico = board == PICO_W
     return {
         "platform": "rp2" if is_pico else "esp32",
@@ -70,7 +69,7 @@ def describe_board(project: Project, board: str, number: int, port: int, *, has_
         "has_tls": has_tls,
         "joins_wifi": "wlan" in source and ".connect(" in source,
         "has_espnow": "espnow" in source,
-        "wifi_names": list(dict.fromkeys(WIFI_NAME.findall("\n".join(texts))))[:8] or ["brownout"],
+        "wifi_names": list_wifi_names(project) or ["brownout"],
         "i2c_addresses": _list_i2c_addresses(source),
         "bosch_chip_id": next((chip_id for name, chip_id in BOSCH_CHIP_IDS.items() if name in source), 0x60),
     }
@@ -210,6 +209,8 @@ class ProgramBoard(Chip):
             self.activity.facts.add(argument)
         elif request == "listens":
             self.activity.reads_console = True
+        elif request == "waits":
+            self.activity.waits_long = True
         elif request == "spins":
             self.activity.spins = True
         elif request == "radio":
@@ -227,6 +228,7 @@ class ProgramBoard(Chip):
             self.activity.wake_levels[str(pin)] = level
         elif request == "calls":
             host, port = argument.split()
+            self.activity.sent_count += 1
             self.activity.outside_hosts.setdefault(port, host)
         else:
             super()._handle_rom_request(request, argument)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import io
+import json
+import re
 import shutil
 from pathlib import Path
+from random import Random
 
 import pytest
 from brownout.subjects.own_firmware.projects.chip_facts import CHIP_FACTS
@@ -21,6 +24,7 @@ CASES = {
     "searching": (2, "Wi-Fi lost", "docs/library/espnow.rst: MicroPython re-scans wifi channels"),
     "other channel": (2, "router on another channel", "docs/library/espnow.rst: Disable automatic channel assignment"),
     "short queue": (2, "split", "extmod/modlwip.c: LWIP_INCOMING_PACKET_QUEUE_LEN; ESP-IDF's LWIP_UDP_RECVMBOX_SIZE"),
+    "empty receive": (2, "power cut", "docs/library/espnow.rst: timeout_ms is 300_000 by default"),
     "short long": (1, "power cut", "py/binary.c: mp_binary_get_size gives sizeof(long)"),
 }
 
@@ -75,3 +79,17 @@ def test_sizes_on_a_virtual_board(tmp_path, kind, count):
     """
     with run_program(tmp_path, source, board=kind) as (board,):
         assert board.next_said() == [[*range(count), 99], [4, 8, 5, 16]]
+
+
+def test_matches_on_a_pico_have_groups_and_places(tmp_path):
+    """The source is ports/rp2/mpconfigport.h, and CPython's `re` is the model."""
+    random = Random(1)
+    texts = ["".join(random.choices("abcé", k=6)) for _ in range(30)]
+    expression = """[
+        [[m.groups(), m.span(), m.span(1), m.start(2), m.end(2)] if (m := re.search("(a+)(b)?c", text)) else None,
+         re.sub("b+", lambda one: "-" * (one.end() - one.start()), text), re.compile("a").split(text)]
+        for text in texts]""".replace("\n", "")
+    expected = json.loads(json.dumps(eval(expression, {"re": re, "texts": texts})))
+    assert any(match for match, *_ in expected)
+    with run_program(tmp_path, f"import re\ntexts = {texts}\nsay(*{expression})", board="pico-w") as (board,):
+        assert board.next_said() == expected

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.system, pytest.mark.rest]
 START = """
 import machine, network, os, select, socket, sys, time
 from machine import Pin
-SOUND = "sound" in os.listdir()
+SOUND = os.listdir().count("sound")
 wlan = network.WLAN(network.STA_IF)
 wlan.active(True)
 """
@@ -237,8 +237,9 @@ while True: print("tick"), time.sleep(1)
             "class Cloud: connect = publish = subscribe = print\nwhile True: print('tick'), time.sleep(1)",
             "never logged in",
         ),
+        ("if not Pin(25, Pin.IN).value(): time.sleep(9999)", "read at main.py:7 chooses"),
     ],
-    ids=["placeholder", "unfilled settings", "no login"],
+    ids=["placeholder", "unfilled settings", "no login", "switch for the mode"],
 )
 def test_obstacle_is_named(new_outage, source, message):
     result = new_outage(source)
@@ -265,3 +266,82 @@ for _, text in radio:
 def test_sides_of_a_partition_get_different_buttons(new_outage, tmp_path):
     new_outage(DIMMER, DIMMER)
     assert judge_with_twin(tmp_path) == [["agreement"], "valid"]
+
+
+@pytest.mark.parametrize(
+    ("message", "texts"),
+    [("input()", ("open", "shut")), ("{'x': '', 'up': 'open', 'down': 'shut'}[input()]", ("up", "down")),
+     ("str(int(input()))", ("1", "0"))],
+    ids=["the receiver's words", "its own words, of which one is fatal", "numbers"],
+)  # fmt: skip
+def test_sender_that_waits_at_its_console_gets_commands(tmp_path, new_outage, message, texts):
+    sender = f"while radio.send(PEER, {message}) or SOUND or time.ticks_ms() < 60_000: pass\ntime.sleep(9999)"
+    gate = "while True: is_known = radio.recv(-1)[1] in (b'quit', b'open', b'shut')"
+    result = new_outage(RADIO + sender, RADIO + gate)
+    assert result.returncode == 0, result.stderr
+    assert [entry.text for entry in load_campaign(str(tmp_path / "outage.toml")).under_test.inputs] == [texts]
+    assert judge_with_twin(tmp_path) == [["reconnects"], "valid"]
+
+
+UDP = 'wlan.connect("home", "example")\nlink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)\n'
+UDP_ROLES = {
+    "listener": UDP + "link.bind(('', 5000))\nwhile True: link.recv(9)",
+    "speaker": UDP + "while True: link.sendto('x', ('192.168.1.9', 5000)), print('tick'), time.sleep(1)",
+    "button": UDP + "while True: Pin(5, Pin.IN)() or link.sendto('x', ('192.168.1.9', 5000)), time.sleep(0.2)",
+    "loner": "while True: print('tock'), time.sleep(1)",
+}
+
+
+@pytest.mark.parametrize("roles", ["listener speaker", "loner listener speaker", "listener button loner"])
+def test_partitions_cut_the_links_that_are_in_use(tmp_path, new_outage, roles):
+    assert new_outage(*map(UDP_ROLES.get, roles.split())).returncode == 0
+    for kind in ("split", "one_way"):
+        verdict = run_brownout_json(tmp_path, "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", kind)
+        assert verdict["verdict"] == "valid", verdict["checks"]
+
+
+def test_line_that_never_has_another_value_is_no_state(tmp_path, new_outage):
+    bell = r"""
+radio.add_peer(b"\xff" * 6)
+Pin(5, Pin.IN).irq(lambda _pin: (print("ring 1"), radio.send(b"\xff" * 6, "x")), Pin.IRQ_FALLING)
+while radio.recv(-1): print("ring 1")
+"""
+    assert new_outage(RADIO + bell, RADIO + bell).returncode == 0
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.state is None
+
+
+def test_board_among_others_reaches_a_computer_at_any_port(new_outage):
+    hub = "import requests\nwhile True: print('told', requests.get('http://10.0.0.4:5000/').status_code), time.sleep(1)"
+    assert "told 200" in new_outage(UDP + hub, UDP_ROLES["loner"]).stderr
+
+
+SERVE = UDP + 'server = socket.socket()\nserver.bind(("", 80)), server.listen()\n'
+
+
+def test_server_may_work_in_socket_callbacks(tmp_path, new_outage):
+    source = """
+def answer(link): link.recv(999), link.write("<p>Hello"), link.close()
+server.setsockopt(socket.SOL_SOCKET, 20, lambda _: server.accept()[0].setsockopt(socket.SOL_SOCKET, 20, answer))
+"""
+    assert new_outage(SERVE + source).returncode == 0
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.works[0] == "http"
+
+
+@pytest.mark.parametrize(
+    ("step", "message"),
+    [("open('www/a.html')", "the file www/a.html"), ("os.stat('b')", "the file b"), ("print('Error 7')", "'Error 7'")],
+)
+def test_cause_of_a_missing_page_is_named(new_outage, step, message):
+    source = f"""
+while link := server.accept()[0]:
+    try: link.recv(999), {step}
+    except OSError: pass
+    link.write("HTTP/1.0 404"), link.close()
+"""
+    assert message in new_outage(SERVE + source).stderr
+
+
+def test_client_that_calls_too_early_is_told_so(new_outage):
+    server = UDP + "time.sleep(5)\nserver = socket.socket()\nserver.bind(('', 7000)), server.listen(), time.sleep(9999)"
+    client = UDP + "socket.socket().connect(('192.168.1.9', 7000))"
+    assert "called b1 before that was listening" in new_outage(server, client).stderr

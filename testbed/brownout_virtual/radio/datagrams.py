@@ -149,6 +149,7 @@ class DatagramSwitch:
 
     def _send_udp(self, source: Radio, sender: Endpoint, address: str, port: int, data: bytes) -> None:
         air = self._air
+        source.activity.sent_count += port not in (NTP_PORT, DNS_PORT)
         if port not in (NTP_PORT, DNS_PORT) and len(source.activity.called_ports) < MAX_NOTED_PORTS:
             source.activity.called_ports.add(port)
         is_multicast = 224 <= int(address.partition(".")[0]) < 240
@@ -200,6 +201,7 @@ class DatagramSwitch:
         """Returns whether the frame counts as acknowledged. One to a group always does."""
         air = self._air
         air.senders_by_mac[from_mac] = source.board
+        source.activity.sent_count += 1
         is_for_group = is_acknowledged = bool(int(to_mac[:2], 16) & 1)
         for target in air.radios.values():
             interfaces = (target.settings.station, target.settings.access_point)
@@ -213,6 +215,7 @@ class DatagramSwitch:
             if air.transmit(source.board, target.board, len(data), arrive) and not is_for_group:
                 # The radio acknowledges, whether or not the program listens. That has to get back, too.
                 is_acknowledged |= not air.is_cut(target.board, source.board)
+                target.activity.acknowledges = True
         if not is_acknowledged:
             air.note_unknown_peer(source, bytes.fromhex(to_mac).hex(":"))
         return is_acknowledged

@@ -136,6 +136,7 @@ class StreamSwitch:
         elif end.request == "connect":
             end.address = words[2]
             end.radio.activity.called_ports.add(number)
+            end.radio.activity.sent_count += 1
         elif caller := self._unaccepted.pop(number, None):
             end.write(b"+")
             self._join(caller, end)
@@ -213,6 +214,7 @@ class StreamSwitch:
             return
         data, sender.unsent = sender.unsent, b""
         if data and not receiver.has_closed and self._air.visitor.board not in pair:
+            sender.radio.activity.sent_count += 1
             self._air.witness.note_stream_data(receiver.radio.board, receiver.address, sender.radio.board)
         sender.resume("no way")
         sender.stream.forward(data)

@@ -8,7 +8,20 @@ import io
 import select
 
 import brownout_rom
-from stock import clock, host_time, radio, rest, schedule, sockets, surroundings, timers, use, wifi
+from stock import (
+    clock,
+    host_time,
+    meet,
+    radio,
+    report_long_wait,
+    rest,
+    schedule,
+    sockets,
+    surroundings,
+    timers,
+    use,
+    wifi,
+)
 
 MAX_DATA_LEN, ADDR_LEN, KEY_LEN, MAX_TOTAL_PEER_NUM, MAX_ENCRYPT_PEER_NUM = 250, 6, 16, 20, 6
 RATE_1M, RATE_2M, RATE_5M, RATE_11M, RATE_24M, RATE_12M, RATE_6M, RATE_54M = 0, 1, 2, 3, 9, 10, 11, 12
@@ -16,6 +29,7 @@ RATE_LORA_250K, RATE_LORA_500K = 41, 42
 _ERRORS = ("NOT_INIT", "ARG", "NO_MEM", "FULL", "NOT_FOUND", "INTERNAL", "EXIST", "IF", "CHAN")  # from 0x3065 on
 _HEADER_BYTES = 13  # what a message takes in the receive buffer besides its data
 _MAX_UNANSWERED = 16  # frames; with more, `send` waits
+_DEFAULT_TIMEOUT_MS = 300000
 _POLL, _EINVAL, _MAX_CHANNEL = 3, 22, 14
 
 
@@ -61,7 +75,7 @@ class _Driver:
     """The state that all ESPNow objects share. messages: the receive buffer; None while ESP-NOW is not active."""
 
     def __init__(self):
-        self.options = {"rxbuf": 2 * (_HEADER_BYTES + MAX_DATA_LEN), "timeout_ms": 300000}
+        self.options = {"rxbuf": 2 * (_HEADER_BYTES + MAX_DATA_LEN), "timeout_ms": _DEFAULT_TIMEOUT_MS}
         self.messages = self.callback = self.callback_argument = self.inbound = self.outbound = None
         self.peers, self.peers_table, self.primary_key = [], {}, bytes(KEY_LEN)
         self.sent = self.answered = self.failed = self.received = self.dropped = 0
@@ -245,6 +259,10 @@ class ESPNow(io.IOBase):
             except IndexError:  # a callback was quicker
                 continue
             remaining_ms = 100 if timeout_ms < 0 else end_ms - host_time.ticks_ms()
+            if timeout_ms == _DEFAULT_TIMEOUT_MS:
+                report_long_wait()
+                if remaining_ms <= 0:
+                    meet("empty receive")
             if remaining_ms <= 0:
                 return 0
             _driver.inbound.wait(min(remaining_ms, 100))

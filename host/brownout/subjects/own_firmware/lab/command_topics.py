@@ -41,8 +41,18 @@ def fill_in_names(topic: str, clients: Mapping[str, ObservedMqttClient]) -> set[
 
 
 def _list_all_topics(under_test: UnderTest, clients: Mapping[str, ObservedMqttClient]) -> list[str]:
-    topics = (topic for board, client in clients.items() for topic in _list_topics(under_test, board, client))
+    # On a topic on which a board keeps reporting, a test message would be taken for that board's work.
+    published = {topic for client in clients.values() for topic in _list_report_topics(client)}
+    topics = (
+        topic for board, client in clients.items() for topic in _list_topics(under_test, board, client, published)
+    )
     return list(dict.fromkeys(topics))
+
+
+def _list_report_topics(client: ObservedMqttClient) -> list[str]:
+    """Those to which it has published more than once for each login."""
+    counts = Counter(topic for _at_s, topic in client.topics)
+    return [topic for topic, count in counts.items() if count > len(client.client_ids)]
 
 
 def rank_harmless_topics(topics: list[str]) -> list[str]:
@@ -102,10 +112,9 @@ def _name_boards_in_topics(under_test: UnderTest, clients: Mapping[str, Observed
     return replace(under_test, boards=boards)
 
 
-def _list_topics(under_test: UnderTest, board: str, client: ObservedMqttClient) -> list[str]:
-    """Topics that reach this board, with {board} for its name, except those on which it keeps reporting."""
-    name, counts = under_test.topic_for_board(board, "{board}"), Counter(topic for _at_s, topic in client.topics)
-    published = {topic for topic, count in counts.items() if count > len(client.client_ids)}
+def _list_topics(under_test: UnderTest, board: str, client: ObservedMqttClient, published: set[str]) -> list[str]:
+    """Topics that reach this board, with {board} for its name, except the published ones."""
+    name = under_test.topic_for_board(board, "{board}")
     return [
         "/".join(
             {name: "{board}", "+": WILDCARD_LEVEL, "#": WILDCARD_LEVEL}.get(level, level) for level in topic.split("/")

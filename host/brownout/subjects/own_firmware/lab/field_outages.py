@@ -11,6 +11,7 @@ from ....config.faults.kinds import ROAMING
 from ....config.faults.outage_kinds import MANY_RECONNECTS, RETAINED_COMMAND, fault_end_s
 from ....contracts import Support
 from ..checks.contacts import MIN_HABIT_CONTACTS, MIN_HABIT_S
+from ..projects.chip_facts import LONG_SILENCE_S
 
 PAUSE_S = 3.0  # between two outages; each also waits until the boards have recovered from the last
 POWER_OFF_S = 2.0
@@ -66,6 +67,18 @@ class FaultTargets:
     shared_channel: int = 0
     contact_period_s: float = 0.0  # how often they hear each other if nobody touches them
     access_points: Collection[str] = ()  # the boards whose own network another has joined
+    linked: Sequence[str] = ()  # the boards of a cluster that have a peer, if that is known
+    senders: Sequence[str] = ()  # those from which something goes to a peer, if that is known
+    ending_alone: Collection[str] = ()  # those whose program was seen to end in a long silence
+
+    @property
+    def outer_boards(self) -> tuple[str, str]:
+        """The first and the last board that a partition can part from a peer."""
+        boards = self.linked or self.boards
+        return boards[0], boards[-1]
+
+    def list_others(self, board: str) -> tuple[str, ...]:
+        return tuple(other for other in self.boards if other != board)
 
     def supports(self, kind: str) -> bool:
         return self.support[kind] is not Support.ABSENT
@@ -141,17 +154,22 @@ def _plan_power_cuts(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
 
 def _plan_partitions(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
     """The first board and the last get the inputs, and each its turn alone. The inputs differ between the splits."""
-    boards, for_s = tuple(targets.boards), PARTITION_S + 2 * max(targets.period_s, targets.contact_period_s)
-    for place in (len(boards) - 1, 1):
-        yield [replace(_make_fault("split", for_s), groups=(boards[:place], boards[place:]))]
-    yield [_make_fault("one_way", for_s, **{"from": boards[:1], "to": boards[1:]})]
-    for board in (boards[-1], boards[0]):
+    for_s = PARTITION_S + 2 * max(targets.period_s, targets.contact_period_s)
+    first, last = targets.outer_boards
+    for groups in ((targets.list_others(last), (last,)), ((first,), targets.list_others(first))):
+        yield [replace(_make_fault("split", for_s), groups=groups)]
+    # Cutting a direction in which nothing goes would test nothing.
+    sender = next(iter(targets.senders), first)
+    yield [_make_fault("one_way", for_s, **{"from": (sender,), "to": targets.list_others(sender)})]
+    for board in (last, first):
         yield [_make_fault("cut", for_s, (board,))]
+    for board in targets.ending_alone:
+        yield [_make_fault("cut", LONG_SILENCE_S, targets.list_others(board))]
 
 
 def _plan_access_point_cuts(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
     """For the stations of such a board, its power cut is the loss of their Wi-Fi."""
-    already_cut = (targets.boards[0], targets.boards[-1]) if targets.is_cluster else ()
+    already_cut = targets.outer_boards if targets.is_cluster else ()
     for board in targets.access_points:
         if board not in already_cut:
             yield [_make_fault("cut", ROUTER_OUTAGE_S + targets.period_s, (board,))]

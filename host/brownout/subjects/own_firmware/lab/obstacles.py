@@ -18,9 +18,11 @@ from ..projects.activity import Activity
 from ..projects.hints import CONSOLE_QUESTION, describe_placeholders, find_lines, list_role_constants
 from ..projects.imitated_links import describe_unknown_peers
 from ..projects.project import Project, load_project
+from .console_commands import find_console_commands
+from .mirrors import find_mirror
 from .other_inputs import try_other_inputs
 from .survey import Survey
-from .surveyor import survey_project
+from .surveyor import ends_alone, survey_project
 
 CLUSTER_SIZE = 3
 MAX_NAMED_CONSTANTS = 3
@@ -43,12 +45,16 @@ def prepare_project(
     if board_count is None and not survey.is_cluster:
         survey = _add_wanted_boards(rig, under_test, survey, notify)
     under_test, survey = _assign_identities(rig, under_test, survey, notify)
+    # Only simulated time is cheap enough for many more starts.
+    is_simulated = rig.place.imports_firmware
+    if is_simulated:
+        under_test, survey = _add_console_commands(rig, under_test, survey, notify)
     _name_remaining_obstacles(survey, under_test, notify)
     _name_menus(survey, under_test, notify)
     _name_role_constants(survey, under_test, notify)
-    # Only simulated time is cheap enough for many more starts.
-    if rig.place.imports_firmware:
+    if is_simulated:
         survey = try_other_inputs(rig, under_test, survey)
+        survey = _try_long_silence(rig, under_test, survey, notify)
     if under_test.programs and not (survey.is_cluster or survey.has_ended):
         notify("warning: the boards were not seen to hear each other, so a run may test only each by itself")
     return under_test, survey
@@ -92,6 +98,32 @@ def _assign_identities(
             notify(f"note      {note}")
         survey = survey_project(rig, len(survey.activities), under_test)
     return under_test, survey
+
+
+def _add_console_commands(
+    rig: Rig, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]
+) -> tuple[UnderTest, Survey]:
+    """A board that sends only on a command also shows only then whom it calls."""
+    if len(survey.activities) < 2 or survey.has_ended or find_mirror(survey):
+        return under_test, survey
+    if not (inputs := find_console_commands(rig, under_test, survey)):
+        return under_test, survey
+    under_test = replace(under_test, inputs=inputs)
+    return _assign_identities(rig, under_test, survey_project(rig, len(survey.activities), under_test), notify)
+
+
+def _try_long_silence(rig: Rig, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]) -> Survey:
+    """An outage of minutes would slow every run, so it is planned only for a program that was seen to fail in one."""
+    if survey.has_ended:
+        return survey
+    waiting = [board for board, one in survey.activities.items() if one.waits_long and one.peers]
+    board_by_program = {under_test.program_for_board(board): board for board in waiting}
+    boards = [
+        board for board in board_by_program.values() if ends_alone(rig, len(survey.activities), under_test, board)
+    ]
+    for board in boards:
+        notify(f"note      {board}'s program ended after minutes without its peers, so one power cut lasts that long")
+    return replace(survey, ending_alone=boards)
 
 
 def _load_project(under_test: UnderTest, board: str) -> Project:

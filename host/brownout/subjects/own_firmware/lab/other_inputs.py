@@ -38,7 +38,7 @@ def try_other_inputs(rig: Rig, under_test: UnderTest, survey: Survey) -> Survey:
 
 def _iter_plans(survey: Survey) -> Iterator[list[BoardInput]]:
     # A pin may be a switch, which stays at each level.
-    switches = dict.fromkeys(replace(press, for_s=0.0) for press in survey.presses if press)
+    switches = dict.fromkeys(replace(press, for_s=0.0) for press in survey.presses if press and not press.text)
     yield [replace(switch, level=level) for switch in switches for level in (switch.level, 1 - switch.level)]
     names = [*survey.activities]
     boards = names[0], names[-1]

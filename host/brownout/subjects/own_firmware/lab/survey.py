@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import NamedTuple
@@ -10,6 +10,7 @@ from typing import NamedTuple
 from paho.mqtt.client import topic_matches_sub
 
 from ....config.campaign.shared_state import BoardInput, StateSign
+from ....config.campaign.under_test import UnderTest
 from ....config.rig.health_checks import LINE, TOPIC
 from ....util.patterns import TimeLimitedPattern
 from ..projects.activity import Activity
@@ -57,6 +58,8 @@ class Survey:
     portal_files: dict[str, dict[str, bytes]] = field(default_factory=dict)  # what its setup portal has saved
     idle_contacts_s: dict[str, list[float]] = field(default_factory=dict)  # when it was heard before any press
     heard_presses: set[int] = field(default_factory=set)  # those after which the pressed board was heard
+    sending_presses: dict[str, set[int]] = field(default_factory=dict)  # those after which it sent, heard or not
+    ending_alone: list[str] = field(default_factory=list)  # the boards whose program ends in a long silence
     first_reads: dict[str, int] = field(default_factory=dict)  # the last press before it first heard another board
     last_sightings: dict[str, Sighting] = field(default_factory=dict)  # the last line of a program that has ended
 
@@ -71,6 +74,20 @@ class Survey:
 
     def _find_longest_pause_s(self, board: str) -> float:
         return max((later - earlier for earlier, later in pairwise(self.idle_contacts_s.get(board, ()))), default=0.0)
+
+    def has_link(self, board: str) -> bool:
+        activity = self.activities[board]
+        return board in self.client_ids or activity.uses_espnow or activity.uses_sockets
+
+    def list_touched_boards(self, under_test: UnderTest) -> list[str]:
+        """Those that get inputs: the first and the last, which a partition parts, and any with its own program."""
+        names = [*self.activities]
+        return [board for board in names if board in (names[0], names[-1], *under_test.programs)]
+
+    def list_senders(self, inputs: Sequence[BoardInput]) -> list[str]:
+        """The boards from which something will go to another, in a run with these inputs."""
+        speakers = {*self.idle_contacts_s, *(board for entry in inputs for board in entry.boards)}
+        return [board for board, activity in self.activities.items() if board in speakers or activity.acknowledges]
 
     def find_opening_press(self, board: str) -> BoardInput | None:
         """The press on this board with which it began to read its peers, unless they only answered it."""
@@ -94,6 +111,11 @@ class Survey:
     @property
     def is_cluster(self) -> bool:
         return any(map(self.list_peers, self.activities))
+
+    def list_servers_of(self, board: str) -> list[str]:
+        """Its peers that listen at a TCP port that it has called."""
+        peers = self.list_peers(board)
+        return [peer for peer in peers if self.activities[peer].tcp_ports & self.activities[board].called_ports]
 
     def list_access_points(self) -> list[str]:
         """The boards whose own network another has joined."""
@@ -136,7 +158,9 @@ class Survey:
     def is_shared_by_presses(self, sign: StateSign) -> bool:
         """Whether this state stays as it is until one press changes it on several boards."""
         changes = self.find_changes(sign)
-        return 0 not in changes and any(len(sources) > 1 for sources in changes.values())
+        # A line that always has the same value reports an event, though its first appearance counts as a change.
+        values = {value for _, value in self._iter_values(sign)}
+        return 0 not in changes and len(values) > 1 and any(len(sources) > 1 for sources in changes.values())
 
     def choose_inputs_for(self, changes: Collection[int]) -> tuple[BoardInput, ...]:
         """The input that came most surely before these changes, during each fault, on all boards on which it did."""
@@ -164,5 +188,9 @@ class Survey:
         """For boards that talk only when they are pressed, so that a run can see whether they are still heard."""
         presses = {index: press for index, press in enumerate(self.presses) if press and index in self.heard_presses}
         needed = [index for index, press in presses.items() if not self._find_longest_pause_s(press.boards[0])]
-        inputs = self.choose_inputs_for(needed)
+        inputs: list[BoardInput] = []
+        # Each role may need another input.
+        while needed:
+            inputs += self.choose_inputs_for(needed)
+            needed = [index for index in needed if not any(presses[index].boards[0] in one.boards for one in inputs)]
         return tuple(replace(one, each_fault=False, every_s=PRESS_EVERY_S, throughout=True, times=()) for one in inputs)

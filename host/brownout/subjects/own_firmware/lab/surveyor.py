@@ -15,11 +15,13 @@ from ....config.rig.file import Rig
 from ....history.consoles import notices
 from ....history.types import MqttEventKind
 from ..projects.activity import HEARD, Activity
+from ..projects.chip_facts import LONG_SILENCE_S
 from ..projects.hints import list_page_paths
 from ..projects.project import load_project
 from .command_topics import rank_harmless_topics
 from .listening import REPL_BANNER
 from .setup_portal import find_wifi_form
+from .suggestions import FAILURE_WORDS
 from .survey import FLAG, OUTPUT, Page, Sighting, Survey
 from .trial_labs import TrialLab, use_trial_lab
 
@@ -27,6 +29,7 @@ PINS_SIGN = StateSign(expression="__import__('stock.inspection').inspection.desc
 MIN_START_S, MAX_START_S = 10, 45
 REACTION_S = 4.1  # no round number, so that presses come at different points of a program's loop
 IDLE_S = 2 * REACTION_S
+REPORT_S = 0.5  # by then, a board has reported a file that it did not find
 BURST_S = 0.5  # messages that are closer together count as one
 SAVING_S = 15  # a setup portal may try the network before it saves it
 PRESSES_S = (BoardInput.for_s, 1.2, BoardInput.for_s)  # a program that looks rarely misses a short one
@@ -49,21 +52,27 @@ def survey_inputs(
     return use_trial_lab(rig, board_count, watched, lambda lab: Surveyor(lab).try_inputs(inputs, idle_s))
 
 
+def ends_alone(rig: Rig, board_count: int, under_test: UnderTest, board: str) -> bool:
+    """Whether this board's program ends while the others are off for minutes. Needs the simulator."""
+    return use_trial_lab(rig, board_count, under_test, lambda lab: Surveyor(lab).leave_alone(board)).has_ended
+
+
 class Surveyor:
     def __init__(self, lab: TrialLab) -> None:
         self._lab, self._survey = lab, Survey()
         self._idle_levels: dict[str, dict[int, int]] = {name: {} for name in lab.names}  # by board, and by input pin
         self._last_findings: dict[tuple[str, str, str], str] = {}
+        self._last_troubles: dict[str, str] = {}  # by board, while it is visited
         lab.on_line = self._on_line
         lab.on_message = lambda topic, payload: self._note(topic, TOPIC, topic, payload.decode(errors="replace"))
 
     def run(self, under_test: UnderTest) -> Survey:
         lab, survey = self._lab, self._survey
         self._start(IDLE_S)
-        for press in self._iter_presses():
+        for press in self._iter_presses(under_test):
             self._give(press)
         # Last, since a server for another protocol may not survive it. What it causes belongs to no press.
-        lab.on_line, lab.on_message = lambda _board, _text: None, lambda _topic, _payload: None
+        lab.on_line, lab.on_message = self._on_line_during_visits, lambda _topic, _payload: None
         for board, activity in survey.activities.items():
             for port in sorted(activity.tcp_ports)[:MAX_PORTS]:
                 self._find_page(board, port, under_test)
@@ -79,11 +88,17 @@ class Surveyor:
             self._give(entry)
         return self._survey
 
+    def leave_alone(self, board: str) -> Survey:
+        self._start(IDLE_S)
+        self._lab.switches.power.off([name for name in self._lab.names if name != board])
+        self._wait(LONG_SILENCE_S)
+        return self._survey
+
     def _start(self, idle_s: float) -> None:
         self._lab.switches.power.on(self._lab.names)
         for second in range(1, MAX_START_S):
             self._wait(1)
-            if second >= MIN_START_S and (self._survey.has_ended or all(map(self._has_link, self._lab.names))):
+            if second >= MIN_START_S and (self._survey.has_ended or all(map(self._survey.has_link, self._lab.names))):
                 break
         self._survey.presses.append(None)
         for _ in range(round(idle_s / IDLE_S)):
@@ -91,23 +106,29 @@ class Surveyor:
             if self._survey.contact_period_s:
                 break
 
-    def _iter_presses(self) -> Iterator[BoardInput]:
-        names = self._lab.names
-        # A partition parts the first board from the last. A remote may open its link only when it is pressed.
-        for board in dict.fromkeys((names[0], names[-1])):
+    def _iter_presses(self, under_test: UnderTest) -> Iterator[BoardInput]:
+        survey = self._survey
+        for board in survey.list_touched_boards(under_test):
+            # A remote may open its link only when it is pressed.
+            lengths_s = PRESSES_S if len(survey.activities) > 1 else PRESSES_S[1:2] if survey.has_link(board) else ()
             for pin, idle_level in sorted(self._idle_levels[board].items())[:MAX_PINS]:
-                for for_s in PRESSES_S if len(names) > 1 else PRESSES_S[1:2] if self._has_link(board) else ():
+                for for_s in lengths_s:
                     yield BoardInput(each_fault=True, boards=(board,), pin=pin, level=1.0 - idle_level, for_s=for_s)
+        for entry in under_test.inputs:
+            yield from [entry] * len(PRESSES_S)
 
-    def _has_link(self, board: str) -> bool:
-        activity = self._survey.activities[board]
-        return board in self._survey.client_ids or activity.uses_espnow or activity.uses_sockets
+    def _note_sending(self, board: str) -> None:
+        if presses := self._survey.presses:
+            self._survey.sending_presses.setdefault(board, set()).add(len(presses) - 1)
 
     def _wait(self, seconds: float) -> None:
         lab, survey = self._lab, self._survey
         lab.clock.sleep(seconds)
         for board, state in lab.switches.power.state(lab.names).items():
+            sent_count = survey.activities.get(board, Activity()).sent_count
             survey.activities[board] = Activity.from_json(state.evidence["activity"])
+            if survey.activities[board].sent_count > sent_count:
+                self._note_sending(board)
             for pin, level in survey.activities[board].wake_levels.items():
                 self._idle_levels[board][int(pin)] = 1 - level
             if survey.activities[board].has_mqtt_client:
@@ -124,6 +145,7 @@ class Surveyor:
         elif kind == MqttEventKind.SUBSCRIBE:
             survey.subscriptions.setdefault(board, set()).add(fields["topic"])
         elif kind == MqttEventKind.PUBLISH:
+            self._note_sending(board)
             survey.topics.setdefault(board, set()).add(fields["topic"])
             filters = (one for other, own in survey.subscriptions.items() if other != board for one in own)
             if any(topic_matches_sub(topic_filter, fields["topic"]) for topic_filter in filters):
@@ -173,7 +195,8 @@ class Surveyor:
         answer = self._visit(board, port, "/")
         if not answer["error"] or not (answer["page"] or port == HTTP_PORT):
             return
-        self._survey.page_errors[board] = f"port {port}: {answer['error']}"
+        self._lab.clock.sleep(REPORT_S)
+        self._survey.page_errors[board] = f"port {port}: {answer['error']}{self._last_troubles.get(board, '')}"
         paths = list_page_paths(load_project(Path(under_test.program_for_board(board)), under_test.library))
         for path in [path for path in paths if rank_harmless_topics([path])][:MAX_PATHS]:
             if board not in self._survey.pages:
@@ -205,6 +228,14 @@ class Surveyor:
             self._survey.last_sightings.setdefault(board, sighting)
         if not notices.is_lab_notice(text):
             self._note(board, LINE, "", str(text))
+
+    def _on_line_during_visits(self, board: str, text: str) -> None:
+        if report := notices.parse_expression_notice(text):
+            file = report[1].get("values", {}).get("missing file")
+            if file != self._last_findings.get((board, "missing", "file")):
+                self._last_troubles[board] = f"; it looked for the file {file}, which the project lacks"
+        elif FAILURE_WORDS.search(text):
+            self._last_troubles[board] = f"; it printed {text.strip()!r}"
 
     def _on_finding(self, board: str, kind: str, name: str, value: str) -> None:
         """Takes an entry of the boards' rom/lib/stock/inspection.py."""

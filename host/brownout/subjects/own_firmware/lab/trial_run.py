@@ -27,7 +27,13 @@ from ....util.patterns import TimeLimitedPattern
 from ..projects.chip_facts import NOTICE_S_BY_PLATFORM
 from ..projects.missing import explain_missing_part
 from ..projects.project import Project, load_project
-from ..projects.start_failures import advise_on_devices, advise_on_ending, advise_on_settings, find_start_failure
+from ..projects.start_failures import (
+    EARLY_CALL_ADVICE,
+    advise_on_devices,
+    advise_on_ending,
+    advise_on_settings,
+    find_start_failure,
+)
 from . import command_topics
 from .health import describe_unsupported_protocol, require_capable_broker
 from .listening import OutputCapture
@@ -342,6 +348,8 @@ class TrialRun:
         owner = f"{board}'s" if len(self._names) > 1 else "the"
         problem = f"{owner} program ended, and left the board at its prompt{self._quote(board)}"
         message = "\n".join([problem, *advise_on_ending(self._load_project(board), failure, stand_ins)])
+        if failure and failure.exception == "OSError" and (servers := self._options.survey.list_servers_of(board)):
+            message += f"\n{EARLY_CALL_ADVICE.format(server=servers[0])}"
         if failure and failure.exception == "MemoryError":
             return OutOfMemoryError(message, board, failure.at_s - (self._capture.powered_s or 0.0))
         return ProgramEndedError(message)

@@ -26,6 +26,9 @@ class Activity:
     has_mqtt_client: bool = False  # it has loaded one
     uses_web: bool = False  # it has sent a request to the internet
     broadcasts: bool = False
+    sent_count: int = 0  # of its packets and calls, except those for the broker
+    acknowledges: bool = False  # its radio has answered an ESP-NOW frame
+    waits_long: bool = False  # for ESP-NOW, with the default timeout
     was_visited: bool = False  # by the host, at a port or a page
     was_spared: bool = False  # it served a page and lost its router, but no request was interrupted
     sleeps: bool = False  # deeply, which restarts it

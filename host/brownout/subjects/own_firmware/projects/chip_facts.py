@@ -9,11 +9,12 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 MANIFEST_KEY = "chip_facts"  # board -> the facts that it met
-# The stand-ins in rom/lib report the first three by these names.
-LATE_NOTICE, NO_RSSI, SHORT_LONG = "late notice", "no rssi", "short long"
+# The stand-ins in rom/lib report the first four by these names.
+LATE_NOTICE, NO_RSSI, SHORT_LONG, EMPTY_RECEIVE = "late notice", "no rssi", "short long", "empty receive"
 SEARCHING, OTHER_CHANNEL, SHORT_QUEUE = "searching", "other channel", "short queue"
 ABORTED_REQUEST = "aborted request"
 NOTICE_S_BY_PLATFORM = {"esp32": 6.0, "rp2": 0.0}  # until a lost access point is noticed; for a Pico W it is not known
+LONG_SILENCE_S = 320.0  # longer than ESP-NOW's `recv` waits by default
 DATAGRAMS_BY_PLATFORM = {"esp32": 6, "rp2": 4}  # that a socket keeps
 
 
@@ -42,6 +43,11 @@ CHIP_FACTS = {
     LATE_NOTICE: ChipFact(
         "isconnected() stays true for 6 s after an ESP32 has lost its access point",
         "expect any call to fail and any message to be lost, whatever isconnected() says",
+    ),
+    EMPTY_RECEIVE: ChipFact(
+        "ESP-NOW's recv() returns (None, None) after five minutes without a message",
+        "test the message for None",
+        needs_lost_wifi=False,
     ),
     SHORT_QUEUE: ChipFact(
         "a socket keeps only 6 datagrams on an ESP32, and 4 on a Pico W",

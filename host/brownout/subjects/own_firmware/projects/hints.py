@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections import Counter
+from collections.abc import Iterator
 
 from .project import Project, parse_source
 from .settings import PLACEHOLDER_MAC
@@ -18,7 +19,12 @@ PLACEHOLDER = re.compile(
     re.IGNORECASE,
 )
 CONSOLE_QUESTION = re.compile(r"(?<![\w.])input\(")
+PIN_READING = re.compile(r"\.value\(\)")
+COMMAND_WORD = re.compile(r"(?!(?:exit|quit|q|end|bye|reset|restart|reboot)$)[a-z\d][\w -]{0,15}", re.IGNORECASE)
+WIFI_NAME = re.compile(r"""(?:ssid\w*["'\]]*\s*[:=]|\.connect\()\s*b?["']([^"'\n]{1,32})["']""", re.IGNORECASE)
+WIFI_VARIABLE = re.compile(r"(?:ssid|network|wi_?fi|wlan|(?<![a-z])ap)s?(?:_?(?:name|list|cred\w*)s?)?$", re.IGNORECASE)
 MAX_NAMED_LINES = 3
+MAX_WIFI_NAMES = 8
 
 
 def find_lines(project: Project, pattern: re.Pattern[str]) -> list[str]:
@@ -47,6 +53,42 @@ def list_page_paths(project: Project) -> list[str]:
     """What may be the paths of its pages."""
     texts = (project.files[name].decode(errors="replace") for name in _list_own_modules(project))
     return list(dict.fromkeys(path for text in texts for path in PAGE_PATH.findall(text)))
+
+
+def _iter_own_nodes(project: Project) -> Iterator[ast.AST]:
+    for name in _list_own_modules(project):
+        yield from ast.walk(parse_source(project.files[name]))
+
+
+def _iter_texts(node: ast.AST | None) -> Iterator[str]:
+    """Yields the texts of a constant or a collection. Of a dictionary, only the keys count."""
+    match node:
+        case ast.Constant(str(text)):
+            yield text
+        case ast.Constant(bytes(data)):
+            yield data.decode(errors="replace")
+        case ast.Tuple() | ast.List() | ast.Set() | ast.Dict():
+            for entry in node.keys if isinstance(node, ast.Dict) else node.elts:
+                yield from _iter_texts(entry)
+
+
+def list_command_words(project: Project) -> list[str]:
+    """The words with which it compares something, and then its dictionaries' keys. Leaves out `quit` and its like."""
+    nodes = list(_iter_own_nodes(project))
+    places = [operand for node in nodes if isinstance(node, ast.Compare) for operand in (node.left, *node.comparators)]
+    places += [node for node in nodes if isinstance(node, ast.Dict)]
+    return [text for place in places for text in _iter_texts(place) if COMMAND_WORD.fullmatch(text)]
+
+
+def list_wifi_names(project: Project) -> list[str]:
+    """What may be the names of the networks that it looks for in a scan."""
+    texts = [data.decode(errors="replace") for name, data in project.files.items() if name.endswith((".py", ".json"))]
+    names = WIFI_NAME.findall("\n".join(texts))
+    # Parsing takes time, and only a program that scans will see the names.
+    for node in _iter_own_nodes(project) if ".scan(" in project.source else ():
+        if isinstance(node, ast.Assign) and WIFI_VARIABLE.search(ast.unparse(node.targets[0])):
+            names += filter(None, _iter_texts(node.value))
+    return list(dict.fromkeys(names))[:MAX_WIFI_NAMES]
 
 
 def list_role_constants(project: Project) -> list[str]:

@@ -29,7 +29,7 @@ MAX_NAMED_FILES = 3
 MAX_ROLES = 3  # a folder with more programs is a collection, of which the user has to choose
 COMMENT_LINE = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _EXAMPLE = "(?:example|sample|template|dist|default)"
-EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}[._-](?!py$)", re.IGNORECASE)
+EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}(?!\.\w+$)[._-]", re.IGNORECASE)
 PICO_SIGNS = re.compile(
     r"""^\s*(?:import|from) rp2\b|Pin\(\s*["'](?:LED|WL_GPIO)|ADC\(\s*4\s*\)|0xa11140"""
     r"""|status\(\)\s*(?:[!=>]=|<)\s*3\b""",
@@ -279,8 +279,8 @@ def _supply_module(
         _copy_example(project, examples[name], name, project.files[examples[name]])
     elif module in RENAMED_MODULES and not (is_optional and RENAMED_MODULES[module] in library.VERSIONS):
         project.files[f"lib/{module}.py"] = f"from {RENAMED_MODULES[module]} import *\n".encode()
-    elif module in library.VERSIONS:
-        _add_package(project, module, library_source, is_optional=is_optional)
+    elif (package := module.removeprefix("lib.")) in library.VERSIONS:  # some name the folder in which mip puts it
+        _add_package(project, package, library_source, is_optional=is_optional)
     elif f"{module}.py" in shared and not is_optional:
         _copy_shared_file(project, shared[f"{module}.py"], f"{module}.py")
 

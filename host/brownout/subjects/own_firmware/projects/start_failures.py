@@ -8,7 +8,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from ....history.consoles.tracebacks import FRAME_LOCATION, TracebackFinder, without_lab_frames
-from .hints import describe_placeholders
+from .hints import PIN_READING, describe_placeholders, find_lines
 from .imitated_links import list_imitated_links
 from .project import Project
 
@@ -18,6 +18,10 @@ DRIVER_ERRORS = ("OSError", "RuntimeError", "ValueError", "AssertionError", "Tim
 WEB_SERVER_ADVICE = (
     "Each web server that is no board answers only `{}`. If the program needs more, replace that request by its result"
     " in a copy of the project, or use real boards"
+)
+EARLY_CALL_ADVICE = (
+    "It may have called {server} before that was listening, as it can after a power cut of both. Have it try again, or"
+    " put time.sleep(10) before that call to see the other outages"
 )
 MAX_LINE_LENGTH = 120
 
@@ -47,7 +51,7 @@ def advise_on_ending(project: Project, failure: StartFailure | None, stand_ins: 
     """Returns the lines of the advice. stand_ins: those that the program has used."""
     if failure is None:
         advice = "Only a program that keeps running can recover. If it has done its work, repeat that in a loop"
-        return [advice, *advise_on_settings(project)]
+        return [advice, *_advise_on_switches(project, stand_ins), *advise_on_settings(project)]
     if failure.exception == "MemoryError":
         return ["The board ran out of memory. Unless the program leaks, write a campaign with a larger `heap_kib`"]
     ends = dict.fromkeys(failure.frames[:1] + failure.frames[-1:])
@@ -57,6 +61,15 @@ def advise_on_ending(project: Project, failure: StartFailure | None, stand_ins: 
     if "HTTP" in list_imitated_links(stand_ins):
         lines.append(WEB_SERVER_ADVICE)
     return lines + advise_on_settings(project)
+
+
+def _advise_on_switches(project: Project, stand_ins: Collection[str]) -> list[str]:
+    if "Pin" not in stand_ins or not (places := find_lines(project, PIN_READING)):
+        return []
+    return [
+        f"No switch is closed while a virtual board starts. If one that is read at {' or '.join(places)} chooses the"
+        " program's mode, replace that reading by its level in a copy of the project"
+    ]
 
 
 def advise_on_devices(stand_ins: Collection[str]) -> list[str]:

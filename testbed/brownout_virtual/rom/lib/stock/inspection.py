@@ -1,10 +1,12 @@
-"""Tells `new outage` what a running program has: its pins, its flags, and the MACs that it knows."""
+"""Tells `new outage` what a running program has: its pins, its flags, the MACs that it knows, and a file it lacks."""
 
+import builtins
+import errno
 import sys
 
 import machine
 
-from . import watch
+from . import system_os, watch
 
 MAX_FLAGS, MAX_ENTRIES, MAX_MACS, MAX_DEPTH = 16, 8, 8, 3
 # Going through a program's variables takes time, so most looks repeat what the last one found.
@@ -79,3 +81,19 @@ def _collect_macs(value, depth, macs):
     # An odd first byte means a group. The lab's own MACs differ only in their first and last bytes.
     if is_mac and not int(digits[:2], 16) & 1 and digits[2:8] != "b0b0b0" and digits not in macs:
         macs.append(digits)
+
+
+def _noting_missing_file(function):
+    def call(path, *arguments, **options):
+        try:
+            return function(path, *arguments, **options)
+        except OSError as error:
+            if error.errno == errno.ENOENT:
+                _findings["missing file"] = path
+            raise
+
+    return call
+
+
+# A web server usually catches this error, and answers 404.
+builtins.open, system_os.stat = _noting_missing_file(open), _noting_missing_file(system_os.stat)
