@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
+import sys
+import termios
 import time
 from pathlib import Path
 
@@ -59,6 +62,10 @@ def test_unpaced_cable_carries_everything(tmp_path: Path) -> None:
     asyncio.run(_time_both_directions(tmp_path / "port", None))
 
 
+def _count_unread(terminal: int) -> int:
+    return int.from_bytes(fcntl.ioctl(terminal, termios.FIONREAD, bytes(4)), sys.byteorder)
+
+
 async def _write_to_busy_board(link: Path) -> tuple[bytes, int]:
     """What a board with an ESP32's console finds after the host has written DATA, and how much is lost."""
     cable = Cable(link)
@@ -69,12 +76,12 @@ async def _write_to_busy_board(link: Path) -> tuple[bytes, int]:
     cable.listen()
     port = os.open(link, os.O_RDWR | os.O_NOCTTY)
     try:
-        for offset in range(0, BYTE_COUNT, 100):
-            os.write(port, DATA[offset : offset + 100])
-            await asyncio.sleep(0)
         async with asyncio.timeout(20.0):
-            while cable.overrun_bytes < BYTE_COUNT - ESP32_CONSOLE_BYTES:
-                await asyncio.sleep(0.001)
+            for end in range(100, BYTE_COUNT + 1, 100):
+                os.write(port, DATA[end - 100 : end])
+                # The kernel hands bytes on a little later, and until then the cable cannot count them.
+                while _count_unread(slave) + cable.overrun_bytes < end:
+                    await asyncio.sleep(0.001)
         return os.read(slave, 65536), cable.overrun_bytes
     finally:
         cable.close()
