@@ -323,3 +323,10 @@ def test_crash_at_a_peers_power_cut_is_not_blamed_on_files(tmp_path):
     assert result.returncode == 1, result.stderr
     (row,) = (row for row in json.loads(result.stdout)["outages"] if row["outage"] == "power cut")
     assert "catch it and connect again" in row["detail"]
+
+
+def test_no_test_message_goes_to_a_topic_on_which_another_board_reports(tmp_path, monkeypatch):
+    (tmp_path / "remote.py").write_text(LOG_IN + r"while True: link.write(b'\x30\x06\0\3set7'), time.sleep(1)")
+    assert accept_defaults(tmp_path, monkeypatch, LOG_IN + SWITCH, "--program", "remote.py").returncode == 0
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.ask is None
+    assert run_outage(tmp_path, "split") == "valid"

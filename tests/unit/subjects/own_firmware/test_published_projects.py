@@ -11,6 +11,7 @@ import tracemalloc
 import pytest
 from brownout.errors import RigError, UsageError
 from brownout.subjects.own_firmware.projects import library
+from brownout.subjects.own_firmware.projects.hints import list_wifi_names
 from brownout.subjects.own_firmware.projects.missing import explain_missing_part
 from brownout.subjects.own_firmware.projects.project import load_project
 
@@ -202,3 +203,22 @@ def test_role_that_is_left_out_is_named(tmp_path):
     files = {"server/main.py": "print('copy')", "server/boot.py": "", "server/example.py": "", "client/boot.py": ""}
     (note,) = load_project(write_files(tmp_path, files)).notes[1:]
     assert note.startswith(f"no board runs {tmp_path}/client;")
+
+
+@pytest.mark.parametrize("main", ["import lib.ntptime", "from lib import ntptime", "from lib.ntptime import settime"])
+def test_package_may_be_imported_with_its_folder(tmp_path, checkout, main):
+    assert load_project(write_files(tmp_path / "app", {"main.py": main}), checkout).files["lib/ntptime.py"] == b"# time"
+
+
+def test_file_that_is_only_called_example_stands_for_no_other(tmp_path):
+    files = {"main.py": "open('example.html'), open('default.css')", "example.html": "", "default.css": ""}
+    assert load_project(write_files(tmp_path, files)).files.keys() == files.keys()
+
+
+@pytest.mark.parametrize(
+    "setting",
+    ["known_networks = {'shed': {'key': 'x'}}", "WIFI_NAME = b'shed'", "APS = [('shed', '')]", "ssid = 'shed'"],
+)
+def test_scan_finds_the_network_that_the_project_knows(tmp_path, setting):
+    main = f"{setting}\nWIFI_KEY = 'x'\ngap = 'y'\nwlan.scan()"
+    assert list_wifi_names(load_project(write_files(tmp_path, {"main.py": main}))) == ["shed"]
