@@ -62,11 +62,11 @@ def new_outage(tmp_path, monkeypatch):
     return write_and_run
 
 
-def judge_with_twin(folder):
-    """The names of the checks that a split violates, for the program and for its sound twin."""
+def judge_with_twin(folder, kind="split"):
+    """The names of the checks that this outage violates, for the program and for its sound twin."""
     results = []
     for _ in range(2):
-        verdict = run_brownout_json(folder, "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "split")
+        verdict = run_brownout_json(folder, "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", kind)
         results.append([one["name"] for one in verdict["checks"] if one["verdict"] == "invalid"] or verdict["verdict"])
         (folder / "sound").touch()
     return results
@@ -345,3 +345,58 @@ def test_client_that_calls_too_early_is_told_so(new_outage):
     server = UDP + "time.sleep(5)\nserver = socket.socket()\nserver.bind(('', 7000)), server.listen(), time.sleep(9999)"
     client = UDP + "socket.socket().connect(('192.168.1.9', 7000))"
     assert "called b1 before that was listening" in new_outage(server, client).stderr
+
+
+@pytest.mark.parametrize("work", ["print('tick')", "None"])
+def test_board_must_wait_for_a_peer_that_returns_late(tmp_path, new_outage, work):
+    sensor = f"""
+while not radio.send(PEER, "hello"):
+    time.sleep(1)
+    assert SOUND or time.ticks_ms() < 25_000
+while True: radio.send(PEER, "21"), {work}, time.sleep(1)
+"""
+    assert new_outage(RADIO + sensor, RADIO + "while True: radio.recv(-1)").returncode == 0
+    run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut")
+    assert "it started while b2 was still off" in run_in_process(*run, folder=tmp_path).stdout
+    (tmp_path / "sound").touch()
+    assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
+
+
+@pytest.mark.parametrize("kind", ["Wi-Fi without internet", "Wi-Fi without internet at boot"])
+def test_board_without_a_broker_loses_the_internet_that_it_uses(tmp_path, new_outage, kind):
+    clock = """
+while True:
+    try: link.sendto("time?", socket.getaddrinfo("time.example", 123)[0][-1])
+    except OSError: assert SOUND or not wlan.isconnected()
+    print("tick"), time.sleep(1)
+"""
+    assert new_outage(UDP + clock).returncode == 0
+    faulty, sound = judge_with_twin(tmp_path, kind)
+    assert ("crashes" in faulty, sound) == (True, "valid")
+
+
+def test_command_with_a_number_is_followed_by_its_variables(tmp_path, new_outage):
+    desk = """
+camera = 0
+while True:
+    if console.poll(1000) and (words := input().split())[0] == "cam" and words[1:]:
+        camera = int(words[1])
+        print("camera", camera), radio.send(PEER, str(camera))
+    radio.send(PEER, str(camera) if SOUND else "x")
+"""
+    light = """
+live = 0
+while text := radio.recv(-1)[1]:
+    if text.isdigit() and int(text) != live: print("live", live := int(text))
+"""
+    assert new_outage(RADIO + CONSOLE + desk, RADIO + light).returncode == 0
+    assert judge_with_twin(tmp_path, "power cut") == [["agreement"], "valid"]
+
+
+@pytest.mark.parametrize(("page", "is_named"), [("<p>21", False), ("<form action=/save>", True)])
+def test_forms_are_named_as_untested(tmp_path, new_outage, page, is_named):
+    new_outage(SERVE + f"while link := server.accept()[0]: link.recv(999), link.write({page!r}), link.close()")
+    result = run_in_process(
+        "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut", folder=tmp_path
+    )
+    assert (result.returncode, "not tested: what the forms" in result.stdout) == (0, is_named)

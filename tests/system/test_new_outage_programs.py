@@ -85,6 +85,7 @@ def test_sensor_that_sleeps_and_never_prints_or_writes_is_valid(tmp_path):
     (tmp_path / "sleeper.toml").write_text(SLEEPER_CAMPAIGN)
     verdict = run_brownout_json(tmp_path, "run", "sleeper.toml", "--rig", "sim", "--seed", "1")
     assert verdict["verdict"] == "valid", verdict["checks"]
+    assert "No fault explains" not in str(verdict["checks"])
 
 
 def run_outage(folder, kind, rig="sim"):

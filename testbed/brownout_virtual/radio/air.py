@@ -173,6 +173,8 @@ class Air:
             radio.has_wifi, radio.has_uplink = is_there, has_uplink
             if not is_there:
                 self.rules.count_affected_connection("reset", board, HOST)
+            elif not has_uplink and radio.activity.joins_router:
+                self.rules.count_affected_connection("offline", board, HOST)
             self._refresh_soon()
 
     def note_chosen_channel(self, channel: int) -> None:

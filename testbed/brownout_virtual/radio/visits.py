@@ -15,6 +15,7 @@ from .streams import BoardEnd, StreamSwitch
 LINGER_S = 2.0  # how long it waits for more of a page whose length it does not know
 MAX_PAGE_BYTES = 16 * 1024  # that are kept
 STATUS_LINE = re.compile(rb"\s*HTTP/\d\.\d (\d{3})")
+CONTROL = re.compile(rb"<(?:form|input|button|a)[\s>]", re.IGNORECASE)
 CONTENT_LENGTH = re.compile(rb"^content-length: *(\d+)", re.IGNORECASE | re.MULTILINE)
 
 
@@ -89,6 +90,7 @@ async def visit(
         error = f"HTTP status {int(status[1])}" if status and int(status[1]) >= 400 else ""
     if request and not error:
         radio.last_visit = port, request
+        radio.activity.offers_controls |= bool(CONTROL.search(visitor.page))
     radio.activity.was_visited |= not error
     return {"error": error, "page": visitor.page.decode(errors="replace")}
 

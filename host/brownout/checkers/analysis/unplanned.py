@@ -15,6 +15,7 @@ from functools import partial
 from itertools import pairwise
 
 from ...config.faults.kinds import ISOLATES_BOARDS, SUPPLY, WRAPS, kind_named, kinds_where
+from ...history.consoles.parser import classify_reset_reason
 from ...history.consoles.replica_console import BROWN_OUT, WATCHDOG
 from ...history.events import MQTT
 from ...history.types import ANNOUNCED_RESTART, BoardEvent
@@ -108,6 +109,11 @@ def _describe_unplanned_boot(run: RunIndex, previous_boot: Boot, boot: Boot) -> 
     return incident(POWER_LOSS, detail=f"lost power, {times_text}")
 
 
+def is_deep_sleep_wake(event: BoardEvent) -> bool:
+    """Whether a user's own firmware gives that as the reason for its boot."""
+    return event.kind == "reason" and classify_reset_reason(str(event.fields.get("reason"))) == "deep-sleep"
+
+
 def _is_boot_explained(run: RunIndex, previous_boot: Boot, boot: Boot, faults: Sequence[Excuse]) -> bool:
     """faults: those on this board."""
     first_received_ns = boot.events[0].received_ns
@@ -117,6 +123,8 @@ def _is_boot_explained(run: RunIndex, previous_boot: Boot, boot: Boot, faults: S
     if any(previous_boot.began_ns <= at_ns <= first_received_ns for at_ns in run.crashed_ns.get(boot.board, ())):
         return True
     if boot.start is not None and boot.start.fields["reset_cause"] == ANNOUNCED_RESTART:
+        return True
+    if any(map(is_deep_sleep_wake, boot.events)):
         return True
     if boot.start is not None and boot.start.fields["reset_cause"] == NO_BROKER:
         network_faults = (fault for fault in faults if fault.cause in NETWORK_KINDS)

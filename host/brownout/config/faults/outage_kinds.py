@@ -57,7 +57,7 @@ OUTAGE_KINDS = {
         "close the old socket, and connect again in a loop, not by recursion"),
     "Wi-Fi lost": OutageKind(
         "roaming", "its Wi-Fi was gone", "it does not wait for Wi-Fi to return, or gives up connecting",
-        "join Wi-Fi again if it is gone, and keep trying the broker", needs=_ACCESS_POINT),
+        "join Wi-Fi again if it is gone, and go on after any error of a socket", needs=_ACCESS_POINT),
     "path lost, then returns": OutageKind(
         "isolate: resumes", "no packet passed for a while", "it gives up after a timeout", _RETRY),
     "router restart, resets TCP": OutageKind(

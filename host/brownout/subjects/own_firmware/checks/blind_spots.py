@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from ....config.campaign.under_test import UnderTest
 from ....history.types import History, MqttEventKind
 from ....util.plurals import join_names
-from ..projects.activity import HEARD, LARGER_HEAP_KEY, NETWORK_USERS_KEY, SPARED_SERVERS_KEY
+from ..projects.activity import CONTROLS_KEY, HEARD, LARGER_HEAP_KEY, NETWORK_USERS_KEY, SPARED_SERVERS_KEY
 from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, list_imitated_links
 
 
@@ -24,6 +24,7 @@ class BlindSpots:
         self._joined_boards: set[str] = set()
         self._network_users: set[str] = set()
         self._spared_servers: set[str] = set()
+        self._boards_with_controls: set[str] = set()
         self._bus_users: dict[str, set[str]] = {}
         self._imitated_links: list[set[str]] = []  # of each trial
         self._has_larger_heap = self._has_card = self._has_contacts = False
@@ -35,6 +36,7 @@ class BlindSpots:
         self._joined_boards.update(manifest["joined_boards"])
         self._network_users.update(manifest[NETWORK_USERS_KEY])
         self._spared_servers.update(manifest[SPARED_SERVERS_KEY])
+        self._boards_with_controls.update(manifest.get(CONTROLS_KEY, ()))
         self._imitated_links.append(set(list_imitated_links(manifest["stand_ins"])))
         self._has_larger_heap |= manifest[LARGER_HEAP_KEY]
         self._has_card |= "SDCard" in manifest["stand_ins"]
@@ -69,6 +71,11 @@ class BlindSpots:
             yield f"any connection of {join_names(boards)}, which joined Wi-Fi but opened none"
         if boards := sorted(self._spared_servers):
             yield f"losing Wi-Fi in the middle of a request to {join_names(boards)}, which was busy or is a Pico W"
+        if boards := sorted(self._boards_with_controls):
+            yield (
+                f"what the forms and links of {join_names(boards)} do, since only the URL in `works` was visited. To"
+                " cut the power while a setting is saved, put a URL there that saves it"
+            )
         if self._has_card:
             yield "what a power cut does to an SD card, whose files were kept on the flash"
         if self._has_larger_heap:

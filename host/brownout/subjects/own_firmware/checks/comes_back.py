@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import pairwise
+from typing import Any
 
 from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.interval_index import duration_excluding_ns
@@ -39,7 +40,6 @@ from .uptime import (
     POWER,
     event_time_ns,
     find_console_gaps,
-    find_deep_sleep_wakes,
     sorted_board_events,
     under_test_config,
 )
@@ -77,7 +77,9 @@ def check(run: Run) -> Check:
         if partitions and not under_test_config(run).state_signs:  # otherwise they are there to test agreement
             return findings.check(f"the boards worked through {format_count(len(partitions), 'partition')}")
         if (wifi_count := _count_wifi_outages_without_broker(run)) and not under_test_config(run).state_signs:
-            return findings.check(f"the boards worked through {format_count(wifi_count, 'outage')} of Wi-Fi")
+            return findings.check(
+                f"the boards worked through {format_count(wifi_count, 'outage')} of Wi-Fi or its uplink"
+            )
         return findings.not_tested("the sign of work did not stop in this outage")
     return findings.check(summary)
 
@@ -85,8 +87,12 @@ def check(run: Run) -> Check:
 def _count_wifi_outages_without_broker(run: Run) -> int:
     """Those that hit a virtual board which had joined the router. Without a broker, only its sign can show a harm."""
     joined_boards = set() if any(run.of(MqttEventKind.LOGIN)) else set(run.history.manifest.get("joined_boards", ()))
-    faults = (fault for fault in run.plan.faults if fault["kind"] == "roaming" and fault["id"] in run.effective)
+    faults = (fault for fault in run.plan.faults if _is_router_fault(fault) and fault["id"] in run.effective)
     return sum(not joined_boards.isdisjoint(fault.get("boards", ())) for fault in faults)
+
+
+def _is_router_fault(fault: Mapping[str, Any]) -> bool:
+    return bool(fault["kind"] == "roaming" or fault.get("parameters", {}).get("way") == "no internet")
 
 
 def _has_worked_through_trial(run: Run, recoveries: Sequence[OutageRecovery]) -> bool:
@@ -317,9 +323,7 @@ class SilenceReporter:
 def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], findings: Findings) -> None:
     """Reports restarts that no fault explains. A restart during a network outage may be how a board reconnects."""
     restarted_boards = {restart.board for restart in run.unplanned}
-    expected_boots = find_deep_sleep_wakes(run).union(
-        *(_find_requested_boots(run, board) for board in restarted_boards)
-    )
+    expected_boots = {boot for board in restarted_boards for boot in _find_requested_boots(run, board)}
     for restart in run.unplanned:
         if restart.kind == SILENCE or (restart.board, restart.evidence[-1].boot) in expected_boots:
             continue

@@ -6,9 +6,9 @@ Must not judge: it sorts the checks' findings by the outage that came before the
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
-from typing import cast
+from typing import Any, cast
 
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import finding_to_json
@@ -43,6 +43,7 @@ NOT_APPLICABLE = "not applicable"
 RESULTS = (NOT_APPLICABLE, "valid", NOT_TRIED, "unknown", "invalid")  # the worst last
 EVENT_SKEW_NS = 500_000_000  # events of the proxy are dated a little late
 ROUNDING_NS = 1_000_000  # the times of findings are rounded, so the last may lie after the end of the run
+RECONNECT_REMEDY = "catch it and connect again"
 # Catching these would only hide a mistake. A TypeError is left out, since libraries raise it for a closed connection.
 PROGRAMMING_ERRORS = (
     "NameError",
@@ -225,22 +226,34 @@ def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> str:
         if not from_ns <= crash["at_ns"] < until_ns or crash in logged:
             continue
         if text := describe_uncaught_exception(run, crash["board"], crash["at_ns"], crash["error"]):
-            if crash["error"].startswith(PROGRAMMING_ERRORS):
-                return f"{text}; correct the code: {crash['error']}"
-            if crash["error"].startswith("MemoryError") and kind == MANY_RECONNECTS:
-                return f"{text}; probably {LEAK_CAUSE}; {LEAK_REMEDY}"
-            remedy = "catch it and connect again"
-            boots = sorted_board_events(run, crash["board"], "boot")
-            is_after_boot = not any(crash["at_ns"] < boot.received_ns < until_ns for boot in boots)
-            records = (record for record in run.history.faults if from_ns <= record.at_ns <= crash["at_ns"])
-            cut_boards = {board for record in records for board in record.boards}
-            if kind in POWER_KINDS and cut_boards and crash["board"] not in cut_boards:
-                return f"{text}; {remedy}"  # it was another board that lost its power
-            if kind in POWER_KINDS or (kind in OUTAGE_KINDS and OUTAGE_KINDS[kind].at_boot and is_after_boot):
-                advice = OUTAGE_KINDS[POWER_CUT if kind in POWER_KINDS else kind].remedy
-                remedy = advice if kind in (*POWER_KINDS, RETAINED_COMMAND) else f"catch it, and {advice}"
-            return f"{text}; {remedy}"
+            return f"{text}; {_advise_on_crash(run, kind, crash, from_ns, until_ns)}"
     return ""
+
+
+def _advise_on_crash(run: Run, kind: str, crash: Mapping[str, Any], from_ns: int, until_ns: int) -> str:
+    if crash["error"].startswith(PROGRAMMING_ERRORS):
+        return f"correct the code: {crash['error']}"
+    if crash["error"].startswith("MemoryError") and kind == MANY_RECONNECTS:
+        return f"probably {LEAK_CAUSE}; {LEAK_REMEDY}"
+    if kind in POWER_KINDS:
+        return _advise_on_crash_in_power_cut(run, crash["board"], crash["at_ns"], from_ns)
+    boots = sorted_board_events(run, crash["board"], "boot")
+    is_after_boot = not any(crash["at_ns"] < boot.received_ns < until_ns for boot in boots)
+    if kind in OUTAGE_KINDS and OUTAGE_KINDS[kind].at_boot and is_after_boot:
+        remedy = OUTAGE_KINDS[kind].remedy
+        return remedy if kind == RETAINED_COMMAND else f"catch it, and {remedy}"
+    return RECONNECT_REMEDY
+
+
+def _advise_on_crash_in_power_cut(run: Run, board: str, at_ns: int, from_ns: int) -> str:
+    cut_boards = {name for record in run.history.faults if from_ns <= record.at_ns <= at_ns for name in record.boards}
+    if cut_boards and board not in cut_boards:
+        return RECONNECT_REMEDY
+    for other in sorted(cut_boards - {board}):
+        changes = [event for event in sorted_board_events(run, other, POWER) if event.received_ns <= at_ns]
+        if changes and not changes[-1].fields["there"]:
+            return f"it started while {other} was still off; catch it, and keep trying until {other} is there"
+    return OUTAGE_KINDS[POWER_CUT].remedy
 
 
 def _describe_extent(run: Run, kind: str, checks: Sequence[Check]) -> str:

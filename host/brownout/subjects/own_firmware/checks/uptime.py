@@ -8,9 +8,9 @@ from __future__ import annotations
 from ....checkers.analysis.excuses import NO_NETWORK, NO_POWER
 from ....checkers.analysis.mishaps import MishapKind
 from ....checkers.analysis.run import Run
+from ....checkers.analysis.unplanned import is_deep_sleep_wake
 from ....config.campaign.under_test import UnderTest
 from ....config.faults.kinds import CABLE_KINDS, POWER_FAULTS
-from ....history.consoles.parser import classify_reset_reason
 from ....history.types import DEAD_CONNECTION, BoardEvent, MqttEventKind
 
 POWER, NETWORK = NO_POWER, NO_NETWORK  # the kinds of event, and the causes of the timeline that they give
@@ -77,11 +77,7 @@ def event_time_ns(event: BoardEvent) -> int:
 
 def find_deep_sleep_wakes(run: Run) -> set[tuple[str, int]]:
     """The boots, as (board, number), that ended a deep sleep."""
-    return {
-        (event.board, event.boot)
-        for event in run.of("reason")
-        if classify_reset_reason(event.fields["reason"]) == "deep-sleep"
-    }
+    return {(event.board, event.boot) for event in run.of("reason") if is_deep_sleep_wake(event)}
 
 
 def find_console_gaps(run: Run, board: str) -> list[tuple[int, int]]:

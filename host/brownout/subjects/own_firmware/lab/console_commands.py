@@ -29,16 +29,16 @@ def find_console_commands(rig: Rig, under_test: UnderTest, survey: Survey) -> tu
     return tuple(entry for entry in inputs if entry.text)
 
 
-def _list_words(under_test: UnderTest, board: str) -> list[str]:
+def list_words(under_test: UnderTest, board: str) -> list[str]:
     """A board may pass on whatever is typed, so the words of the other programs follow its own."""
     programs = dict.fromkeys((under_test.program_for_board(board), *under_test.all_programs))
     projects = (load_project(Path(program), under_test.library) for program in programs)
-    words = dict.fromkeys(word for project in projects for word in list_command_words(project))
-    return list(dict.fromkeys([*list(words)[:MAX_WORDS], *NUMBERS]))
+    return list(dict.fromkeys(word for project in projects for word in list_command_words(project)))
 
 
 def _try_words(rig: Rig, board_count: int, under_test: UnderTest, board: str) -> tuple[str, ...]:
-    words, commands = _list_words(under_test, board), []
+    words = [*list_words(under_test, board)[:MAX_WORDS], *NUMBERS]
+    commands = []
     for start in range(1, MAX_STARTS + 1):
         # A program that no word has suited probably expects a number.
         words = words[-len(NUMBERS) :] if start == MAX_STARTS else words

@@ -69,6 +69,7 @@ class FaultTargets:
     access_points: Collection[str] = ()  # the boards whose own network another has joined
     linked: Sequence[str] = ()  # the boards of a cluster that have a peer, if that is known
     senders: Sequence[str] = ()  # those from which something goes to a peer, if that is known
+    internet_users: Collection[str] = ()  # the virtual boards that have asked for the time, or a web server
     ending_alone: Collection[str] = ()  # those whose program was seen to end in a long silence
 
     @property
@@ -93,9 +94,10 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
         outages += [*_plan_network_outages(targets, connected, campaign.under_test), *_plan_boots(targets, connected)]
     if targets.has_wifi_switch:
         outages += _plan_wifi_outages(targets, campaign.under_test)
+        outages += _plan_internet_outages(targets, campaign.under_test)
     if targets.is_cluster:
         outages += _plan_partitions(targets)
-    outages += _plan_access_point_cuts(targets)
+    outages += [*_plan_access_point_cuts(targets), *_plan_late_returns(targets)]
     if not targets.sleeps:  # the counters wrap once the boards have worked for a while
         outages.append([_make_fault("uptime", targets.connect_s + 2 * targets.period_s + OUTAGE_S, "all")])
     # Last, since firmware that fails here has lost its settings.
@@ -175,6 +177,13 @@ def _plan_access_point_cuts(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
             yield [_make_fault("cut", ROUTER_OUTAGE_S + targets.period_s, (board,))]
 
 
+def _plan_late_returns(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
+    """After a blackout, a board may start long before its peer. Only for a project is it known who waits for whom."""
+    for board in dict.fromkeys([*(targets.outer_boards if targets.linked else ()), *targets.access_points]):
+        late_cut = _make_fault("cut", POWER_OFF_S + ROUTER_OUTAGE_S, (board,))
+        yield [late_cut, _make_fault("cut", POWER_OFF_S, targets.list_others(board))]
+
+
 def _plan_network_outages(
     targets: FaultTargets, connected: tuple[str, ...], under_test: UnderTest
 ) -> Iterator[list[FaultSpec]]:
@@ -196,15 +205,32 @@ def _plan_wifi_outages(targets: FaultTargets, under_test: UnderTest) -> Iterator
     """Each lasts well beyond the time that a station takes to notice it."""
     if not (joined := tuple(board for board in targets.boards if board in {*targets.connected, *targets.joined})):
         return
-    outage_s = round(ROUTER_OUTAGE_S + (2 * under_test.every_s if under_test.alone else targets.period_s))
-    yield [_make_fault(ROAMING, outage_s, joined)]
-    if restart := _make_restart(targets, joined):
-        # Without a broker, `alone` is just the sign of work, and waiting for Wi-Fi at the start is no failure of it.
-        signs = (under_test.health_checks(board) for board in joined if board not in targets.connected)
-        boot_s = POWER_OFF_S if any("alone" in board_signs for board_signs in signs) else _boot_s(targets)
-        yield [_make_fault(ROAMING, boot_s + ROUTER_OUTAGE_S, joined), restart]
+    yield from _plan_router_outages(targets, under_test, joined, ROAMING)
     if targets.shared_channel:
-        yield [_make_fault(ROAMING, outage_s, joined, channel=11 if targets.shared_channel == 6 else 6)]
+        other_channel = 11 if targets.shared_channel == 6 else 6
+        yield [_make_fault(ROAMING, _router_outage_s(targets, under_test), joined, channel=other_channel)]
+
+
+def _plan_internet_outages(targets: FaultTargets, under_test: UnderTest) -> Iterator[list[FaultSpec]]:
+    """For the boards that do not get these among the outages of their broker."""
+    if boards := tuple(board for board in targets.internet_users if board not in targets.connected):
+        yield from _plan_router_outages(targets, under_test, boards, "isolate", way="no internet")
+
+
+def _router_outage_s(targets: FaultTargets, under_test: UnderTest) -> float:
+    return round(ROUTER_OUTAGE_S + (2 * under_test.every_s if under_test.alone else targets.period_s))
+
+
+def _plan_router_outages(
+    targets: FaultTargets, under_test: UnderTest, boards: tuple[str, ...], kind: str, **parameters: object
+) -> Iterator[list[FaultSpec]]:
+    """This fault while the boards work, and while they start."""
+    yield [_make_fault(kind, _router_outage_s(targets, under_test), boards, **parameters)]
+    if restart := _make_restart(targets, boards):
+        # Without a broker, `alone` is just the sign of work, and waiting for the router at the start does not fail it.
+        signs = (under_test.health_checks(board) for board in boards if board not in targets.connected)
+        boot_s = POWER_OFF_S if any("alone" in board_signs for board_signs in signs) else _boot_s(targets)
+        yield [_make_fault(kind, boot_s + ROUTER_OUTAGE_S, boards, **parameters), restart]
 
 
 def _make_restart(targets: FaultTargets, boards: tuple[str, ...]) -> FaultSpec | None:

@@ -16,6 +16,7 @@ from ....util.clock import Clock
 from ..projects import chip_facts
 from ..projects.activity import (
     ASSUMED_KIND_KEY,
+    CONTROLS_KEY,
     LARGER_HEAP_KEY,
     MQTT_ONLY_KEY,
     NETWORK_USERS_KEY,
@@ -62,6 +63,7 @@ def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str
         BUS_USERS_KEY: bus_users,
         NETWORK_USERS_KEY: [board for board, activity in activities.items() if activity.uses_network],
         SPARED_SERVERS_KEY: [board for board, activity in activities.items() if activity.was_spared],
+        CONTROLS_KEY: [board for board, activity in activities.items() if activity.offers_controls],
         LARGER_HEAP_KEY: any(state.get(LARGER_HEAP_KEY) for state in states.values()),
         WITNESSED_KEY: bool(activities),
         ASSUMED_KIND_KEY: any(state.get("is_kind_assumed") for state in states.values()),

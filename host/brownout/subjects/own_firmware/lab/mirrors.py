@@ -5,14 +5,14 @@ Two things mirror each other if they had matching values whenever the boards had
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import pairwise, permutations
 from typing import NamedTuple
 
 from ....config.campaign.shared_state import BoardInput, StateSign
 from ....config.rig.health_checks import LINE, MAX_PATTERN_LENGTH
 from .cluster_suggestions import iter_value_patterns
-from .survey import FLAG, OUTPUT, Survey
+from .survey import FLAG, OUTPUT, VARIABLE, Survey
 
 MIN_CHANGES = 2  # a single one may be chance, unless it is of the same output
 KINDS = (OUTPUT, FLAG, LINE)  # the best first; a line is often not printed after a restart
@@ -39,7 +39,7 @@ class Mirror(NamedTuple):
 
 
 def find_mirror(survey: Survey) -> Mirror | None:
-    all_series = [series for series in _iter_series(survey) if series.changes]
+    all_series = [series for series in _iter_series(survey, KINDS) if series.changes]
     pairs = sorted(permutations(all_series, 2), key=lambda pair: _rank(*pair))
     for source, follower in pairs:
         inputs = survey.choose_inputs_for(source.changes)
@@ -51,19 +51,41 @@ def find_mirror(survey: Survey) -> Mirror | None:
         followers = {one.board for one in all_series if one._replace(board=follower.board) == follower}
         boards = tuple(board for board in survey.activities if board in {source.board, *followers})
         if sign := _join_signs(source, follower, boards if len(boards) < len(survey.activities) else ()):
-            return Mirror(sign, f"{source.name} of {source.board}, and {follower.name} of {follower.board}", inputs)
+            mirror = Mirror(sign, _describe(source, follower), inputs)
+            return _prefer_variables(survey, mirror, source, follower)
     return None
+
+
+def _describe(source: Series, follower: Series) -> str:
+    return f"{source.name} of {source.board}, and {follower.name} of {follower.board}"
+
+
+def _prefer_variables(survey: Survey, mirror: Mirror, source: Series, follower: Series) -> Mirror:
+    """A line that only an input brings is missing after a restart, while the variable behind it can always be read."""
+    if source.kind != LINE or source.values[0] is not None:
+        return mirror
+    variables = list(_iter_series(survey, [VARIABLE]))
+    for own, other in permutations(variables, 2):
+        are_behind = _is_behind(own, source) and _is_behind(other, follower)
+        if are_behind and (sign := _join_signs(own, other, mirror.sign.boards)):
+            return Mirror(sign, _describe(own, other), mirror.inputs)
+    return mirror
+
+
+def _is_behind(variable: Series, line: Series) -> bool:
+    pairs = zip(variable.values, line.values, strict=True)
+    return variable.board == line.board and all(shown in (None, value) for value, shown in pairs)
 
 
 def _rank(source: Series, follower: Series) -> tuple[int, bool, str, str]:
     return KINDS.index(source.kind), source.name != follower.name, source.name, follower.name
 
 
-def _iter_series(survey: Survey) -> Iterator[Series]:
+def _iter_series(survey: Survey, kinds: Collection[str]) -> Iterator[Series]:
     """Leaves out what changes while nobody touches the boards."""
     last_values: dict[tuple[str, str, str], dict[int, str]] = {}  # by board, kind and name, and then by press
     restless = set()
-    for one in (one for one in survey.sightings if one.kind in KINDS):
+    for one in (one for one in survey.sightings if one.kind in kinds):
         for name, value in iter_value_patterns(one.text) if one.kind == LINE else [(one.name, one.text)]:
             by_press = last_values.setdefault((one.source, one.kind, name), {})
             if one.press == 0 and by_press.get(0, value) != value:

@@ -16,13 +16,14 @@ from ....util.patterns import TimeLimitedPattern
 from ..projects.activity import Activity
 
 OUTPUT, FLAG = "output", "flag"  # a flag is a variable or an input pin that is 0 or 1
+VARIABLE = "variable"  # one of main.py that holds a number or a word
 PRESS_EVERY_S = 4.7  # no round number, so that presses come at different points of a program's loop
 # In the first partition the two sides make different numbers of changes, and in the second as many, which is a tie.
 PRESS_COUNTS = (2, 1, 1)
 
 
 class Sighting(NamedTuple):
-    """kind: LINE, TOPIC, OUTPUT or FLAG. name: the topic, or an expression. source: a board, or the topic.
+    """kind: LINE, TOPIC, OUTPUT, FLAG or VARIABLE. name: the topic, or an expression. source: a board, or the topic.
 
     press: the index of the last press before it; -1 while the boards start.
     """
@@ -39,6 +40,11 @@ class Page(NamedTuple):
     text: str
     seconds: float  # that the slowest visit took
     path: str = "/"
+
+    @property
+    def url(self) -> str:
+        """As a sign of work has it."""
+        return f"http://{{address}}:{self.port}{self.path}"
 
 
 @dataclass

@@ -22,7 +22,7 @@ from .command_topics import rank_harmless_topics
 from .listening import REPL_BANNER
 from .setup_portal import find_wifi_form
 from .suggestions import FAILURE_WORDS
-from .survey import FLAG, OUTPUT, Page, Sighting, Survey
+from .survey import FLAG, OUTPUT, VARIABLE, Page, Sighting, Survey
 from .trial_labs import TrialLab, use_trial_lab
 
 PINS_SIGN = StateSign(expression="__import__('stock.inspection').inspection.describe()")
@@ -242,7 +242,7 @@ class Surveyor:
         if self._last_findings.get((board, kind, name)) == value:
             return
         self._last_findings[board, kind, name] = value
-        if kind in (OUTPUT, FLAG):
+        if kind in (OUTPUT, FLAG, VARIABLE):
             self._note(board, kind, name, value)
         elif kind == "input" and int(name) <= MAX_PIN:
             self._idle_levels[board][int(name)] = int(value)

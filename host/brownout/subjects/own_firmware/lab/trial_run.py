@@ -21,10 +21,6 @@ from ....errors import CannotStartError, RigError, UsageError
 from ....history.consoles import notices
 from ....history.consoles.tracebacks import TRACEBACK_HEADER, without_lab_frames
 from ....labs.virtual.kind import VirtualKind
-from ....on_gateway.links.rule import LinkRule
-from ....on_gateway.links.rules import HOST
-from ....util.patterns import TimeLimitedPattern
-from ..projects.chip_facts import NOTICE_S_BY_PLATFORM
 from ..projects.missing import explain_missing_part
 from ..projects.project import Project, load_project
 from ..projects.start_failures import (
@@ -38,8 +34,9 @@ from . import command_topics
 from .health import describe_unsupported_protocol, require_capable_broker
 from .listening import OutputCapture
 from .requests import request_lateness
-from .suggestions import MAX_LOCAL_PERIOD_S, MIN_OFFLINE_LINES, Suggestion, build_suggestions
+from .suggestions import Suggestion, build_suggestions
 from .survey import Survey
+from .trial_faults import TrialFaults, create_capture
 from .trial_labs import TrialLab, use_trial_lab
 
 POLL_INTERVAL_S = 0.1
@@ -47,9 +44,7 @@ POLLS_PER_LOOK = 5  # looking for repetitions takes longer than a poll
 LAB_START_PROCESSOR_S = 3.0
 MAX_TRIED_TOPICS = 3
 STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
-OFFLINE_RULE, OFFLINE_MARGIN_S = "offline", 1.0
 SILENCED_S = 30.0  # a topic that recurred in the survey comes more often than this
-PEER_TIMEOUT_S = 10.0  # by then, a board has noticed that its peers are gone
 QUOTED_LINE_COUNT = 5  # of a program that has ended; a traceback is quoted whole
 # Without --listen: how long a boot may take to show each of these.
 LOGIN_TIMEOUT_S = 45.0
@@ -102,17 +97,9 @@ class TrialRun:
     def __init__(self, lab: TrialLab, options: TrialOptions, notify: Callable[[str], None]) -> None:
         self._lab, self._names, self._options, self._notify = lab, lab.names, options, notify
         self._is_command = not options.under_test.program
-        self._capture = self._create_capture()
-        self._power, self._link, self._sleep = lab.switches.power, lab.switches.link, lab.clock.sleep
-        self._fault_capture: OutputCapture | None = None  # takes the lines from the first fault of a boot on
-        lab.on_line = lambda board, text: (self._fault_capture or self._capture).on_console_line(board, text)
+        self._capture = create_capture(lab)
+        self._power, self._sleep = lab.switches.power, lab.clock.sleep
         self._has_announced_wait = lab.is_simulated
-
-    def _create_capture(self) -> OutputCapture:
-        def read_clock_s() -> float:
-            return self._lab.clock.now_ns() / 1e9
-
-        return OutputCapture({name: [] for name in self._names}, started_s=read_clock_s(), read_clock_s=read_clock_s)
 
     def run(self) -> OutputCapture:
         self._boot(self._has_started)
@@ -131,6 +118,7 @@ class TrialRun:
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         self._capture.survey = survey
         self._advise_on_idle_boards()
+        TrialFaults(self._lab, survey, self._capture, self._find_signs(self._capture.ended_s)).start_apart()
         return self._capture
 
     def _advise_on_idle_boards(self) -> None:
@@ -241,6 +229,7 @@ class TrialRun:
         self._lab.request("link", "events")  # those of the last boot's end
         powered_s = capture.powered_s = capture.elapsed_s
         capture.start_times_s.append(powered_s)
+        self._lab.on_line = capture.on_console_line
         self._power.on(self._names)
         started_digest = self._digest_flash()
         try:
@@ -258,53 +247,14 @@ class TrialRun:
                     break
             capture.record_end_time()
             if len(capture.start_times_s) > 1:
-                signs = self._find_signs()
-                self._listen_apart(signs)
-                self._listen_without_network(signs)
+                faults = TrialFaults(self._lab, options.survey, capture, self._find_signs())
+                faults.listen_apart()
+                faults.listen_without_network()
         finally:
             self._power.off(self._names)
             for name in self._names:
                 self._lab.finish_output(name)
-            self._fault_capture = None
         capture.has_written_flash = self._digest_flash() != started_digest
-
-    def _listen_under(self, rules: list[LinkRule], settle_s: float, listen_s: float) -> OutputCapture:
-        """A round of work that began before the fault may still end as usual, so the first `settle_s` do not count."""
-        self._fault_capture = self._create_capture()
-        self._link.apply(rules)
-        self._sleep(settle_s)
-        self._lab.request("link", "events")
-        capture = self._fault_capture = self._create_capture()
-        self._sleep(listen_s)
-        self._fault_capture = self._create_capture()
-        capture.on_link_events(self._lab.request("link", "events"))
-        self._link.clear([rule.id for rule in rules])
-        return capture
-
-    def _listen_apart(self, signs: list[Suggestion]) -> None:
-        """Parts all boards, to see which signs a board shows only while it hears the others."""
-        if not (signs and self._options.survey.is_cluster):
-            return
-        period_s = max(period_s for sign in signs for period_s in sign.periods_s.values())
-        rules = [LinkRule(name, "drop", (name,), tuple(sorted({*self._names} - {name}))) for name in self._names]
-        apart = self._listen_under(rules, period_s + PEER_TIMEOUT_S, 2 * period_s + OFFLINE_MARGIN_S)
-        for sign in signs:
-            for board in sign.periods_s:
-                if not (sign.is_answer or sign.needs_requests or _is_shown(sign, board, apart)):
-                    self._capture.dependent_signs.setdefault(board, set()).add(sign.health_check)
-        self._sleep(PEER_TIMEOUT_S)
-
-    def _listen_without_network(self, signs: list[Suggestion]) -> None:
-        """Takes the network away, to see which of the recurring lines go on."""
-        all_periods_s = (period_s for sign in signs if sign.may_show_local_work for period_s in sign.periods_s.values())
-        period_s = max((period_s for period_s in all_periods_s if period_s <= MAX_LOCAL_PERIOD_S), default=0)
-        has_wifi = any(activity.joins_router for activity in self._options.survey.activities.values())
-        if not period_s or not (self._capture.clients or has_wifi):
-            return
-        rule = LinkRule(OFFLINE_RULE, "reset", tuple(self._names), (HOST,))
-        settle_s = period_s + has_wifi * max(NOTICE_S_BY_PLATFORM.values())
-        offline = self._listen_under([rule], settle_s, MIN_OFFLINE_LINES * period_s + OFFLINE_MARGIN_S)
-        self._capture.offline_lines = {board: [text for _, text in lines] for board, lines in offline.lines.items()}
 
     def _should_stop(self, is_enough: Callable[[float], bool]) -> bool:
         elapsed_s = self._capture.elapsed_s - (self._capture.powered_s or 0.0)
@@ -394,12 +344,3 @@ class TrialRun:
         with suppress(FileNotFoundError), self._lab.flash_path.open("rb") as file:
             return hashlib.file_digest(file, "sha256").digest()
         return b""
-
-
-def _is_shown(sign: Suggestion, board: str, capture: OutputCapture) -> bool:
-    kind, text = sign.health_check
-    if kind == TOPIC:
-        topics = capture.clients[board].topics if board in capture.clients else []
-        return any(topic == text.replace("{board}", sign.topic_names[board]) for _, topic in topics)
-    pattern = TimeLimitedPattern(text)
-    return any(pattern.search(line) for _, line in capture.lines[board])

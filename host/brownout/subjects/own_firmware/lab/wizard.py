@@ -138,8 +138,7 @@ def _add_pages(capture: OutputCapture, others: list[Suggestion]) -> list[Suggest
     """A page shows more than a line, since it needs the network. Only a board's reports to its broker come before."""
     pages: dict[str, Suggestion] = {}
     for board, page in capture.survey.pages.items():
-        url = f"http://{{address}}:{page.port}{page.path}"
-        suggestion = pages.setdefault(url, Suggestion((HTTP, url), f"its page at port {page.port}"))
+        suggestion = pages.setdefault(page.url, Suggestion((HTTP, page.url), f"its page at port {page.port}"))
         # After an outage, a visitor may have to queue behind one that has given up.
         suggestion.periods_s[board] = round(VISIT_PAUSE_S + 2 * page.seconds, 1)
     place = int(any(first.health_check[0] == TOPIC and first.periods_s for first in others[:1]))

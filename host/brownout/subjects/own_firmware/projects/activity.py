@@ -14,6 +14,7 @@ ASSUMED_KIND_KEY = "board_kind_assumed"  # in the manifest: neither the campaign
 WITNESSED_KEY = "links_witnessed"  # in the manifest: the lab recorded all logins, joins and contacts
 NETWORK_USERS_KEY = "network_users"  # in the manifest: the boards with `uses_network`
 SPARED_SERVERS_KEY = "spared_servers"  # in the manifest: the boards with `was_spared`
+CONTROLS_KEY = "boards_with_controls"  # in the manifest: those with `offers_controls`
 LARGER_HEAP_KEY = "has_larger_heap"  # in the manifest: `heap_kib` is more than some board really has
 
 
@@ -25,11 +26,13 @@ class Activity:
     uses_espnow: bool = False
     has_mqtt_client: bool = False  # it has loaded one
     uses_web: bool = False  # it has sent a request to the internet
+    uses_ntp: bool = False  # it has asked the internet for the time
     broadcasts: bool = False
     sent_count: int = 0  # of its packets and calls, except those for the broker
     acknowledges: bool = False  # its radio has answered an ESP-NOW frame
     waits_long: bool = False  # for ESP-NOW, with the default timeout
     was_visited: bool = False  # by the host, at a port or a page
+    offers_controls: bool = False  # a page that it has served has a form, a button or a link
     was_spared: bool = False  # it served a page and lost its router, but no request was interrupted
     sleeps: bool = False  # deeply, which restarts it
     reads_console: bool = False  # only the simulator notes this
@@ -54,6 +57,11 @@ class Activity:
     def uses_network(self) -> bool:
         """For anything but the broker."""
         return self.uses_sockets or self.uses_web or self.uses_espnow
+
+    @property
+    def uses_internet(self) -> bool:
+        """For anything but the broker."""
+        return self.uses_web or self.uses_ntp
 
     @property
     def needs_router(self) -> bool:

@@ -1,4 +1,4 @@
-"""Tells `new outage` what a running program has: its pins, its flags, the MACs that it knows, and a file it lacks."""
+"""Tells `new outage` what a running program has: its pins, its variables, the MACs it knows, and a file it lacks."""
 
 import builtins
 import errno
@@ -9,6 +9,7 @@ import machine
 from . import system_os, watch
 
 MAX_FLAGS, MAX_ENTRIES, MAX_MACS, MAX_DEPTH = 16, 8, 8, 3
+MAX_VARIABLES, MAX_VALUE_LENGTH = 12, 16
 # Going through a program's variables takes time, so most looks repeat what the last one found.
 LOOKS_PER_READING, LOOKS_OF_SEARCHES = 7, (0, 42, 182, 322, 882)
 _findings = {}
@@ -38,6 +39,14 @@ def _read_values(names, findings):
             findings["flag machine.Pin(%d).value()" % number] = machine.read_level(number)
     for expression, value in sorted(_iter_flags(names))[:MAX_FLAGS]:
         findings["flag int(%s)" % expression] = int(value)
+    for name in sorted(name for name in names if _is_plain_variable(name, names[name]))[:MAX_VARIABLES]:
+        findings["variable " + name] = names[name]
+
+
+def _is_plain_variable(name, value):
+    """Whether it is a number or a word, and is not named like a constant."""
+    is_plain = type(value) is int or (type(value) is str and len(value) <= MAX_VALUE_LENGTH)
+    return is_plain and name[0].islower()
 
 
 def _iter_flags(names):
