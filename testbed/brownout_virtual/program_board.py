@@ -209,6 +209,8 @@ class ProgramBoard(Chip):
             self.activity.facts.add(argument)
         elif request == "listens":
             self.activity.reads_console = True
+        elif request == "resolves":
+            self.activity.host_names.add(argument)
         elif request == "waits":
             self.activity.waits_long = True
         elif request == "spins":

@@ -400,3 +400,23 @@ def test_forms_are_named_as_untested(tmp_path, new_outage, page, is_named):
         "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut", folder=tmp_path
     )
     assert (result.returncode, "not tested: what the forms" in result.stdout) == (0, is_named)
+
+
+def test_board_that_shows_only_its_peers_state_needs_that_peer(tmp_path, new_outage):
+    sensor = "while True: print('level', level := Pin(5, Pin.IN)() + 7), radio.send(PEER, str(level)), time.sleep(1)"
+    new_outage(RADIO + sensor, RADIO + "while True: print('tank level', radio.recv(-1)[1].decode())")
+    under_test = load_campaign(str(tmp_path / "outage.toml")).under_test
+    assert (under_test.works[1], under_test.needs) == (under_test.state.line, {"b2": ("b1",)})
+
+
+def test_placeholder_for_a_peers_name_is_found_by_its_use(new_outage):
+    client = UDP + "HUB = 'Server-IP'\nsocket.socket().connect((HUB, 80)), time.sleep(9999)"
+    assert "placeholder at main.py:9" in new_outage(SERVE + "time.sleep(9999)", client).stderr
+
+
+def test_rare_use_of_the_internet_is_noticed(tmp_path, new_outage):
+    hub = """import requests
+while radio.recv(-1): print("got"), time.ticks_ms() > 25_000 and requests.get("http://cloud.example/")
+"""
+    new_outage(UDP + RADIO + hub, RADIO + "while True: radio.send(PEER, 'x'), time.sleep(2)")
+    assert "no internet" in (tmp_path / "outage.toml").read_text()

@@ -222,3 +222,22 @@ def test_file_that_is_only_called_example_stands_for_no_other(tmp_path):
 def test_scan_finds_the_network_that_the_project_knows(tmp_path, setting):
     main = f"{setting}\nWIFI_KEY = 'x'\ngap = 'y'\nwlan.scan()"
     assert list_wifi_names(load_project(write_files(tmp_path, {"main.py": main}))) == ["shed"]
+
+
+@pytest.mark.parametrize("place", ["", "common/"])
+def test_role_gets_the_packages_beside_its_folder(tmp_path, place):
+    files = {"a/main.py": "from tools import link\nimport machine", "b/main.py": "", "machine/__init__.py": ""}
+    files |= {f"{place}tools/{name}.py": "" for name in ("__init__", "link", "unused")}
+    project = load_project(write_files(tmp_path, files) / "a")
+    assert sorted(project.files) == ["main.py", "tools/__init__.py", "tools/link.py"]
+
+
+def test_missing_module_far_above_an_example_is_named(tmp_path):
+    write_files(tmp_path, {"examples/remote/main.py": "import knob", "knob.py": ""})
+    advice = explain_missing_part(tmp_path / "examples/remote", "", ["ImportError: no module named 'knob'"])
+    assert f"get {tmp_path}/knob.py" in advice
+
+
+@pytest.mark.parametrize(("modules", "board"), [("os,rp2", "pico-w"), ("a as b, esp32, c", "esp32"), ("os, resp", "")])
+def test_board_is_known_from_any_module_of_an_import(tmp_path, modules, board):
+    assert load_project(write_files(tmp_path, {"main.py": f"import {modules}"})).find_board() == board

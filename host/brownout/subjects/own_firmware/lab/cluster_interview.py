@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from paho.mqtt.client import topic_matches_sub
 
 from ....config.campaign.shared_state import StateSign
 from ....config.campaign.under_test import UnderTest
-from ....config.rig.health_checks import RUNNING_SIGN
+from ....config.rig.health_checks import LINE, RUNNING_SIGN, HealthCheckSpec
 from ....errors import RigError
+from ....util.patterns import TimeLimitedPattern
 from ..projects.imitated_links import list_radio_buses
 from . import cluster_suggestions, suggestions
 from .cluster_suggestions import StateChoice
@@ -50,11 +51,20 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
 
 
-def add_needs(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
+def _is_printed_apart(sign: HealthCheckSpec, board: str, capture: OutputCapture) -> bool:
+    if sign[0] != LINE or not capture.parted_lines:
+        return False
+    pattern = TimeLimitedPattern(sign[1])
+    return all(any(pattern.search(text) for _, text in lines[board]) for lines in capture.parted_lines)
+
+
+def add_needs(under_test: UnderTest, capture: OutputCapture, chosen_signs: Mapping[str, Suggestion]) -> UnderTest:
     """A board whose sign of work stopped when it was parted from its peers is excused while one of them is away."""
     needs = {}
-    for board, signs in capture.dependent_signs.items():
-        if (under_test.board_overrides(board).works or under_test.works) in signs:
+    for board, chosen in chosen_signs.items():
+        has_stopped = chosen.health_check in capture.dependent_signs.get(board, ())
+        # Its sign may since have been widened to other states and roles, of which it still showed one.
+        if has_stopped and not _is_printed_apart(under_test.health_checks(board)["works"], board, capture):
             needs[board] = capture.survey.list_peers(board)
     # A station's page cannot be reached without its access point. Its other signs were tried apart only in a cluster.
     for board, activity in capture.survey.activities.items():

@@ -22,8 +22,7 @@ def find_console_commands(rig: Rig, under_test: UnderTest, survey: Survey) -> tu
     """An input for each such board, with the texts after which it was seen to send."""
     inputs = []
     for board in survey.list_touched_boards(under_test):
-        is_waiting = survey.activities[board].reads_console and board not in survey.sending_presses
-        if is_waiting and survey.has_link(board):
+        if survey.activities[board].reads_console and board not in survey.sending_presses:
             texts = _try_words(rig, len(survey.activities), under_test, board)
             inputs.append(BoardInput(each_fault=True, boards=(board,), text=texts))
     return tuple(entry for entry in inputs if entry.text)

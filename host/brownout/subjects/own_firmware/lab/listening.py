@@ -88,6 +88,7 @@ class OutputCapture:
     survey: Survey = field(default_factory=Survey)  # of a MicroPython project
     # by board: the signs that stopped while it was parted from the others
     dependent_signs: dict[str, set[HealthCheckSpec]] = field(default_factory=dict)
+    parted_lines: list[dict[str, TimedTexts]] = field(default_factory=list)  # by board, for each time they were parted
     read_clock_s: Callable[[], float] = time.monotonic
     _shape_counts: Counter[str] = field(default_factory=Counter)
 

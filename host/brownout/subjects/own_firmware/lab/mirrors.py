@@ -40,6 +40,7 @@ class Mirror(NamedTuple):
 
 def find_mirror(survey: Survey) -> Mirror | None:
     all_series = [series for series in _iter_series(survey, KINDS) if series.changes]
+    variables = list(_iter_series(survey, [VARIABLE]))
     pairs = sorted(permutations(all_series, 2), key=lambda pair: _rank(*pair))
     for source, follower in pairs:
         inputs = survey.choose_inputs_for(source.changes)
@@ -50,26 +51,20 @@ def find_mirror(survey: Survey) -> Mirror | None:
             continue
         followers = {one.board for one in all_series if one._replace(board=follower.board) == follower}
         boards = tuple(board for board in survey.activities if board in {source.board, *followers})
-        if sign := _join_signs(source, follower, boards if len(boards) < len(survey.activities) else ()):
-            mirror = Mirror(sign, _describe(source, follower), inputs)
-            return _prefer_variables(survey, mirror, source, follower)
+        for own, other in [*_iter_variables_behind(variables, source, follower), (source, follower)]:
+            if sign := _join_signs(own, other, boards if len(boards) < len(survey.activities) else ()):
+                return Mirror(sign, f"{own.name} of {own.board}, and {other.name} of {other.board}", inputs)
     return None
 
 
-def _describe(source: Series, follower: Series) -> str:
-    return f"{source.name} of {source.board}, and {follower.name} of {follower.board}"
-
-
-def _prefer_variables(survey: Survey, mirror: Mirror, source: Series, follower: Series) -> Mirror:
+def _iter_variables_behind(
+    variables: list[Series], source: Series, follower: Series
+) -> Iterator[tuple[Series, Series]]:
     """A line that only an input brings is missing after a restart, while the variable behind it can always be read."""
-    if source.kind != LINE or source.values[0] is not None:
-        return mirror
-    variables = list(_iter_series(survey, [VARIABLE]))
-    for own, other in permutations(variables, 2):
-        are_behind = _is_behind(own, source) and _is_behind(other, follower)
-        if are_behind and (sign := _join_signs(own, other, mirror.sign.boards)):
-            return Mirror(sign, _describe(own, other), mirror.inputs)
-    return mirror
+    if source.kind == LINE and source.values[0] is None:
+        for own, other in permutations(variables, 2):
+            if _is_behind(own, source) and _is_behind(other, follower):
+                yield own, other
 
 
 def _is_behind(variable: Series, line: Series) -> bool:

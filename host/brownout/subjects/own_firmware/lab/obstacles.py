@@ -155,7 +155,7 @@ def _name_remaining_obstacles(survey: Survey, under_test: UnderTest, notify: Cal
         if activity.joins_router and not has_link and board not in survey.last_sightings:
             notify(f"warning: {board} joined Wi-Fi but called nobody; if it should, check its settings")
     for caller, _host, server in _iter_missed_servers(survey):
-        placeholders = describe_placeholders(_load_project(under_test, caller))
+        placeholders = describe_placeholders(_load_project(under_test, caller), survey.activities[caller].host_names)
         notify(
             f"note      {caller} calls another host at a port of {server}. If it means {server}, replace that host in"
             " its settings by an address such as 192.168.1.50" + (f". {placeholders}" if placeholders else "")

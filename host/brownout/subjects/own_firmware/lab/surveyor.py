@@ -169,7 +169,9 @@ class Surveyor:
         lab, count = self._lab, len(self._survey.presses)
         self._survey.presses.append(entry)
         if entry.pin is None:
-            text = entry.text[(count - 1) % len(entry.text)].replace("{count}", str(count))
+            # The numbers go 2, 1, 4, 3, so that a variable that only counts the inputs does not look like their value.
+            number = count + 1 if count % 2 else count - 1
+            text = entry.text[(count - 1) % len(entry.text)].replace("{count}", str(number))
             send = lab.publish if entry.topic else lab.type_line
             send(entry.topic or entry.boards[0], text)
         else:

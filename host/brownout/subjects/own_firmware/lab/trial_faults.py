@@ -98,6 +98,7 @@ class TrialFaults:
 
     def _note_missing_signs(self, settle_s: float) -> None:
         apart = self._listen(settle_s, 2 * self._period_s + MARGIN_S)
+        self._capture.parted_lines.append(apart.lines)
         for sign in self._signs:
             for board in sign.periods_s:
                 if not (sign.is_answer or sign.needs_requests or _is_shown(sign, board, apart)):

@@ -21,6 +21,7 @@ from ....errors import CannotStartError, RigError, UsageError
 from ....history.consoles import notices
 from ....history.consoles.tracebacks import TRACEBACK_HEADER, without_lab_frames
 from ....labs.virtual.kind import VirtualKind
+from ..projects.activity import Activity
 from ..projects.missing import explain_missing_part
 from ..projects.project import Project, load_project
 from ..projects.start_failures import (
@@ -117,9 +118,18 @@ class TrialRun:
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         self._capture.survey = survey
+        self._note_late_internet_use()
         self._advise_on_idle_boards()
         TrialFaults(self._lab, survey, self._capture, self._find_signs(self._capture.ended_s)).start_apart()
         return self._capture
+
+    def _note_late_internet_use(self) -> None:
+        """A board may call the internet too rarely for the survey to have seen it."""
+        states = self._power.state(self._names)
+        for board, activity in self._options.survey.activities.items():
+            later = Activity.from_json(states[board].evidence["activity"])
+            activity.uses_web |= later.uses_web
+            activity.uses_ntp |= later.uses_ntp
 
     def _advise_on_idle_boards(self) -> None:
         """A program may catch the error that keeps it from working, and then wait, retry or restart."""

@@ -130,7 +130,7 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     if is_cluster := cluster_interview.is_cluster(capture, [*clients.values()]):
         under_test = cluster_interview.add_shared_state(under_test, capture, all_suggestions, prompt_unless_given)
         under_test = under_test if needs_requests else cluster_interview.limit_requests(under_test, capture)
-    under_test = cluster_interview.add_needs(under_test, capture)
+    under_test = cluster_interview.add_needs(under_test, capture, suggestion_by_board)
     return Interview(under_test, idle_boards, retained_command, period_s, unproven, is_cluster)
 
 

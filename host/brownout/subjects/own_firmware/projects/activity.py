@@ -45,6 +45,7 @@ class Activity:
     unknown_peers: set[str] = field(default_factory=set)  # MACs and addresses to which it has sent, and no board has
     wake_levels: dict[str, int] = field(default_factory=dict)  # pin -> the level at which it ends a deep sleep
     outside_hosts: dict[str, str] = field(default_factory=dict)  # port -> the first host that the lab answered for
+    host_names: set[str] = field(default_factory=set)  # that it has looked up, except for the broker and the time
     read_buses: set[str] = field(default_factory=set)  # SPI or UART, if it may be waiting for data there
     facts: set[str] = field(default_factory=set)  # those of chip_facts.py that it has met
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from .project import Project, parse_source
 from .settings import PLACEHOLDER_MAC
@@ -39,9 +39,10 @@ def find_lines(project: Project, pattern: re.Pattern[str]) -> list[str]:
     return places[:MAX_NAMED_LINES]
 
 
-def describe_placeholders(project: Project) -> str:
-    """Empty if it seems to have none for a MAC or an address."""
-    places = find_lines(project, PLACEHOLDER)
+def describe_placeholders(project: Project, host_names: Collection[str] = ()) -> str:
+    """Empty if it seems to have none for a MAC or an address. host_names: those that it was seen to look up."""
+    patterns = [PLACEHOLDER.pattern, *(f"[\"'/]{re.escape(name)}[\"':/]" for name in host_names)]
+    places = find_lines(project, re.compile("|".join(patterns), re.IGNORECASE))
     return f"There seems to be a placeholder at {' and '.join(places)}" if places else ""
 
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
+from itertools import chain
 from pathlib import Path
 
 from .project import Project, find_start, load_project, parse_source
 from .settings import make_up_json
 
+MAX_LEVELS_ABOVE = 3  # an example may lie this deep in its library's repository
 MISSING_MODULE = re.compile(r"no module named '([\w.]+)'")
 COMPUTER_MODULES = {"subprocess", "multiprocessing", "tkinter", "sqlite3", "serial", "flask", "paho", "numpy", "RPi"}
 FILE_NAME = re.compile(r"""["'](?:\.?/)?([\w./-]*\w\.(der|pem|crt|cer|key|json|txt|cfg|conf|ini|dat|bin))["']""")
@@ -58,7 +60,8 @@ def _explain_missing_module(root: Path, module: str, project: Project) -> str:
     folder = root if rest and (package == "lib" or (root / package).is_dir()) else root / "lib"
     file = folder / f"{module.replace('.', '/')}.py"
     neighbours = (path for depth in range(3) for path in sorted(root.resolve().parent.glob("*/" * depth + file.name)))
-    origin = next(neighbours, "that module from where the project's author did")
+    above = filter(Path.is_file, (parent / file.name for parent in root.resolve().parents[:MAX_LEVELS_ABOVE]))
+    origin = next(chain(neighbours, above), "that module from where the project's author did")
     return (
         f"the project imports {module}, which neither it nor a virtual board has; get {origin}, and save it as {file}"
     )

@@ -30,12 +30,13 @@ MAX_ROLES = 3  # a folder with more programs is a collection, of which the user 
 COMMENT_LINE = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _EXAMPLE = "(?:example|sample|template|dist|default)"
 EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}(?!\.\w+$)[._-]", re.IGNORECASE)
+_IMPORT = r"^\s*(?:from |import (?:[\w., ]*, *)?)"
 PICO_SIGNS = re.compile(
-    r"""^\s*(?:import|from) rp2\b|Pin\(\s*["'](?:LED|WL_GPIO)|ADC\(\s*4\s*\)|0xa11140"""
+    rf"""{_IMPORT}rp2\b|Pin\(\s*["'](?:LED|WL_GPIO)|ADC\(\s*4\s*\)|0xa11140"""
     r"""|status\(\)\s*(?:[!=>]=|<)\s*3\b""",
     re.MULTILINE,
 )
-ESP32_SIGNS = re.compile(r"^\s*(?:import|from) esp(?:32)?\b|\b(?:AIO)?ESPNow\(|ATTN_11DB|DEEPSLEEP_RESET", re.MULTILINE)
+ESP32_SIGNS = re.compile(rf"{_IMPORT}esp(?:32)?\b|\b(?:AIO)?ESPNow\(|ATTN_11DB|DEEPSLEEP_RESET", re.MULTILINE)
 SHARED_FOLDERS = (".", "lib", "libs", "common", "shared")
 # Beside the roles' folders, a file with such a name is for a computer, and must not hide the board's module.
 BUILT_IN_MODULES = sys.stdlib_module_names - {"secrets"} | {
@@ -132,15 +133,18 @@ def list_roles(path: Path) -> list[Path]:
 
 
 def _list_shared_files(root: Path) -> dict[str, Path]:
-    """For one of several roles: the modules and settings beside the roles' folders, by their names on a board."""
+    """For one of several roles: the modules, packages and settings beside their folders, by name on a board."""
     parent = root.resolve().parent
     starts = [*parent.glob("*/main.py")] or [*parent.glob("*/boot.py")]
     if (parent / "main.py").exists() or not 1 < len(starts) <= MAX_ROLES:
         return {}
     files = [file for folder in SHARED_FOLDERS for file in sorted((parent / folder).glob("*")) if file.is_file()]
+    named = {file.name: file for file in files}
+    for folder in (parent / name for name in SHARED_FOLDERS):
+        named |= {file.relative_to(folder).as_posix(): file for file in folder.glob("*/*.py")}
     # A file itself wins over its example.
-    shared = {EXAMPLE_MARK.sub("", file.name): file for file in files} | {file.name: file for file in files}
-    return {name: file for name, file in shared.items() if name.removesuffix(".py") not in BUILT_IN_MODULES}
+    shared = {EXAMPLE_MARK.sub("", name): file for name, file in named.items()} | named
+    return {name: file for name, file in shared.items() if re.split(r"/|\.py$", name)[0] not in BUILT_IN_MODULES}
 
 
 def find_start(path: Path) -> tuple[Path, str]:
@@ -230,7 +234,7 @@ def _copy_example(project: Project, example: str, name: str, data: bytes) -> Non
 
 
 def _copy_shared_file(project: Project, file: Path, name: str) -> None:
-    if file.name == name:
+    if file.name == PurePosixPath(name).name:
         project.files[name] = file.read_bytes()
         project.notes.append(f"{name.removesuffix('.py')} is from {file.parent}")
     else:
@@ -281,8 +285,8 @@ def _supply_module(
         project.files[f"lib/{module}.py"] = f"from {RENAMED_MODULES[module]} import *\n".encode()
     elif (package := module.removeprefix("lib.")) in library.VERSIONS:  # some name the folder in which mip puts it
         _add_package(project, package, library_source, is_optional=is_optional)
-    elif f"{module}.py" in shared and not is_optional:
-        _copy_shared_file(project, shared[f"{module}.py"], f"{module}.py")
+    elif not is_optional and (name := _find_module(shared, module)):
+        _copy_shared_file(project, shared[name], name)
 
 
 def _add_made_up_settings(project: Project, missing_modules: Iterable[str]) -> None:

@@ -12,7 +12,9 @@ from collections.abc import Iterable
 from itertools import count
 from typing import Any
 
-SETTINGS_MODULE = re.compile(r"(?:\w*_|my|wifi|mqtt)?(?:config|conf|secrets?|credentials|creds|settings|keys)|env")
+SETTINGS_MODULE = re.compile(
+    r"(?:\w*_|my|wifi|mqtt)?(?:config(?:uration)?|conf|secrets?|credentials|creds|settings|keys)|env"
+)
 MADE_UP_MAC = b"\x02\0\0\0\0\x01"
 PLACEHOLDER_MAC = re.compile(r"(?:xx:){5}xx|(?:\\xxx){6}", re.IGNORECASE)
 BLANK_WIFI_NAME = re.compile(rb"""(ssid["']? *[:=] *)(?:""|'')(?!["'])""", re.IGNORECASE)

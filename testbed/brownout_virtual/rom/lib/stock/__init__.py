@@ -25,7 +25,7 @@ _REST_MS = 5
 _BUSY_CALLS = 20  # in one millisecond
 _MQTT_CLIENT = "MQTT client"
 _build_plain_class = builtins.__build_class__
-_used, _read_buses = set(), set()
+_used, _read_buses, _host_names = set(), set(), set()
 _busy = [0, 0]  # a millisecond, and the calls of `rest` in it
 
 
@@ -48,6 +48,11 @@ def read_bus(name):
 def meet(fact):
     """Tells the lab that the program has run into one of the host's chip_facts.py."""
     _report_once("meets", fact)
+
+
+def report_host_name(name):
+    """Tells the lab of a name that no board has, which may be a placeholder."""
+    _report_once("resolves", name.strip(), _host_names)
 
 
 def report_long_wait():

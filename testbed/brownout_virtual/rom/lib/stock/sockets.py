@@ -26,6 +26,7 @@ from . import (
     host_time,
     radio,
     report_free_memory,
+    report_host_name,
     rest,
     settings,
     stepped,
@@ -84,6 +85,12 @@ def _open_host_socket(is_stream):
     raise OSError(errno.ENOMEM if IS_PICO else _ENFILE)
 
 
+def _resolve(name, port):
+    if port not in _BROKER_PORTS and port != _NTP_PORT:
+        report_host_name(name)
+    return _ANY_HOST
+
+
 def getaddrinfo(host, port, af=0, type=0, proto=0, flags=0):
     host = host.decode() if isinstance(host, bytes) else host or "0.0.0.0"
     is_address = host.count(".") == 3 and host.replace(".", "").isdigit()
@@ -92,7 +99,7 @@ def getaddrinfo(host, port, af=0, type=0, proto=0, flags=0):
     if not is_address and not (station.current_link() and has_uplink()):
         host_time.sleep_ms(20)
         raise OSError(-2 if IS_PICO else -202)
-    return [(AF_INET, type or SOCK_STREAM, 0, "", (host if is_address else _ANY_HOST, int(port)))]
+    return [(AF_INET, type or SOCK_STREAM, 0, "", (host if is_address else _resolve(host, port), int(port)))]
 
 
 def _is_other_board(host, port):
@@ -181,7 +188,7 @@ class socket(io.IOBase):
         host = address[0].decode() if isinstance(address[0], bytes) else address[0]
         if host.endswith(".local"):
             host = surroundings.read()["hostnames"].get(host[:-6].lower(), host)
-        host = host if host.replace(".", "").isdigit() else _ANY_HOST
+        host = host if host.replace(".", "").isdigit() else _resolve(host, address[1])
         link, self._peer = self._require_link(host), (host, address[1])
         if not self._is_stream:
             return
