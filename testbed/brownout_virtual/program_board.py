@@ -237,6 +237,7 @@ class ProgramBoard(Chip):
 
     def _sleep_deeply(self, sleep_ms: int) -> None:
         self.activity.sleeps = True
+        self.activity.longest_sleep_s = max(self.activity.longest_sleep_s, sleep_ms / 1000)
         self.pull()
         self.on = True
         self._reap_process(powered=True)

@@ -420,3 +420,43 @@ while radio.recv(-1): print("got"), time.ticks_ms() > 25_000 and requests.get("h
 """
     new_outage(UDP + RADIO + hub, RADIO + "while True: radio.send(PEER, 'x'), time.sleep(2)")
     assert "no internet" in (tmp_path / "outage.toml").read_text()
+
+
+@pytest.mark.parametrize("pause", ["machine.deepsleep(200_000)", "time.sleep(100)"])
+def test_partition_outlasts_the_pause_of_a_slow_sensor(tmp_path, new_outage, pause):
+    new_outage(RADIO + f"while True: radio.send(PEER, 'x'), {pause}", RADIO + "while True: radio.recv(-1)")
+    run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "one_way")
+    assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
+
+
+def test_board_that_gives_up_on_its_peer_is_told_so(tmp_path, new_outage):
+    display = "while radio.recv(10_000)[0]: print('got')\ntime.sleep(9999)"
+    new_outage(RADIO + display, RADIO + "while True: radio.send(PEER, 'x'), time.sleep(1)")
+    run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut")
+    assert "it looks for b2 only once" in run_in_process(*run, folder=tmp_path).stdout
+
+
+def test_outage_that_leaves_no_difference_does_not_spoil_the_run(tmp_path, new_outage):
+    ask_time = UDP + 'link.sendto("time?", ("10.0.0.1", 123))\n'
+    (tmp_path / "sound").touch()
+    new_outage(RADIO + REMOTE.format(start=ask_time, wanted="len(presses) % 2"), RADIO + LAMPS["low LED"])
+    run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "Wi-Fi without internet")
+    checks = {check["name"]: check for check in run_brownout_json(tmp_path, *run)["checks"]}
+    assert (checks["comes back"]["tested"], checks["telemetry"]["verdict"]) == (True, "valid")
+
+
+def test_name_of_a_board_that_is_off_does_not_lead_to_the_broker(tmp_path, new_outage):
+    hub = """network.hostname("hub"), wlan.connect("home", "example")
+server = socket.socket()
+server.bind(("", 7000)), server.listen()
+while link := server.accept()[0]: link.write("21"), link.close()
+"""
+    client = """
+while link := socket.socket():
+    try: time.sleep(2), link.settimeout(2), link.connect(("hub.local", 7000)), print("read", link.recv(2))
+    except OSError: pass
+    link.close()
+"""
+    assert new_outage(hub, UDP + client).returncode == 0
+    run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut")
+    assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"

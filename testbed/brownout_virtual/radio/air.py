@@ -132,6 +132,7 @@ class Air:
         self.draw_latency_s: Callable[[str], float] = lambda _sender: 0.0  # in real time, the machine makes enough
         self._last_due_s: dict[tuple[str, str], float] = {}  # by pair
         self._last_addresses: dict[str, list[str]] = {}  # by board; they stay known while it is off
+        self._hostnames: dict[str, str] = {}  # each with its address, which is empty while its board is away
         self._ever_used: set[str] = set()  # the boards' MACs and addresses
         self._isolated_by_action: dict[str, set[str]] = {}
         self._is_refresh_due = False
@@ -210,14 +211,14 @@ class Air:
         )
         self._ever_used.update(neighbours, macs)
         self.unknown_peers = {peer for peer in self.unknown_peers if peer.replace(":", "") not in self._ever_used}
-        hostnames = {
+        self._hostnames = dict.fromkeys(self._hostnames, "") | {
             radio.settings.hostname.lower(): address
             for radio in self.radios.values()
             for address in self.list_addresses(radio).values()
         }
         shared = {
             "neighbours": sorted(neighbours) if len(self.radios) > 1 else [],
-            "hostnames": hostnames,
+            "hostnames": self._hostnames,
             "own_names": sorted(self.own_names),
             "router_channel": self.router_channel,
         }

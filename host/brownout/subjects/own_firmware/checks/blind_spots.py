@@ -73,8 +73,8 @@ class BlindSpots:
             yield f"losing Wi-Fi in the middle of a request to {join_names(boards)}, which was busy or is a Pico W"
         if boards := sorted(self._boards_with_controls):
             yield (
-                f"what the forms and links of {join_names(boards)} do, since only the URL in `works` was visited. To"
-                " cut the power while a setting is saved, put a URL there that saves it"
+                f"what the forms and links of {join_names(boards)} do, since only the URL in `works` was visited. The"
+                " saving of a setting is tested only if that URL saves it"
             )
         if self._has_card:
             yield "what a power cut does to an SD card, whose files were kept on the flash"

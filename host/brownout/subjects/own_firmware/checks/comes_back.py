@@ -17,6 +17,7 @@ from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.interval_index import duration_excluding_ns
 from ....checkers.analysis.mishaps import has_lost_power_with
 from ....checkers.analysis.run import Run
+from ....checkers.analysis.run_index import POWER_OFF_KINDS
 from ....checkers.analysis.unplanned import SILENCE
 from ....checkers.evidence import EvidenceSource, Findings
 from ....checkers.finding import Diagnosis
@@ -26,6 +27,7 @@ from ....history.finding_kinds import FindingKind, Remedy, Rule
 from ....history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ....util.plurals import format_count
 from .causes import (
+    advise,
     advise_on_futile_attempts,
     describe_unnoticed_dead_connection,
     explain_outage,
@@ -76,7 +78,9 @@ def check(run: Run) -> Check:
         partitions = [fault for fault in run.stretches.excuses(None, causes=PARTITION_KINDS) if fault.is_proven]
         if partitions and not under_test_config(run).state_signs:  # otherwise they are there to test agreement
             return findings.check(f"the boards worked through {format_count(len(partitions), 'partition')}")
-        if (wifi_count := _count_wifi_outages_without_broker(run)) and not under_test_config(run).state_signs:
+        # A trial need not test agreement, as long as another one does.
+        must_agree = under_test_config(run).state_signs and not under_test_config(run).only
+        if (wifi_count := _count_wifi_outages_without_broker(run)) and not must_agree:
             return findings.check(
                 f"the boards worked through {format_count(wifi_count, 'outage')} of Wi-Fi or its uplink"
             )
@@ -245,6 +249,8 @@ class SilenceReporter:
         late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
         lateness = Diagnosis(late_text, remedy="retry sooner, or raise `back_within_s` if that time is acceptable")
         advice = advise_on_futile_attempts(run, board, silence.from_ns, silence.until_ns) or explain_outage(faults)
+        if fault_kinds.issubset(POWER_OFF_KINDS) and (peer := self._find_absent_peer(outage, silence)):
+            advice = advise(f"it looks for {peer} only once", "keep looking for it, and give every wait a timeout")
         ending = lateness if silence.ends_with_work else advice
         if not silence.ends_with_work and FLICKER_KINDS.isdisjoint(fault_kinds) and self._has_logged_in_during(silence):
             ending = Diagnosis(
@@ -303,6 +309,15 @@ class SilenceReporter:
     @cached_property
     def _console_lines(self) -> list[BoardEvent]:
         return sorted_board_events(self._run, self._board, "line")
+
+    def _find_absent_peer(self, outage: OutagePeriod | None, silence: WorkSilence) -> str:
+        """A board that this one needs, and that had a power cut of its own in this outage. Empty if none had."""
+        from_ns = outage.from_ns if outage else silence.from_ns
+        for needed in self._under_test.needed_boards(self._board):
+            cuts = self._run.stretches.excuses(needed, from_ns, silence.from_ns, POWER_OFF_KINDS)
+            if any(self._board not in cut.boards for cut in cuts):
+                return needed
+        return ""
 
     def _find_evidence(self, silence: WorkSilence) -> Sequence[EvidenceSource]:
         """The first console lines of the silence. For a board that never came back: else its last line."""

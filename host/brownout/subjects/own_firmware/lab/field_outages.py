@@ -218,7 +218,8 @@ def _plan_internet_outages(targets: FaultTargets, under_test: UnderTest) -> Iter
 
 
 def _router_outage_s(targets: FaultTargets, under_test: UnderTest) -> float:
-    return round(ROUTER_OUTAGE_S + (2 * under_test.every_s if under_test.alone else targets.period_s))
+    sign_s = 2 * under_test.every_s if under_test.alone else targets.period_s
+    return round(ROUTER_OUTAGE_S + max(sign_s, targets.contact_period_s))
 
 
 def _plan_router_outages(

@@ -21,7 +21,8 @@ from .surveyor import survey_inputs
 TEXTS = (("{count}",), ("set {count}",), ("on", "off"), ("ON", "OFF"), ("1", "0"))
 MAX_TOPICS = 2
 MAX_OWN_WORDS = 3
-LONG_IDLE_S = 130.0  # enough for boards that talk once a minute
+LONG_IDLE_S = 130.0  # enough for boards that talk every two minutes
+MAX_SLEEP_S = 900.0  # a deep sleep of up to this length is waited for
 
 
 def try_other_inputs(rig: Rig, under_test: UnderTest, survey: Survey) -> Survey:
@@ -36,7 +37,9 @@ def try_other_inputs(rig: Rig, under_test: UnderTest, survey: Survey) -> Survey:
             return replace(other, pages=survey.pages)
     if survey.contact_period_s or not survey.is_cluster:
         return survey
-    return replace(survey, idle_contacts_s=survey_inputs(rig, board_count, under_test, [], LONG_IDLE_S).idle_contacts_s)
+    sleeps_s = (activity.longest_sleep_s for activity in survey.activities.values())
+    idle_s = LONG_IDLE_S + max((sleep_s for sleep_s in sleeps_s if sleep_s <= MAX_SLEEP_S), default=0.0)
+    return replace(survey, idle_contacts_s=survey_inputs(rig, board_count, under_test, [], idle_s).idle_contacts_s)
 
 
 def _iter_plans(survey: Survey, under_test: UnderTest) -> Iterator[list[BoardInput]]:

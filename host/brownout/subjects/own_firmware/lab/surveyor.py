@@ -47,7 +47,7 @@ def survey_project(rig: Rig, board_count: int, under_test: UnderTest) -> Survey:
 def survey_inputs(
     rig: Rig, board_count: int, under_test: UnderTest, inputs: Sequence[BoardInput], idle_s: float = IDLE_S
 ) -> Survey:
-    """Gives these inputs in place of the presses. Needs the simulator. idle_s: the longest wait for a rhythm."""
+    """Gives these inputs in place of the presses. Needs the simulator. idle_s: the longest wait for a message."""
     watched = replace(under_test, state=PINS_SIGN)
     return use_trial_lab(rig, board_count, watched, lambda lab: Surveyor(lab).try_inputs(inputs, idle_s))
 
@@ -101,10 +101,15 @@ class Surveyor:
             if second >= MIN_START_S and (self._survey.has_ended or all(map(self._survey.has_link, self._lab.names))):
                 break
         self._survey.presses.append(None)
+        self._idle(idle_s)
+        if idle_s > IDLE_S and self._survey.idle_contacts_s:  # it takes a second message to know the rhythm
+            self._idle(idle_s + MAX_START_S)
+
+    def _idle(self, idle_s: float) -> None:
         for _ in range(round(idle_s / IDLE_S)):
-            self._wait(IDLE_S)
             if self._survey.contact_period_s:
                 break
+            self._wait(IDLE_S)
 
     def _iter_presses(self, under_test: UnderTest) -> Iterator[BoardInput]:
         survey = self._survey

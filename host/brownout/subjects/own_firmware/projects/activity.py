@@ -35,6 +35,7 @@ class Activity:
     offers_controls: bool = False  # a page that it has served has a form, a button or a link
     was_spared: bool = False  # it served a page and lost its router, but no request was interrupted
     sleeps: bool = False  # deeply, which restarts it
+    longest_sleep_s: float = 0.0  # of those
     reads_console: bool = False  # only the simulator notes this
     spins: bool = False  # as a virtual board it takes a whole processor; only the simulator notes this
     tcp_ports: set[int] = field(default_factory=set)  # at which it has listened

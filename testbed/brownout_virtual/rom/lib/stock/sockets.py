@@ -85,6 +85,19 @@ def _open_host_socket(is_stream):
     raise OSError(errno.ENOMEM if IS_PICO else _ENFILE)
 
 
+def _fail_lookup():
+    host_time.sleep_ms(20)
+    raise OSError(-2 if IS_PICO else -202)
+
+
+def _replace_board_name(host):
+    """Returns a board's address for its HOSTNAME.local, to which only that board answers. Other hosts stay."""
+    address = surroundings.read()["hostnames"].get(host[:-6].lower()) if host.endswith(".local") else None
+    if address == "":
+        _fail_lookup()
+    return address or host
+
+
 def _resolve(name, port):
     if port not in _BROKER_PORTS and port != _NTP_PORT:
         report_host_name(name)
@@ -93,12 +106,10 @@ def _resolve(name, port):
 
 def getaddrinfo(host, port, af=0, type=0, proto=0, flags=0):
     host = host.decode() if isinstance(host, bytes) else host or "0.0.0.0"
+    host = _replace_board_name(host)
     is_address = host.count(".") == 3 and host.replace(".", "").isdigit()
-    if host.endswith(".local") and (address := surroundings.read()["hostnames"].get(host[:-6].lower())):
-        host, is_address = address, True
     if not is_address and not (station.current_link() and has_uplink()):
-        host_time.sleep_ms(20)
-        raise OSError(-2 if IS_PICO else -202)
+        _fail_lookup()
     return [(AF_INET, type or SOCK_STREAM, 0, "", (host if is_address else _resolve(host, port), int(port)))]
 
 
@@ -186,8 +197,7 @@ class socket(io.IOBase):
     def connect(self, address):
         self._usable()
         host = address[0].decode() if isinstance(address[0], bytes) else address[0]
-        if host.endswith(".local"):
-            host = surroundings.read()["hostnames"].get(host[:-6].lower(), host)
+        host = _replace_board_name(host)
         host = host if host.replace(".", "").isdigit() else _resolve(host, address[1])
         link, self._peer = self._require_link(host), (host, address[1])
         if not self._is_stream:
