@@ -35,7 +35,7 @@ MAX_MEMORY_SAMPLES = 48
 VOLATILE_SETTINGS = ("clock_ahead_ns", "rtc_memory")
 DEEP_SLEEP = "deep sleep"
 RUNNING_LINE, RUNNING_PERIOD_S = b"\nbrownout: the program runs\n", 0.5
-PROGRAM_BOOT = BOOT.replace(
+PROGRAM_BOOT = BOOT.replace("    rom.start(", '    __import__("flash_guard").install(rom)\n    rom.start(').replace(
     "rom.run(globals())",
     """\
 rom.vfs.mount(rom.vfs.VfsPosix(rom.os.getenv("STAND_INS")), "/rom", readonly=True)

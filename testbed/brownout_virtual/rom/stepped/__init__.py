@@ -45,7 +45,7 @@ def _read_input(prompt=""):
 
 
 def _make_uninterruptible(method):
-    """A board's flash driver is written in C, so no timer's callback runs inside it."""
+    """A board's flash driver is written in C, so its branches take no time."""
 
     def call(region, first, second, offset=None):
         was_held = turns.hold()

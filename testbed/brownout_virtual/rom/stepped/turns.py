@@ -9,6 +9,7 @@ import select
 import sys
 from array import array
 
+import flash_guard
 import micropython
 from micropython import const
 
@@ -44,7 +45,7 @@ def _count_branch(_argument):
         return
     now_us += _BRANCH_US
     _schedule(_count_branch, None)
-    if now_us >= _turn_end_us:
+    if now_us >= _turn_end_us and not flash_guard.is_busy:
         pause()
 
 

@@ -8,6 +8,7 @@ import gc
 import select
 
 import brownout_rom
+import flash_guard
 
 from . import host_time, schedule, stepped, use
 
@@ -59,12 +60,19 @@ def _check_timers():
         elif timer._is_due(now_ms):
             timer._is_scheduled = True
             try:
-                schedule(type(timer)._fire, timer)
+                schedule(_fire_unless_flash_is_busy, timer)
             except RuntimeError:  # the queue is full
                 timer._is_scheduled = False
         elif timer is not interrupt:
             next_ms = min(timer._due_ms, next_ms or timer._due_ms)
     return next_ms
+
+
+def _fire_unless_flash_is_busy(timer):
+    if flash_guard.is_busy:
+        timer._is_scheduled = False  # it is still due at the next tick
+    else:
+        timer._fire()
 
 
 class _Interrupt:
