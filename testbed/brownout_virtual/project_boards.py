@@ -99,5 +99,6 @@ class ProjectBoards:
                 settings["free_bytes"] = 1024 * heap_kib
             settings = links.complete_settings(name, settings | {"watched": self.watched})
             board = create_board(name, model, image, serial_folder / name, settings)
+            links.air.own_names.update(self.roles.get(name, {}).get("own_networks", ()))
             links.add_board(board, "\n".join([project.source, *texts.values()]))
             yield board

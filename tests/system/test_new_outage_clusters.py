@@ -302,6 +302,7 @@ def test_partitions_cut_the_links_that_are_in_use(tmp_path, new_outage, roles):
 
 def test_line_that_never_has_another_value_is_no_state(tmp_path, new_outage):
     bell = r"""
+print("Listening on 0.0.0.0")
 radio.add_peer(b"\xff" * 6)
 Pin(5, Pin.IN).irq(lambda _pin: (print("ring 1"), radio.send(b"\xff" * 6, "x")), Pin.IRQ_FALLING)
 while radio.recv(-1): print("ring 1")
@@ -441,7 +442,9 @@ def test_outage_that_leaves_no_difference_does_not_spoil_the_run(tmp_path, new_o
     (tmp_path / "sound").touch()
     new_outage(RADIO + REMOTE.format(start=ask_time, wanted="len(presses) % 2"), RADIO + LAMPS["low LED"])
     run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "Wi-Fi without internet")
-    checks = {check["name"]: check for check in run_brownout_json(tmp_path, *run)["checks"]}
+    verdict = run_brownout_json(tmp_path, *run)
+    assert "whether the clock is set" in str(verdict["notes"])
+    checks = {check["name"]: check for check in verdict["checks"]}
     assert (checks["comes back"]["tested"], checks["telemetry"]["verdict"]) == (True, "valid")
 
 
@@ -460,3 +463,27 @@ while link := socket.socket():
     assert new_outage(hub, UDP + client).returncode == 0
     run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut")
     assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
+
+
+def test_station_that_starts_before_its_access_point_does_not_join_the_router(tmp_path, new_outage):
+    base = """time.sleep(4)
+own = network.WLAN(network.AP_IF)
+own.config(**{"ssid": "HOME".lower()}), own.active(True)
+while True: print("tick"), time.sleep(1)
+"""
+    station = """while not wlan.isconnected(): time.sleep(1)
+assert wlan.ifconfig()[2] == "192.168.4.1"
+while link := server.accept()[0]: link.recv(999), link.write("<p>Hello"), link.close()
+"""
+    assert new_outage(base, SERVE + station).returncode == 0
+    assert load_campaign(str(tmp_path / "outage.toml")).under_test.own_networks == ("home",)
+    run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut")
+    assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
+
+
+@pytest.mark.parametrize("kind", ["split", "power cut"])
+def test_board_may_restart_to_find_its_peer_again(tmp_path, new_outage, kind):
+    sensor = "while not time.sleep(2) and radio.send(PEER, 'x'): pass\nmachine.reset()"
+    new_outage(RADIO + sensor, RADIO + "while True: radio.recv(-1)")
+    verdict = run_brownout_json(tmp_path, "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", kind)
+    assert verdict["verdict"] == "valid", verdict["checks"]

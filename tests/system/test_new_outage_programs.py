@@ -12,6 +12,7 @@ from brownout.config.rig.file import load_rig
 from brownout.config.rig.health_checks import RUNNING_SIGN
 from brownout.subjects.own_firmware.lab.surveyor import survey_project
 from cli_runner import run_brownout_json, run_in_process
+from program_boards import run_program
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
 
@@ -331,3 +332,36 @@ def test_no_test_message_goes_to_a_topic_on_which_another_board_reports(tmp_path
     assert accept_defaults(tmp_path, monkeypatch, LOG_IN + SWITCH, "--program", "remote.py").returncode == 0
     assert load_campaign(str(tmp_path / "outage.toml")).under_test.ask is None
     assert run_outage(tmp_path, "split") == "valid"
+
+
+FILE_READER = """
+import machine, os
+names = ["folder%d/file" % number for number in range(8)]
+for name in names:
+    os.mkdir(name[:-5])
+    with open(name, "w") as file: file.write(name * 200)
+timer = machine.Timer(0, period=7, callback=lambda _: os.stat("main.py"))
+def is_intact(rounds): return all(open(name).read() == name * 200 for name in names * rounds)
+"""
+
+
+def test_no_callback_runs_inside_the_file_system_of_a_simulated_board(tmp_path):
+    write_program(tmp_path, FILE_READER + "print(is_intact(20)), timer.deinit()")
+    survey = survey_project(load_rig("sim"), 1, UnderTest(RUNNING_SIGN, program=str(tmp_path / "app")))
+    assert survey.list_lines("b1")[0] == "True"
+
+
+def test_no_callback_runs_inside_the_file_system_of_a_virtual_board(tmp_path):
+    with run_program(tmp_path, FILE_READER + "say(is_intact(100))") as (board,):
+        assert board.next_said() == [True]
+
+
+def test_board_that_never_works_for_lack_of_memory_is_told_so(tmp_path):
+    source = """import machine, time
+while True:
+    try: time.sleep(1), bytes(400_000 * (machine.unique_id()[-1] - 1)), print("lux")
+    except MemoryError as error: print(repr(error))
+"""
+    write_program(tmp_path, source)
+    (tmp_path / "pair.toml").write_text(SLEEPER_CAMPAIGN.replace("boards = 1", "boards = 2").replace("topic", "line"))
+    assert "heap_kib = 320" in run_in_process("run", "pair.toml", "--rig", "sim", "--seed", "1", folder=tmp_path).stdout

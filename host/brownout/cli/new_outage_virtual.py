@@ -35,7 +35,18 @@ from .new_outage_steps import RIG_FILE, CampaignOptions, adapt_fault_targets, in
 from .printing import echo_line
 
 MAX_IDLE_SHARE = 0.1  # of a processor, for boards that mostly wait
-TRIAL_SETTINGS = ("program", "programs", "library", "certificate", "key", "files", "board_files", "board", "heap_kib")
+TRIAL_SETTINGS = (
+    "program",
+    "programs",
+    "library",
+    "certificate",
+    "key",
+    "files",
+    "board_files",
+    "board",
+    "heap_kib",
+    "own_networks",
+)
 
 
 def write_campaign(

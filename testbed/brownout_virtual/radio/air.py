@@ -158,6 +158,7 @@ class Air:
             self.witness.confirm_join(board)
         if radio.settings.access_point.is_active and radio.settings.access_point.name and len(self.radios) > 1:
             self.own_names.add(radio.settings.access_point.name)
+            radio.activity.offered_names.add(radio.settings.access_point.name)
         self._refresh_soon()
 
     def set_router(self, board: str, is_there: bool, has_uplink: bool) -> None:
@@ -231,10 +232,14 @@ class Air:
         name, old_network = radio.settings.station.name, radio.network
         if name not in self.own_names:
             radio.network = ROUTER if radio.has_wifi and name is not None and not radio.has_given_up else None
+            if name is not None:
+                radio.activity.router_names.add(name)
             if name is not None and not radio.activity.joins_router:
                 radio.activity.joins_router, radio.activity.channel = True, self.router_channel
             radio.antenna.set_wifi(radio.has_wifi, radio.has_uplink)
             return
+        # A station that came before its access point was taken to mean the router.
+        radio.activity.joins_router = bool(radio.activity.router_names - self.own_names)
         offering = [host.board for host in self._list_in_range(radio, hosts) if host.settings.access_point.name == name]
         radio.network = old_network if old_network in offering else next(iter(offering), None)
         if old_network is not None and radio.network != old_network:

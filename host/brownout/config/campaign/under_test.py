@@ -25,6 +25,7 @@ from ...util.toml_keys import (
     PATH,
     TABLE,
     TEXT,
+    TEXTS,
     Key,
     Need,
     TableKeys,
@@ -147,6 +148,7 @@ class UnderTest:
     inputs: tuple[BoardInput, ...] = ()
     needs: Mapping[str, Sequence[str]] = field(default_factory=dict)
     heap_kib: int = 0
+    own_networks: tuple[str, ...] = ()
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -155,6 +157,7 @@ class UnderTest:
         boards = {name: BoardOverrides.from_json(overrides) for name, overrides in document.get("boards", {}).items()}
         records: dict[str, Any] = {key: StateSign.from_json(document[key]) for key in KEYS_BY_SIGN if document.get(key)}
         records["inputs"] = tuple(map(BoardInput.from_json, document.get("inputs", ())))
+        records["own_networks"] = tuple(document.get("own_networks", ()))
         records["ask"] = None if ask is None else PeriodicRequest(**ask)
         return cls(**{**document, **health_checks, **records, "boards": boards})
 
@@ -359,6 +362,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         "the hardware that a virtual board imitates, `esp32` or `pico-w`; by default guessed from `program`", None),
     "heap_kib": Key(integer_in(0, 32_768),
         "the memory that `program` finds free on a virtual board, in KiB; by default that of `board`", None),
+    "own_networks": Key(TEXTS,
+        "the names of Wi-Fi networks that virtual boards open themselves, and that the router therefore lacks", None),
     "backoff_s": Key(seconds_in(0, 3600),
         "extra recovery time for firmware that waits longer after each failed connection attempt. The length of a"
         " network outage, but at most this value, is added to `back_within_s`. Only the time since the board's last"

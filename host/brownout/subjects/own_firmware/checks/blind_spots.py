@@ -27,7 +27,7 @@ class BlindSpots:
         self._boards_with_controls: set[str] = set()
         self._bus_users: dict[str, set[str]] = {}
         self._imitated_links: list[set[str]] = []  # of each trial
-        self._has_larger_heap = self._has_card = self._has_contacts = False
+        self._has_larger_heap = self._has_card = self._has_contacts = self._uses_ntp = False
 
     def add(self, history: History) -> None:
         manifest = history.manifest
@@ -40,6 +40,7 @@ class BlindSpots:
         self._imitated_links.append(set(list_imitated_links(manifest["stand_ins"])))
         self._has_larger_heap |= manifest[LARGER_HEAP_KEY]
         self._has_card |= "SDCard" in manifest["stand_ins"]
+        self._uses_ntp |= "NTP server" in manifest["stand_ins"]
         for bus, boards in manifest[BUS_USERS_KEY].items():
             self._bus_users.setdefault(bus, set()).update(boards)
         for event in history.events:
@@ -76,6 +77,8 @@ class BlindSpots:
                 f"what the forms and links of {join_names(boards)} do, since only the URL in `works` was visited. The"
                 " saving of a setting is tested only if that URL saves it"
             )
+        if self._uses_ntp:
+            yield "whether the clock is set later if NTP has failed"
         if self._has_card:
             yield "what a power cut does to an SD card, whose files were kept on the flash"
         if self._has_larger_heap:

@@ -13,7 +13,7 @@ from ....history.consoles.tracebacks import LAB_FRAME, TRACEBACK_HEADER
 from ....history.types import MqttEventKind
 from ....on_gateway.devices.lwip import GIVES_UP_AFTER_S
 from ....util.plurals import format_times
-from .uptime import event_time_ns, sorted_board_events
+from .uptime import event_time_ns, sorted_board_events, under_test_config
 from .work_timeline import WorkTimeline
 
 GUIDE = "docs/guides/own-firmware.md"
@@ -113,6 +113,14 @@ def advise_on_futile_attempts(run: Run, board: str, from_ns: int, until_ns: int)
         "it keeps trying, but its attempts end before they log in",
         f"make a new client and socket for each attempt, and give it time to log in, as in {GUIDE}",
     )
+
+
+def advise_on_memory(run: Run, board: str) -> Diagnosis | str:
+    """For a project that has printed a MemoryError, as a web framework does before it answers 500. Else empty."""
+    lines = sorted_board_events(run, board, "line")
+    if not (under_test_config(run).program and any(line.fields["text"].startswith("MemoryError") for line in lines)):
+        return ""
+    return advise("it runs out of memory", "use less; if it fits your real board, set `heap_kib = 320`")
 
 
 def describe_uncaught_exception(run: Run, board: str, at_ns: int, error: str) -> str:

@@ -29,6 +29,7 @@ from ....util.plurals import format_count
 from .causes import (
     advise,
     advise_on_futile_attempts,
+    advise_on_memory,
     describe_unnoticed_dead_connection,
     explain_outage,
     find_last_faults,
@@ -64,9 +65,11 @@ def check(run: Run) -> Check:
             findings.open(f"nothing was seen of {board}: is its port in use, or its cable loose?", {"board": board})
         elif not sorted_board_events(run, board, "works"):
             error = run.manifest.sign_errors.get(board)
-            is_observed = not find_console_gaps(run, board)
-            report = findings.wrong if is_observed else findings.open
-            report(f"{board} never worked" + (f": {error}" if error else ""), {"board": board})
+            detail = f"{board} never worked" + (f": {error}" if error else "")
+            if find_console_gaps(run, board):
+                findings.open(detail, {"board": board})
+            else:
+                findings.wrong(detail + advise_on_memory(run, board), {"board": board})
         else:
             SilenceReporter(run, board, timeline, findings).report_silences()
             report_rushes(run, board, findings)
@@ -348,15 +351,25 @@ def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], fin
             findings.wrong(f"{restart.description}: {wrap_text}", *restart.evidence, kind=FindingKind.CRASH)
             continue
         timeline = timelines[restart.board]
-        network_faults = [*timeline.network_outages, *(period for period in timeline.disturbances if period.causes)]
         if not any(
             period.from_ns <= restart.until_ns
             and period.until_ns + timeline.recovery_timeout_ns(period.until_ns) >= restart.from_ns
-            for period in network_faults
+            for period in _list_link_outages(run, restart.board, timeline)
         ):
             findings.open(
                 f"{restart.description}, and no fault explains that", *restart.evidence, remedy=Remedy.SUSPECT_FIRMWARE
             )
+
+
+def _list_link_outages(run: Run, board: str, timeline: WorkTimeline) -> list[OutagePeriod]:
+    """The periods in which a board could not reach its network, or a peer."""
+    periods = [*timeline.network_outages, *(period for period in timeline.disturbances if period.causes)]
+    periods += (OutagePeriod(lack.from_ns, lack.until_ns) for lack in timeline.lacks)
+    periods += (OutagePeriod(*fault.in_place) for fault in timeline.faults if fault.cause in PARTITION_KINDS)
+    if run.manifest.direct_links:
+        cuts = run.stretches.excuses(None, causes=POWER_OFF_KINDS)
+        periods += (OutagePeriod(*cut.in_place) for cut in cuts if board not in cut.boards)
+    return periods
 
 
 def _find_requested_boots(run: Run, board: str) -> set[tuple[str, int]]:

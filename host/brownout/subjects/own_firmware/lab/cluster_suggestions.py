@@ -29,7 +29,8 @@ from .suggestions import (
 )
 
 STATE_WORDS = re.compile(
-    r"state|colou?r|\bmode|preset|scene|pattern|level|bright|\bshow|\bvalue|setpoint|\bis\b|\b(?:on|off)\b",
+    r"state|colou?r|\bmode|preset|scene|pattern|level|bright|\bshow|\bvalue|setpoint|\bis\b|\boff\b"
+    r"|\bon\b(?! )",  # but not as in "listening on"
     re.IGNORECASE,
 )
 LEADER_WORDS = re.compile(r"\b(?:lead(?:er|ing|s)?|master|root|primary|coordinator)\b", re.IGNORECASE)

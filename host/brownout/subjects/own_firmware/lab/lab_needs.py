@@ -47,7 +47,7 @@ def list_quiet_boards(under_test: UnderTest, boards: Sequence[str]) -> list[str]
 def describe_project(under_test: UnderTest, boards: Sequence[str]) -> dict[str, Any]:
     """What virtual boards run, as fields of LabOptions."""
     project = {name: getattr(under_test, name) for name in ("program", "library", "board", "files")}
-    if under_test.programs or under_test.board_files or under_test.heap_kib:
+    if under_test.programs or under_test.board_files or under_test.heap_kib or under_test.own_networks:
         project["roles"] = {board: _describe_role(under_test, board) for board in boards}
     expressions = [
         (key, sign.expression, re.findall(r"[^\W\d]\w*", sign.expression))  # with the names that it may use
@@ -63,7 +63,12 @@ def describe_project(under_test: UnderTest, boards: Sequence[str]) -> dict[str, 
 def _describe_role(under_test: UnderTest, board: str) -> dict[str, Any]:
     texts = {name: pick_for_board(by_board, board) for name, by_board in under_test.board_files.items()}
     files = {name: text for name, text in texts.items() if text is not None}
-    return {"program": under_test.program_for_board(board), "files": files, "heap_kib": under_test.heap_kib}
+    return {
+        "program": under_test.program_for_board(board),
+        "files": files,
+        "heap_kib": under_test.heap_kib,
+        "own_networks": under_test.own_networks,
+    }
 
 
 def build_lab_setup(

@@ -44,6 +44,7 @@ def prepare_project(
     under_test, survey = _try_known_macs(rig, board_count, under_test, survey, notify)
     if board_count is None and not survey.is_cluster:
         survey = _add_wanted_boards(rig, under_test, survey, notify)
+    under_test, survey = _add_own_networks(rig, under_test, survey, notify)
     under_test, survey = _assign_identities(rig, under_test, survey, notify)
     # Only simulated time is cheap enough for many more starts.
     is_simulated = rig.place.imports_firmware
@@ -80,6 +81,20 @@ def _add_wanted_boards(rig: Rig, under_test: UnderTest, survey: Survey, notify: 
     if any(survey.hears(board, board) for board in survey.activities):
         notify(HEARS_ITSELF_NOTE)
     return survey
+
+
+def _add_own_networks(
+    rig: Rig, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]
+) -> tuple[UnderTest, Survey]:
+    """The router answers to any name, so it would take a station that starts before the board that it means."""
+    names = {name for board in survey.list_access_points() for name in survey.activities[board].offered_names}
+    if not names:
+        return under_test, survey
+    under_test = replace(under_test, own_networks=tuple(sorted(names)))
+    notify(f"note      the boards have a Wi-Fi network of their own, {' and '.join(sorted(names))} (`own_networks`)")
+    if any(names & activity.router_names for activity in survey.activities.values()):
+        survey = survey_project(rig, len(survey.activities), under_test)
+    return under_test, survey
 
 
 def _assign_identities(

@@ -43,6 +43,8 @@ class Activity:
     called_ports: set[int] = field(default_factory=set)  # to which it has sent, or tried to connect
     peers: set[str] = field(default_factory=set)  # the boards with which it has exchanged packets, in either direction
     access_points: set[str] = field(default_factory=set)  # the boards whose own network it has joined
+    router_names: set[str] = field(default_factory=set)  # under which it has joined the router
+    offered_names: set[str] = field(default_factory=set)  # of its own access point
     unknown_peers: set[str] = field(default_factory=set)  # MACs and addresses to which it has sent, and no board has
     wake_levels: dict[str, int] = field(default_factory=dict)  # pin -> the level at which it ends a deep sleep
     outside_hosts: dict[str, str] = field(default_factory=dict)  # port -> the first host that the lab answered for
