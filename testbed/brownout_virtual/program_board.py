@@ -17,7 +17,7 @@ from brownout.history.consoles import notices
 from brownout.subjects.own_firmware.projects.activity import LARGER_HEAP_KEY, Activity
 from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
 from brownout.subjects.own_firmware.projects.hints import list_wifi_names
-from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, TCP
+from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, NTP_SERVER, TCP
 from brownout.subjects.own_firmware.projects.project import PICO_W, Project
 
 from .chip import BOOT, Chip, ChipModel
@@ -120,11 +120,13 @@ class ProgramBoard(Chip):
         self.on_radio: Callable[[Mapping[str, Any] | None], None] = lambda _report: None  # None: the program stopped
         self.on_read: Callable[[str], None] = lambda _mac: None  # the program has read a frame from there
         self.on_stream_read: Callable[[str], None] = lambda _address: None  # likewise by TCP; empty for the broker
+        self.on_missing_uplink: Callable[[], object] = lambda: None  # a call of the program has failed for that
         self.used_links: set[str] = set()  # those that have had another board at their far end
         self._stand_ins: set[str] = set()
         self.platform: str = settings["platform"]
         self.activity = Activity()
         self._memory_log = MemoryLog()
+        self._booted_us = 0
         self._is_asleep = False
         self._wake_reasons: dict[tuple[int, int], int] = {}  # by pin and level; what machine.wake_reason() then gives
 
@@ -185,6 +187,7 @@ class ProgramBoard(Chip):
         for name in VOLATILE_SETTINGS if cause == "power on" else ():
             self._settings.pop(name, None)
         self._memory_log.begin_boot()
+        self._booted_us = self._now_us()
         self._is_asleep, self._wake_reasons = False, {}
         super()._start_process(cause)
 
@@ -195,8 +198,9 @@ class ProgramBoard(Chip):
 
     def _handle_rom_request(self, request: str, argument: str) -> None:
         if request == "uses":
-            self._stand_ins.add(argument)
-            self.activity.uses_web |= LINKS_BY_STAND_IN.get(argument) == "HTTP"
+            self._note_stand_in(argument)
+        elif request == "misses":
+            self.on_missing_uplink()
         elif request == "reads":
             self.on_read(argument)
         elif request == "takes":
@@ -234,6 +238,13 @@ class ProgramBoard(Chip):
             self.activity.outside_hosts.setdefault(port, host)
         else:
             super()._handle_rom_request(request, argument)
+
+    def _note_stand_in(self, name: str) -> None:
+        activity = self.activity
+        self._stand_ins.add(name)
+        activity.uses_web |= LINKS_BY_STAND_IN.get(name) == "HTTP"
+        if (activity.uses_web or name == NTP_SERVER) and not activity.uses_internet:
+            activity.internet_after_s = (self._now_us() - self._booted_us) / 1e6
 
     def _sleep_deeply(self, sleep_ms: int) -> None:
         self.activity.sleeps = True

@@ -417,10 +417,13 @@ def test_placeholder_for_a_peers_name_is_found_by_its_use(new_outage):
 
 def test_rare_use_of_the_internet_is_noticed(tmp_path, new_outage):
     hub = """import requests
-while radio.recv(-1): print("got"), time.ticks_ms() > 25_000 and requests.get("http://cloud.example/")
+while radio.recv(-1):
+    try: print("got"), time.ticks_ms() > 28_000 and requests.get("http://cloud.example/")
+    except OSError: assert SOUND
 """
     new_outage(UDP + RADIO + hub, RADIO + "while True: radio.send(PEER, 'x'), time.sleep(2)")
-    assert "no internet" in (tmp_path / "outage.toml").read_text()
+    faulty, sound = judge_with_twin(tmp_path, "Wi-Fi without internet")
+    assert ("crashes" in faulty, sound) == (True, "valid")
 
 
 @pytest.mark.parametrize("pause", ["machine.deepsleep(200_000)", "time.sleep(100)"])

@@ -137,6 +137,7 @@ def adapt_fault_targets(
         linked=[board for board in activities if observations.survey.list_peers(board)],
         senders=observations.survey.list_senders(interview.under_test.inputs),
         internet_users=[board for board, activity in joined.items() if activity.uses_internet],
+        internet_after_s=max((activity.internet_after_s for activity in joined.values()), default=0.0),
         ending_alone=observations.survey.ending_alone,
         shared_channel=next((one.channel for one in joined.values() if one.uses_espnow and one.peers - {*joined}), 0),
         long_outage_s=long_outage_s,

@@ -175,7 +175,7 @@ class Air:
             radio.has_wifi, radio.has_uplink = is_there, has_uplink
             if not is_there:
                 self.rules.count_affected_connection("reset", board, HOST)
-            elif not has_uplink and radio.activity.joins_router:
+            elif not has_uplink and radio.activity.uses_internet:
                 self.rules.count_affected_connection("offline", board, HOST)
             self._refresh_soon()
 

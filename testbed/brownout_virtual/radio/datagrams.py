@@ -171,7 +171,6 @@ class DatagramSwitch:
             air.transmit(source.board, route.target.board, len(data), arrive)
 
     def _send_to_stranger(self, source: Radio, sender: Endpoint, address: str, port: int) -> None:
-        source.activity.uses_ntp |= port == NTP_PORT
         if port == NTP_PORT and source.network == ROUTER and source.has_uplink:
             now = struct.pack("!II", (int(self.read_date_s()) + NTP_EPOCH_S) & 0xFFFFFFFF, 0)
             self._deliver_datagram(

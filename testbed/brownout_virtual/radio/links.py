@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from brownout.on_gateway.devices.proxy import DeviceProxy
+from brownout.on_gateway.links.rules import HOST
 from brownout.subjects.own_firmware.projects.activity import READ_FROM_BROKER
 from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
 
@@ -91,6 +92,7 @@ class DirectLinks:
         self._proxy.client_id_suffixes[board.name] = self._identities.get(board.name, {}).get("client_id", "")
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
         board.on_read = partial(air.note_frame_read, board.name)
+        board.on_missing_uplink = partial(air.rules.count_affected_connection, "offline", board.name, HOST)
         board.on_stream_read = partial(self._note_stream_read, board.name)
         self._proxy.has_unread_messages[board.name] = False
         if len(air.rules.boards) > 1:

@@ -11,7 +11,7 @@ from ....config.campaign.under_test import UnderTest
 from ....history.types import History, MqttEventKind
 from ....util.plurals import join_names
 from ..projects.activity import CONTROLS_KEY, HEARD, LARGER_HEAP_KEY, NETWORK_USERS_KEY, SPARED_SERVERS_KEY
-from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, list_imitated_links
+from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, NTP_SERVER, list_imitated_links
 
 
 class BlindSpots:
@@ -40,7 +40,7 @@ class BlindSpots:
         self._imitated_links.append(set(list_imitated_links(manifest["stand_ins"])))
         self._has_larger_heap |= manifest[LARGER_HEAP_KEY]
         self._has_card |= "SDCard" in manifest["stand_ins"]
-        self._uses_ntp |= "NTP server" in manifest["stand_ins"]
+        self._uses_ntp |= NTP_SERVER in manifest["stand_ins"]
         for bus, boards in manifest[BUS_USERS_KEY].items():
             self._bus_users.setdefault(bus, set()).update(boards)
         for event in history.events:

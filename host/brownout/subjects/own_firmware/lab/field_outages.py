@@ -70,6 +70,7 @@ class FaultTargets:
     linked: Sequence[str] = ()  # the boards of a cluster that have a peer, if that is known
     senders: Sequence[str] = ()  # those from which something goes to a peer, if that is known
     internet_users: Collection[str] = ()  # the virtual boards that have asked for the time, or a web server
+    internet_after_s: float = 0.0  # how long the slowest of them ran before it did
     ending_alone: Collection[str] = ()  # those whose program was seen to end in a long silence
 
     @property
@@ -214,7 +215,12 @@ def _plan_wifi_outages(targets: FaultTargets, under_test: UnderTest) -> Iterator
 def _plan_internet_outages(targets: FaultTargets, under_test: UnderTest) -> Iterator[list[FaultSpec]]:
     """For the boards that do not get these among the outages of their broker."""
     if boards := tuple(board for board in targets.internet_users if board not in targets.connected):
-        yield from _plan_router_outages(targets, under_test, boards, "isolate", way="no internet")
+        # The outage has to last until a board asks again.
+        targets = replace(targets, contact_period_s=max(targets.contact_period_s, targets.internet_after_s))
+        at_work, *at_boot = _plan_router_outages(targets, under_test, boards, "isolate", way="no internet")
+        yield at_work
+        if targets.internet_after_s < ROUTER_OUTAGE_S:  # a later request is no part of the start
+            yield from at_boot
 
 
 def _router_outage_s(targets: FaultTargets, under_test: UnderTest) -> float:

@@ -129,7 +129,7 @@ class TrialRun:
         for board, activity in self._options.survey.activities.items():
             later = Activity.from_json(states[board].evidence["activity"])
             activity.uses_web |= later.uses_web
-            activity.uses_ntp |= later.uses_ntp
+            activity.internet_after_s = activity.internet_after_s or later.internet_after_s
 
     def _advise_on_idle_boards(self) -> None:
         """A program may catch the error that keeps it from working, and then wait, retry or restart."""

@@ -26,7 +26,7 @@ class Activity:
     uses_espnow: bool = False
     has_mqtt_client: bool = False  # it has loaded one
     uses_web: bool = False  # it has sent a request to the internet
-    uses_ntp: bool = False  # it has asked the internet for the time
+    internet_after_s: float = 0.0  # from its boot until it first asked a web server or NTP; 0 if it has not
     broadcasts: bool = False
     sent_count: int = 0  # of its packets and calls, except those for the broker
     acknowledges: bool = False  # its radio has answered an ESP-NOW frame
@@ -65,7 +65,7 @@ class Activity:
     @property
     def uses_internet(self) -> bool:
         """For anything but the broker."""
-        return self.uses_web or self.uses_ntp
+        return bool(self.internet_after_s)
 
     @property
     def needs_router(self) -> bool:

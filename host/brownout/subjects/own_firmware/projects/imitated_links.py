@@ -14,6 +14,7 @@ LINKS_BY_STAND_IN = {
     "web server": "HTTP",
     "a server without visitors": TCP,
 }
+NTP_SERVER = "NTP server"
 RADIO_BUSES = ("SPI", "UART")  # by which a board drives a module such as an nRF24L01, or one for LoRa
 # In the manifest: each such bus that was opened -> the boards that did so -> whether they may wait for data there.
 BUS_USERS_KEY = "bus_users"

@@ -8,6 +8,8 @@ point last went and came. An ESP32 notices the loss only when beacons have been 
 
 import struct
 
+import brownout_rom
+
 from . import IS_PICO, host_files, host_time, keep, rest, settings, surroundings
 
 IDLE, JOINING, JOINED, GAVE_UP = range(4)
@@ -27,9 +29,12 @@ def read_last_outage():
 
 
 def has_uplink():
-    """Whether the router is there, and reaches the internet."""
+    """Whether the router is there, and reaches the internet. Only for a call that needs it, since the lab is told."""
     _access_point.seek(16)
-    return _access_point.read(1) != b"\1" and not is_access_point_gone()
+    is_offline = _access_point.read(1) == b"\1"
+    if is_offline:
+        brownout_rom.power.write("misses uplink\n")
+    return not (is_offline or is_access_point_gone())
 
 
 def is_access_point_gone():
