@@ -241,3 +241,9 @@ def test_missing_module_far_above_an_example_is_named(tmp_path):
 @pytest.mark.parametrize(("modules", "board"), [("os,rp2", "pico-w"), ("a as b, esp32, c", "esp32"), ("os, resp", "")])
 def test_board_is_known_from_any_module_of_an_import(tmp_path, modules, board):
     assert load_project(write_files(tmp_path, {"main.py": f"import {modules}"})).find_board() == board
+
+
+@pytest.mark.parametrize("module", ["hub/hub.py", "hub/lib/hub.py", "common/hub.py"])
+def test_folder_beside_a_role_does_not_hide_its_module(tmp_path, module):
+    write_files(tmp_path, {"hub/main.py": "from hub import main", module: "", "node/main.py": ""})
+    assert {name.removeprefix("lib/") for name in load_project(tmp_path / "hub").files} == {"main.py", "hub.py"}

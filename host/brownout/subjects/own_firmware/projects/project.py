@@ -140,8 +140,13 @@ def _list_shared_files(root: Path) -> dict[str, Path]:
         return {}
     files = [file for folder in SHARED_FOLDERS for file in sorted((parent / folder).glob("*")) if file.is_file()]
     named = {file.name: file for file in files}
+    # On a board, a package would hide a module of the same name that the role has.
+    own_names = {
+        path.stem for path in (*root.glob("*"), *root.glob("lib/*"), *files) if path.suffix in ("", ".py", ".mpy")
+    }
     for folder in (parent / name for name in SHARED_FOLDERS):
-        named |= {file.relative_to(folder).as_posix(): file for file in folder.glob("*/*.py")}
+        members = (file for file in folder.glob("*/*.py") if file.parent.name not in own_names)
+        named |= {file.relative_to(folder).as_posix(): file for file in members}
     # A file itself wins over its example.
     shared = {EXAMPLE_MARK.sub("", name): file for name, file in named.items()} | named
     return {name: file for name, file in shared.items() if re.split(r"/|\.py$", name)[0] not in BUILT_IN_MODULES}
