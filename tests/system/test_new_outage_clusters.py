@@ -490,3 +490,23 @@ def test_board_may_restart_to_find_its_peer_again(tmp_path, new_outage, kind):
     new_outage(RADIO + sensor, RADIO + "while True: radio.recv(-1)")
     verdict = run_brownout_json(tmp_path, "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", kind)
     assert verdict["verdict"] == "valid", verdict["checks"]
+
+
+@pytest.mark.parametrize(("cut_board", "is_excused"), [("b2", True), ("b3", False)])
+def test_only_the_power_cut_of_a_peer_excuses_a_restart(tmp_path, cut_board, is_excused):
+    source = """
+NUMBER = machine.unique_id()[-1]
+while True:
+    print("tick"), time.sleep(1)
+    if NUMBER == 1:
+        radio.send(PEER, "x")
+        if time.ticks_ms() > 10_000 and machine.reset_cause() == machine.PWRON_RESET: machine.reset()
+"""
+    (tmp_path / "app.py").write_text(START + RADIO + source)
+    (tmp_path / "cut.toml").write_text(f"""
+campaign = {{ name = "cut", duration_s = 30, boards = 3 }}
+under_test = {{ program = "app.py", works.line = "tick", every_s = 2, boards.b2.mac = "24:00:00:00:00:07" }}
+fault = [{{ kind = "cut", select = ["{cut_board}"], at_s = 3, for_s = 15 }}]
+""")
+    checks = run_brownout_json(tmp_path, "run", "cut.toml", "--rig", "sim", "--seed", "1")["checks"]
+    assert {one["name"]: one["verdict"] for one in checks}["comes back"] == ("valid" if is_excused else "unknown")

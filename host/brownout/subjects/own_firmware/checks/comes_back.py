@@ -26,6 +26,7 @@ from ....config.faults.kinds import FLICKER_KINDS, kind_named
 from ....history.finding_kinds import FindingKind, Remedy, Rule
 from ....history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ....util.plurals import format_count
+from ..projects.activity import PEERS_KEY
 from .causes import (
     advise,
     advise_on_futile_attempts,
@@ -366,8 +367,8 @@ def _list_link_outages(run: Run, board: str, timeline: WorkTimeline) -> list[Out
     periods = [*timeline.network_outages, *(period for period in timeline.disturbances if period.causes)]
     periods += (OutagePeriod(lack.from_ns, lack.until_ns) for lack in timeline.lacks)
     periods += (OutagePeriod(*fault.in_place) for fault in timeline.faults if fault.cause in PARTITION_KINDS)
-    if run.manifest.direct_links:
-        cuts = run.stretches.excuses(None, causes=POWER_OFF_KINDS)
+    for peer in run.history.manifest.get(PEERS_KEY, {}).get(board, ()):
+        cuts = run.stretches.excuses(peer, causes=POWER_OFF_KINDS)
         periods += (OutagePeriod(*cut.in_place) for cut in cuts if board not in cut.boards)
     return periods
 

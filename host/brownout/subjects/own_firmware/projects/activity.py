@@ -15,6 +15,7 @@ WITNESSED_KEY = "links_witnessed"  # in the manifest: the lab recorded all login
 NETWORK_USERS_KEY = "network_users"  # in the manifest: the boards with `uses_network`
 SPARED_SERVERS_KEY = "spared_servers"  # in the manifest: the boards with `was_spared`
 CONTROLS_KEY = "boards_with_controls"  # in the manifest: those with `offers_controls`
+PEERS_KEY = "direct_peers"  # in the manifest: board -> its `peers`
 LARGER_HEAP_KEY = "has_larger_heap"  # in the manifest: `heap_kib` is more than some board really has
 
 
