@@ -264,9 +264,8 @@ def _list_switchings(run: Run) -> list[Span]:
 
 def _list_disturbances(run: Run) -> list[Span]:
     """What gives boards new work without ending their stretch."""
-    writes = (
-        one for one in run.history.operations if operation_definition(run.plan.workload.model, one.operation).is_write
-    )
+    model = run.plan.workload.model
+    writes = (one for one in run.history.operations if not operation_definition(model, one.operation).is_read)
     spans = [(write.invoked_ns, end_time_ns(write)) for write in writes]
     for outage in run.outages:
         if late_ns := run.planned_faults.get(outage.fault, {}).get("parameters", {}).get("late_ms", 0) * 1_000_000:

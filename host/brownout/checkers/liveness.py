@@ -14,6 +14,8 @@ from ..history.manifest import MessageStorm
 from ..history.types import Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from ..util.plurals import format_count
+from .analysis.board_lives import NEVER_NS
+from .analysis.interval_index import Span, duration_excluding_ns, subtract_spans
 from .analysis.run import Run, implied_next_height
 from .evidence import Findings, step
 
@@ -85,6 +87,9 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
         operations_after_heal = select_writes(run, operations_after_heal) or operations_after_heal
     tried_count = findings.metrics["operations_after_heal"] = piece.add_up(f"{name} tried", len(operations_after_heal))
     done_count = piece.add_up(f"{name} done", sum(map(_was_decided, operations_after_heal)))
+    asked = [_find_asking_span(run, operation) for operation in operations_after_heal]
+    silences = subtract_spans([(since_ns, NEVER_NS)], asked)
+    silences = piece.add_up(f"{name} silences", silences, lambda earlier, _own: subtract_spans(earlier, asked))
     operations_after_heal = piece.add_up(name, operations_after_heal, _keep_earliest)
     if not piece.is_last or not (cluster_operations or tried_count):
         return
@@ -105,6 +110,10 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
             f"none of {format_count(tried_count, 'operation')} after the last heal succeeded,"
             f" in {waited_ns / 1e9:.1f} s"
         )
+        last_asked_ns = silences[-1][0]
+        if last_asked_ns - first_tried_ns < run.progress_ns <= waited_ns:
+            findings.open(f"{detail}, but the clients soon stopped asking", remedy=Remedy.MORE_LOAD)
+            return
         findings.overdue(
             run,
             first_tried_ns,
@@ -122,7 +131,7 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
     )
     elapsed_ns = (first_decided.finished_ns or 0) - first_tried_ns
     findings.metrics["first_ok_after_heal_s"] = round(((first_decided.finished_ns or 0) - since_ns) / 1e9, 3)
-    if elapsed_ns > run.progress_ns:
+    if duration_excluding_ns(first_tried_ns, first_tried_ns + elapsed_ns, silences) > run.progress_ns:
         detail = (
             f"the first operation after the last heal succeeded only after {elapsed_ns / 1e9:.1f} s; the limit is"
             f" {run.progress_ns / 1e9:.1f} s"
@@ -137,6 +146,20 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
             setting="progress_within_s",
             remedy=Remedy.RAISE_LIMIT,
         )
+
+
+def _find_asking_span(run: Run, operation: Operation) -> Span:
+    """The time for which this operation shows that a client wanted something of the boards.
+
+    A log keeps a request that it has taken. Other boards may lose one, so it counts for half the limit, and beyond that
+    only while its client repeats it or its answer is on the way.
+    """
+    until_ns = operation.finished_ns or operation.invoked_ns
+    if operation.finished_ns is None and run.has_log:
+        until_ns = operation.invoked_ns + run.progress_ns
+    if operation.finished_ns is None and len(operation.tried) > 1:
+        until_ns = max(until_ns, operation.gave_up_ns or run.ended_ns)
+    return operation.invoked_ns, max(until_ns, operation.invoked_ns + run.progress_ns // 2)
 
 
 def _keep_earliest(earlier: list[Operation], later: list[Operation]) -> list[Operation]:

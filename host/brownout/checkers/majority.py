@@ -252,6 +252,8 @@ class ProgressChecker:
             for request in requests
             if request.at_ns >= start_ns and self._quorums.can_serve_clients(request.board, start_ns, end_ns)
         ]
+        # A request that came after the bound and was served does not show that anybody had asked within it.
+        requests = [one for one in requests if one.at_ns <= end_ns or one.operation.outcome is not Outcome.OK]
         if not requests or requests[0].at_ns > start_ns or requests[-1].at_ns < (start_ns + end_ns) // 2:
             return []
         if self._counts_only_writes and len(requests) < MIN_STALLED_WRITES:

@@ -99,6 +99,11 @@ class ClientOperation:
     def is_write(self) -> bool:
         return self.value is not None and not self.closing
 
+    @property
+    def is_read(self) -> bool:
+        """Whether it is known to change nothing. An operation without a value, such as `delete`, may change much."""
+        return self.closing or (self.value is None and (self.means or self.name) in ("get", "read"))
+
 
 def numbered_keys(key_count: int) -> list[str]:
     return [f"k{number}" for number in range(key_count)]

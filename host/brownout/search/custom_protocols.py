@@ -184,8 +184,10 @@ def _draw_number_options(protocol: str, configured: Mapping[str, int], random: R
 
 
 def _can_board_start(campaign: Campaign, options: ProtocolOptions) -> bool:
-    """Whether a board starts with these options. A protocol may reject some combinations."""
-    config = single_board_config({**campaign.timing, **protocol_config_entries(campaign.protocols, options)})
+    """Whether the first of the campaign's boards starts with these options. A protocol may reject some combinations."""
+    roster = [[number, f"b{number}", int(number <= campaign.voters)] for number in range(1, campaign.boards + 1)]
+    entries = protocol_config_entries(campaign.protocols, options)
+    config = single_board_config({**campaign.timing, **entries, "roster": roster})
     try:
         with own_modules(config.protocols):
             Node(config, MemoryJournal({}, schema.JOURNAL_VALID), ("", "", bytes(8), ""))

@@ -38,7 +38,13 @@ from ..util.processor_time import read_processor_s
 from .adversary.attack import Attack
 from .assumptions import list_changed_settings, pin_settings
 from .coverage import coverage_states
-from .custom_protocols import ProtocolOptions, custom_protocol_names, has_own_code, list_time_options
+from .custom_protocols import (
+    ProtocolOptions,
+    custom_protocol_names,
+    has_own_code,
+    list_option_values,
+    list_time_options,
+)
 from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .outage_variations import draw_outage_campaign
@@ -286,7 +292,8 @@ def _are_settings_to_blame(pinned: Campaign, drawn: Campaign, simulated: Simulat
     options = dict(pinned.options)
     if any(check.kind not in (FindingKind.LATE, FindingKind.REFUSAL) for check in failed.values()):
         for name in custom_protocol_names(pinned):
-            times = {option: options[name][option] for option in list_time_options(pinned, name)}
+            own_values = list_option_values(pinned, name)
+            times = {option: own_values[option] for option in list_time_options(pinned, name)}
             options[name] = {**drawn.options.get(name, {}), **times}
     return fails_when_calm(drawn.options, drawn.timing) and not fails_when_calm(options, pinned.timing)
 
