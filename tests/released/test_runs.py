@@ -18,8 +18,12 @@ from small_campaign import write_small_campaign
 pytestmark = pytest.mark.rest
 
 DATA_FOLDER = Path(__file__).parent / "data"
-RELEASES = ("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d", "2bcbe19", "8a2835c", "bdf45a4", "5b28c86")
-INVALID_RUNS = ("run-invariant-1.tar.gz", "run-cluster-1.tar.gz")
+RELEASES = (
+    *("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d"),
+    *("2bcbe19", "8a2835c", "bdf45a4", "5b28c86", "5567d7b"),
+)
+INVALID_RUNS = ("run-invariant-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
+OWN_FIRMWARE_RUNS = ("run-outage-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
 STORED_RUNS = [
     pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[] if is_quick else [pytest.mark.rest])
     for archive in sorted(DATA_FOLDER.glob("**/run-*.tar.gz"))
@@ -28,10 +32,10 @@ STORED_RUNS = [
 
 
 def unpack(archive: Path, folder: Path) -> Path:
-    """Returns the only folder in the archive."""
+    """Returns the folder with the results. A run's program may lie beside it."""
     (folder / "unpacked").mkdir()
     subprocess.run(["tar", "-xzf", archive], cwd=folder / "unpacked", check=True)
-    (unpacked,) = (folder / "unpacked").iterdir()
+    (unpacked,) = {path.parent for path in (folder / "unpacked").glob("*/*.json")}
     return unpacked
 
 
@@ -49,13 +53,19 @@ def test_stored_run_keeps_its_verdict_and_replays(
     assert checked["verdict"] == recorded["verdict"] == ("invalid" if is_invalid else "valid")
     assert recorded.keys() <= checked.keys()
     assert {check["name"] for check in recorded["checks"]} <= {check["name"] for check in checked["checks"]}
-    if "outage" in archive.name or "cluster" in archive.name:  # users' own firmware makes no recording
+    if archive.name in OWN_FIRMWARE_RUNS:  # users' own firmware makes no recording
         return
     program_args = ["--program-folder", str(archive.parent / "counter")] if "program" in archive.name else []
     assert main(["replay", str(run_dir), "--json", *program_args]) == 0  # with the firmware of the run
     replayed = json.loads(capfd.readouterr().out)
     assert replayed["replay"] == "faithful"
     assert replayed["replayed"] == replayed["steps"] > (0 if is_invalid else 1000)
+
+
+def test_stored_script_still_shows_its_bug(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    folder = shutil.copytree(DATA_FOLDER / "5567d7b" / "script", tmp_path / "script")
+    args = ["run", str(folder / "minimal.toml"), "--rig", "sim", "--seed", "1", "--out", str(tmp_path / "runs")]
+    assert main(args) == 1, capfd.readouterr()
 
 
 def test_report_of_stored_run_repeats_it_with_its_firmware(tmp_path: Path) -> None:
@@ -79,6 +89,7 @@ def test_released_protocol_template_passes_its_tests(folder: Path, tmp_path: Pat
         ("8a2835c", "174.6 +3.076"),
         ("bdf45a4", "174.6 +3.076"),
         ("5b28c86", "174.6 +3.076"),
+        ("5567d7b", "174.6 +3.076"),
     ],
 )
 def test_stored_study_is_compared(
