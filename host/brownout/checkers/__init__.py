@@ -23,6 +23,7 @@ from ..history.gc_tuning import disable_gc
 from ..history.integrity import read_verdict
 from ..history.types import Check, History, Verdict
 from ..history.verdict import CheckDocument, FirstFinding, VerdictDocument
+from ..protocols.code_ban import ban_check_files
 from . import crashes, telemetry, workload
 from .analysis import compute_coverage, compute_metrics
 from .analysis.figures import RunFigures
@@ -238,12 +239,13 @@ def overall_verdict(checks: list[Check]) -> Verdict:
 
 
 def load_verdict(folder: Path) -> VerdictDocument:
-    """Reads a run's verdict.json, or judges the run if there is none.
+    """Reads a run's verdict.json, or judges the run if there is none. Executes nothing from the folder.
 
     Earlier releases counted times from the start of the record; these are converted to the campaign's clock.
     """
     if not (folder / VERDICT).exists():
-        return _judge_folder(folder)
+        with ban_check_files():
+            return _judge_folder(folder)
     document = read_verdict(folder)
     if "clock" not in document:
         document = TimeConverter(load_history(folder)).convert_times(document)

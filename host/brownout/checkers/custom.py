@@ -14,6 +14,7 @@ from ..errors import UsageError
 from ..history.truth_tests import TruthTest, watch_truth_tests
 from ..history.types import Check, Verdict
 from ..protocols.check_file import CHECK, EVENTUALLY
+from ..protocols.code_ban import are_check_files_banned
 from ..protocols.idle_rules import find_dropped_call
 from ..protocols.observation_rules import ObservationRules
 from ..protocols.reach import find_names_used_by, watch_variables
@@ -25,11 +26,15 @@ from .library import agree, durable, grows, linearizable
 from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt
 
 HELPERS = (agree, durable, grows, linearizable)
+NOT_EXECUTED = "the run has no stored verdict, and showing a run does not execute its check file"
+CHECK_THE_RUN = "if you trust that file, judge the run with `brownout check`"
 PASS_RESULT_ON = "return that result, or pass it to `findings.add`"
 
 
 def check(run: Run, file: str, source: str) -> Check:
     """Runs the check in `source`, the text of `file`. Raises UsageError if it defines no check, or the check raises."""
+    if are_check_files_banned():
+        return Check(file, Verdict.UNKNOWN, NOT_EXECUTED, remedy=CHECK_THE_RUN)
     rules = ObservationRules(file, source)
     if not callable(rules.names.get(CHECK)):
         raise UsageError(f"{file}: not a check; it has to define check(run)")

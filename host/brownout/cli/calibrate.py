@@ -14,7 +14,7 @@ from ..util.atomic_write import write_text
 from ..util.earlier_files import write_and_keep_earlier
 from ..util.plurals import format_count
 from .common import PATH, json_option, plain_option, rig_option, run_argument
-from .firmware import firmware_option, import_firmware
+from .firmware import firmware_option, prepare_to_execute
 from .printing import format_shell_command, print_result, rich_console
 from .progress import LiveProgress
 
@@ -43,7 +43,7 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
     measured one, before and after the fit. The figure is the Kolmogorov-Smirnov distance: 0 means identical, 1 means no
     overlap.
     """
-    import_firmware(firmware)
+    prepare_to_execute(run, firmware)
     from ..config.rig.file import load_rig
     from ..search.calibrate import calibrate as fit_timing
     from ..search.calibrate import calibrated_rig_text, format_saved_delays, read_reference_run

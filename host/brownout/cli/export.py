@@ -10,7 +10,7 @@ import click
 from ..errors import UsageError, require_writable_file
 from ..util.earlier_files import keep_foreign_text
 from .common import PATH, RenamedOption, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
-from .firmware import firmware_option, import_firmware, recorded_firmware_source
+from .firmware import firmware_option, prepare_to_execute, recorded_firmware_source
 from .printing import echo_line, print_path
 from .progress import LiveProgress
 
@@ -113,7 +113,7 @@ def _export_regression_test(
     from ..search import pytest_export
 
     time_limit_s = parse_positive_duration(time_limit)
-    import_firmware(firmware or recorded_firmware_source(run))
+    prepare_to_execute(run, firmware or recorded_firmware_source(run))
     with LiveProgress() as progress:
         path = pytest_export.export(
             run,

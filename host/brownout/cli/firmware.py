@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from .common import FOLDER, CommandFunction
+from .consent import confirm_code, confirm_code_of_run
 
 
 class FirmwareRestartError(Exception):
@@ -33,7 +34,16 @@ def import_firmware(folder: Path | None) -> None:
     from ..execution.recording.firmware import is_imported
 
     if folder is not None and not is_imported(folder):
+        from ..execution.recording.stored_code import list_recorded_firmware
+
+        confirm_code(folder, list_recorded_firmware(folder))
         raise FirmwareRestartError(folder)
+
+
+def prepare_to_execute(run: Path, firmware: Path | None) -> None:
+    """Gets the user's consent to the run's code, and then imports that firmware."""
+    confirm_code_of_run(run, firmware)
+    import_firmware(firmware)
 
 
 def recorded_firmware_source(run: Path) -> Path | None:

@@ -34,6 +34,7 @@ from .common import (
     warn_of_ineffective_settings,
     where_option,
 )
+from .consent import confirm_rig_files
 from .firmware import firmware_option, import_firmware
 from .live import serve_live_page
 from .printing import echo_line, print_path, print_result
@@ -376,5 +377,6 @@ def heal(runs: Path | None, rig_name: str | None, as_json: bool) -> None:
         location_text = (
             f"in {(runs or Path('runs')).absolute()}; faults that were injected by hand: brownout heal --rig NAME"
         )
+        confirm_rig_files(runs or Path("runs"))
         actions = heal_runs(runs or Path("runs"))
     print_result(as_json, {"healed": actions}, actions or [f"there was nothing to heal {location_text}"])

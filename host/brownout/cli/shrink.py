@@ -17,7 +17,7 @@ from ..util.atomic_write import write_text
 from ..util.earlier_files import write_and_keep_earlier
 from ..util.plurals import format_count
 from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
-from .firmware import import_firmware, recorded_firmware_source
+from .firmware import prepare_to_execute, recorded_firmware_source
 from .printing import print_result, rich_console
 from .progress import LiveProgress
 
@@ -102,7 +102,7 @@ def shrink(
     On success the exit code is 1 (invalid), because the reduced campaign still fails the check. It is 2 if the
     failure cannot be reproduced.
     """
-    import_firmware(recorded_firmware_source(run) or firmware)
+    prepare_to_execute(run, recorded_firmware_source(run) or firmware)
     from ..config.rig.file import load_rig
     from ..search.explicit import read_failed_run
 

@@ -19,6 +19,7 @@ from typing import Any
 
 from ..errors import UsageError
 from .check_module import execute_check_file
+from .code_ban import are_check_files_banned
 from .idle_rules import find_slip, list_definitions, list_replaced_functions
 from .reach import find_names_used_by
 
@@ -72,10 +73,10 @@ class CheckFile:
 
 def read_check_file(file: str, source: str) -> CheckFile:
     """A file that cannot be executed counts as a plain check, which reports the error when it is run."""
-    try:
-        return _inspect_module(file, source)
-    except UsageError:
-        return CheckFile(frozenset((CHECK,)))
+    if not are_check_files_banned():
+        with suppress(UsageError):
+            return _inspect_module(file, source)
+    return CheckFile(frozenset((CHECK,)))
 
 
 def list_check_parts(checker: str | None, sources: Mapping[str, str]) -> frozenset[str]:

@@ -26,10 +26,12 @@ from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader
 from ...history.types import IN_PROGRESS_KEY, Check, Verdict
 from ...history.verdict import VerdictDocument
+from ...protocols.code_ban import ban_check_files
 from .. import (
     check_history,
     check_to_json,
     find_rows,
+    load_verdict,
     overall_verdict,
     require_tests,
     run_rows,
@@ -63,7 +65,15 @@ def judge_folder(folder: Path, progress: Progress = quiet) -> VerdictDocument:
 def load_current_verdict(folder: Path) -> VerdictDocument:
     """Of a long run: the stored verdict, unless it has none, or one of an earlier release with other figures."""
     document = read_verdict(folder) if (folder / VERDICT).exists() else None
-    return document if document and "pieces" in document else judge_in_pieces(folder)
+    if document and "pieces" in document:
+        return document
+    with ban_check_files():
+        current = judge_in_pieces(folder)
+    _manifest, plan = read_manifest_and_plan(folder)
+    if document and plan.get("checker"):  # only the stored verdict knows what the check file has found
+        stored = load_verdict(folder)
+        current |= {"verdict": stored["verdict"], "checks": stored["checks"], "first": stored.get("first")}
+    return current
 
 
 @raise_gc_threshold()

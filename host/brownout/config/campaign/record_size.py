@@ -35,7 +35,9 @@ CONTAINER_MEMORY_LIMIT = Path("/sys/fs/cgroup/memory.max")
 
 def can_judge_in_pieces(plan: Mapping[str, Any]) -> bool:
     """plan: as in plan.json."""
-    return all(row.needs is not Needs.EVERYTHING for row in select_rows(plan, {})) and not has_lasting_faults(plan)
+    # A check file never needs the whole run in memory, and finding its rows would execute it.
+    rows = select_rows({**plan, "checker": None}, {})
+    return all(row.needs is not Needs.EVERYTHING for row in rows) and not has_lasting_faults(plan)
 
 
 def has_lasting_faults(plan: Mapping[str, Any]) -> bool:

@@ -129,7 +129,11 @@ def _firmware_argument(run: Path, manifest: Mapping[str, Any]) -> Path | None:
 def _guess_rerun_argv(run: Path, manifest: Mapping[str, Any]) -> list[str]:
     """Guesses the command of a run that did not record one. The guess counts only if it gives the same plan today."""
     try:
-        campaign, rig = load_campaign(manifest["campaign"]), load_rig(manifest["rig"])
+        # Only shipped files are read, since reading a campaign or a rig executes the code that it names.
+        campaign_files = resources.bundled_campaigns() | resources.bundled_outage_campaigns()
+        rig_files = {file.stem: file for file in resources.rigs_directory().glob("*.toml")}
+        campaign = load_campaign(str(campaign_files[manifest["campaign"]]))
+        rig = load_rig(str(rig_files[manifest["rig"]]))
         current_plan = plan(fit_campaign_to_rig(campaign, rig)[0], rig, manifest["seed"]).to_document()
         recorded_plan = read_json_object(run, PLAN)
     except (KeyError, RigError, UsageError):

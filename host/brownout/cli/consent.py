@@ -1,0 +1,53 @@
+"""Tells the user before a command executes code from a run's folder that they have not run before."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from ..errors import UsageError
+from .printing import echo_line
+
+if TYPE_CHECKING:
+    from ..execution.recording.stored_code import StoredCode
+
+
+def confirm_code(run: Path, pieces: Iterable[StoredCode]) -> None:
+    """At a terminal it asks, and raises UsageError if the answer is no. A script is only told."""
+    from ..execution.recording.stored_code import remember_code, select_new_code
+
+    new_pieces = select_new_code(pieces)
+    if not new_pieces:
+        return
+    names = ", ".join(dict.fromkeys(piece.name for piece in new_pieces))
+    echo_line(f"{run}: this command executes code that you have not run before: {names}", err=True)
+    is_at_terminal = sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
+    if is_at_terminal and not click.confirm("It gets your permissions. Execute it?", err=True):
+        raise UsageError("nothing was executed; `brownout report` shows a run without its code")
+    remember_code(new_pieces)
+
+
+def confirm_code_of_run(run: Path, firmware: Path | None) -> None:
+    """For a command that runs the boards' code again. firmware: the folder or run that it will import, if any."""
+    from ..execution.recording.firmware import is_imported
+    from ..execution.recording.stored_code import list_planned_code, list_recorded_firmware
+
+    pieces = list_planned_code(run)
+    if firmware == run and not is_imported(run):
+        pieces += list_recorded_firmware(run)
+    confirm_code(run, pieces)
+
+
+def confirm_rig_files(path: Path) -> None:
+    """For `heal`, which opens the rig that a run names. path: a run, or a folder of runs."""
+    from ..execution.recording.stored_code import list_own_rig_file
+    from ..history.folder import MANIFEST, TRIALS_FOLDER
+    from ..history.runs import list_run_folders
+
+    for run in [path] if (path / MANIFEST).exists() else list_run_folders(path):
+        confirm_code(run, list_own_rig_file(run))
+        confirm_rig_files(run / TRIALS_FOLDER)

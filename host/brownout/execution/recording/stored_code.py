@@ -1,0 +1,87 @@
+"""Lists the code that a run's folder holds or names, and remembers which code this user has run.
+
+Code is known by its hash, so a run stays known when it is moved, and not when its code is changed. Must not execute or
+import any of it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import zipfile
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ...history.folder import TRIALS_KEY
+from ...history.integrity import MANIFEST, PLAN, read_json_object, translate_read_errors
+from ...subject_table import FOLDER_BY_TABLE
+from ...util.disk_cache import cache_folder, store_in_cache
+from .firmware import FIRMWARE_ARCHIVE, FLIGHT_FOLDER, has_recorded_firmware
+
+
+class StoredCode(NamedTuple):
+    """One piece of code. name: tells the user where to read it."""
+
+    name: str
+    contents: bytes
+
+    @property
+    def marker(self) -> Path:
+        """The file that exists once this user has run it."""
+        return cache_folder("known-code") / hashlib.sha256(self.contents).hexdigest()
+
+
+def remember_code(pieces: Iterable[StoredCode]) -> None:
+    for piece in select_new_code(pieces):
+        store_in_cache(piece.marker, b"")
+
+
+def select_new_code(pieces: Iterable[StoredCode]) -> list[StoredCode]:
+    return [piece for piece in pieces if not os.path.exists(piece.marker)]  # noqa: PTH110  # the cache may be unreadable
+
+
+def list_check_files(run: Path) -> list[StoredCode]:
+    """All that judging the run executes."""
+    return [_read_source(plan, plan["checker"]) for plan in _read_plans(run) if plan.get("checker")]
+
+
+def list_planned_code(run: Path) -> list[StoredCode]:
+    """Its check file and protocols, and the table that names its programs or commands."""
+    pieces = []
+    for plan in _read_plans(run):
+        pieces += [_read_source(plan, file) for file in plan.get("sources", ())]
+        for table in filter(plan.get, FOLDER_BY_TABLE):
+            pieces.append(StoredCode(f"what `{table}` in {PLAN} names", json.dumps(plan[table]).encode()))
+    return pieces
+
+
+def list_recorded_firmware(run: Path) -> list[StoredCode]:
+    if not has_recorded_firmware(run):
+        return []
+    path = run / FLIGHT_FOLDER / FIRMWARE_ARCHIVE
+    with translate_read_errors(path), zipfile.ZipFile(path) as archive:
+        hashes = {name: hashlib.sha256(archive.read(name)).hexdigest() for name in archive.namelist()}
+    return [StoredCode(f"{FLIGHT_FOLDER}/{FIRMWARE_ARCHIVE}", json.dumps(hashes).encode())]
+
+
+def list_own_rig_file(run: Path) -> list[StoredCode]:
+    """The run's rig file, if it lies in the run's folder. It can name power drivers and commands."""
+    path = Path(read_json_object(run, MANIFEST).get("rig_file") or "").resolve()
+    if not (path.is_file() and path.is_relative_to(run.resolve())):
+        return []
+    return [StoredCode(f"what the rig file {path.name} names", bytes(path) + path.read_bytes())]
+
+
+def _read_source(plan: dict[str, Any], file: str) -> StoredCode:
+    return StoredCode(f"{file} in {PLAN}", json.dumps(plan.get("sources", {}).get(file)).encode())
+
+
+def _read_plans(run: Path) -> list[dict[str, Any]]:
+    """That of the run, and those of its trials."""
+    plans = [read_json_object(run, PLAN)] if (run / PLAN).exists() else []
+    if (run / MANIFEST).exists():
+        for trial in read_json_object(run, MANIFEST).get(TRIALS_KEY, ()):
+            plans += _read_plans(run / trial["folder"])
+    return plans
