@@ -106,7 +106,6 @@ def test_input_that_missed_its_fault_is_named(tmp_path):
     [
         ('message = "proposal"', "", "does not know the messages"),
         ('until = "answered"', "", "proven, up"),
-        ('until = "up"', "by_kind = true", "a time of its own"),
     ],
 )
 def test_wait_that_cannot_work_is_refused(wait, keys, problem, tmp_path):

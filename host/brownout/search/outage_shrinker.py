@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ..config.campaign.file import FaultSpec
-from ..config.faults.outage_kinds import fault_end_s
+from ..config.campaign.steps import list_busy_spans, retime_events
 from ..util.ddmin import minimal_failing_subset
-from .reductions import remove_board, retime_events
+from .reductions import remove_board
 from .shrinker import CampaignShrinker
 
 MAX_IDLE_S = (2.0, 8.0)  # tried in turn for the time between two events; real boards need that much to keep their order
@@ -46,10 +46,7 @@ class OutageShrinker(CampaignShrinker):
     def _remove_idle_time(self, warm_up_s: float) -> None:
         """Shortens the pauses between faults. The faults keep their lengths, which timeouts may depend on."""
         campaign = self.campaign
-        assert campaign.under_test is not None
-        spans_s = [(fault.at_s, fault_end_s(fault)) for fault in campaign.faults]
-        spans_s += [(entry.at_s, entry.at_s) for entry in campaign.under_test.inputs if entry.at_s is not None]
-        spans_s += [(wait.at_s, wait.at_s) for wait in campaign.waits]
+        spans_s = list_busy_spans(campaign)
         for max_idle_s in MAX_IDLE_S:
             savings_s: dict[float, float] = {}  # the end of a pause -> by how much it gets shorter
             busy_until_s = warm_up_s

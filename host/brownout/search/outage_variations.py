@@ -106,8 +106,8 @@ def _vary_input(
     random: Random,
 ) -> Iterator[BoardInput]:
     """Gives it once inside each outage, and some more times around it."""
-    if entry.every_s or (entry.pin is not None and not entry.for_s and not entry.each_fault):
-        yield entry  # a rhythm, or a level that stays, belongs to the boards' surroundings
+    if entry.is_lasting:
+        yield entry
         return
     has_roles = under_test.programs or under_test.board_files or under_test.needs
     targets = entry.boards or (boards[:1] if has_roles else boards)

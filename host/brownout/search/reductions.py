@@ -11,7 +11,8 @@ from math import floor
 from random import Random
 
 from ..config.campaign.file import Campaign, FaultSpec
-from ..config.campaign.fit import stretch_campaign as stretch_campaign
+from ..config.campaign.steps import cut_steps, retime_events
+from ..config.campaign.steps import stretch_campaign as stretch_campaign
 from ..config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS, KINDS, POWER_FAULTS
 from .swarm import MIN_VOTERS as MIN_VOTERS  # earlier releases offered it here
 from .swarm import fewest_voters
@@ -53,11 +54,10 @@ def truncate_campaign(campaign: Campaign, duration_s: float) -> Campaign:
         if fault.at_s + 0.05 <= duration_s and find_effect_time_s(fault) <= duration_s:
             for_s = round(min(fault.for_s, duration_s - fault.at_s), 3)
             faults.append(replace(fault, for_s=for_s))
-    operations = [operation for operation in campaign.workload.operations if operation.at_s <= duration_s]
-    if campaign.workload.operations and not operations:  # it would get a random load
+    cut = cut_steps(campaign, 0.0, duration_s, faults)
+    if campaign.workload.operations and not cut.workload.operations:  # it would get a random load
         return campaign
-    waits = tuple(wait for wait in campaign.waits if wait.at_s <= duration_s)
-    return replace(campaign.doing(operations), duration_s=duration_s, faults=tuple(faults), waits=waits)
+    return cut
 
 
 def find_effect_time_s(fault: FaultSpec) -> float:
@@ -91,46 +91,6 @@ def replace_faults_with_repeats(campaign: Campaign) -> Campaign:
         for operation in campaign.workload.operations
     ]
     return replace(campaign.doing(operations), faults=(), duration_s=round(REPEAT_SPREAD * end_s + 0.05, 3))
-
-
-def retime_events(campaign: Campaign, duration_s: float, new_time: Callable[[float], float]) -> Campaign:
-    """Moves events without changing their durations. new_time: maps an event's time to its new time."""
-    faults = tuple(replace(fault, at_s=new_time(fault.at_s)) for fault in campaign.faults)
-    operations = [replace(operation, at_s=new_time(operation.at_s)) for operation in campaign.workload.operations]
-    waits = tuple(replace(wait, at_s=new_time(wait.at_s)) for wait in campaign.waits)
-    if (under_test := campaign.under_test) is not None:
-        inputs = (
-            entry if entry.at_s is None else replace(entry, at_s=new_time(entry.at_s)) for entry in under_test.inputs
-        )
-        campaign = replace(campaign, under_test=replace(under_test, inputs=tuple(inputs)))
-    return replace(campaign.doing(operations), duration_s=duration_s, faults=faults, waits=waits)
-
-
-def list_step_times(campaign: Campaign) -> list[float]:
-    """The times at which anything begins or ends, the campaign included, in whole milliseconds."""
-    times_s = [0.0, campaign.duration_s, *(wait.at_s for wait in campaign.waits)]
-    times_s += [fault.at_s + after_s for fault in campaign.faults for after_s in (0.0, fault.for_s)]
-    times_s += [
-        entry.at_s + after_s for entry in campaign.workload.operations for after_s in (0, *entry.again.values())
-    ]
-    return sorted({round(at_s, 3) for at_s in times_s})
-
-
-def move_steps(campaign: Campaign, new_time: Callable[[float], float]) -> Campaign:
-    """Like `retime_events`, but it also moves the ends of faults, repeated requests and the campaign's end."""
-
-    def new_span(at_s: float, span_s: float) -> float:
-        return round(new_time(at_s + span_s) - new_time(at_s), 3)
-
-    faults = tuple(replace(fault, for_s=new_span(fault.at_s, fault.for_s)) for fault in campaign.faults)
-    operations = (
-        replace(entry, again={board: new_span(entry.at_s, after_s) for board, after_s in entry.again.items()})
-        for entry in campaign.workload.operations
-    )
-    duration_s = round(new_time(campaign.duration_s), 3)
-    return retime_events(
-        replace(campaign.doing(operations), faults=faults), duration_s, lambda at: round(new_time(at), 3)
-    )
 
 
 def remove_board(campaign: Campaign, number: int) -> Campaign | None:

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ..config.campaign.file import Campaign
+from ..config.campaign.steps import cut_steps
 from ..config.faults.kinds import FOR_GOOD
 from .reductions import truncate_campaign
 
@@ -53,7 +54,7 @@ def iter_beginnings(campaign: Campaign, violation_s: float | None) -> Iterator[C
 
 
 def cut_window(campaign: Campaign, window: Window) -> Campaign | None:
-    """The faults and operations of that stretch, moved to time 0. None if it has no operation.
+    """The steps of that stretch, moved to time 0. None if it has no operation.
 
     A fault that reaches over an edge of the window is cut there. campaign: must list its operations.
     """
@@ -67,9 +68,5 @@ def cut_window(campaign: Campaign, window: Window) -> Campaign | None:
         has_begun_inside = fault.at_s >= window.from_s and at_s + MIN_FAULT_S <= duration_s
         if has_begun_inside or end_s - at_s >= MIN_FAULT_S:
             faults.append(replace(fault, at_s=at_s, for_s=round(end_s - at_s, 3)))
-    operations = [
-        replace(operation, at_s=round(operation.at_s - window.from_s, 3))
-        for operation in campaign.workload.operations
-        if window.from_s <= operation.at_s <= window.until_s
-    ]
-    return replace(campaign.doing(operations), duration_s=duration_s, faults=tuple(faults)) if operations else None
+    cut = cut_steps(campaign, window.from_s, window.until_s, faults)
+    return cut if cut.workload.operations else None

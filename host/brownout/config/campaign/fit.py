@@ -20,13 +20,12 @@ from ..rig.file import Rig
 from ..rig.ledger import read_set_aside_boards
 from ..rig.wired import needs_outlet
 from .board_settings import TIMING_KEYS
-from .fault_spec import FAULT_KEYS
 from .field_failures import CHURN_KEYS
-from .file import CAMPAIGN_KEYS, CHECK_KEYS, MAX_DURATION_S, NEMESIS_KEYS, Campaign, CampaignPart, FaultSpec
+from .file import CHECK_KEYS, MAX_DURATION_S, NEMESIS_KEYS, Campaign, CampaignPart, FaultSpec
 from .network import abbreviate_boards
 from .plan_part import PlanPart
-from .waits import WAIT_KEYS
-from .workload import OPERATION_KEYS, WORKLOAD_KEYS, WorkloadPlan
+from .steps import cut_steps, stretch_campaign
+from .workload import WORKLOAD_KEYS, WorkloadPlan
 
 MIN_VOTERS = 3  # a smaller cluster tolerates no failure
 NO_FALLBACK = "nothing"
@@ -216,8 +215,9 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
         if fault not in faults:
             campaign = _leave_out(campaign, fault, f"the run ends at {duration_s:g} s")
     campaign = CampaignPart.of(campaign.subject).with_other_duration(campaign)
-    waits = tuple(wait for wait in campaign.waits if wait.at_s <= duration_s)
-    return replace(campaign, duration_s=duration_s, faults=faults, waits=waits, as_written=as_written)
+    # Listed requests all stay, and late ones come at the end. A campaign without any would get a random load.
+    cut = cut_steps(campaign, 0.0, duration_s, faults).doing(campaign.workload.operations)
+    return replace(cut, duration_s=duration_s, as_written=as_written)
 
 
 def slow_down_campaign(campaign: Campaign, factor: float) -> Campaign:
@@ -233,12 +233,3 @@ def slow_down_campaign(campaign: Campaign, factor: float) -> Campaign:
         churn=campaign.churn and CHURN_KEYS.stretch(campaign.churn, factor),
         checks=CHECK_KEYS.stretch(campaign.checks, factor),
     )
-
-
-def stretch_campaign(campaign: Campaign, factor: float) -> Campaign:
-    """Stretches the duration and the listed faults and operations, but no timer of the boards."""
-    stretched: Campaign = CAMPAIGN_KEYS.stretch(campaign, factor)
-    operations = (OPERATION_KEYS.stretch(operation, factor) for operation in campaign.workload.operations)
-    faults = tuple(FAULT_KEYS.stretch(fault, factor) for fault in campaign.faults)
-    waits = tuple(WAIT_KEYS.stretch(wait, factor) for wait in campaign.waits)
-    return replace(stretched.doing(operations), faults=faults, waits=waits)

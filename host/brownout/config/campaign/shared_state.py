@@ -18,6 +18,7 @@ from ...util.toml_keys import (
     BOOLEAN,
     CAMPAIGN_FILE,
     TEXTS,
+    TIME,
     TableKeys,
     ValueType,
     declare,
@@ -112,7 +113,7 @@ class BoardInput:
 
     # fmt: off
     at_s: float | None = declare(seconds_in(0, MAX_DURATION_S),
-        "when to give the input; with `every_s`, when to give it first", None)
+        "when to give the input; with `every_s`, when to give it first", None, stretch=TIME)
     every_s: float = declare(seconds_in(0.1, MAX_DURATION_S), "repeats the input for the campaign's duration", 0.0)
     each_fault: bool = declare(BOOLEAN,
         "instead of a time: gives the input halfway through each fault. It is not repeated after the fault, since"
@@ -135,6 +136,11 @@ class BoardInput:
     flips: bool = declare(BOOLEAN, "for a switch: every second time, `pin` gets the opposite of `level`", False)
     throughout: bool = declare(BOOLEAN, "with `every_s`: the input goes on while the run waits for boards", False)
     # fmt: on
+
+    @property
+    def is_lasting(self) -> bool:
+        """Whether it is a rhythm, or a level that stays. Such an input belongs to the boards' surroundings."""
+        return bool(self.every_s) or (self.pin is not None and not self.for_s and not self.each_fault)
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> BoardInput:

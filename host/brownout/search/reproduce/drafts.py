@@ -9,7 +9,7 @@ from math import inf
 from typing import NamedTuple
 
 from ...config.campaign.file import Campaign, FaultSpec
-from ...config.campaign.fit import stretch_campaign
+from ...config.campaign.steps import stretch_campaign
 from ...config.faults.kinds import KINDS, POWER_FAULTS
 from .many_chances import iter_drafts_with_many_chances
 from .phases import list_exchange_starts, list_hops

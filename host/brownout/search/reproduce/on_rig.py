@@ -14,11 +14,10 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from ...config.campaign.file import Campaign, FaultSpec
-from ...config.faults.outage_kinds import fault_end_s
+from ...config.campaign.steps import list_busy_spans, retime_events
 from ...errors import RigError
 from ...util.ddmin import minimal_failing_subset
 from ..failure_oracle import FailureOracle
-from ..reductions import retime_events
 from ..shrinker import READABLE_FAULT_COUNT, CampaignShrinker, campaign_size
 
 WIDENING = 8  # each further stretch before the violation has this many times as many faults
@@ -126,11 +125,7 @@ def _keep_faults(campaign: Campaign, faults: Sequence[FaultSpec]) -> Campaign:
 
 def keep_faults_in_less_time(campaign: Campaign, faults: Sequence[FaultSpec]) -> Campaign:
     """Removes the other faults, each with the time until the next one, unless anything else happens in that time."""
-    busy_spans_s = [(fault.at_s, fault_end_s(fault)) for fault in faults]
-    busy_spans_s += [(step.at_s, step.at_s) for step in campaign.workload.operations]
-    busy_spans_s += [(wait.at_s, wait.at_s) for wait in campaign.waits]
-    inputs = campaign.under_test.inputs if campaign.under_test else ()
-    busy_spans_s += [(entry.at_s, entry.at_s) for entry in inputs if entry.at_s is not None]
+    busy_spans_s = list_busy_spans(_keep_faults(campaign, faults))
     free_spans_s = [
         (from_s, until_s)
         for from_s, until_s in pairwise(sorted(fault.at_s for fault in campaign.faults))

@@ -10,10 +10,10 @@ from itertools import accumulate, combinations, pairwise
 from ...config.campaign.board_settings import BOUND_KEYS
 from ...config.campaign.file import Campaign, CheckLimits, FaultSpec
 from ...config.campaign.fit import TIME_KEYS
+from ...config.campaign.steps import list_step_times, move_steps
 from ...config.campaign.waits import Wait
 from ...config.campaign.workload import WorkloadPlan
 from ...util.ddmin import minimal_failing_subset
-from ..reductions import list_step_times, move_steps
 from ..shrinker import CampaignShrinker, campaign_size
 from .model_oracle import ModelOracle
 from .restate import STEP_S

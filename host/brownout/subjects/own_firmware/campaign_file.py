@@ -61,8 +61,6 @@ def _read_waits(document: TomlTable, duration_s: float) -> tuple[Wait, ...]:
         if "message" in table:
             raise table.make_error("message", "Brownout does not know the messages of your firmware", "until")
         table.get_choice("until", (PROVEN, UP))
-        if document.get_table("under_test").values.get("by_kind"):
-            raise table.make_error("at_s", "with under_test.by_kind, each outage has a time of its own", "no by_kind")
     return read_waits(document, duration_s)
 
 

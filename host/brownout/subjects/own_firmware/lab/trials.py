@@ -9,16 +9,16 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ....config.campaign.file import Campaign, FaultSpec
+from ....config.campaign.file import Campaign
 from ....config.campaign.under_test import ESP32, HTTP, PICO_W, PORT, UnderTest
 from ....config.faults.kinds import ROAMING
-from ....config.faults.outage_kinds import WRITE_CUT, fault_end_s, group_into_outages, name_outage
+from ....config.faults.outage_kinds import WRITE_CUT, group_into_outages, name_outage
 from ....errors import RigError, UsageError
 from ....history.folder import TRIALS_FOLDER, TRIALS_KEY
 from ....labs.virtual import VirtualSpec
@@ -26,6 +26,7 @@ from ....util.toml_reader import spelling_hint
 from ..projects.project import load_project
 from .lab_needs import runs_projects
 from .session import OutageSession
+from .trial_campaigns import keep_outages
 from .trial_processes import TrialError, run_side_by_side
 
 MAX_QUICK_EVERY_S = 10.0  # for a slower device, each outage of a kind is a trial of its own
@@ -48,7 +49,7 @@ def select_outage(campaign: Campaign, kind: str) -> Campaign:
 
 
 def split_into_trials(campaign: Campaign) -> list[Trial]:
-    """Each trial begins with the campaign's time before its first fault, and keeps the pause after each outage."""
+    """Raises UsageError if the campaign has no outages to choose from."""
     under_test = campaign.under_test
     assert under_test is not None
     if campaign.nemesis is not None or not campaign.faults:
@@ -64,15 +65,17 @@ def split_into_trials(campaign: Campaign) -> list[Trial]:
 def _build_trials(campaign: Campaign, under_test: UnderTest) -> list[Trial]:
     outages = group_into_outages(campaign.faults)
     kinds = [name_outage(faults) for faults in outages]
-    warm_up = replace(campaign, faults=(), duration_s=outages[0][0].at_s, expects=())
-    ends_s = [*(faults[0].at_s for faults in outages[1:]), campaign.duration_s]
-    trials: dict[str, Trial] = {}
-    for index, (kind, faults, end_s) in enumerate(zip(kinds, outages, ends_s, strict=True)):
+    indexes_by_folder: dict[str, list[int]] = {}
+    for index, kind in enumerate(kinds):
         name = _name_folder(kind, kinds[:index].count(kind), under_test)
+        indexes_by_folder.setdefault(name, []).append(index)
+    trials = []
+    for name, indexes in indexes_by_folder.items():
+        kind = kinds[indexes[0]]
         settings = replace(under_test, by_kind=False, only=kind, search_s=0.0)
-        earlier = trials[name].campaign if name in trials else replace(warm_up, under_test=settings)
-        trials[name] = Trial(kind, name, _append_outage(earlier, faults, end_s))
-    return list(trials.values())
+        whole = replace(campaign, under_test=settings, expects=())
+        trials.append(Trial(kind, name, keep_outages(whole, indexes)))
+    return trials
 
 
 def _name_folder(kind: str, earlier_count: int, under_test: UnderTest) -> str:
@@ -83,14 +86,6 @@ def _name_folder(kind: str, earlier_count: int, under_test: UnderTest) -> str:
     elif kind == WRITE_CUT:
         part = earlier_count // MAX_WRITE_CUTS
     return re.sub(r"\W+", "-", kind.lower()) + (f"-{part + 1}" if part else "")
-
-
-def _append_outage(campaign: Campaign, faults: Sequence[FaultSpec], end_s: float) -> Campaign:
-    """Moves the faults to the campaign's end. end_s: when the pause after them ended, before they were moved."""
-    shift_s = campaign.duration_s - faults[0].at_s
-    shifted = [replace(fault, at_s=round(fault.at_s + shift_s, 3)) for fault in faults]
-    duration_s = max(end_s + shift_s, *(fault_end_s(fault) + fault.jitter_s for fault in shifted))
-    return replace(campaign, faults=(*campaign.faults, *shifted), duration_s=round(duration_s, 3))
 
 
 def _select_trials(trials: list[Trial], kind: str, source: str) -> list[Trial]:
