@@ -85,10 +85,20 @@ def test_wait_keeps_an_input_from_a_board_that_still_boots(has_wait, tmp_path):
 
 
 def test_wait_in_vain_makes_the_run_unknown(tmp_path):
-    waits = '{ at_s = 1.5, until = "proven" }, { at_s = 2, until = "up", within_s = 1 }'
-    verdict, detail = describe_order(simulate_campaign(write_campaign(tmp_path, CUT, [], waits, "boot_ms = 3000")))
+    waits = '{ at_s = 1, until = "proven", within_s = 0.05 }'
+    verdict, detail = describe_order(simulate_campaign(write_campaign(tmp_path, CUT, [], waits)))
     assert verdict == "unknown"
-    assert "at 2 s it waited in vain for the boards to be up" in detail
+    assert "at 1 s it waited in vain for the faults' proofs" in detail
+
+
+@pytest.mark.broad
+def test_fault_does_not_overtake_an_earlier_step(tmp_path):
+    """The input waits for b1, and the second fault has only b2, which is ready."""
+    faults = CUT + ', { kind = "isolate", select = ["b2"], at_s = 2.002, for_s = 1 }'
+    campaign = write_campaign(tmp_path, faults, [2.001], '{ at_s = 2, until = "up" }', "boot_ms = 2000")
+    history = simulate_campaign(campaign).history
+    (input_ns,) = [event.received_ns for event in history.events if event.kind == "input"]
+    assert history.manifest["began_ns"] + 4e9 < input_ns < min(one.at_ns for one in history.faults if one.id == "f02")
 
 
 @pytest.mark.broad

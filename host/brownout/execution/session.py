@@ -43,7 +43,7 @@ from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.injector import FaultInjector
-from .script.injector import ScriptInjector
+from .script.client_script import ClientScriptInjector
 from .start_and_end import StartAndEnd, StepObserver
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
 
@@ -247,7 +247,7 @@ class RunSession(BaseSession):
         if not self.runs_step_by_step:
             return super().create_injector(workload, start_ns)
         plan, record_fault = self.plan, self.record.append_fault
-        injector = ScriptInjector(
+        injector = ClientScriptInjector(
             self.testbed, plan.faults, record_fault, start_ns, workload, plan.waits, plan.duration_s
         )
         self.manifest["script"] = injector.script_record

@@ -162,6 +162,11 @@ class UnderTest:
         return cls(**{**document, **health_checks, **records, "boards": boards})
 
     @property
+    def is_trial(self) -> bool:
+        """Whether the run is one of the parts of a run with `by_kind`."""
+        return bool(self.only) and not self.by_kind
+
+    @property
     def state_signs(self) -> dict[str, StateSign]:
         """Those of `state`, `leads` and `follows` that are set."""
         return {key: sign for key in KEYS_BY_SIGN if (sign := getattr(self, key))}

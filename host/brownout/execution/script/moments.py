@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from ...config.campaign.slow_boots import planned_end_s
 from ...config.campaign.waits import Wait
@@ -12,9 +13,16 @@ from ...config.faults.kinds import FOR_GOOD, KINDS, OFF_WHEN_TRIGGERED
 from ...config.faults.planned import PlannedFault
 
 
+class TimedRequest(Protocol):
+    """A client's operation, or an input for a user's own firmware."""
+
+    @property
+    def at_s(self) -> float: ...
+
+
 @dataclass
 class Moment:
-    """All that a script does at one time. Requests are known by their index among the script's operations."""
+    """All that a script does at one time. Requests are known by their index among the script's requests."""
 
     at_s: float
     ends: list[PlannedFault] = field(default_factory=list)
@@ -30,7 +38,7 @@ class Moment:
 
 
 def list_moments(
-    faults: Sequence[PlannedFault], operations: Sequence[PlannedOperation], waits: Sequence[Wait], duration_s: float
+    faults: Sequence[PlannedFault], requests: Sequence[TimedRequest], waits: Sequence[Wait], duration_s: float
 ) -> list[Moment]:
     """The first moment is always at 0 s. Requests that are due after `duration_s` come at that time."""
     moments_by_time = {0.0: Moment(0.0)}
@@ -43,10 +51,11 @@ def list_moments(
         moment_at(fault.at_s).starts.append(fault)
         if has_scripted_end(fault):
             moment_at(planned_end_s(fault)).ends.append(fault)
-    for index, operation in enumerate(operations):
-        moment_at(min(duration_s, operation.at_s)).requests.append(index)
-        for board, delay_s in operation.again.items():
-            moment_at(min(duration_s, operation.at_s + delay_s)).repeats.append((index, board))
+    for index, request in enumerate(requests):
+        moment_at(min(duration_s, request.at_s)).requests.append(index)
+        if isinstance(request, PlannedOperation):
+            for board, delay_s in request.again.items():
+                moment_at(min(duration_s, request.at_s + delay_s)).repeats.append((index, board))
     for wait in dict.fromkeys(waits):
         moment_at(wait.at_s).waits.append(wait)
 
@@ -58,8 +67,13 @@ def list_moments(
 
 
 def has_scripted_end(fault: PlannedFault) -> bool:
-    """Whether the script says when the fault ends. That of a fault with a trigger depends on the boards."""
-    return bool(fault.for_s) and FOR_GOOD not in fault.parameters and not has_trigger(fault)
+    """Whether the script says when the fault ends. With a trigger or `tries`, that depends on the boards."""
+    return bool(fault.for_s) and FOR_GOOD not in fault.parameters and not has_trigger(fault) and not counts_tries(fault)
+
+
+def counts_tries(fault: PlannedFault) -> bool:
+    """Whether it lasts until the boards have tried several times to connect."""
+    return int(fault.parameters.get("tries", 1)) > 1
 
 
 def has_trigger(fault: PlannedFault) -> bool:

@@ -15,6 +15,7 @@ from typing import Any
 from ....config.faults.kinds import KINDS, POWERS_OFF
 from ....config.faults.planned import PlannedFault
 from ....execution.faults.injector import POLL_INTERVAL_S, FaultInjector
+from ....execution.script.moments import counts_tries
 from ....history.types import FaultRecord
 from ..checks.company import PARTITION_KINDS
 from ..checks.work_timeline import DISTURBING_KINDS
@@ -60,13 +61,19 @@ class RecoveryAwareInjector(FaultInjector):
         try:
             self._wait_until_fault_can_start(fault)
         finally:
-            self.campaign_clock.set_paused(paused=False)
+            self._hold_clock(paused=False)
             with self._lock:
                 self.pending_fault_count -= 1
                 self._active_faults.append(fault)
                 self._started_ns[fault.id] = self.testbed.now_ns()
-        if self.testbed.under_test.only:
+        if self.testbed.under_test.is_trial:
             self._wait_for_simultaneous_cuts(fault)
+
+    def _find_time_until_due_s(self, fault: PlannedFault) -> float:
+        return fault.at_s - self.campaign_clock.elapsed_s()
+
+    def _hold_clock(self, *, paused: bool) -> None:
+        self.campaign_clock.set_paused(paused=paused)
 
     def _wait_for_simultaneous_cuts(self, fault: PlannedFault) -> None:
         """An outage at boot must not reach a running board: a crash then belongs to another kind of outage."""
@@ -85,7 +92,7 @@ class RecoveryAwareInjector(FaultInjector):
         healthy_since_ns: int | None = None
         agreement_deadlines_ns: tuple[int, int] | None = None
         while not self.no_new_faults.is_set():
-            remaining_s = fault.at_s - self.campaign_clock.elapsed_s()
+            remaining_s = self._find_time_until_due_s(fault)
             if remaining_s > 0:
                 self.no_new_faults.wait(
                     max(remaining_s, POLL_INTERVAL_S) if self.campaign_clock.is_paused else remaining_s
@@ -107,7 +114,7 @@ class RecoveryAwareInjector(FaultInjector):
                     self.testbed.has_missed_too_often = True
                     self.skip_pending_faults()
                 return
-            self.campaign_clock.set_paused(paused=True)
+            self._hold_clock(paused=True)
             self.no_new_faults.wait(POLL_INTERVAL_S)
 
     def should_prolong(self, fault: PlannedFault) -> bool:
@@ -158,14 +165,11 @@ class RecoveryAwareInjector(FaultInjector):
 
     def _is_blocked_by_overdue_step(self, fault: PlannedFault) -> bool:
         """Whether an overdue fault is still active on the same boards. A fault that names no boards affects all."""
+        # One with `tries` is there to use up a board's patience, which a power cut in between would renew.
         with self._lock:
             overdue_faults = [
                 other
                 for other in self._active_faults
-                if other.at_s < fault.at_s and (fault.at_s >= other.at_s + other.for_s or self._is_long_outage(other))
+                if other.at_s < fault.at_s and (fault.at_s >= other.at_s + other.for_s or counts_tries(other))
             ]
         return any(not (other.boards and fault.boards) or {*other.boards} & {*fault.boards} for other in overdue_faults)
-
-    def _is_long_outage(self, fault: PlannedFault) -> bool:
-        """One with `tries` is there to use up a board's patience, which a power cut in between would renew."""
-        return int(fault.parameters.get("tries", 1)) > 1

@@ -1,4 +1,4 @@
-"""Gives the boards a campaign's `inputs`, by the campaign's clock, so that they keep their place among the faults."""
+"""Gives the boards a campaign's `inputs`, by the campaign's clock, or when a script asks for them."""
 
 from __future__ import annotations
 
@@ -52,32 +52,45 @@ def start_endless_inputs(testbed: Any) -> None:
 
 
 class InputGiver:
-    """testbed: one with HealthCheckMixin. It stops with the testbed's requester."""
+    """Gives each of `due_inputs` when it is due, and any other on request. It stops with the testbed's requester.
 
-    def __init__(self, testbed: Any, due_inputs: Iterator[DueInput], is_due: Callable[[DueInput], bool]) -> None:
+    testbed: one with HealthCheckMixin. expects_requests: whether `give` may still be called.
+    """
+
+    def __init__(
+        self,
+        testbed: Any,
+        due_inputs: Iterator[DueInput],
+        is_due: Callable[[DueInput], bool],
+        expects_requests: Callable[[], bool] = lambda: False,
+    ) -> None:
         self._testbed, self._due_inputs, self._is_due = testbed, due_inputs, is_due
         self._inputs: Sequence[BoardInput] = testbed.under_test.inputs
         self._publish: Publish | None = testbed.open_publisher() if any(one.topic for one in self._inputs) else None
         self._releases_ns: dict[tuple[str, int], int] = {}  # (board, pin) -> when to let it go
         self._repeats: list[tuple[int, int, str]] = []  # further presses: when, of which entry, on which board
+        self._expects_requests = expects_requests
+        self._counts = count(1)
         self._is_cancelled = False
         self.task = testbed.clock.start(self._give_inputs, "gives inputs")
 
     def cancel(self) -> None:
         self._is_cancelled = True
 
+    def give(self, due: DueInput) -> None:
+        entry = self._inputs[due.index_in_campaign]
+        # Boards get different texts, so that their changes conflict if a partition keeps them apart.
+        for position, board in enumerate(entry.boards or self._testbed.names[:1]):
+            with suppress(RigError):  # a fault may have taken the cable or the broker away
+                self._give(due.index_in_campaign, board, due.number + position, next(self._counts))
+
     def _give_inputs(self) -> None:
-        counts = count(1)
         for due in self._due_inputs:
             while not self._is_due(due):
                 if not self._wait():
                     return
-            entry = self._inputs[due.index_in_campaign]
-            # Boards get different texts, so that their changes conflict if a partition keeps them apart.
-            for position, board in enumerate(entry.boards or self._testbed.names[:1]):
-                with suppress(RigError):  # a fault may have taken the cable or the broker away
-                    self._give(due.index_in_campaign, board, due.number + position, next(counts))
-        while (self._releases_ns or self._repeats) and self._wait():
+            self.give(due)
+        while (self._expects_requests() or self._releases_ns or self._repeats) and self._wait():
             continue
 
     def _wait(self) -> bool:

@@ -20,9 +20,9 @@ from ....util.plurals import format_count
 from .agreement_monitor import AgreementMonitor
 from .contact_monitor import ContactMonitor
 from .health import require_capable_broker
-from .injector import POLL_INTERVAL_S
-from .inputs import InputGiver, start_endless_inputs
-from .ordered_injector import OrderedInjector
+from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
+from .inputs import InputGiver, iter_due_inputs, start_endless_inputs
+from .outage_script import OutageScriptInjector, has_script
 from .recovery_monitor import RecoveryMonitor
 
 PROGRESS_INTERVAL_S = 600.0
@@ -60,13 +60,15 @@ class OutageSession(BaseSession):
         return self.testbed.requester
 
     def create_injector(self, workload: Any, start_ns: int) -> FaultInjector:
-        return OrderedInjector(self.testbed, self.plan, self.record.append_fault, start_ns)
+        if has_script(self.plan):
+            return OutageScriptInjector(self.testbed, self.plan, self.record.append_fault, start_ns)
+        return RecoveryAwareInjector(self.testbed, self.plan.faults, self.record.append_fault, start_ns)
 
     def start_watch(self) -> None:
         """Also begins to give the campaign's inputs, and to follow the boards' state."""
         super().start_watch()
         testbed, plan, injector = self.testbed, self.plan, self.injector
-        assert isinstance(injector, OrderedInjector)
+        assert isinstance(injector, RecoveryAwareInjector)
         if self.rig.gateways and self.rig.rung == "bench":
             # The boards get their time to recover from the reboot of a gateway, too.
             self.watch.on_stall = lambda lost_ns: injector.recovery.expect_recovery(
@@ -78,8 +80,21 @@ class OutageSession(BaseSession):
             self._agreement = AgreementMonitor(testbed.observer, testbed.names, testbed.under_test, limit_s)
             injector.agreement = self._agreement
         if testbed.under_test.inputs:
-            self._inputs = InputGiver(testbed, injector.iter_inputs(), injector.is_input_due)
-            start_endless_inputs(testbed)
+            self._start_inputs(injector)
+
+    def _start_inputs(self, injector: RecoveryAwareInjector) -> None:
+        """Those that repeat go by the campaign's clock alone. The others are steps of the script."""
+        entries = self.testbed.under_test.inputs
+        due_inputs = iter_due_inputs(entries, self.plan.faults, self.plan.duration_s)
+        self._inputs = InputGiver(
+            self.testbed,
+            (due for due in due_inputs if entries[due.index_in_campaign].every_s),
+            is_due=lambda due: injector.campaign_clock.elapsed_s() >= due.at_s,
+            expects_requests=lambda: injector.has_steps_left,
+        )
+        if isinstance(injector, OutageScriptInjector):
+            injector.giver = self._inputs
+        start_endless_inputs(self.testbed)
 
     def wait_for_campaign_duration(self, start_ns: int) -> None:
         """Also reports the number of power cuts and crashes periodically, for users who watch an overnight run."""
@@ -120,7 +135,7 @@ class OutageSession(BaseSession):
 
     def end_faults(self, injector: FaultInjector) -> None:
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
-        assert isinstance(injector, OrderedInjector)
+        assert isinstance(injector, RecoveryAwareInjector)
         self._recovery, self._contacts = injector.recovery, injector.contacts
         while injector.pending_fault_count or injector.has_open_ended_fault or injector.has_steps_left:
             with self._catch_first_interrupt():
@@ -131,19 +146,19 @@ class OutageSession(BaseSession):
                 self.testbed.clock.sleep(0.2)
         self._finish_inputs(injector)
         super().end_faults(injector)
-        if self.plan.waits or injector.script_record["late"]:
+        if isinstance(injector, OutageScriptInjector) and (self.plan.waits or injector.script_record["late"]):
             self.manifest["script"] = injector.script_record
         if self.was_interrupted or injector.skipped_fault_ids:
             self.manifest["not_begun"] = sorted(injector.skipped_fault_ids)
             self.manifest["missed_too_often"] = self.testbed.has_missed_too_often
 
-    def _finish_inputs(self, injector: OrderedInjector) -> None:
+    def _finish_inputs(self, injector: RecoveryAwareInjector) -> None:
         """The last ones are late if the campaign's clock has stood still."""
         while self._inputs is not None and self._inputs.task.is_alive():
             with self._catch_first_interrupt():
                 if self.was_interrupted or self.testbed.has_missed_too_often:
                     self._inputs.cancel()
-                    injector.skip_pending_faults()  # so that no fault waits for these inputs
+                    injector.skip_pending_faults()
                 self.raise_background_error()
                 self.testbed.clock.sleep(POLL_INTERVAL_S)
 

@@ -102,7 +102,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         since_ns = self.now_ns() if maybe_powered else 0
         self.power.on([name for name, state in states.items() if not state.on or name in maybe_powered])
         lab.set_serial_hub(self.hub)
-        for name in self.names if self.under_test.only else ():  # the last trial may have left it hanging
+        for name in self.names if self.under_test.is_trial else ():  # the last trial may have left it hanging
             if states[name].on and name not in maybe_powered:
                 with suppress(RigError):  # nothing can reset it, but it may work anyway
                     self.power.reset([name])
