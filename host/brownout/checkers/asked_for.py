@@ -34,8 +34,7 @@ def _asks_for_rule(run: Run) -> bool:
 
 def _has_own_check(run: Run) -> bool:
     file = run.history.plan.get("checker")
-    is_trial = (run.history.plan.get("under_test") or {}).get("only")  # the rule then applies to all trials together
-    return file is not None and not is_trial and CHECK in read_check_file(file, run.plan.sources[file]).parts
+    return file is not None and CHECK in read_check_file(file, run.plan.sources[file]).parts
 
 
 def _find_untried_faults(run: Run, check: Check) -> str:
@@ -51,7 +50,7 @@ def _find_untried_faults(run: Run, check: Check) -> str:
 # fmt: off
 DEMANDS = (
     Demand(("fault", "nemesis", "churn", "outages"), "the campaign's faults", "faults", lambda _run: True,
-           Remedy.LET_FAULTS_COME, _find_untried_faults),
+           Remedy.LET_FAULTS_COME, _find_untried_faults, applies_to_one_kind=True),
     Demand(("checks.file",), "`always`", "invariants", _asks_for_rule,
            "give the protocol an `observe` whose values fit into a report, or use --rig sim"),
     # The next two checks know best why they could not test, and are then unknown by themselves.
@@ -71,7 +70,7 @@ DEMANDS = (
 def require_what_was_asked_for(run: Run, checks: Sequence[Check]) -> list[Check]:
     """Makes each check `unknown` that has passed without testing what the campaign asked of it."""
     results = list(checks)
-    for demand in (*DEMANDS, *VerdictPart.of(run.subject).demands):
+    for demand in VerdictPart.of(run.subject).select_demands(DEMANDS):
         model = run.plan.workload.model
         name = demand.check.format(model="linearizability" if model == "register" else model)
         places = [place for place, check in enumerate(checks) if check.name == name][:1]

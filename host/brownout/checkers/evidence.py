@@ -235,12 +235,15 @@ class Findings:
         elif until_ns is None or not run.timeline.is_deadline_void(since_ns, until_ns, bound_ns):
             self.open(f"{detail}; {run.reserve}", *evidence)
 
-    def measure(self, name: str, value: Any, unit: str = "", better: str | None = "lower") -> None:
+    def measure(
+        self, name: str, value: Any, unit: str = "", better: str | None = "lower", *, combine: str = "worst"
+    ) -> None:
         """Reports a metric for studies: a number, or a list of samples, which gives a median and a distribution.
 
         better: "lower" or "higher"; None if `brownout compare` should take no change for a regression.
+        combine: "worst", "sum" or "mean"; how the values of trials give that of a run with `by_kind`.
         """
-        self._measures[name] = make_measure(value, unit, better)
+        self._measures[name] = make_measure(value, unit, better, combine)
         self.metrics[name] = self._measures[name]["value"]
 
     def series(

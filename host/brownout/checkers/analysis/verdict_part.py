@@ -27,6 +27,7 @@ class Demand(NamedTuple):
     is_made: Callable[[Run], object]  # whether a run that has this check asks for it
     remedy: str  # what would test it, unless the check knows better
     find_gap: Callable[[Run, Check], str] = _explain_if_not_tested  # why it was not tested; empty if it was
+    applies_to_one_kind: bool = False  # also a run that tries only one kind of outage has to meet it
 
 
 class VerdictPart(SubjectPart):
@@ -35,6 +36,10 @@ class VerdictPart(SubjectPart):
     file = "verdict"
     demands: Sequence[Demand] = ()
     lists_every_finding = False  # each finding is an incident of its own, and does not follow from the first
+
+    def select_demands(self, shared_demands: Sequence[Demand]) -> Sequence[Demand]:
+        """Those that this run has to meet by itself."""
+        return (*shared_demands, *self.demands)
 
     def select_crashes(self, run: Run) -> tuple[Sequence[CrashEntry], str]:
         """For the check `crashes`: the recorded errors that were crashes, and clauses to add to its detail."""

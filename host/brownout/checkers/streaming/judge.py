@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS
@@ -21,14 +22,13 @@ from ...history.piece import FOREVER_NS, Piece
 from ...history.stored_plan import StoredPlan
 from ...history.types import EXAMINATION_KEY, IN_PROGRESS_KEY, Gap, History, Verdict
 from ...history.verdict import FirstViolation
-from .. import build_verdict, run_checks
+from .. import build_verdict, check_to_json, run_checks
 from ..analysis.run import Run
 from ..analysis.unplanned import SELF_RECOVERY_GRACE_NS
 from ..convergence import pair_bound_ns
-from ..evidence import MAX_EVIDENCE_ENTRIES
-from ..finding import format_others
 from ..lagging import catch_up_bound_ns
 from ..membership import detection_bound_ns, revival_bound_ns
+from ..merging import check_from_json, merge_checks
 from .window import RunWindow
 
 SLACK_NS = 3_000_000_000
@@ -170,19 +170,10 @@ def choose_first(*violations: FirstViolation | None) -> FirstViolation | None:
     return min(dated, key=lambda first: float("inf") if first["at_s"] is None else first["at_s"], default=None)
 
 
-def _join_checks(earlier: dict[str, Any], later: dict[str, Any]) -> dict[str, Any]:
-    if not later.get("rules_out_loss"):
-        earlier.pop("rules_out_loss", None)
-    if VERDICTS_BY_RANK.index(earlier["verdict"]) > VERDICTS_BY_RANK.index(later["verdict"]):
-        return {**earlier, "metrics": later["metrics"]}
-    if earlier is later or earlier["verdict"] != Verdict.INVALID:
+def _join_checks(earlier: Mapping[str, Any], later: Mapping[str, Any]) -> Mapping[str, Any]:
+    # The later result repeats all of an earlier one, except for a worse verdict or its violations.
+    is_worse = VERDICTS_BY_RANK.index(earlier["verdict"]) > VERDICTS_BY_RANK.index(later["verdict"])
+    if earlier is later or not (is_worse or earlier["verdict"] == Verdict.INVALID):
         return later
-    evidence = [*earlier["evidence"], *later["evidence"]][:MAX_EVIDENCE_ENTRIES]
-    count = earlier["finding_count"] + later["finding_count"]
-    return earlier | {
-        "detail": earlier["detail"].removesuffix(format_others(earlier["finding_count"])) + format_others(count),
-        "evidence": evidence,
-        "metrics": later["metrics"],
-        "finding_count": count,
-        "kinds": sorted({*earlier["kinds"], *later["kinds"]}),
-    }
+    parts = [replace(check_from_json(earlier), metrics={}, measures={}), check_from_json(later)]
+    return check_to_json(merge_checks(parts, {}))

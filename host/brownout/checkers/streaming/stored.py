@@ -24,7 +24,7 @@ from ...history.integrity import OPERATIONS, VERDICT, read_verdict
 from ...history.on_demand import open_history
 from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader
-from ...history.types import IN_PROGRESS_KEY, Check, Verdict
+from ...history.types import IN_PROGRESS_KEY
 from ...history.verdict import VerdictDocument
 from ...protocols.code_ban import ban_check_files
 from .. import (
@@ -39,6 +39,7 @@ from .. import (
 from ..analysis.first_violation import describe_first_violation
 from ..analysis.node_traffic import node_metrics
 from ..analysis.run import Run
+from ..merging import check_from_json
 from ..second_opinion import run_excusing_surroundings
 from .judge import Judge, choose_first, is_piece_full
 from .window import RunWindow
@@ -124,15 +125,6 @@ def finish_judging(folder: Path, plan: Mapping[str, Any], judge: Judge, reader: 
     entries = last_run.times.convert_times(list(map(check_to_json, checks)))
     first = choose_first(document["first"], describe_first_violation(lambda: run, entries))
     entries = [*document["checks"], *entries]
-    outcomes = [
-        Check(
-            row["name"], Verdict(row["verdict"]), row["detail"], tested=row["tested"], measures=row.get("measures", {})
-        )
-        for row in entries
-    ]
-    outcomes = require_tests(run, outcomes)
-    for entry, outcome in zip(entries, outcomes, strict=True):
-        entry |= {"verdict": str(outcome.verdict), "detail": outcome.detail, "tested": outcome.tested}
-        if outcome.remedy:
-            entry["remedy"] = str(outcome.remedy)
+    outcomes = require_tests(run, list(map(check_from_json, entries)))
+    entries = list(map(check_to_json, outcomes))
     return document | {"verdict": str(overall_verdict(outcomes)), "checks": entries, "first": first}

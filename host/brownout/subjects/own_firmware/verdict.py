@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ...checkers import build_verdict, check_history
+from ...checkers import build_verdict
 from ...checkers.analysis.distribution import Duration
 from ...checkers.analysis.gossip_spread import SpreadMeter
 from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_index import RunIndex
 from ...checkers.analysis.state_part import StatePart, Term
 from ...checkers.analysis.timeline import Timeline
-from ...checkers.analysis.verdict_part import VerdictPart
-from ...checkers.asked_for import require_what_was_asked_for
+from ...checkers.analysis.verdict_part import Demand, VerdictPart
 from ...config.faults.kinds import ROAMING
 from ...history.folder import TRIALS_KEY
 from ...history.manifest import CrashEntry
@@ -39,6 +38,13 @@ ASKED_NOTE = (
 class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
     demands = DEMANDS
     lists_every_finding = True
+
+    def select_demands(self, shared_demands: Sequence[Demand]) -> Sequence[Demand]:
+        """One kind of outage cannot test everything. So trials only report, and their merged result is judged."""
+        if self.under_test.is_trial:
+            return ()
+        demands = super().select_demands(shared_demands)
+        return [demand for demand in demands if demand.applies_to_one_kind or not self.under_test.only]
 
     def has_figures(self) -> bool:
         return bool(self.under_test.state_signs) and not self.under_test.by_kind
@@ -68,10 +74,8 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         """Combines the verdicts of its trials, if the kinds of outage were runs of their own."""
         if TRIALS_KEY not in run.history.manifest:
             return None
-        trials = trial_verdicts.TrialVerdicts(run.history, check_history)
-        checks = require_what_was_asked_for(run, trials.checks) + (
-            [power_cuts.check(run)] if self.under_test.search_s else []
-        )
+        trials = trial_verdicts.TrialVerdicts(run)
+        checks = trials.checks + ([power_cuts.check(run)] if self.under_test.search_s else [])
         document = build_verdict(run.history, checks, run)
         if trials.notes:
             document["notes"] = [*document.get("notes", ()), *trials.notes]
@@ -92,8 +96,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
     def add_to_verdict(self, document: VerdictDocument, run: Run, checks: list[Check]) -> None:
         lost_values = [text for check in checks for text in check.metrics.get(agreement.LOST_VALUES_KEY, ())]
         notes = [f"{text}; `lasts = true` in `state` would forbid that" for text in lost_values[:1]]
-        is_trial = self.under_test.only and not self.under_test.by_kind
-        if not is_trial:
+        if not self.under_test.is_trial:
             notes += self._warn_of_requests(checks)
             has_lost_wifi = any(record.kind == ROAMING for record in run.history.faults)
             if has_lost_wifi and run.history.manifest.get(ASSUMED_KIND_KEY):

@@ -45,7 +45,7 @@ KEEP_VALUES = "let a board that has booted ask for the state, or load it, before
 # Among the check's metrics.
 LOST_VALUES_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "partitions_untested"
 RESTARTS_KEY, BLACKOUTS_KEY = "restarts_by_key", "blackouts_by_key"
-IDLE_OUTAGES_KEY = "outages_without_a_later_change"
+IDLE_OUTAGES_KEY, TESTED_OUTAGES_KEY = "outages_without_a_later_change", "outages_with_a_later_change"
 SETTLED_KEY = "partitions_to_settle"
 NOT_SHOWN = "but it has not shown that since its boot"
 SHOW_STATE = "let `state` match what each board shows after a boot, ask for it with `ask`, or narrow `state.boards`"
@@ -107,7 +107,7 @@ def _conclude(
     with_changes = [effect for effect in effects if any(map(effect.has_changed, states.keys))]
     tested_faults = [effect.fault for effect in with_changes if effect.has_caused_work()]
     findings.metrics["faults_with_changes"] = len(with_changes)
-    findings.metrics[IDLE_OUTAGES_KEY] = _list_idle_outages(effects)
+    findings.metrics |= _sort_network_outages(effects)
 
     # A restart cannot make up for a partition: only there do both sides run, and come to differ.
     if partitions := [effect.fault for effect in effects if effect.is_partition]:
@@ -137,11 +137,12 @@ def _conclude(
     )
 
 
-def _list_idle_outages(effects: Sequence[FaultEffect]) -> list[str]:
-    """The kinds of network outage that no change of the state has met or followed. Boards may be deaf since then."""
+def _sort_network_outages(effects: Sequence[FaultEffect]) -> dict[str, list[str]]:
+    """The kinds that a change of the state has met or followed, and the others, after which boards may be deaf."""
     outages = [effect for effect in effects if effect.is_network_outage]
     tested_kinds = {effect.fault.cause for effect in outages if effect.is_followed_by_change()}
-    return sorted({effect.fault.cause for effect in outages} - tested_kinds)
+    idle_kinds = {effect.fault.cause for effect in outages} - tested_kinds
+    return {IDLE_OUTAGES_KEY: sorted(idle_kinds), TESTED_OUTAGES_KEY: sorted(tested_kinds)}
 
 
 def _iter_caveats(states: ShownStates, effects: Sequence[FaultEffect]) -> Iterator[str]:

@@ -83,7 +83,7 @@ def check(run: Run) -> Check:
         if partitions and not under_test_config(run).state_signs:  # otherwise they are there to test agreement
             return findings.check(f"the boards worked through {format_count(len(partitions), 'partition')}")
         # A trial need not test agreement, as long as another one does.
-        must_agree = under_test_config(run).state_signs and not under_test_config(run).only
+        must_agree = under_test_config(run).state_signs and not under_test_config(run).is_trial
         if (wifi_count := _count_wifi_outages_without_broker(run)) and not must_agree:
             return findings.check(
                 f"the boards worked through {format_count(wifi_count, 'outage')} of Wi-Fi or its uplink"
@@ -109,7 +109,7 @@ def _has_worked_through_trial(run: Run, recoveries: Sequence[OutageRecovery]) ->
     Nor need a fault that is aimed at what boards share.
     """
     under_test = under_test_config(run)
-    is_network_trial = bool(under_test.only) and any(run.of(MqttEventKind.LOGIN))
+    is_network_trial = under_test.is_trial and any(run.of(MqttEventKind.LOGIN))
     is_network_trial |= bool(_count_wifi_outages_without_broker(run))
     is_about_sharing = bool(under_test.state_signs) or run.stretches.is_excused(None, causes=(*PARTITION_KINDS, "jump"))
     return (is_network_trial or is_about_sharing) and not any(each.is_proven for each in recoveries)

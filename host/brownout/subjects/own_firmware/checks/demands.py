@@ -18,6 +18,7 @@ from .agreement import (
     NOTHING_TO_SETTLE,
     RESTARTS_KEY,
     SETTLED_KEY,
+    TESTED_OUTAGES_KEY,
     UNTESTED_PARTITIONS_KEY,
 )
 from .one_leader import ELECTIONS_KEY
@@ -30,24 +31,28 @@ NO_RESTART_AFTER_STORING = "no board restarted after it had stored a new value"
 
 
 def _if_set(is_set: Callable[[UnderTest], object]) -> Callable[[Run], object]:
-    """A single kind of outage cannot test everything. Where it is a trial, the rule applies to all trials together."""
-    return lambda run: not under_test_config(run).only and is_set(under_test_config(run))
+    return lambda run: is_set(under_test_config(run))
 
 
-def _find_gap_in_state(run: Run, check: Check) -> str:
-    is_excused = under_test_config(run).only and not check.metrics.get(UNTESTED_PARTITIONS_KEY)
-    return "" if check.tested or is_excused else check.detail
+def _find_gap_in_partitions(_run: Run, check: Check) -> str:
+    if check.metrics.get(SETTLED_KEY) != 0:
+        return ""
+    if not check.tested:
+        return check.detail
+    if check.metrics.get(UNTESTED_PARTITIONS_KEY):
+        return "the state never changed during a partition"
+    return NOTHING_TO_SETTLE.format("partition")
 
 
-def _find_gap_in_partitions(run: Run, check: Check) -> str:
-    """One kind of partition can make up for another, so a trial is excused. A run with --outage is not."""
-    under_test = under_test_config(run)
-    is_trial = under_test.only and not under_test.by_kind
-    return NOTHING_TO_SETTLE.format("partition") if check.metrics.get(SETTLED_KEY) == 0 and not is_trial else ""
+def _can_change_after_outages(under_test: UnderTest) -> bool:
+    """A trial has the later inputs of its campaign only if they have times. Other changes end with its outage."""
+    has_only_timed_inputs = bool(under_test.inputs) and all(entry.at_s is not None for entry in under_test.inputs)
+    return not under_test.by_kind or has_only_timed_inputs
 
 
 def _find_gap_in_outages(_run: Run, check: Check) -> str:
-    kinds = [f"`{kind}`" for kind in check.metrics.get(IDLE_OUTAGES_KEY, ())]
+    tested_kinds = check.metrics.get(TESTED_OUTAGES_KEY, ())
+    kinds = [f"`{kind}`" for kind in check.metrics.get(IDLE_OUTAGES_KEY, ()) if kind not in tested_kinds]
     return f"the state never changed during or after {join_names(kinds)}" if kinds else ""
 
 
@@ -101,25 +106,25 @@ def _asks_for_answers(run: Run) -> object:
     """Requests may also serve only to make a board work, store a value or show its state."""
     under_test = under_test_config(run)
     has_other_use = under_test.state_signs or run.of("promised") or any(map(under_test.works_by_delivery, run.boards))
-    return under_test.ask and not under_test.only and not has_other_use
+    return under_test.ask and not has_other_use
 
 
 # fmt: off
 DEMANDS = (
-    Demand(("under_test.state", "under_test.inputs"), "`state`", "agreement", lambda _run: True, ADD_INPUTS,
-           _find_gap_in_state),
+    Demand(("under_test.state", "under_test.inputs"), "`state`", "agreement", lambda _run: True, ADD_INPUTS),
     Demand(("under_test.state.lasts",), "`lasts`", "agreement", _if_set(lambda one: one.state and one.state.lasts),
            "let an input change the state before the power is cut, and give none until the boards agree again",
            _find_gap_in_restarts),
-    Demand(("under_test.state",), "`state`", "agreement", _if_set(lambda one: one.state and not one.by_kind),
+    Demand(("under_test.state",), "`state`", "agreement", _if_set(_can_change_after_outages),
            "give one of the `inputs` after that outage", _find_gap_in_outages),
-    Demand(("under_test.state",), "`state`", "agreement", lambda _run: True, LET_SIDES_DIFFER, _find_gap_in_partitions),
+    Demand(("under_test.state",), "`state`", "agreement", lambda _run: True, LET_SIDES_DIFFER, _find_gap_in_partitions,
+           applies_to_one_kind=True),
     Demand(("under_test.leads", "under_test.follows"), "`leads`", "one leader", _if_set(lambda one: one.leads),
            "cut the leader's power for longer than `converge_within_s`; if it may be any board, cut each in turn",
            _find_gap_in_leaders),
     Demand(("under_test.promised", "under_test.found", "under_test.forgot"), "the stored values", "remembers",
            _if_set(_names_stored_values), CUT_AFTER_STORING, _find_gap_in_stored_values),
-    Demand(("under_test.promised",), "the stored values", "remembers", _if_set(lambda one: not one.by_kind),
+    Demand(("under_test.promised",), "the stored values", "remembers", lambda _run: True,
            CUT_AFTER_STORING, _find_early_restarts),
     Demand(("under_test.reason",), "`reason`", "reset reasons", _if_set(lambda one: one.reason),
            "add a power cut, and let `reason` match a line that follows it"),

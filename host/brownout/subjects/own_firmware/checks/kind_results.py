@@ -125,7 +125,7 @@ def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]
         until_ns = starts[index + 1][0] if index + 1 < len(starts) else run.ended_ns + ROUNDING_NS
         slowest = max((board.measure(kind, from_ns, until_ns) for board in boards), key=lambda result: result.severity)
         # A trial has only one kind of outage, so its first is also answerable for what came before it.
-        since_ns = 0 if under_test_config(run).only and not index else from_ns
+        since_ns = 0 if under_test_config(run).is_trial and not index else from_ns
         yield _add_findings(run, checks, slowest, since_ns, until_ns, is_proven=is_proven)
 
 
@@ -133,7 +133,7 @@ def _add_findings(
     run: Run, checks: Sequence[Check], result: KindResult, from_ns: int, until_ns: int, *, is_proven: bool
 ) -> KindResult:
     """Gives a measured recovery its result and its detail, from what the checks found in that time."""
-    is_trial = bool(under_test_config(run).only)
+    is_trial = under_test_config(run).is_trial
     if violations := _find_findings(checks, Verdict.INVALID, from_ns, until_ns, with_undated=is_trial):
         fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
         fact = chip_facts.describe_likeliest_fact(run.history.manifest.get(chip_facts.MANIFEST_KEY, {}), fault_kinds)

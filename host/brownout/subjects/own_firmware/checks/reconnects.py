@@ -64,7 +64,7 @@ def _describe_untested_link(run: Run, imitated_links: str, peers_note: str) -> s
     """For boards that called no broker: a sentence if their only link was a stand-in, and otherwise nothing."""
     under_test = under_test_config(run)
     # Boards may talk only after an input, which a short power cut swallows. `agreement` asks for a test in some trial.
-    may_be_silent = under_test.only and under_test.state and under_test.inputs
+    may_be_silent = under_test.is_trial and under_test.state and under_test.inputs
     if may_be_silent or run.manifest.direct_links or _is_visited(run):
         return ""
     if not imitated_links:
@@ -191,7 +191,7 @@ def _report_uncounted_attempts(run: Run, findings: Findings) -> str:
     """Returns a note if the lab could not see attempts at a closed port."""
     kinds = {outage.kind for outage in run.outages}
     if any(kind_named(kind).refuses_logins for kind in kinds):
-        findings.metrics["retries_seen"] = True
+        findings.metrics |= {"retries_seen": True, "retries_unseen": False}
     if run.manifest.counts_syns or not kinds & PORT_CLOSING_KINDS:
         return ""
     if "retries_seen" not in findings.metrics:

@@ -54,7 +54,7 @@ def check(run: Run) -> Check:
     findings = Findings("remembers", kind=FindingKind.LOST)
     findings.can_rule_out_loss = True
     under_test = under_test_config(run)
-    if under_test.only and len([*run.of("boot")]) <= len(run.boards):
+    if under_test.is_trial and len([*run.of("boot")]) <= len(run.boards):
         return findings.not_tested("no board restarted in this outage")
     if _report_unmatched_line_patterns(run, under_test, findings):
         return findings.check("")

@@ -55,7 +55,7 @@ def _describe_early_removals(run: Run, board: str, outcomes: list[tuple[BoardEve
         restarts = {
             event_time_ns(event): has_restarted for event, has_restarted in outcomes if event_time_ns(event) in period
         }
-        if not (is_late or under_test_config(run).only) or [*restarts.values()] not in ([], [True]):
+        if not (is_late or under_test_config(run).is_trial) or [*restarts.values()] not in ([], [True]):
             continue
         events = [
             event

@@ -2,32 +2,33 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
+from ....checkers import build_verdict, run_checks
+from ....checkers.analysis.run import Run
+from ....checkers.asked_for import require_what_was_asked_for
+from ....checkers.merging import check_from_json, merge_checks, select_worst
 from ....config.campaign.under_test import UnderTest
 from ....history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_history
 from ....history.stored_plan import StoredPlan
-from ....history.types import NOT_TESTED, Check, History, Verdict, check_status
+from ....history.types import Check, History, Verdict
 from ....history.verdict import FirstViolation, VerdictDocument
 from ....util.plurals import format_count
+from .agreement import SETTLED_KEY
 from .blind_spots import BlindSpots
 from .kind_results import NOT_TRIED, KindResult, build_outage_rows
-
-STATUSES = (NOT_TESTED, "valid", "unknown", "invalid")  # the worst last
-PEAK_METRIC = re.compile("longest|slowest|most")
-Document = dict[str, Any]
+from .trial_metrics import COMBINERS_BY_CHECK
 
 
 class TrialVerdicts:
-    """judge: returns the contents of a history's verdict.json."""
+    """The merged results of a run's trials. The times of `checks` count from the start of the trial that they name."""
 
-    def __init__(self, history: History, judge: Callable[[History], VerdictDocument]) -> None:
+    def __init__(self, run: Run) -> None:
+        history = run.history
         self.notes: list[str] = []
-        self._checks_by_name: dict[str, list[tuple[str, Mapping[str, Any]]]] = {}
+        self._checks_by_name: dict[str, list[tuple[str, Check]]] = {}  # each with its kind of outage
         self.first: FirstViolation | None = None
         under_test = UnderTest.from_json(StoredPlan.of(history).under_test)
         blind_spots = BlindSpots(under_test)
@@ -38,7 +39,7 @@ class TrialVerdicts:
                 results.append(self._skip_trial(kind, trial.get("error", "the run ended before it")))
                 continue
             trial_history = load_history(folder)
-            document = judge(trial_history)
+            document, checks = _judge_trial(trial_history)
             row = next(row for row in document["outages"] if row["outage"] == kind)
             result = KindResult(**{**row, "folder": trial["folder"]})
             if "other_board" in trial:
@@ -50,68 +51,60 @@ class TrialVerdicts:
                     )
                 continue
             blind_spots.add(trial_history)
-            for check in document["checks"]:
-                self._checks_by_name.setdefault(check["name"], []).append((kind, check))
+            for check in checks:
+                self._checks_by_name.setdefault(check.name, []).append((kind, check))
             if self.first is None and (first := document["first"]):
                 self.first = {**first, "detail": f"{kind}: {first['detail']}", "outage": kind}
             if result.result == NOT_TRIED and not result.has_missed:
                 results.append(self._skip_trial(kind, trial.get("error", row["detail"])))
             else:
                 results.append(result)
-        self.rows = build_outage_rows(results, under_test)
+        merged = [_merge_trials(parts) for parts in self._checks_by_name.values()]
+        self.checks = require_what_was_asked_for(run, merged)
+        self.rows = build_outage_rows(map(self._doubt_untested_partition, results), under_test)
         self.notes += blind_spots.describe()
 
     def _skip_trial(self, kind: str, reason: str) -> KindResult:
-        check = {"verdict": "unknown", "tested": True, "detail": f"not tried: {reason}", "evidence": [], "metrics": {}}
+        check = Check("faults", Verdict.UNKNOWN, f"not tried: {reason}")
         self._checks_by_name.setdefault("faults", []).append((kind, check))
         return KindResult(kind, NOT_TRIED, reason)
 
-    @property
-    def checks(self) -> list[Check]:
-        """Their times count from the start of the trial that they name."""
-        return [_combine_checks(name, checks) for name, checks in self._checks_by_name.items()]
+    def _doubt_untested_partition(self, result: KindResult) -> KindResult:
+        """If no trial has tested the state with a partition, the rows of the partitions say so."""
+        for check in self.checks:
+            if result.result == "valid" and check.verdict is Verdict.UNKNOWN and check.metrics.get(SETTLED_KEY) == 0:
+                for kind, part in self._checks_by_name[check.name]:
+                    if kind == result.outage and SETTLED_KEY in part.metrics:
+                        return replace(result, result="unknown", detail=part.detail)
+        return result
 
 
-def _combine_checks(name: str, checks: Sequence[tuple[str, Mapping[str, Any]]]) -> Check:
-    status = max((check_status(check) for _kind, check in checks), key=STATUSES.index)
-    worst = [(kind, check) for kind, check in checks if check_status(check) == status]
-    (kind, first), other_count = worst[0], len(dict(worst)) - 1
-    detail = first["detail"]
-    if status in ("invalid", "unknown") or (other_count and any(check["detail"] != detail for _, check in worst)):
-        others_text = f"; {status} in {format_count(other_count, 'more kind')} of outage" * bool(other_count)
-        detail = detail if status == NOT_TESTED else f"{kind}: {detail}{others_text}"
-    findings = [finding | {"outage": kind} for kind, check in worst for finding in check.get("findings", ())]
-    metrics = _combine_metrics([check["metrics"] for _kind, check in checks])
-    verdict = Verdict(first["verdict"])
-    check = Check(name, verdict, detail, first["evidence"], metrics, first.get("first"), findings, first["tested"])
+def _judge_trial(history: History) -> tuple[VerdictDocument, list[Check]]:
+    """Its verdict, and its checks with the times of that verdict."""
+    run = Run(history)
+    checks = run_checks(history, run)
+    document = build_verdict(history, checks, run)
+    # A check that had nothing to test may know what it needs, which verdict.json leaves out.
+    pairs = zip(checks, document["checks"], strict=True)
+    return document, [replace(check_from_json(entry), remedy=check.remedy) for check, entry in pairs]
+
+
+def _merge_trials(kinds_and_checks: Sequence[tuple[str, Check]]) -> Check:
+    """Each trial has a clock of its own, so the sentence and its evidence are those of the first worst one."""
+    parts = [
+        replace(check, findings=[finding | {"outage": kind} for finding in check.findings])
+        for kind, check in kinds_and_checks
+    ]
+    worst = select_worst(parts)
+    kinds = [kind for (kind, _check), part in zip(kinds_and_checks, parts, strict=True) if part in worst]
+    first, other_count = worst[0], len(set(kinds)) - 1
+    detail = first.detail
+    has_other_details = other_count and any(part.detail != detail for part in worst)
+    if first.verdict is not Verdict.VALID or (first.tested and has_other_details):
+        detail = f"{kinds[0]}: {detail}"
+        if other_count:
+            detail += f"; {first.verdict} in {format_count(other_count, 'more kind')} of outage"
+    merged = merge_checks(parts, COMBINERS_BY_CHECK.get(first.name, {}))
     return replace(
-        check,
-        kind=first.get("kind", ""),
-        remedy=first.get("remedy", ""),
-        earliest=first.get("earliest"),
-        kinds=sorted({name for _kind, one in worst for name in one.get("kinds", ())}),
-        finding_count=sum(one.get("finding_count", 0) for _kind, one in worst),
-        rules_out_loss=all(one.get("rules_out_loss") for _kind, one in checks),
+        merged, detail=detail, evidence=first.evidence, first=first.first, kind=first.kind, earliest=first.earliest
     )
-
-
-def _combine_metrics(all_metrics: Sequence[Mapping[str, Any]]) -> Document:
-    """Counts add up, and peaks are the highest. A median of several trials cannot be had from theirs."""
-    combined: Document = {}
-    for name in dict.fromkeys(name for metrics in all_metrics for name in metrics):
-        values = [metrics[name] for metrics in all_metrics if name in metrics]
-        if name == "retries_unseen":  # a trial with refused logins has seen them
-            combined[name] = not any(metrics.get("retries_seen") for metrics in all_metrics)
-        elif name == "median_s":
-            combined[name] = values[0] if len(values) == 1 else None
-        elif isinstance(values[0], Mapping) and "ms" in values[0]:  # a duration, which is a peak
-            combined[name] = max(values, key=lambda duration: duration["ms"])
-        elif isinstance(values[0], Mapping):
-            combined[name] = _combine_metrics(values)
-        elif isinstance(values[0], list):
-            combined[name] = [entry for value in values for entry in value]
-        elif any(type(value) not in (int, float, bool) for value in values):
-            combined[name] = values[0]
-        else:
-            combined[name] = max(values) if PEAK_METRIC.search(name) or isinstance(values[0], bool) else sum(values)
-    return combined
