@@ -14,7 +14,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby
 from operator import itemgetter
-from typing import NamedTuple
 
 from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads import operation_definition
@@ -36,6 +35,7 @@ from .analysis.stretches import overlaps_of
 from .evidence import Findings, deadline
 from .invariants import report_unclear_results
 from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt
+from .time_limits import Outcome, Spell, judge_spells, measure_spells_ns
 
 WRONG = (
     "the function `eventually` of your own check did not hold for a group of connected boards that had been left alone"
@@ -43,18 +43,9 @@ WRONG = (
 )
 METRIC = "eventually_s"
 MAX_SHOWN_BOARDS = 5
-MIN_KNOWN_SHARE = 0.5  # of the time in which the rule was due
 
 Observation = PartialObservation | None  # None if nothing is known
 Group = tuple[str, ...]
-
-
-class Spell(NamedTuple):
-    """A time in which the rule's result stays the same. has_held: None if that is not known."""
-
-    from_ns: int
-    until_ns: int
-    has_held: bool | None
 
 
 @dataclass
@@ -184,24 +175,17 @@ class EventualityJudge:
 
     def _judge(self, stretch: Stretch, spells: Sequence[Spell], calm: Span, findings: Findings) -> bool:
         """Returns whether the record tells how the rule fared in this calm time."""
-        due_ns, until_ns = calm[0] + self._run.converge_ns, calm[1]
-        due = [
-            Spell(max(spell.from_ns, due_ns), min(spell.until_ns, until_ns), spell.has_held)
-            for spell in spells
-            if spell.until_ns > due_ns and spell.from_ns < until_ns
-        ]
-        if failures := [spell for spell in due if spell.has_held is False]:
-            has_held = any(spell.has_held and spell.from_ns < failures[0].from_ns for spell in due)
+        outcome, at_ns, due = judge_spells(spells, calm, self._run.converge_ns, may_relapse=False)
+        if outcome is Outcome.FAILED:
+            has_held = any(spell.has_held and spell.from_ns < at_ns for spell in due)
             is_only_late = not has_held and _has_held_in_the_end(due)
-            self._report(stretch, calm[0], failures[0].from_ns, findings, has_held=has_held, is_only_late=is_only_late)
-            return True
-        unknown_ns = sum(spell.until_ns - spell.from_ns for spell in due if spell.has_held is None)
-        if unknown_ns <= (1 - MIN_KNOWN_SHARE) * (until_ns - due_ns):
+            self._report(stretch, calm[0], at_ns, findings, has_held=has_held, is_only_late=is_only_late)
+        if outcome in (Outcome.HELD, Outcome.FAILED):
             return True
         # The last moments before a board loses its power are never known.
-        if unknown_ns > 2 * LOST_TAIL_NS:
+        if measure_spells_ns(due, has_held=None) > 2 * LOST_TAIL_NS:
             findings.open(
-                f"`eventually` cannot be judged for {abbreviate_boards(stretch.group)} from {self._run.moment(due_ns)}:"
+                f"`eventually` cannot be judged for {abbreviate_boards(stretch.group)} from {self._run.moment(at_ns)}:"
                 f" the record lacks {', '.join(sorted(self._unknown_names)) or 'their observations'}",
                 remedy="let `observe` return values that are smaller, and change less often",
             )

@@ -43,14 +43,15 @@ class StoredPlan:
     sources: Mapping[str, str] = field(default_factory=dict)
     sites: Entries = field(default_factory=dict)
     network: Entries = field(default_factory=dict)
-    sim: Entries = field(default_factory=dict)
+    sim: Entries = field(default_factory=dict)  # the times that the rig or the campaign has changed
     under_test: Entries = field(default_factory=dict)
     program: Entries = field(default_factory=dict)
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> StoredPlan:
         workload = StoredWorkload(**select_known_fields(StoredWorkload, document.get("workload") or {}))
-        return cls(**{**select_known_fields(cls, document), "workload": workload})
+        sim = {**document.get("rig_sim", {}), **(document.get("sim") or {})}
+        return cls(**{**select_known_fields(cls, document), "workload": workload, "sim": sim})
 
     @classmethod
     def of(cls, history: History) -> StoredPlan:

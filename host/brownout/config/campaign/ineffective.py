@@ -57,6 +57,9 @@ def list_ineffective_settings(
         warnings.append("protocol.recovery.from_check has no effect, since it needs `from_height`")
     if campaign.timing:
         warnings += _describe_board_settings(campaign, package)
+    for name in PlanPart.of(campaign.subject).unused_sim_keys:
+        if name in campaign.sim or (rig is not None and name in rig.sim_times):
+            warnings.append(f"sim.{name} has no effect, since it holds only for protocols and programs")
     warnings += _describe_own_protocols(campaign.protocols)
     if lacks_observations(campaign):
         warnings.append(f"{campaign.checker} gets no observations, since no protocol has the method observe(self)")

@@ -18,6 +18,7 @@ class PlanPart(SubjectPart):
     can_slow_down = False  # a campaign's times and the boards' timers may be stretched for slow boards
     needs_virtual_boards = False  # without --rig, real boards are not chosen, since they would not get what it brings
     has_device_proxy = False  # its boards reach the broker through the proxy that does kinds.DEVICE_KINDS and `way`
+    unused_sim_keys: tuple[str, ...] = ()  # the times of [sim] for which its simulated boards have no model
 
     def fault_support(self, rig: Rig) -> Mapping[str, Support]:
         """For every kind of fault, how this rig does it to this subject's boards."""

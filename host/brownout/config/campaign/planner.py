@@ -94,6 +94,7 @@ class Plan:
     noise: Mapping[str, Any] = field(default_factory=dict)  # the random network faults of the campaign's [chance]
     waits: tuple[Wait, ...] = ()
     needs_chance: bool = False  # the campaign has [chance], and this rig cannot follow it
+    rig_sim: Mapping[str, Any] = field(default_factory=dict)  # the rig's own times, which the checks allow for too
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -123,7 +124,7 @@ class Plan:
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
         optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
-        optional_fields.update(FOLDER_BY_TABLE)
+        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim"])
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -133,6 +134,8 @@ class Plan:
             document["network"] = self.network.to_json()
         if self.sim:
             document["sim"] = _to_sorted_json(self.sim)
+        if self.rig_sim:
+            document["rig_sim"] = _to_sorted_json(self.rig_sim)
         if self.noise:
             document["noise"] = _to_sorted_json(self.noise)
         if self.waits:
@@ -191,6 +194,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         faults=faults,
         left_out=campaign.left_out + (NONE_DRAWN if (campaign.nemesis or campaign.churn) and not faults else ()),
         noise=noise,
+        rig_sim=rig.sim_times,
         waits=campaign.waits,
         needs_chance=bool(campaign.chance) and not rig.place.imports_firmware,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},

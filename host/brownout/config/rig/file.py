@@ -24,6 +24,7 @@ from ...util.toml_reader import TomlTable, spelling_hint
 from ..faults.kinds import KINDS
 from .boards import BoardModel, BoardSpec, GatewaySpec, load_board_model
 from .ledger import SafetySpec, read_set_aside_boards
+from .sim_timing import SimSettings
 from .sites import Sites, read_sites
 from .tags import matching_board_names
 
@@ -225,6 +226,13 @@ class Rig:
         if not hasattr(self.place, "image"):
             raise UsageError(f"--image: the boards of rig {self.name!r} are not emulated chips; use --rig chip")
         return self.with_place(image=image)
+
+    @property
+    def sim_times(self) -> dict[str, Any]:
+        """What its [sim] changes of the simulator's times; empty for other rigs."""
+        if isinstance(self.place, SimSettings) and self.place.imports_firmware:
+            return self.place.list_changed_times()
+        return {}
 
     def with_place(self, **changes: Any) -> Rig:
         place: Any = self.place  # a subclass that has these fields

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Self
 
 from ...util.toml_keys import RIG_FILE, TableKeys, declare, integer_in, interval_in, keys_of, number_in, one_of
 from ...util.toml_reader import TomlTable
@@ -39,13 +40,25 @@ class SimSettings:
     work_ms: float = declare(DURATION, "the time that a board takes to process one message", 0.3)
     program_ms: float = declare(DURATION, "the duration of one flash write", 0.1)
     erase_ms: float = declare(DURATION, "the duration of one flash erase", 0.5)
-    switch_ms: float = declare(DURATION, "the time that a switch takes to apply or undo a fault", 10.0)
+    switch_ms: float = declare(DURATION,
+        "the time that a switch takes to apply or undo a fault. A MicroPython project's switches act at once, unless"
+        " the rig changes this key or the campaign sets it", 10.0)
     # fmt: on
+
+    def list_changed_times(self) -> dict[str, Any]:
+        """The keys that differ from their defaults, as a campaign's [sim] would have them."""
+        values = {name: getattr(self, name) for name in SIM_KEYS.without("most_boards")}
+        return {name: value for name, value in values.items() if value != getattr(SimSettings, name)}
+
+    def resolve(self, campaign_times: Mapping[str, Any], **own_defaults: float) -> Self:
+        """The times of a run. The campaign's come first, then those that the rig changes, then the subject's own."""
+        return replace(self, **{**own_defaults, **self.list_changed_times(), **campaign_times})
 
 
 SIM_KEYS = TableKeys(RIG_FILE, "[sim]",
     "Simulated boards. All durations here are in simulated time. A campaign may have this table too, without"
-    " `most_boards`, so that a study can vary it.", keys_of(SimSettings))  # fmt: skip
+    " `most_boards`, so that a study can vary it. A MicroPython project uses only `latency`, `latency_ms`, `boot_ms`"
+    " and `switch_ms`; other times draw a warning.", keys_of(SimSettings))  # fmt: skip
 
 
 def read_sim_timing(table: TomlTable) -> dict[str, Any]:

@@ -48,6 +48,7 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
     keys = UNDER_TEST_KEYS
     why_not_replayed = "your own firmware records nothing to replay; with --rig sim, the same seed gives the same run"
     has_device_proxy = True
+    unused_sim_keys = ("serial_ms", "connect_ms", "work_ms", "program_ms", "erase_ms")
     has_clients = False
     has_wall_clocks = True
     why_judged_at_end = "a test of your own firmware is judged at its end; `stop_after_misses` stops it early"

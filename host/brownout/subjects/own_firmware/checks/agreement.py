@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import combinations
+from itertools import chain, combinations
 from typing import Any
 
 from ....checkers.analysis.board_lives import NEVER_NS
@@ -18,6 +18,7 @@ from ....checkers.analysis.figures import RunFigures
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.run_index import POWER_OFF_KINDS
 from ....checkers.evidence import Findings
+from ....checkers.time_limits import Outcome, judge_failure
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 from ....util.plurals import format_count, join_names
@@ -29,7 +30,7 @@ from .lost_values import Restart, count_restarts_by_key, find_restarts
 from .remembers import MAX_SETTINGS
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, MAX_INPUT_DELAY_NS, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
-from .uptime import find_console_gaps, sorted_board_events, under_test_config
+from .uptime import find_unseen_spans, sorted_board_events, under_test_config
 
 NAME = "agreement"
 ADD_INPUTS = "let `inputs` in [under_test] change it, with `each_fault = true`"
@@ -214,12 +215,13 @@ class DifferenceReporter:
     def report(self, difference: Difference) -> None:
         """Takes them in the order in which they began."""
         run, limit_ns = self._run, self._run.converge_ns + self._states.error_ns
-        is_late = difference.until_ns - difference.from_ns > limit_ns
-        # They differed for all of their last stretch, but that was too short to blame them.
-        is_undecided = (difference.from_ns, difference.until_ns) == self._company.stretches(*difference.boards)[-1]
-        at_ns = min(difference.from_ns + limit_ns, difference.until_ns)
-        if not (is_late or is_undecided):
+        span = difference.from_ns, difference.until_ns
+        # A difference within the limit matters only if it fills the last stretch: they were then never seen to agree.
+        if span[1] - span[0] <= limit_ns and span != self._company.stretches(*difference.boards)[-1]:
             return
+        unseen = {board: self._find_unseen_spans(board, difference.key) for board in difference.boards}
+        outcome, at_ns, _due = judge_failure(span, chain(*unseen.values()), limit_ns)
+        hidden_boards = [board for board, spans in unseen.items() if any(one[0] <= at_ns <= one[1] for one in spans)]
         at_ns = self._skip_coincidence(difference, at_ns)
         shown = self._find_shown_values(difference, at_ns)
         board, other = self._pick_accused(difference, shown)
@@ -228,13 +230,23 @@ class DifferenceReporter:
         self._reported_until_ns[board, difference.key] = difference.until_ns
         sentence = self._describe(difference, board, other, shown, at_ns)
         offence = {"board": board, "at_s": at_ns / 1e9, "note": f"still shows {_quote(shown[board], difference.key)}"}
-        too_short = run.reserve if difference.until_ns == run.ended_ns else "they were not connected for long enough"
-        if doubt := self._find_doubt(difference, shown, at_ns) if is_late else too_short:
+        if outcome is Outcome.NOT_DUE:
+            doubt = run.reserve if difference.until_ns == run.ended_ns else "they were not connected for long enough"
+        elif outcome is Outcome.UNSEEN:
+            doubt = f"but console lines of {join_names(hidden_boards)} were lost"
+        else:
+            doubt = self._find_doubt(difference, shown, at_ns)
+        if doubt:
             self._findings.open(f"{sentence}; {doubt}", offence, remedy=REMEDIES_BY_DOUBT.get(doubt, ""))
         else:
             fault = self._company.find_last_fault(difference.boards, difference.from_ns)
             steps = self._tell_steps(difference, board, other, shown, at_ns)
             self._findings.wrong(sentence, offence, context=steps, peers=[other], fault=fault.fault if fault else "")
+
+    def _find_unseen_spans(self, board: str, key: str) -> list[tuple[int, int]]:
+        if self._states.sign.topic:
+            return []
+        return find_unseen_spans(self._run, board, [report.at_ns for report in self._states.series(board, key)])
 
     def _skip_coincidence(self, difference: Difference, at_ns: int) -> int:
         """The first time from then on at which the two values are not equal by chance; failing that, its start."""
@@ -316,9 +328,6 @@ class DifferenceReporter:
                 booted_ns = max(up.from_ns for up in self._run.timeline.uptimes[board] if up.from_ns <= at_ns)
                 if (series and series[0].at_ns < booted_ns) or (other and self._find_change(other).at_ns < booted_ns):
                     return NOT_SHOWN
-            gaps = () if self._states.sign.topic else find_console_gaps(self._run, board)
-            if any(from_ns <= at_ns and until_ns >= (report.at_ns if report else 0) for from_ns, until_ns in gaps):
-                return f"but console lines of {board} were lost"
         return OUTRUN if may_sample_one_counter(self._states, difference, self._run.converge_ns) else ""
 
     def _tell_steps(

@@ -7,6 +7,7 @@ from functools import cached_property
 from itertools import combinations, groupby, pairwise, product
 from typing import Any
 
+from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.distribution import duration_percentile
 from ....checkers.analysis.excuses import FAULTS, Excuse
 from ....checkers.analysis.interval_index import Span, subtract_spans
@@ -15,13 +16,14 @@ from ....checkers.analysis.run import Run
 from ....checkers.analysis.state_part import Term
 from ....checkers.analysis.stretches import overlaps_of
 from ....checkers.evidence import Findings
+from ....checkers.time_limits import Outcome, judge_failure
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 from ....util.plurals import format_count, join_names
 from .company import Company, describe_end, find_earliest_end_ns
 from .shown_states import NO_STATE, ROLE
 from .terms import find_lapse_ns, find_terms
-from .uptime import find_console_gaps, under_test_config
+from .uptime import find_unseen_spans, sorted_board_events, under_test_config
 
 ELECTIONS_KEY = "faults_with_elections"  # among the metrics
 RECORDING_NS = 500_000_000
@@ -67,7 +69,12 @@ class LeaderJudge:
         assert under_test.leads is not None
         self._sign = under_test.leads
         self._boards = list(self._sign.boards or run.boards)
-        self._knows_stepping_down = find_lapse_ns(run.timeline, under_test) is not None
+        lapse_ns = find_lapse_ns(run.timeline, under_test)
+        self._knows_stepping_down = lapse_ns is not None
+        self._unseen_spans: dict[str, list[Span]] = {}
+        for board in () if self._sign.topic else self._boards:
+            reports_ns = [event.received_ns for event in sorted_board_events(run, board, ROLE)]
+            self._unseen_spans[board] = find_unseen_spans(run, board, reports_ns, lapse_ns or NEVER_NS)
 
     def has_forced_election(self, fault: Excuse) -> bool:
         """Whether a board took over while the fault kept its leader from it."""
@@ -193,10 +200,10 @@ class LeaderJudge:
         doubt: str,
     ) -> None:
         run, (from_ns, until_ns) = self._run, span
-        is_late = until_ns - from_ns > run.converge_ns
-        if not is_late and until_ns < run.ended_ns:
+        unseen_spans = [unseen for board in boards for unseen in self._unseen_spans.get(board, ())]
+        outcome, at_ns, _due = judge_failure(span, unseen_spans, run.converge_ns)
+        if outcome is Outcome.NOT_DUE and until_ns < run.ended_ns:
             return
-        at_ns = min(until_ns, from_ns + run.converge_ns)
         fault = self._company.find_last_fault(boards, from_ns)
         ongoing = [one for one in run.stretches.excuses(None, from_ns, at_ns, FAULTS) if one.in_place[1] >= at_ns]
         if ongoing:
@@ -208,10 +215,9 @@ class LeaderJudge:
             sentence += f" {(at_ns - fault.in_place[1]) / 1e9:.0f} s after {describe_end(fault)}"
         else:
             sentence += f" from {run.moment(from_ns)} to {run.moment(until_ns)}"
-        gaps = [gap for board in boards for gap in find_console_gaps(run, board) if not self._sign.topic]
-        if not is_late:
+        if outcome is Outcome.NOT_DUE:
             doubt = run.reserve
-        elif any(gap_from_ns <= at_ns for gap_from_ns, _ in gaps):
+        elif outcome is Outcome.UNSEEN:
             doubt = "but console lines were lost"
         offence = self._make_step(boards[0], at_ns, offence_text)
         if doubt:

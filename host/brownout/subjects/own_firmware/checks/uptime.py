@@ -5,6 +5,10 @@ Reads the events that subjects/own_firmware/lab/observer.py produces. Gives no v
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Sequence
+
+from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.excuses import NO_NETWORK, NO_POWER
 from ....checkers.analysis.mishaps import MishapKind
 from ....checkers.analysis.run import Run
@@ -87,6 +91,21 @@ def find_console_gaps(run: Run, board: str) -> list[tuple[int, int]]:
     ]
     unplugged = run.stretches.excuses(board, causes=(*CABLE_KINDS, MishapKind.BOARD_WITHOUT_PORT))
     return [*recorded_gaps, *((excuse.in_place[0], min(excuse.until_ns, run.ended_ns)) for excuse in unplugged)]
+
+
+def find_unseen_spans(
+    run: Run, board: str, reports_ns: Sequence[int], repeats_within_ns: int = NEVER_NS
+) -> list[tuple[int, int]]:
+    """When the board's last report may be outdated: from each gap in its console until it reports or boots again.
+
+    reports_ns: in order. repeats_within_ns: after this long, its silence is a report too.
+    """
+    spans = []
+    for from_ns, until_ns in find_console_gaps(run, board):
+        index = bisect_right(reports_ns, until_ns)
+        boots_ns = [uptime.from_ns for uptime in run.timeline.uptimes[board] if uptime.from_ns > until_ns]
+        spans.append((from_ns, min([until_ns + repeats_within_ns, *reports_ns[index : index + 1], *boots_ns])))
+    return spans
 
 
 def find_unproven_power_cuts(run: Run, board: str) -> list[tuple[int, int]]:

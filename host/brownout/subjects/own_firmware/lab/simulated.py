@@ -5,9 +5,8 @@ from __future__ import annotations
 import hashlib
 import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Self, TextIO, cast
@@ -15,6 +14,7 @@ from typing import Any, Self, TextIO, cast
 from brownout_virtual.simulated.lab import SimulatedLab as SimulatedLab
 
 from ....config.campaign.planner import Plan
+from ....config.campaign.under_test import UnderTest
 from ....config.rig.file import Rig
 from ....contracts import Progress, Support
 from ....execution.faults.testbed import FaultGroups
@@ -22,6 +22,7 @@ from ....history.types import BoardEvent
 from ....labs.healing import RigHealer
 from ....labs.simulated import SimSpec
 from ....labs.simulated.engine import SimEngine
+from ....labs.simulated.tasks import VirtualClock
 from ....labs.simulated.testbed import VirtualTimeTestbed
 from ....labs.virtual.switches import LabControlClient, build_lab_switches
 from .health import HealthCheckMixin, describe_project_boards
@@ -29,7 +30,7 @@ from .lab_needs import describe_project
 from .observer import BoardObserver
 from .page_visits import start_visits
 from .requests import Publish
-from .switches import ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
+from .switches import observe_switches
 
 BOOT_POLL_INTERVAL_S = 1.0
 SWITCH_POLL_INTERVAL_S = 0.02
@@ -49,6 +50,37 @@ class DirectControl(LabControlClient):
         return self._lab.request(*args)
 
 
+class ProjectLab(SimulatedLab):
+    """A simulated lab with its switches, for a run or for `new outage`. campaign_times: the campaign's [sim]."""
+
+    def __init__(
+        self, clock: VirtualClock, rig: Rig, campaign_times: Mapping[str, Any], names: Sequence[str], seed: int
+    ) -> None:
+        assert isinstance(rig.place, SimSpec)
+        times = rig.place.resolve(campaign_times, switch_ms=0.0)
+        super().__init__(clock.engine, clock, times, names, seed)
+        self._board_names = names
+
+        def wait_for_switch() -> None:
+            if times.switch_ms:
+                clock.sleep(times.switch_ms / 1000)
+
+        self.switches = build_lab_switches(DirectControl(self, wait_for_switch))
+
+    def start_project(
+        self,
+        under_test: UnderTest,
+        on_line: Callable[[str, str], None],
+        on_message: Callable[[str, bytes], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        """Creates the boards, switched off. on_line: gets a board and a line of its console."""
+        identities = {name: vars(under_test.board_overrides(name)) for name in self._board_names}
+        self.start(describe_project(under_test, self._board_names), identities, on_message, warn)
+        for name, board in self.chips.items():
+            board.cable.on_line = partial(on_line, name)
+
+
 class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
     """directory: the run's folder, for the consoles' logs; None in a search."""
 
@@ -56,7 +88,6 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
     connect: Any = None  # there are no clients
 
     def __init__(self, rig: Rig, plan: Plan, directory: Path | None, progress: Progress) -> None:
-        assert isinstance(rig.place, SimSpec)
         assert plan.under_test is not None
         super().__init__(plan, rig, SimEngine())
         self._directory, self.progress, self.under_test = directory, progress, plan.under_test
@@ -65,25 +96,18 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         observer.subscribe(self.cluster_state.on_events)
         self._trace = hashlib.sha256()
         observer.subscribe(self._add_to_trace)
-        self.lab = SimulatedLab(self.engine, self.clock, replace(rig.place, **plan.sim), self.names, plan.seed)
+        self.lab = ProjectLab(self.clock, rig, plan.sim, self.names, plan.seed)
         self.world, self.boards = self, self.lab.chips
         self._stack = ExitStack()
         self._interrupts: list[Callable[[], object]] = []  # the calls of the handler for Ctrl-C that are still due
-        switches = build_lab_switches(DirectControl(self.lab, self._wait_for_switch))
-        assert switches.supply is not None
-        self.power = ObservedPower(switches.power, observer)
-        self.link = ObservedLink(
+        switches = self._switches = observe_switches(self.lab.switches, observer, self.names, self.collect_link_events)
+        self.power, self.link, self.broker, self.supply = (
+            switches.power,
             switches.link,
-            observer,
-            self.names,
-            by_address=False,
-            collect_events=self.collect_link_events,
-            has_direct_links=True,
+            switches.broker,
+            switches.supply,
         )
-        self.broker = ObservedBroker(switches.broker, observer, self.names)
-        self.supply = ObservedSupply(switches.supply, self.power, self.names)
         self.cable, self.conditions = switches.cable, switches.conditions
-        self._switches = replace(switches, power=self.power, link=self.link, broker=self.broker, supply=self.supply)
 
     @property
     def groups(self) -> FaultGroups:
@@ -121,15 +145,13 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
     def __enter__(self) -> Self:
         logs = {name: self._open_console_log(name) for name in self.names}
         self._stack.callback(self.lab.close)
-        self.lab.start(
-            describe_project(self.under_test, self.names),
-            {name: vars(self.under_test.board_overrides(name)) for name in self.names},
+        self.lab.start_project(
+            self.under_test,
+            lambda board, line: self._on_console_line(board, logs[board], line),
             self.observer.on_mqtt_message,
             lambda warning: self.progress(warning, 1, 1),
         )
         self.lab.proxy.on_event = partial(self.engine.call_at, 0, self.collect_link_events)
-        for name, board in self.boards.items():
-            board.cable.on_line = partial(self._on_console_line, name, logs[name])
         self.power.on(self.names)
         self._poll_boards()
         start_visits(self, self.lab.request, self.clock.signal())
@@ -165,11 +187,6 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.observer.on_link_events(self.lab.proxy.pop_events())
 
     # What faults and inputs need.
-
-    def _wait_for_switch(self) -> None:
-        """Switches act at once, unless the campaign gives them a time."""
-        if switch_ms := self.plan.sim.get("switch_ms"):
-            self.clock.sleep(switch_ms / 1000)
 
     def _wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         deadline_ns = self.now_ns() + timeout_s * 1e9

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from ....config.faults.planned import AMOUNT_PARAMETERS
-from ....contracts import LinkCount, Power, PowerState, Reading, Supply
+from ....contracts import LinkCount, Power, PowerState, Reading, Supply, Switches
 from ....on_gateway.devices.events import MqttEventKind
 from ....on_gateway.links.rule import LinkRule
 from ....on_gateway.links.rules import HOST, MUTING_ACTIONS, WILDCARD
@@ -246,3 +246,28 @@ class ObservedBroker:
 
     def state(self) -> dict[str, Any]:
         return dict(self._inner.state())
+
+
+def observe_switches(
+    switches: Switches,
+    observer: BoardObserver,
+    names: Sequence[str],
+    collect_link_events: Callable[[], None],
+    *,
+    finish_output: Callable[[str], None] = lambda _board: None,
+    by_address: Any = False,
+    has_direct_links: bool = True,
+) -> Switches:
+    """Wraps a lab's switches, so that every change is recorded, whoever makes it. The defaults suit the simulator."""
+    power = ObservedPower(switches.power, observer, finish_output)
+    link = ObservedLink(
+        switches.link,
+        observer,
+        names,
+        by_address=by_address,
+        collect_events=collect_link_events,
+        has_direct_links=has_direct_links,
+    )
+    broker = ObservedBroker(switches.broker, observer, names)
+    supply = None if switches.supply is None else ObservedSupply(switches.supply, power, names)
+    return replace(switches, power=power, link=link, broker=broker, supply=supply)

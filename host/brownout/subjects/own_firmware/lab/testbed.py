@@ -43,7 +43,7 @@ from .lab_needs import PARTITION_KINDS, build_lab_setup, needs_device_proxy, run
 from .observer import BoardObserver
 from .page_visits import VISIT_COMMAND_TIMEOUT_S, start_visits
 from .requests import Publish, fill_placeholders
-from .switches import OUTPUT_DRAIN_NS, ObservedBroker, ObservedLink, ObservedPower, ObservedSupply
+from .switches import OUTPUT_DRAIN_NS, observe_switches
 
 POLL_INTERVAL_S = 0.25  # the polling interval for boards' ports and URLs
 PROBE_TIMEOUT_S = 1.0
@@ -147,21 +147,21 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         return {board for board in boards if self.observer.last_alive_ns.get(board, 0) < since_ns}
 
     def _wrap_switches_with_observer(self) -> None:
-        """Wraps the power, link, broker and supply controls, so that every change is recorded, whoever makes it."""
-        observer, names = self.observer, self.names
-        self.power = ObservedPower(self.power, observer, self._finish_console_output)
-        self.link = ObservedLink(
-            self.link,
-            observer,
-            names,
+        switches = self.switches = observe_switches(
+            self.switches,
+            self.observer,
+            self.names,
+            self.collect_link_events,
+            finish_output=self._finish_console_output,
             by_address=self.lab.applies_by_address if isinstance(self.lab, BenchLab) else False,
-            collect_events=self.collect_link_events,
             has_direct_links=runs_projects(self.rig),
         )
-        self.broker = ObservedBroker(self.broker, observer, names)
-        if self.supply is not None:
-            self.supply = ObservedSupply(self.supply, self.power, names)
-        self.switches = replace(self.switches, power=self.power, link=self.link, broker=self.broker, supply=self.supply)
+        self.power, self.link, self.broker, self.supply = (
+            switches.power,
+            switches.link,
+            switches.broker,
+            switches.supply,
+        )
 
     def _finish_console_output(self, board: str) -> None:
         if hasattr(self, "hub"):  # a rig may be healed before its ports are opened

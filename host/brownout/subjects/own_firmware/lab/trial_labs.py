@@ -12,17 +12,16 @@ from typing import Any, TypeVar
 
 from ....config.campaign.under_test import UnderTest
 from ....config.rig.file import Rig, choose_boards
-from ....config.rig.sim_timing import SimSettings
 from ....contracts import Switches, quiet
 from ....hardware.transport.mqtt import MqttConnection
 from ....hardware.transport.telemetry import Telemetry
 from ....labs.simulated.engine import SimEngine
 from ....labs.simulated.tasks import VirtualClock
 from ....labs.virtual.kind import VirtualKind
-from ....labs.virtual.switches import ask_local_lab, build_lab_switches
+from ....labs.virtual.switches import ask_local_lab
 from ....util.clock import Clock, WallClock
-from .lab_needs import build_lab_setup, describe_project
-from .simulated import DirectControl, SimulatedLab
+from .lab_needs import build_lab_setup
+from .simulated import ProjectLab
 from .testbed import create_console_hub
 
 Result = TypeVar("Result")
@@ -59,7 +58,7 @@ def use_trial_lab(rig: Rig, board_count: int, under_test: UnderTest, use: Callab
     boards = choose_boards(rig, "outage", board_count, 0, 0)
     names = [board.name for board in boards]
     if rig.place.imports_firmware:
-        return _use_simulated_lab(names, under_test, use)
+        return _use_simulated_lab(rig, names, under_test, use)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-")))
         setup = build_lab_setup(under_test, folder, boards, 1, quiet)
@@ -79,16 +78,15 @@ def use_trial_lab(rig: Rig, board_count: int, under_test: UnderTest, use: Callab
         return use(trial_lab)
 
 
-def _use_simulated_lab(names: Sequence[str], under_test: UnderTest, use: Callable[[TrialLab], Result]) -> Result:
+def _use_simulated_lab(
+    rig: Rig, names: Sequence[str], under_test: UnderTest, use: Callable[[TrialLab], Result]
+) -> Result:
     clock, results = VirtualClock(SimEngine()), []
-    lab = SimulatedLab(clock.engine, clock, SimSettings(), names, 1)
-    trial_lab = TrialLab(names, clock, build_lab_switches(DirectControl(lab)), lab.request, is_simulated=True)
+    lab = ProjectLab(clock, rig, {}, names, 1)
+    trial_lab = TrialLab(names, clock, lab.switches, lab.request, is_simulated=True)
 
     def start_and_use() -> None:
-        identities = {name: vars(under_test.board_overrides(name)) for name in names}
-        lab.start(describe_project(under_test, names), identities, trial_lab.pass_message, lambda _warning: None)
-        for name, board in lab.chips.items():
-            board.cable.on_line = partial(trial_lab.pass_line, name)
+        lab.start_project(under_test, trial_lab.pass_line, trial_lab.pass_message, lambda _warning: None)
         trial_lab.flash_path, trial_lab.publish = lab.chips[names[0]].image, partial(lab.publish, retain=False)
         trial_lab.read_files = lab.read_files
         trial_lab.type_line = lambda board, text: lab.chips[board].write_console(f"{text}\n".encode())
