@@ -40,6 +40,9 @@ from .second_opinion import run_excusing_surroundings
 NOTHING_TESTED = (
     "no check had anything to test: give the campaign operations that the boards answer, or a check of your own"
 )
+BOARDS_IDLE = (
+    "no board did anything: none sent a message, answered a client, reported an event or changed its observation"
+)
 
 
 def select_checks(protocols: Iterable[str], operation_names: Iterable[str] = ()) -> list[Callable[[Run], Check]]:
@@ -128,11 +131,24 @@ def _add_remedy(run: Run, check: Check) -> Check:
 def require_tests(run: Run, checks: list[Check]) -> list[Check]:
     """Keeps a whole run from being `valid` unless all that its campaign asks for was tested, and anything at all."""
     if overall_verdict(checks) is Verdict.INVALID or not run.finished:
-        return downgrade_if_nothing_tested(drop_doubts_beside_violation(checks))
-    required = require_what_was_asked_for(run, checks)
-    # A study that only measures has nothing that its faults could have tested.
-    only_measures = not any(check.tested and check.name not in RUN_HEALTH_CHECKS for check in required)
-    return downgrade_if_nothing_tested(checks) if only_measures else required
+        checks = drop_doubts_beside_violation(checks)
+    else:
+        required = require_what_was_asked_for(run, checks)
+        # A study that only measures has nothing that its faults could have tested.
+        if any(check.tested and check.name not in RUN_HEALTH_CHECKS for check in required):
+            checks = required
+    checks = downgrade_if_nothing_tested(checks)
+    if overall_verdict(checks) is Verdict.VALID and VerdictPart.of(run.subject).were_boards_idle(run):
+        checks = _doubt_whole_run(checks, BOARDS_IDLE, Remedy.START_THE_PROTOCOL)
+    return [_fit_remedy(run, check) for check in checks]
+
+
+def _fit_remedy(run: Run, check: Check) -> Check:
+    """Replaces a remedy that names a key which this campaign cannot have."""
+    replacements = dict(VerdictPart.of(run.subject).remedies)
+    if run.plan.workload.operations:
+        replacements[Remedy.MORE_LOAD] = Remedy.MORE_OPERATIONS
+    return replace(check, remedy=replacements[check.remedy]) if check.remedy in replacements else check
 
 
 def downgrade_if_nothing_tested(checks: list[Check]) -> list[Check]:
@@ -141,7 +157,11 @@ def downgrade_if_nothing_tested(checks: list[Check]) -> list[Check]:
         check.tested and check.name not in RUN_HEALTH_CHECKS for check in checks
     ):
         return checks
-    doubt = partial(replace, verdict=Verdict.UNKNOWN, detail=NOTHING_TESTED, remedy=Remedy.ADD_A_CHECK)
+    return _doubt_whole_run(checks, NOTHING_TESTED, Remedy.ADD_A_CHECK)
+
+
+def _doubt_whole_run(checks: list[Check], detail: str, remedy: str) -> list[Check]:
+    doubt = partial(replace, verdict=Verdict.UNKNOWN, detail=detail, remedy=remedy)
     return [doubt(check) if check.name == "telemetry" else check for check in checks]
 
 
@@ -184,10 +204,17 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
             document["judged"] = metrics.pop("judged")
         if "mishaps" in metrics:
             document["mishaps"] = metrics.pop("mishaps")
+    add_warnings(document, checks)
     subject.add_to_verdict(document, indexed_run, checks)
     if manifest.trace_hash is not None:
         document["trace_hash"] = manifest.trace_hash
     return document
+
+
+def add_warnings(document: VerdictDocument, checks: Iterable[Check]) -> None:
+    for check in checks:
+        for warning in check.warnings:
+            document.setdefault("notes", []).append(f"warning: {warning}")
 
 
 def build_metrics(figures: RunFigures) -> dict[str, Any]:
@@ -221,6 +248,10 @@ def check_to_json(check: Check, *, include_findings: bool = False) -> CheckDocum
         document["remedy"] = str(check.remedy)
     if check.rules_out_loss:
         document["rules_out_loss"] = True
+    if check.warnings:
+        document["warnings"] = list(check.warnings)
+    if check.demands:
+        document["demands"] = dict(check.demands)
     if check.first is not None:
         document["first"] = cast("FirstFinding", dict(check.first))
         if "proof" in check.first:

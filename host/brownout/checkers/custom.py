@@ -1,4 +1,4 @@
-"""Runs a campaign's own check: a file next to it that defines `check(run) -> Check`, using the copy in the plan.
+"""Runs a campaign's own check: a file next to it that defines `check(run)`, using the copy in the plan.
 
 The check runs with the privileges of the user who judges the run, so judge only runs whose checks you trust. This
 module must not hide an error in the check: it reports the error with its line.
@@ -6,26 +6,34 @@ module must not hide an error in the check: it reports the error with its line.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from typing import Any
+import inspect
+from collections.abc import Sequence
+from dataclasses import fields, replace
+from pathlib import Path
 
 from ..errors import UsageError
 from ..history.truth_tests import TruthTest, watch_truth_tests
-from ..history.types import Check, Verdict
+from ..history.types import BoardEvent, Check, Operation, Verdict
 from ..protocols.check_file import CHECK, EVENTUALLY
 from ..protocols.code_ban import are_check_files_banned
-from ..protocols.idle_rules import find_dropped_call
-from ..protocols.observation_rules import ObservationRules
-from ..protocols.reach import find_names_used_by, watch_variables
+from ..protocols.observation_rules import (
+    ObservationRules,
+    describe_problem,
+    iter_with_result,
+    list_exit_types,
+    list_failure_types,
+    list_problems,
+)
+from ..protocols.reach import watch_variables
 from ..protocols.registry import error_location
 from .analysis.own_metrics import is_number
 from .analysis.run import Run
+from .dropped_findings import watch_findings
 from .eventually import EventualityJudge
-from .library import agree, durable, grows, linearizable
+from .evidence import Findings
 from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt
+from .watched_run import WatchedRun
 
-HELPERS = (agree, durable, grows, linearizable)
 NOT_EXECUTED = "the run has no stored verdict, and showing a run does not execute its check file"
 CHECK_THE_RUN = "if you trust that file, judge the run with `brownout check`"
 PASS_RESULT_ON = "return that result, or pass it to `findings.add`"
@@ -38,22 +46,21 @@ def check(run: Run, file: str, source: str) -> Check:
     rules = ObservationRules(file, source)
     if not callable(rules.names.get(CHECK)):
         raise UsageError(f"{file}: not a check; it has to define check(run)")
-    other_functions = [*rules.stepwise, *rules.late - {CHECK}]
-    if not rules.may_share_variables([CHECK], other_functions):
+    if not _may_get_variables(rules):
         return _call_check(run, rules)
     has_changed_variables = watch_variables([CHECK], rules.names)
     replay = RuleReplay(run, rules, rules.late)
     if EVENTUALLY in rules.late:
         EventualityJudge(run, replay).call_rule()
     replay.advance()
-    result = _judge_with_variables(run, rules, other_functions) if has_changed_variables() else _call_check(run, rules)
+    result = _judge_with_variables(run, rules) if has_changed_variables() else _call_check(run, rules)
     return replay.review(result, lambda: _call_check(run, rules.restart()))
 
 
-def _judge_with_variables(run: Run, rules: ObservationRules, other_functions: Sequence[str]) -> Check:
+def _judge_with_variables(run: Run, rules: ObservationRules) -> Check:
     """A check that also writes to the shared variables may expect them to be empty, so it is tried both ways."""
     fresh = rules.restart()
-    has_written = watch_variables(other_functions, fresh.names)
+    has_written = watch_variables(_list_other_functions(rules), fresh.names)
     alone = _try_check(run, fresh)
     if alone is None or not has_written():
         return _call_check(run, rules)
@@ -75,23 +82,75 @@ def _summarise(result: Check | None) -> tuple[Verdict, str] | None:
 
 
 def _try_check(run: Run, rules: ObservationRules) -> Check | None:
-    """None if the check raises an error."""
+    """None if the check raises an error. So does a failed assertion, which may be about the variables."""
     try:
-        return _call_check(run, rules)
+        return _call_check(run, rules, may_assert=False)
     except UsageError:
         return None
 
 
-def _call_check(run: Run, rules: ObservationRules) -> Check:
-    """A result whose verdict is none of the three is `unknown`, since the word may mean a failure."""
-    file, source, names = rules.file, rules.source, rules.names
+def _call_check(run: Run, rules: ObservationRules, *, may_assert: bool = True) -> Check:
+    """Calls it once. A result that has dropped a finding, or rests on nothing but wrong names, is `unknown`."""
+    watched_run = WatchedRun(run)
+    with watch_truth_tests() as truth_tests, watch_findings() as unread:
+        returned = _get_result(watched_run, rules, may_assert=may_assert)
+    result = _normalise(rules.file, _read_result(rules.file, returned))
+    warnings = [f"{rules.file}: {sentence}" for sentence in watched_run.describe_undeclared_names()]
+    result = replace(result, warnings=warnings)
+    if result.verdict is not Verdict.VALID:
+        return result
+    if detail := _describe_lost_result(rules.file, truth_tests, list(unread.values())):
+        return replace(result, verdict=Verdict.UNKNOWN, tested=True, detail=detail, remedy=PASS_RESULT_ON)
+    if warnings and result.tested and not (watched_run.has_received or _may_get_variables(rules)):
+        detail = f"check(run) received nothing, and so tested nothing: {warnings[0]}"
+        return replace(result, verdict=Verdict.UNKNOWN, detail=detail, remedy="correct that name in the check file")
+    return result
+
+
+def _list_other_functions(rules: ObservationRules) -> list[str]:
+    return [*rules.stepwise, *rules.late - {CHECK}]
+
+
+def _may_get_variables(rules: ObservationRules) -> bool:
+    return rules.may_share_variables([CHECK], _list_other_functions(rules))
+
+
+def _get_result(run: WatchedRun, rules: ObservationRules, *, may_assert: bool) -> object:
+    """What the check returns or yields. A failed assertion becomes a list of one problem."""
     try:
-        with watch_truth_tests() as truth_tests:
-            result = names[CHECK](run)
-    except (Exception, SystemExit) as error:
-        raise UsageError(f"{error_location(error, file)}: {type(error).__name__}: {error}") from error
-    if not isinstance(result, Check):
-        raise UsageError(f"{file}: check(run) returned {type(result).__name__}; it has to return a Check")
+        result = rules.names[CHECK](run)
+        return [value for _verb, value in iter_with_result(result)] if inspect.isgenerator(result) else result
+    except (Exception, *list_failure_types(), *list_exit_types()) as error:
+        if may_assert and isinstance(error, list_failure_types()):
+            return [rules.describe_failure(error)]
+        raise UsageError(f"{error_location(error, rules.file)}: {type(error).__name__}: {error}") from error
+
+
+def _read_result(file: str, result: object) -> Check:
+    """A result that is no Check gets the name of the file. Raises UsageError if it says nothing clear."""
+    if isinstance(result, Check):
+        return result
+    problems = list_problems(result)
+    if problems and problems[0] is not False and not isinstance(result, list | set):
+        raise UsageError(
+            f"{file}: check(run) returned {type(result).__name__}; it has to return a Check, a list of problems, or"
+            " nothing"
+        )
+    findings = Findings(Path(file).stem)
+    for problem in problems:
+        if isinstance(problem, Check):
+            findings.add(_normalise(file, problem))
+        else:
+            evidence = problem if isinstance(problem, BoardEvent | Operation) else None
+            findings.wrong(describe_problem(CHECK, problem), evidence)
+    if problems and all(isinstance(problem, Check) and not problem.tested for problem in problems):
+        return findings.not_tested(problems[0].detail)
+    return findings.check("check(run) found no problem")
+
+
+def _normalise(file: str, result: Check) -> Check:
+    """A result whose verdict is none of the three is `unknown`, since the word may mean a failure."""
+    result = Check(**{field.name: getattr(result, field.name) for field in fields(Check)})
     metrics = dict(result.metrics)
     numbers = {str(name): {"value": float(value)} for name, value in metrics.items() if is_number(value)}
     result = replace(result, measures={**numbers, **result.measures})
@@ -100,18 +159,12 @@ def _call_check(run: Run, rules: ObservationRules) -> Check:
         detail = f"{file} returned the verdict {result.verdict!r}; allowed: {allowed}. It said: {result.detail}"
         is_failure = isinstance(result.verdict, str) and result.verdict.lower() == Verdict.INVALID
         return replace(result, verdict=Verdict.INVALID if is_failure else Verdict.UNKNOWN, detail=detail)
-    if result.verdict == Verdict.VALID and (detail := _describe_lost_result(file, source, names, truth_tests)):
-        return replace(result, verdict=Verdict.UNKNOWN, tested=True, detail=detail, remedy=PASS_RESULT_ON)
     return replace(result, verdict=Verdict(result.verdict))
 
 
-def _describe_lost_result(file: str, source: str, names: Mapping[str, Any], truth_tests: Sequence[TruthTest]) -> str:
+def _describe_lost_result(file: str, truth_tests: Sequence[TruthTest], unread_details: Sequence[str]) -> str:
     """Where the check has ignored the verdict of another that it called; empty if it has not."""
     for test in truth_tests:
         if test.file == file:
             return f"{file}:{test.line}: Python takes every Check for True, also this one: {test.detail}"
-    helper_names = {name for name, value in names.items() if any(value is helper for helper in HELPERS)}
-    helper_names |= {f"brownout.{helper.__name__}" for helper in HELPERS}
-    if dropped := find_dropped_call(source, helper_names, find_names_used_by(names[CHECK], names)):
-        return f"{file}:{dropped[0]}: the result of `{dropped[1]}` is dropped"
-    return ""
+    return f"{file} has dropped this finding: {unread_details[0]}" if unread_details else ""

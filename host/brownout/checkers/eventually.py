@@ -136,6 +136,7 @@ class EventualityJudge:
             if not findings.unknown:
                 detail = f"`eventually` was not tested: no boards were left alone for {run.converge_ns / 1e9:g} s"
                 findings.open(detail, remedy="let the faults end, and the run go on to its end")
+                return replace(findings.check(""), demands={"`eventually`": False})
             return findings.check("")
         findings.measure(METRIC, max(times_s), "s")
         stretches_text = format_count(tested_count, "stretch", "stretches")

@@ -20,6 +20,7 @@ from ..history.verdict import FindingDocument
 from ..util.plurals import format_count
 from .analysis.own_metrics import Measure, make_measure, make_series
 from .analysis.run import Run
+from .dropped_findings import choose_result_class, is_called_by_user, note_read, note_recorded
 from .finding import Diagnosis, count_findings, format_others
 from .finding import Finding as Finding
 
@@ -102,6 +103,7 @@ class Findings:
         self._kind = FindingKind(kind)
         self._piece = piece or Piece()
         self._is_dated = False
+        self._identity = object()  # its views share this
         self.metrics: dict[str, Any] = {}
         self.can_rule_out_loss = False  # a check sets this if any lost data would be among its findings
         self._added_kinds: set[str] = set()
@@ -142,11 +144,15 @@ class Findings:
     @property
     def invalid(self) -> list[str]:
         """The violations found so far, as text."""
+        if is_called_by_user():
+            note_read(self._identity)
         return [finding.detail for finding in self._findings_by_verdict[Verdict.INVALID]]
 
     @property
     def unknown(self) -> list[str]:
         """The questions that the record leaves open, as text."""
+        if is_called_by_user() and not self.invalid:
+            note_read(self._identity)
         return [finding.detail for finding in self._findings_by_verdict[Verdict.UNKNOWN]]
 
     @property
@@ -194,6 +200,7 @@ class Findings:
                 happened=detail.text, cause=detail.cause, remedy=detail.remedy or remedy, rule=detail.rule or rule
             )
         findings.append(finding)
+        note_recorded(self._identity, finding.detail)
 
     def open(self, detail: str, *evidence: EvidenceSource, remedy: str = "") -> None:
         """Reports something that the record cannot settle, which makes the check unknown. remedy: what to do."""
@@ -202,6 +209,7 @@ class Findings:
         entries = _list_as_json(evidence)
         question = Finding(detail, entries, remedy, board=find_offending_board(entries))
         self._findings_by_verdict[Verdict.UNKNOWN].append(question)
+        note_recorded(self._identity, detail)
 
     def overdue(
         self,
@@ -275,6 +283,8 @@ class Findings:
                 self._added_firsts[check.verdict, len(findings)] = check.first
                 self._added_kinds.update(check.kinds)
                 findings.append(summarise_check(check))
+                note_read(getattr(check, "origin", None))
+                note_recorded(self._identity, check.detail)
 
     def check(self, fine: str) -> Check:
         """Returns the finished check. `fine` is its detail if nothing was found."""
@@ -288,7 +298,7 @@ class Findings:
                 detail = findings[0].detail + format_others(count_findings(findings))
                 listed_findings = [finding_to_json(finding) for finding in findings[:MAX_LISTED_FINDINGS]]
                 earliest, first = self._find_earliest(verdict, findings)
-                return Check(
+                return choose_result_class(self._identity)(
                     self.name,
                     verdict,
                     detail,

@@ -12,7 +12,9 @@ from ..history.types import BoardEvent, Check
 from ..util.plurals import format_count
 from . import durability, register
 from .analysis.run import Run
+from .analysis.verdict_part import EVENT
 from .evidence import Findings
+from .watched_run import describe_undeclared_name
 
 REPORTER_FIELD = "teller"  # a pseudo-field: the board that reported the event
 
@@ -49,7 +51,7 @@ def agree(run: Run, event: str, *, by: str, on: str = "") -> Check:
                 )
                 break
     if not first_by_key:
-        findings.open(f"no board reported {event}")
+        _report_missing_event(run, event, findings)
     return findings.check(f"{format_count(len(first_by_key), 'report')} of {event}, and all boards agree")
 
 
@@ -71,8 +73,13 @@ def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
         else:
             highest_by_group[group_key] = report
     if not highest_by_group:
-        findings.open(f"no board reported {event}")
+        _report_missing_event(run, event, findings)
     return findings.check(f"{field} of {event} never decreased")
+
+
+def _report_missing_event(run: Run, event: str, findings: Findings) -> None:
+    undeclared = describe_undeclared_name(run, EVENT, event)
+    findings.open(f"no board reported {event}", remedy=undeclared and f"correct the name: {undeclared}")
 
 
 def _field_value(event: BoardEvent, name: str) -> Any:

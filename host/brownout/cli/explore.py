@@ -169,6 +169,7 @@ def exploration_to_json(
     document["checks_unknown"] = dict(result.checks_unknown)
     document["acted"] = dict(sorted(result.acted.items()))
     document["limits"] = dict(sorted(result.limits.items()))
+    document["demands"] = result.demands.to_json()
     del document["novelty"]
     document["coverage"] = result.novelty.to_json()
     for entry in (*document["violations"], *document["unknown"], *document["errors"]):
@@ -189,6 +190,8 @@ def format_progress_note(result: ExplorationResult) -> str:
 
 
 def print_exploration_result(result: ExplorationResult, campaign: str, rig: str, image: Path | None = None) -> None:
+    from ..checkers.asked_for import describe_demand_counts
+
     console = rich_console()
     for trial in result.violations:
         console.print(styled_text("invalid", "red"), f" seed {trial.seed}: {', '.join(trial.violated)}: {trial.detail}")
@@ -207,6 +210,8 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
     warn_if_nondeterministic(result)
     for warning in list_warnings(result):
         console.print(styled_text("warning", "yellow"), f" {warning}")
+    for line in describe_demand_counts(result.demands.to_json(), result.tried, "seed"):
+        console.print(line)
     if result.unproven:
         console.print(f"in {result.unproven} of {result.tried} seeds a fault had no effect, e.g. no message to hold")
     if result.acted:

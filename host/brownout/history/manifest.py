@@ -62,6 +62,7 @@ class ObservedRun(TypedDict):
     changes: int
     values: dict[str, float | None]  # of the metrics
     series: dict[str, ObservedSeries]
+    has_changed: NotRequired[bool]  # some board has shown something else than at first
     measured_ns: NotRequired[int]  # when the metrics were taken
     until_ns: NotRequired[int]  # when `until` first held
     violation: NotRequired[BrokenInvariant]
@@ -149,6 +150,7 @@ class Manifest:
     chips: Mapping[str, Entries] = field(default_factory=dict)  # by board: what its emulated chip has noticed
     carried: Entries = field(default_factory=dict)  # the programs that sent any message, to boards or to services
     observed: ObservedRun | None = None
+    were_silent: bool = False  # simulated: no board has sent a message to another
     ended_early: bool = False  # by the `until` of the user's check; `not_begun` has the faults that were still to come
     storm: MessageStorm | None = None  # it ended a brief run in the simulator
     trace_hash: str | None = None  # of all that happened in a simulation

@@ -10,7 +10,7 @@ import csv
 import json
 import sqlite3
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from pathlib import Path
@@ -51,6 +51,8 @@ class RunRow:
     expected: Mapping[str, str] = field(default_factory=dict)
     details: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     slowdown: float | None = None  # by which its times were stretched; unknown if the rig failed
+    demands: Mapping[str, bool] = field(default_factory=dict)  # whether it has tested each
+    missing_tests: Sequence[str] = ()  # the demands for whose sake alone it is unknown
 
 
 class ResultStore:

@@ -62,6 +62,8 @@ class CheckDocument(TypedDict):
     kinds: NotRequired[list[str]]  # of all its violations
     finding_count: NotRequired[int]
     rules_out_loss: NotRequired[bool]  # it would have seen lost data, and saw none
+    warnings: NotRequired[list[str]]  # about a user's check file; the verdict's `notes` repeat them
+    demands: NotRequired[dict[str, bool]]  # what the campaign has asked of it, and whether that was tested
     earliest: NotRequired[FindingFields]  # its earliest violation
     first: NotRequired[FirstFinding]  # the time and the proof of its earliest finding, if that has a time
     findings: NotRequired[list[FindingDocument]]  # all of them, if each is an incident of its own

@@ -19,12 +19,20 @@ from .registry import execute_source
 EVALUATOR_NAME = "__evaluate_annotation__"
 OWN_MODULES_NAME = "__own_modules__"  # among the file's names: the user's modules that it has imported, by their names
 INSTALLED_FOLDERS = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
+_paths: dict[str, str] = {}  # the name of a check file -> where the campaign that was last loaded has it
+
+
+def locate_check_file(file: str | None, path: str) -> None:
+    """Gives the file its `__file__`. Its text comes from the plan, but it may read data that lies beside it."""
+    if file is not None:
+        _paths[file] = path
 
 
 def execute_check_file(file: str, source: str) -> dict[str, Any]:
     """Returns the names of a new module of that file. Raises UsageError."""
     name = f"brownout_own_{file.removesuffix('.py')}"
     module = ModuleType(name)
+    module.__file__ = _paths.get(file) or str(Path(file).absolute())
     setattr(module, EVALUATOR_NAME, _evaluate_annotation)
     own_modules: dict[str, ModuleType] = {}
     setattr(module, OWN_MODULES_NAME, own_modules)

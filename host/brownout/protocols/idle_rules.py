@@ -67,15 +67,6 @@ def find_slip(
     return None
 
 
-def find_dropped_call(source: str, functions: Collection[str], used_names: Collection[str]) -> tuple[int, str] | None:
-    """The line and the name of a call of one of these functions that is a statement by itself."""
-    for node in _list_reached_nodes(source, used_names):
-        match node:
-            case ast.Expr(value=ast.Call(func=called)) if ast.unparse(called) in functions:
-                return node.lineno, ast.unparse(called)
-    return None
-
-
 def _list_reached_nodes(source: str, used_names: Collection[str]) -> list[ast.AST]:
     return [node for name, one in list_definitions(source).items() if name in used_names for node in ast.walk(one)]
 

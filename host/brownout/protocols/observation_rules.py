@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 import reprlib
+import sys
 import traceback
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Generator, Iterator, Sequence
 from functools import partial
@@ -23,7 +24,7 @@ from .registry import error_location
 
 Invariant = Callable[[Observations, Observations], object]
 BOOLEAN_TYPE_NAMES = ("bool", "bool_")  # NumPy has a type of its own
-ALLOWED_RESULTS = "let the rule use `assert`, or return True or False"
+ALLOWED_RESULTS = "let the rule use `assert`, or return True, False or a list of problems"
 
 
 def metric(function: Any = None, *, unit: str = "", better: str | None = "lower") -> Any:
@@ -46,7 +47,34 @@ def _takes_earlier_observations(always: Callable[..., object]) -> bool:
     return not any(isinstance(default, Real | str | list | set) for default in defaults)
 
 
-def _iter_with_result(generator: Generator[object, Any, object]) -> Iterator[tuple[str, object]]:
+def list_failure_types() -> tuple[type[BaseException], ...]:
+    """The exceptions by which a user's code says that a rule is broken. pytest's are not derived from Exception."""
+    pytest = sys.modules.get("pytest")
+    return (AssertionError,) if pytest is None else (AssertionError, pytest.fail.Exception)
+
+
+def list_exit_types() -> tuple[type[BaseException], ...]:
+    """Those by which it leaves without a result."""
+    pytest = sys.modules.get("pytest")
+    return (SystemExit,) if pytest is None else (SystemExit, pytest.skip.Exception)
+
+
+def list_problems(result: object) -> list[Any]:
+    """The entries of a result that do not say that all is well, as None, True and an empty text do. Lists may nest."""
+    if isinstance(result, list | set):
+        entries = sorted(result, key=repr) if isinstance(result, set) else result
+        return [problem for entry in entries for problem in list_problems(entry)]
+    if type(result).__name__ in BOOLEAN_TYPE_NAMES:
+        return [] if result else [False]
+    is_empty = result is None or (isinstance(result, str) and not result.strip())
+    return [] if is_empty else [result]
+
+
+def describe_problem(rule: str, problem: object) -> str:
+    return problem.strip() if isinstance(problem, str) else f"`{rule}` returned {reprlib.repr(problem)}"
+
+
+def iter_with_result(generator: Generator[object, Any, object]) -> Iterator[tuple[str, object]]:
     """What a generator yields, and then what it returns, each with that verb."""
     try:
         while True:
@@ -97,7 +125,7 @@ class ObservationRules:
     def find_violation(
         self, invariant: Invariant, boards: Observations, before: Observations, rule: str = ALWAYS
     ) -> str | None:
-        """The author's words if the rule fails an assertion, or gives False or a message. Other errors pass."""
+        """The author's words if the rule fails an assertion, or gives False or a problem. Other errors pass."""
         if self.call_listener is not None:
             self.call_listener(rule, (boards, before))
         if rule in self._idle_rules:
@@ -108,13 +136,17 @@ class ObservationRules:
                 self._held_rules.add(rule)
                 return None
             return self._read_result(rule, result)
-        except SystemExit as error:
+        except list_exit_types() as error:
             self.unclear_results.setdefault(rule, f"{error_location(error, self.file)}: `{rule}` tried to exit")
             return None
-        except AssertionError as error:
-            frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == self.file]
-            line = self.source.splitlines()[(frames[-1].lineno or 1) - 1].strip() if frames else ""
-            return str(error).strip() or f"`{line}` failed ({error_location(error, self.file)})"
+        except list_failure_types() as error:
+            return self.describe_failure(error)
+
+    def describe_failure(self, error: BaseException) -> str:
+        """The words of a failed assertion, or else its line."""
+        frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == self.file]
+        line = self.source.splitlines()[(frames[-1].lineno or 1) - 1].strip() if frames else ""
+        return str(error).strip() or f"`{line}` failed ({error_location(error, self.file)})"
 
     def find_unmet_promise(self, group: Observations, all_names: Sequence[str]) -> str | None:
         """Like `find_violation`, for `eventually`. all_names: of the run's boards, for a rule that asks for them."""
@@ -123,23 +155,38 @@ class ObservationRules:
         return self.find_violation(lambda boards, _before: rule(boards, *arguments), group, {}, EVENTUALLY)
 
     def _read_result(self, rule: str, result: object) -> str | None:
-        for verb, value in _iter_with_result(result) if inspect.isgenerator(result) else [("returned", result)]:
+        for verb, value in iter_with_result(result) if inspect.isgenerator(result) else [("returned", result)]:
             if type(value).__name__ in BOOLEAN_TYPE_NAMES:
                 if not value:
                     return f"`{rule}` {verb} False"
             elif isinstance(value, str) and value.strip() and rule in self._held_rules:
                 # Text is a complaint only from a rule that has another way to say that it holds. It might be "ok".
                 return value.strip()
+            elif isinstance(value, list | set):
+                problems = list_problems(value)
+                # Entries other than text might be values, unless the rule has been seen to return none of them.
+                if problems and (isinstance(problems[0], str | bool) or rule in self._held_rules):
+                    return describe_problem(rule, problems[0])
+                if problems:
+                    self._note_unclear_result(rule, verb, value)
+                    return None
             elif value is not None:
                 self._note_unclear_result(rule, verb, value)
                 return None
         self._held_rules.add(rule)
         return None
 
+    def _call_measure(self, function: Callable[[Observations], Any], boards: Observations) -> Any:
+        """`until` and the metrics judge nothing, so a failure in them is an error like any other."""
+        try:
+            return function(boards)
+        except (*list_failure_types(), *list_exit_types()) as error:
+            raise UsageError(self.describe_error(error)) from error
+
     def _call_until(self, boards: Observations) -> bool:
         if self.call_listener is not None:
             self.call_listener(UNTIL, (boards,))
-        result = self.names[UNTIL](boards)
+        result = self._call_measure(self.names[UNTIL], boards)
         if isinstance(result, Iterator | AsyncIterator | Coroutine):  # Python takes each for true, unevaluated
             self._note_unclear_result(UNTIL, "returned", result)
             return False
@@ -160,7 +207,7 @@ class ObservationRules:
         if self.call_listener is not None:
             self.call_listener(name, (boards,))
         function = self.metrics[name].function
-        value = function(boards)
+        value = self._call_measure(function, boards)
         if value is not None and not isinstance(value, Real):
             line = function.__code__.co_firstlineno
             raise UsageError(f"{self.file}:{line}: {name} returned {type(value).__name__}; a metric must be a number")
@@ -173,7 +220,7 @@ class ObservationRules:
             return self.find_violation(self.always, boards, before) is None
         return self._call_until(*arguments) if name == UNTIL else self.evaluate(name, *arguments)
 
-    def describe_error(self, error: Exception) -> str:
+    def describe_error(self, error: BaseException) -> str:
         if isinstance(error, UsageError):
             return str(error)
         return f"{error_location(error, self.file)}: {type(error).__name__}: {error}"

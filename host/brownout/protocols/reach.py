@@ -97,6 +97,8 @@ def _list_members(value: object, names: Mapping[str, Any]) -> list[object]:
         return [vars(value)]
     if isinstance(value, ATOM_TYPES) or value is names["__builtins__"] or value is vars(builtins):
         return []
+    if type(value).__module__ == "sqlite3":  # it refers only to its caches, which a mere query changes too
+        return []
     if isinstance(value, CodeType):
         return [*value.co_consts, *(names[name] for name in value.co_names if name in names)]
     if isinstance(value, FunctionType):

@@ -437,6 +437,15 @@ def protocol_operations(protocols: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(operation for name in protocols for operation in PROTOCOLS[name].operations))
 
 
+def list_event_names(protocols: Collection[str]) -> list[str]:
+    """The events that boards with these protocols may report. Shipped protocols may use each other's."""
+    PROTOCOLS.load_all()
+    has_shipped = len(custom_protocols(protocols)) < len(protocols)
+    absent = [name for name in (custom_protocols(PROTOCOLS) if has_shipped else PROTOCOLS) if name not in protocols]
+    absent_events = {row[1] for name in absent for row in _module_rows(name, "EVENTS")}
+    return sorted({row[1] for row in EVENTS.values()} - absent_events)
+
+
 def bundled_operations() -> set[str]:
     """The names of all operations that the firmware has."""
     PROTOCOLS.load_all()

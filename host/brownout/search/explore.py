@@ -20,6 +20,7 @@ from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+from ..checkers.asked_for import DemandCounts, collect_demands, list_missing_tests
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import slow_down_campaign, substitute_unsupported_faults
 from ..config.campaign.planner import Plan, load_code_of, plan, require_fault_support
@@ -83,6 +84,8 @@ class SeedResult:
     remedy: str = ""
     is_redrawn: bool = False  # the drawn settings did not work, so it ran with the user's
     is_faultless: bool = False
+    demands: Mapping[str, bool] = field(default_factory=dict)  # whether it has tested each
+    missing_tests: tuple[str, ...] = ()  # the demands for whose sake alone it is unknown
 
     @property
     def is_violation(self) -> bool:
@@ -110,6 +113,7 @@ class ExplorationResult:
     limits: dict[str, int | None] = field(default_factory=dict)  # a limit of the firmware -> the seeds that reached it
     faultless: int = 0  # seeds in which no fault had an effect, and the network had no noise
     redrawn: int = 0
+    demands: DemandCounts = field(default_factory=DemandCounts, compare=False)
 
     @property
     def verdict(self) -> str:
@@ -125,6 +129,7 @@ class ExplorationResult:
         self.faultless += result.is_faultless
         self.redrawn += result.is_redrawn
         self.acted.update(result.acted)
+        self.demands.add_run(result.demands)
         for name, is_reached in result.limits.items():
             self.limits[name] = None if is_reached is None else (self.limits.get(name) or 0) + is_reached
         if result.met:  # empty if the run itself failed
@@ -137,6 +142,11 @@ class ExplorationResult:
         elif result.verdict == "unknown":
             self.unknown.append(result)
             self.checks_unknown.update(result.unknown)
+
+    def excuse_untested_seeds(self) -> None:
+        """A seed is not unknown for what another seed has tested."""
+        self.unknown = [result for result in self.unknown if not self.demands.makes_up_for(result.missing_tests)]
+        self.checks_unknown = Counter(name for result in self.unknown for name in result.unknown)
 
 
 def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
@@ -235,6 +245,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     is_cut_short = simulated.history.manifest.get("ended_early") and campaign.kinds and not acted
     if is_cut_short and deciding_check is None:
         unknown_checks, detail = ("faults",), "`until` ended the campaign before any fault had an effect"
+    other_checks = [check for check in checks if check["name"] != "faults"]
     remedies = (check["earliest"]["remedy"] for check in checks if "earliest" in check)
     return SeedResult(
         seed,
@@ -252,6 +263,8 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         settings=list_changed_settings(campaign, drawn.campaign) if violated_checks else (),
         remedy=next(filter(None, remedies), ""),
         is_redrawn=is_redrawn,
+        demands=collect_demands(other_checks),
+        missing_tests=() if is_cut_short else tuple(list_missing_tests(other_checks)),
         is_faultless=not acted and (isinstance(drawn, Attack) or drawn.noise.is_disabled),
     )
 
@@ -396,6 +409,7 @@ def explore_seeds(
     if exploration.ended == "all seeds" and job.deadline_s is not None and time.monotonic() >= job.deadline_s:
         exploration.ended = "time limit"
     exploration.seconds = time.monotonic() - started_s
+    exploration.excuse_untested_seeds()
     exploration.violations.sort(key=lambda result: result.seed)
     return exploration
 

@@ -8,6 +8,8 @@ import pty
 import re
 import shutil
 import subprocess
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -145,3 +147,19 @@ def test_terminal_is_asked(answer, code, foreign_run, tmp_path):
     os.close(keyboard)
     os.close(terminal)
     assert (completed.returncode, (tmp_path / "MARKER").exists()) == (code, code == 1)
+
+
+@pytest.mark.rest
+def test_served_pages_execute_nothing(foreign_run, tmp_path):
+    (foreign_run / "verdict.json").unlink()
+    argv = [*BROWNOUT_ARGV, "serve", "--port", "0"]
+    with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            port = int(re.search(r":(\d+)/", server.stdout.readline())[1])
+            for path in ("/", "/run/a", "/run/b", "/run/a/report", "/compare", "/metrics"):
+                with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+                    connection.request("GET", path)
+                    assert connection.getresponse().status < 500
+        finally:
+            server.kill()
+    assert not (tmp_path / "MARKER").exists()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ...history.manifest import CrashEntry
@@ -12,6 +12,8 @@ from ...subject_table import SubjectPart
 from ..evidence import Findings
 from .distribution import Duration
 from .run import Run
+
+EVENT, OPERATION = "event", "operation"  # the sorts of name that protocols declare
 
 
 def _explain_if_not_tested(_run: Run, check: Check) -> str:
@@ -28,6 +30,7 @@ class Demand(NamedTuple):
     remedy: str  # what would test it, unless the check knows better
     find_gap: Callable[[Run, Check], str] = _explain_if_not_tested  # why it was not tested; empty if it was
     applies_to_one_kind: bool = False  # also a run that tries only one kind of outage has to meet it
+    is_excused: Callable[[Run], object] = lambda _run: False  # whether the run may be valid without that test
 
 
 class VerdictPart(SubjectPart):
@@ -35,11 +38,20 @@ class VerdictPart(SubjectPart):
 
     file = "verdict"
     demands: Sequence[Demand] = ()
+    remedies: Mapping[str, str] = {}  # replacements for those that name keys which its campaigns cannot have
     lists_every_finding = False  # each finding is an incident of its own, and does not follow from the first
 
     def select_demands(self, shared_demands: Sequence[Demand]) -> Sequence[Demand]:
         """Those that this run has to meet by itself."""
         return (*shared_demands, *self.demands)
+
+    def list_declared_names(self, run: Run, sort: str) -> Sequence[str] | None:
+        """Those that a user's check can ask for; None if its boards declare none. sort: EVENT or OPERATION."""
+        return None
+
+    def were_boards_idle(self, run: Run) -> bool:
+        """Whether the record shows that no board did anything but boot."""
+        return False
 
     def select_crashes(self, run: Run) -> tuple[Sequence[CrashEntry], str]:
         """For the check `crashes`: the recorded errors that were crashes, and clauses to add to its detail."""

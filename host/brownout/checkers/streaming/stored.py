@@ -28,6 +28,7 @@ from ...history.types import IN_PROGRESS_KEY
 from ...history.verdict import VerdictDocument
 from ...protocols.code_ban import ban_check_files
 from .. import (
+    add_warnings,
     check_history,
     check_to_json,
     find_rows,
@@ -127,4 +128,5 @@ def finish_judging(folder: Path, plan: Mapping[str, Any], judge: Judge, reader: 
     entries = [*document["checks"], *entries]
     outcomes = require_tests(run, list(map(check_from_json, entries)))
     entries = list(map(check_to_json, outcomes))
+    add_warnings(document, outcomes)
     return document | {"verdict": str(overall_verdict(outcomes)), "checks": entries, "first": first}

@@ -15,6 +15,7 @@ from typing import Any
 from ...history.stored_plan import StoredPlan
 from ...history.types import CONVERGING_KEY, EXAMINATION_KEY
 from ...protocols.check_file import CHECK, EVENTUALLY, read_check_file
+from ...protocols.check_module import locate_check_file
 from ...protocols.operations import LOG_OPERATIONS
 from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from ...subject_table import SubjectPart, find_subject
@@ -174,6 +175,7 @@ def select_rows(
     if "crashes" not in manifest and not subject.crashes_show_on_console:
         rows.remove(_CRASHES)  # they were not watched for, so nobody can claim that there were none
     if (file := plan.get("checker")) is not None:
+        locate_check_file(file, plan.get("checker_path", ""))
         contents = read_check_file(file, plan["sources"][file])
         parts, holds = contents.parts, Holds.IF_COMPLETE if contents.holds_at_once else Holds.AT_END
         if parts - {CHECK}:

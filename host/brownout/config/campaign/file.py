@@ -17,6 +17,7 @@ from brownout_node.core.schema import MAX_KEYS
 from ...consistency.protocols.work import slowest_answer_s
 from ...errors import UsageError
 from ...protocols import registry
+from ...protocols.check_module import locate_check_file
 from ...protocols.declarations import check_declarations
 from ...protocols.imports import check_imports, check_schema_use
 from ...protocols.programs.command import Program
@@ -187,6 +188,7 @@ class Campaign:
     chance: Mapping[str, Any] = field(default_factory=dict)  # fixes the seed and the noise of a simulated run
     explore_without: tuple[str, ...] = ()  # kinds of fault that the search must not make
     waits: tuple[Wait, ...] = ()
+    checker_path: str = field(default="", compare=False, repr=False)  # the `__file__` of the check, if it needs one
 
     @property
     def subject(self) -> Subject:
@@ -413,9 +415,13 @@ def read_faults_and_check(document: TomlTable, duration_s: float, sources: Mappi
         if "body" in table and not _find_campaign_part(document).has_message_bodies:
             raise table.make_error("body", "only the messages of a [program] have a body", "kinds and height")
     checks_table = document.get_table("checks", {})
-    custom_sources, nemesis = {}, None
+    custom_sources, checker_path, nemesis = {}, "", None
     if (file := CHECK_KEYS.get(checks_table, "file")) and not _is_bundled_protocol(checks_table, file):
-        custom_sources = dict([_read_custom_source(checks_table, "file", file)])
+        checker, text = _read_custom_source(checks_table, "file", file)
+        custom_sources = {checker: text}
+        if "__file__" in text:  # other plans stay the same in every folder
+            checker_path = str((Path(document.source).parent / file).absolute())
+        locate_check_file(checker, checker_path)
     if "nemesis" in document:
         times = {name: key.type.limits for name, key in NEMESIS_KEYS.keys.items() if key.stretch}
         within_run = {name: interval_in(limits[0], duration_s) for name, limits in times.items() if limits}
@@ -429,6 +435,7 @@ def read_faults_and_check(document: TomlTable, duration_s: float, sources: Mappi
         ),
         "nemesis": nemesis,
         "checker": next(iter(custom_sources), None),
+        "checker_path": checker_path,
         "sources": {**sources, **custom_sources},
     }
 

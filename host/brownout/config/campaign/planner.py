@@ -19,6 +19,7 @@ from ...errors import UsageError
 from ...history.observation_reports import WITH_MASKS
 from ...on_gateway.links.rule import LinkRule
 from ...protocols.check_file import CHECK, list_check_parts, wants_observations
+from ...protocols.check_module import locate_check_file
 from ...protocols.hooks import OBSERVE_KEY
 from ...protocols.programs.command import Program
 from ...protocols.registry import (
@@ -54,6 +55,7 @@ COPIED_FIELDS = (
     "protocols",
     "options",
     "checker",
+    "checker_path",
     "sources",
     "sites",
     "under_test",
@@ -95,6 +97,7 @@ class Plan:
     waits: tuple[Wait, ...] = ()
     needs_chance: bool = False  # the campaign has [chance], and this rig cannot follow it
     rig_sim: Mapping[str, Any] = field(default_factory=dict)  # the rig's own times, which the checks allow for too
+    checker_path: str = ""  # the `__file__` of the user's check, if it needs one
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -124,7 +127,7 @@ class Plan:
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
         optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
-        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim"])
+        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim", "checker_path"])
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -136,6 +139,8 @@ class Plan:
             document["sim"] = _to_sorted_json(self.sim)
         if self.rig_sim:
             document["rig_sim"] = _to_sorted_json(self.rig_sim)
+        if self.checker_path:
+            document["checker_path"] = self.checker_path
         if self.noise:
             document["noise"] = _to_sorted_json(self.noise)
         if self.waits:
@@ -222,6 +227,7 @@ def lacks_observations(campaign: Campaign) -> bool:
 def load_code_of(source: Campaign | Plan) -> None:
     """Loads what the user has brought for the boards. This process may be a worker that has not read the campaign."""
     PlanPart.of(source.subject).load_code()
+    locate_check_file(source.checker, source.checker_path)
     load_custom_code(source.checker, source.sources)
 
 

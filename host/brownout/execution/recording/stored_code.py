@@ -43,8 +43,9 @@ def select_new_code(pieces: Iterable[StoredCode]) -> list[StoredCode]:
 
 
 def list_check_files(run: Path) -> list[StoredCode]:
-    """All that judging the run executes."""
-    return [_read_source(plan, plan["checker"]) for plan in _read_plans(run) if plan.get("checker")]
+    """All that judging the run executes: its check file, and the protocols whose names that may ask for."""
+    plans = [plan for plan in _read_plans(run) if plan.get("checker")]
+    return [_read_source(plan, file) for plan in plans for file in plan.get("sources", ())]
 
 
 def list_planned_code(run: Path) -> list[StoredCode]:
@@ -75,7 +76,9 @@ def list_own_rig_file(run: Path) -> list[StoredCode]:
 
 
 def _read_source(plan: dict[str, Any], file: str) -> StoredCode:
-    return StoredCode(f"{file} in {PLAN}", json.dumps(plan.get("sources", {}).get(file)).encode())
+    """A check file can import what lies beside its `__file__`, so that path is part of its code."""
+    contents = [plan["sources"][file], plan.get("checker_path")]
+    return StoredCode(f"{file} in {PLAN}", json.dumps(contents).encode())
 
 
 def _read_plans(run: Path) -> list[dict[str, Any]]:

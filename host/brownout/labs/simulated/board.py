@@ -113,6 +113,8 @@ class SimBoard(PoweredBoard, Replica):
     observer: Observer | None = None
     _timer_call_ns: int | None = None  # when the earliest call of `_on_timer` is scheduled
 
+    has_addressed_peer = False  # in any of its boots
+
     def __init__(
         self,
         world: BoardWorld,
@@ -567,6 +569,7 @@ class SimBoard(PoweredBoard, Replica):
         if destination >= schema.FIRST_CLIENT and destination not in self.config.names:  # the 1,000th board has that id
             self.world.reply(self, destination, data, self._depart_ns)
         else:
+            self.has_addressed_peer = True
             self.world.mesh(self, destination, data, self._depart_ns)
 
     # The cable, as hardware/transport/telemetry.py sees it.

@@ -22,7 +22,6 @@ from ...history.observation_log import ObservationLog
 from ...history.rule_calls import RuleCallLog
 from ...protocols.hooks import find_hook_use
 from ...protocols.observation_rules import Invariant, ObservationRules
-from ...protocols.reach import watch_variables
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
 from ...util.value_changes import describe_value_changes
 from .engine import SimEngine
@@ -93,7 +92,6 @@ class Observer:
         self.change_listener: Callable[[str, list[str]], None] | None = None
         self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}, "unclear": rules.unclear_results}
         self._calls = RuleCallLog()
-        self._has_changed_variables = watch_variables(rules.late, rules.names)
         if rules.may_share_variables(rules.stepwise, rules.late):
             rules.call_listener = lambda function, arguments: self._calls.append(engine.now_ns, function, arguments)
         self._log = ObservationLog() if rules.eventually else None
@@ -107,10 +105,8 @@ class Observer:
 
     def conclude(self) -> ObservedRun:
         """The outcome, for the run's manifest."""
-        if self._rules.call_listener is not None and self._has_changed_variables():
+        if self._rules.call_listener is not None:
             self.outcome["calls"] = self._calls.finish()
-        elif self._rules.eventually and (batches := self._calls.finish()):  # a variable may have changed back
-            self.outcome["calls"] = batches
         return self.outcome
 
     # What boards tell it.
@@ -236,6 +232,8 @@ class Observer:
 
     def _check_change(self, board: Any, change: Change) -> None:
         self._last_changes[board.name] = change
+        if "has_changed" not in self.outcome and change.new != change.old:
+            self.outcome["has_changed"] = True
         if self._log is not None:
             self._log.append(change.at_ns, board.name, change.new)
         if self.change_listener is not None:

@@ -14,6 +14,7 @@ from typing import Any
 
 from ...checkers.analysis.confidence import MIN_VALUES, MIN_VALUES_FOR_MEAN
 from ...checkers.analysis.run_summary import metric_label
+from ...checkers.asked_for import describe_demand_counts
 from ...history.folder import REPORT
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...util.atomic_write import write_text
@@ -159,12 +160,17 @@ def _format_cell(cell: Cell, name: str, seed_count: int, statistic: str) -> str:
 
 
 def describe_verdicts(summary: Summary) -> str:
+    run_count = sum(sum(cell["verdicts"].values()) for cell in summary["cells"])
+    return "; ".join([_count_verdicts(summary), *describe_demand_counts(summary.get("demands", {}), run_count, "run")])
+
+
+def _count_verdicts(summary: Summary) -> str:
     counts = sum((Counter(cell["verdicts"]) for cell in summary["cells"]), Counter[str]())
     planned_count = _count_seeds(summary) * len(summary["cells"])
     if counts["valid"] == planned_count:
         return f"all {planned_count} runs are valid" if planned_count > 1 else "the run is valid"
     measured_count = counts["unknown"] - sum(cell["unexpected"].get("unknown", 0) for cell in summary["cells"])
-    if measured_count == planned_count:
+    if measured_count == planned_count and not any(summary.get("demands", {}).values()):
         return f"{format_count(planned_count, 'run')} measured without a verdict, since no check had anything to test"
     counts.update({"unknown": -measured_count, "measured without a verdict": measured_count})
     expected_count = counts["invalid"] - sum(cell["unexpected"].get("invalid", 0) for cell in summary["cells"])

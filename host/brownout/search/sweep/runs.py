@@ -26,6 +26,7 @@ from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_summary import list_distributions, read_own_metrics, summarise_run, summarise_run_folder
 from ...checkers.analysis.state_part import StatePart
 from ...checkers.analysis.traffic import MessageTally, measure_costs
+from ...checkers.asked_for import collect_demands, list_missing_tests
 from ...checkers.expected_violations import CheckResults, find_expected_violations, list_surprises
 from ...config.campaign.planner import Plan
 from ...config.campaign.portability import require_portable_protocols
@@ -279,6 +280,7 @@ def _make_row(
     findings = surprises or list_surprises((), verdict, checks)
     if not expects and [finding.get("remedy") for finding in findings] in (
         [Remedy.ADD_A_CHECK],
+        [Remedy.ADD_AN_OUTAGE],
         [Remedy.LET_FAULTS_COME],
     ):
         surprises = findings = []  # the study only measures; its summary says so once
@@ -286,4 +288,5 @@ def _make_row(
     own_values, own_details = read_own_metrics(checks)
     metrics, distributions = avoid_own_names(metrics, own_values), avoid_own_names(distributions, own_values)
     expected, details = find_expected_violations(expects, checks), {**distributions, **own_details}
-    return RunRow(run.seed, verdict, not surprises, found, {**metrics, **own_values}, folder, expected, details, 1.0)
+    row = RunRow(run.seed, verdict, not surprises, found, {**metrics, **own_values}, folder, expected, details, 1.0)
+    return replace(row, demands=collect_demands(checks), missing_tests=list_missing_tests(checks))

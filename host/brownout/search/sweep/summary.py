@@ -14,6 +14,7 @@ from typing import Any
 from ...checkers.analysis.confidence import round_significant
 from ...checkers.analysis.distribution import Figure
 from ...checkers.analysis.run_summary import MAIN_METRICS, metric_label, metric_sort_key, summarise_mean, summarise_runs
+from ...checkers.asked_for import DemandCounts
 from ...checkers.expected_violations import merge_outcomes
 from ...config.campaign.fit import fit_campaign_to_rig
 from ...config.campaign.planner import load_code_of
@@ -45,7 +46,13 @@ TABLES_BY_METRIC = ("metrics", "means", "over_runs", "curves", "theory")  # in t
 
 def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
     """Writes runs.csv, runs.parquet, curves.csv and study.json, and returns the summary without former names."""
-    cells = [_summarise_cell(study, cell, store.read_rows(cell.fingerprint, study.seeds)) for cell in study.cells]
+    demands = DemandCounts()
+    for cell in study.cells:
+        for row in store.read_rows(cell.fingerprint, study.seeds):
+            demands.add_run(row.demands)
+    cells = [
+        _summarise_cell(study, cell, store.read_rows(cell.fingerprint, study.seeds), demands) for cell in study.cells
+    ]
     names = sorted({name for cell in cells for name in cell["metrics"]}, key=metric_sort_key)
     own_metrics = {name: entry for cell in cells for name, entry in cell.pop("own_metrics").items()}
     labels = {name: ", ".join(filter(None, [name, entry["unit"]])) for name, entry in own_metrics.items()}
@@ -64,6 +71,7 @@ def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
         "own_metrics": own_metrics,
         "formulas": formulas,
         "labels": {rename(name): label for name, label in spec.labels.items()},
+        "demands": demands.to_json(),
         "cells": cells,
     }
     columns = {key: _column_type([cell["values"][key] for cell in cells]) for key in cells[0]["values"]}
@@ -93,7 +101,7 @@ def _column_type(values: Sequence[Any]) -> str:
     return "BIGINT" if types == {int} else "DOUBLE" if types <= {int, float} else "VARCHAR"
 
 
-def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[str, Any]:
+def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow], demands: DemandCounts) -> dict[str, Any]:
     samples: dict[str, list[Figure]] = defaultdict(list)
     for row in rows:
         for name, value in row.metrics.items():
@@ -114,7 +122,7 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow]) -> dict[st
     for name, prediction in apply_formulas(study.spec.formulas, campaign, cell.settings).items():
         predictions[current_metric_name(name, own_metrics)] = prediction
     measured_factors = {row.slowdown or 1.0 for row in rows} - {1.0, cell.rig.pace[1]}
-    surprises = [row for row in rows if not row.is_expected]
+    surprises = [row for row in rows if not (row.is_expected or demands.makes_up_for(row.missing_tests))]
     return {
         "values": {**values, FIRMWARE: str(cell.firmware or BUNDLED_FIRMWARE), RIG: cell.rig_name},
         BOARDS: campaign.boards,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ...checkers import build_verdict
 from ...checkers.analysis.distribution import Duration
@@ -13,6 +13,7 @@ from ...checkers.analysis.state_part import StatePart, Term
 from ...checkers.analysis.timeline import Timeline
 from ...checkers.analysis.verdict_part import Demand, VerdictPart
 from ...config.faults.kinds import ROAMING
+from ...history.finding_kinds import Remedy
 from ...history.folder import TRIALS_KEY
 from ...history.manifest import CrashEntry
 from ...history.types import Check, Verdict
@@ -33,10 +34,20 @@ ASKED_NOTE = (
     "the boards agreed while `ask` kept sending messages; if those set or spread the state, they hide a missed update."
     " Run it without `ask` too, as `by_kind` does with `also_without = true` in `ask`"
 )
+# An outage test has no [workload], and few of the keys of [checks].
+REMEDIES: Mapping[str, str] = {
+    Remedy.ADD_A_CHECK: Remedy.ADD_AN_OUTAGE,
+    Remedy.ALLOW_UNJUDGED: "run it again",
+    Remedy.CHECK_CABLE: "check that board's USB cable",
+    Remedy.CHECK_LOST_BOARD: Remedy.CHECK_SUPPLY,
+    Remedy.LOOSEN_SCRIPT: "leave more time before that step",
+    Remedy.SUSPECT_FIRMWARE: "suspect that board's firmware, and read its log in serial/",
+}
 
 
 class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
     demands = DEMANDS
+    remedies = REMEDIES
     lists_every_finding = True
 
     def select_demands(self, shared_demands: Sequence[Demand]) -> Sequence[Demand]:
