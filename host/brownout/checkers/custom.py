@@ -120,7 +120,9 @@ def _get_result(run: WatchedRun, rules: ObservationRules, *, may_assert: bool) -
     try:
         result = rules.names[CHECK](run)
         return [value for _verb, value in iter_with_result(result)] if inspect.isgenerator(result) else result
-    except (Exception, *list_failure_types(), *list_exit_types()) as error:
+    except BaseException as error:
+        if not isinstance(error, (Exception, *list_failure_types(), *list_exit_types())):
+            raise
         if may_assert and isinstance(error, list_failure_types()):
             return [rules.describe_failure(error)]
         raise UsageError(f"{error_location(error, rules.file)}: {type(error).__name__}: {error}") from error

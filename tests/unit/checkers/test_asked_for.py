@@ -70,10 +70,10 @@ PROTOCOL = """
 ABOUT = {"same": True}
 class Still:
     kinds = operations = ()
-    def __init__(self, node, stored): pass
-    def on_tick(self): pass
+    def __init__(self, node, stored): self.ticks = 0
+    def on_tick(self): self.ticks += 1
     def digest(self): return bytes(8)
-    def observe(self): return {"n": 1}
+    def observe(self): return {"n": 1, "is_warm": self.ticks > 10}
 PROTOCOL = Still
 """
 PROTOCOL_CASES = {

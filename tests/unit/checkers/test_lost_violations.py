@@ -308,7 +308,7 @@ def eventually(boards):
         (f"def check(run): assert {GROWS}; return {FINE}", "unknown rules.py:2: Python takes"),
         (f"def check(run): return {GROWS} and {FINE}", "unknown rules.py:2: Python takes"),
         (f"def check(run): assert all([{GROWS}]); return {FINE}", "unknown rules.py:2: Python takes"),
-        (f"def check(run): {GROWS}; return {FINE}", "unknown rules.py:2: the result of `grows`"),
+        (f"def check(run): {GROWS}; return {FINE}", "unknown rules.py has dropped this finding"),
         (f"def check(run): return {FINE} and {GROWS}", "invalid b1 went back"),
         (f"def check(run): seen = {GROWS}; assert seen and seen.verdict == 'invalid'; return {FINE}", None),
     ],

@@ -110,11 +110,12 @@ def test_showing_a_run_executes_nothing(state, foreign_run, tmp_path, monkeypatc
     if "long" in state:
         monkeypatch.setattr(stored, "WINDOW_FAULTS", 1)
     if state == "names its campaign":
+        edit_json(foreign_run / "verdict.json", lambda one: one.update(campaign="runs/a/marks.toml"))
         edit_json(foreign_run / "manifest.json", lambda one: one.update(again=[], campaign="runs/a/marks.toml"))
     for line in SHOWING:
         assert NOTICE not in run_brownout(*line.split(), folder=tmp_path).stderr
         assert not (tmp_path / "MARKER").exists(), line
-    shown = json.loads(run_brownout("report", "runs/a", "--format", "json", folder=tmp_path).stdout)
+    shown = json.loads(run_brownout("report", "runs/a", "--format", "json", folder=tmp_path, code=0).stdout)
     assert shown["verdict"] == ("unknown" if "unjudged" in state else "invalid")
 
 

@@ -171,7 +171,9 @@ def test_run_judged_live_whole_and_in_pieces(seed, tmp_path):
     whole = check_history(load_history(result.folder))
     pieced = judge_in_pieces(result.folder, should_cut=lambda _window, _share: True)
     assert pieced.pop("pieces") > 1
-    assert list(iter_differences(whole, pieced)) == list(iter_differences(whole, result.document)) == []
+    assert list(iter_differences(whole, result.document)) == []
+    for path, _whole_value, value in iter_differences(whole, pieced):
+        assert (path.rpartition(".")[2], value) == ("first_operation_s", None)  # that request came after the piece
     told = {entry["check"] for entry in look_out(result.folder) if entry["type"] == "violation"}
     assert told == {check["name"] for check in whole["checks"] if check["verdict"] == "invalid"}
 

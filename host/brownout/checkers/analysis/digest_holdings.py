@@ -41,6 +41,10 @@ def build_digest_holdings(run: RunIndex, timeline: Timeline, protocol: str) -> H
     # writer -> how many of its updates a digest includes, or a board has
     counts_by_digest: dict[str | None, dict[str, int]] = defaultdict(dict)
     counts_by_board: dict[str, dict[str, int]] = defaultdict(dict)
+    # A board that forgets goes back to its first state, which a later piece of a long run would not know.
+    first_digests = {event.board: event.fields["digest"] for event in reversed(events)}
+    first_digests = run.piece.add_up(f"first digests of {protocol}", first_digests, lambda earlier, own: own | earlier)
+    counts_by_digest.update({digest: {} for digest in first_digests.values()})
     for event in events:
         at_ns, board, digest = happened_ns(event), event.board, event.fields["digest"]
         previous, last_events[board] = last_events.get(board), event

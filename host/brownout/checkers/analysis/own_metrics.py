@@ -58,7 +58,7 @@ def combine_measures(measures: Sequence[Measure]) -> Measure:
     if len(known) <= 1:
         return (known or measures)[0]
     values = [measure["value"] for measure in known]
-    description = {key: known[0][key] for key in ("unit", "better", "combine") if key in known[0]}
+    description: Measure = {key: known[0][key] for key in ("unit", "better", "combine") if key in known[0]}
     if description.get("combine") == SUM:
         return {"value": sum(values), **description}
     if description.get("combine") == MEAN:

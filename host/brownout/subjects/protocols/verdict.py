@@ -32,6 +32,9 @@ class ReplicasVerdict(Replicas, VerdictPart):
             return False
         if any(operation.outcome is Outcome.OK for operation in run.history.operations):
             return False
+        digests = {(event.board, event.fields["protocol"], event.fields["digest"]) for event in run.of("digest")}
+        if len(digests) > len({(board, protocol) for board, protocol, _digest in digests}):
+            return False
         if run.manifest.rung == "sim":
             observed = run.manifest.observed
             return run.manifest.were_silent and not (observed and observed.get("has_changed"))

@@ -447,3 +447,13 @@ def test_boards_may_lead_in_turn_and_tell_each_other_slowly(seed):
                 at_s + random.uniform(0, 0.6), second, f"colour {step % 2}"
             )
     assert script.judge()[0] == "valid"
+
+
+def test_values_that_never_recur_cannot_meet_by_chance():
+    """Both boards keep making values of their own, and b1 takes some of b2's after that one has moved on."""
+    script = ClusterScript(board_count=2, state=COLOUR).say(0, "b1 b2", "colour red").split(1, 3, "b1", "b2")
+    script.say(2, "b1", "colour blue").say(3.2, "b2", "colour blue")
+    for at_s in range(4, 28, 2):
+        script.say(at_s, "b1", f"colour own{at_s}").say(at_s + 0.1, "b2", f"colour shared{at_s}")
+        script.say(at_s + 0.5, "b2", f"colour next{at_s}").say(at_s + 1, "b1", f"colour shared{at_s}")
+    assert script.judge()[0] == "valid"

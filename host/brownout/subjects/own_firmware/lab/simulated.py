@@ -22,9 +22,9 @@ from ....history.types import BoardEvent
 from ....labs.healing import RigHealer
 from ....labs.simulated import SimSpec
 from ....labs.simulated.engine import SimEngine
-from ....labs.simulated.tasks import VirtualClock
 from ....labs.simulated.testbed import VirtualTimeTestbed
 from ....labs.virtual.switches import LabControlClient, build_lab_switches
+from ....util.clock import Clock
 from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import describe_project
 from .observer import BoardObserver
@@ -54,11 +54,17 @@ class ProjectLab(SimulatedLab):
     """A simulated lab with its switches, for a run or for `new outage`. campaign_times: the campaign's [sim]."""
 
     def __init__(
-        self, clock: VirtualClock, rig: Rig, campaign_times: Mapping[str, Any], names: Sequence[str], seed: int
+        self,
+        engine: SimEngine,
+        clock: Clock,
+        rig: Rig,
+        campaign_times: Mapping[str, Any],
+        names: Sequence[str],
+        seed: int,
     ) -> None:
         assert isinstance(rig.place, SimSpec)
         times = rig.place.resolve(campaign_times, switch_ms=0.0)
-        super().__init__(clock.engine, clock, times, names, seed)
+        super().__init__(engine, clock, times, names, seed)
         self._board_names = names
 
         def wait_for_switch() -> None:
@@ -96,7 +102,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         observer.subscribe(self.cluster_state.on_events)
         self._trace = hashlib.sha256()
         observer.subscribe(self._add_to_trace)
-        self.lab = ProjectLab(self.clock, rig, plan.sim, self.names, plan.seed)
+        self.lab = ProjectLab(self.engine, self.clock, rig, plan.sim, self.names, plan.seed)
         self.world, self.boards = self, self.lab.chips
         self._stack = ExitStack()
         self._interrupts: list[Callable[[], object]] = []  # the calls of the handler for Ctrl-C that are still due

@@ -82,7 +82,7 @@ def _use_simulated_lab(
     rig: Rig, names: Sequence[str], under_test: UnderTest, use: Callable[[TrialLab], Result]
 ) -> Result:
     clock, results = VirtualClock(SimEngine()), []
-    lab = ProjectLab(clock, rig, {}, names, 1)
+    lab = ProjectLab(clock.engine, clock, rig, {}, names, 1)
     trial_lab = TrialLab(names, clock, lab.switches, lab.request, is_simulated=True)
 
     def start_and_use() -> None:
