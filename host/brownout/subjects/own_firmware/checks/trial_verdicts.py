@@ -10,6 +10,7 @@ from ....checkers import build_verdict, run_checks
 from ....checkers.analysis.run import Run
 from ....checkers.asked_for import require_what_was_asked_for
 from ....checkers.merging import check_from_json, merge_checks, select_worst
+from ....config.campaign.check_table import RUN_HEALTH_CHECKS
 from ....config.campaign.under_test import UnderTest
 from ....history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_history
 from ....history.stored_plan import StoredPlan
@@ -60,6 +61,8 @@ class TrialVerdicts:
             else:
                 results.append(result)
         merged = [_merge_trials(parts) for parts in self._checks_by_name.values()]
+        # Only some trials have `order`, and the user's own check has to stay the last.
+        merged.sort(key=lambda check: check.name not in RUN_HEALTH_CHECKS)
         self.checks = require_what_was_asked_for(run, merged)
         self.rows = build_outage_rows(map(self._doubt_untested_partition, results), under_test)
         self.notes += blind_spots.describe()

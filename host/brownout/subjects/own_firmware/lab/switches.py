@@ -255,7 +255,7 @@ def observe_switches(
     collect_link_events: Callable[[], None],
     *,
     finish_output: Callable[[str], None] = lambda _board: None,
-    by_address: Any = False,
+    by_address: bool | Callable[[LinkRule], bool] = False,
     has_direct_links: bool = True,
 ) -> Switches:
     """Wraps a lab's switches, so that every change is recorded, whoever makes it. The defaults suit the simulator."""
