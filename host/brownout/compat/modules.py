@@ -145,6 +145,7 @@ MODULES = expand_rows(
         " sim.exhaustive_words=messages",
         "subjects.own_firmware": "output.live.firmware=live_status output.report.excerpts output.report.outage=report"
         " power_cuts.in_campaign=power_cut_search",
+        "subjects.own_firmware.lab": "subjects.own_firmware.lab.ordered_injector=outage_script",
         "subjects.own_firmware.sags": "search.sags.course=sag_run",
         "subjects.programs": "programs.begin=scaffold programs.children=processes programs.last_words=exit_reason"
         " programs.storing=journal_store search.sweep.code_files checkers.side_channels"
