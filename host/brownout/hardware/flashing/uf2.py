@@ -19,6 +19,8 @@ PAYLOAD_BYTES = 256
 MAGIC = (0x0A324655, 0x9E5D5157, 0x0AB16F30)
 NOT_MAIN_FLASH, HAS_FAMILY = 0x00000001, 0x00002000
 FAMILY_IDS = {"rp2040": 0xE48BFF56, "rp2350": 0xE48BFF59}
+RP2350_RISC_V_FAMILY = 0xE48BFF5A
+CHIP_BY_FAMILY = {family: chip for chip, family in FAMILY_IDS.items()} | {RP2350_RISC_V_FAMILY: "rp2350"}
 BOARD_IDS = {"RPI-RP2": "rp2040", "RP2350": "rp2350"}
 INFO_FILE = "INFO_UF2.TXT"
 MOUNT_ROOTS = (Path("/media"), Path("/run/media"), Path("/mnt"))  # where drives are mounted by desktops, or by hand
@@ -61,13 +63,8 @@ def validate_uf2(data: bytes, file_name: str) -> str:
             raise UsageError(f"{file_name}: block {index} is not a UF2 block")
         if flags & NOT_MAIN_FLASH:
             continue
-        chip = (
-            next((chip for chip, family_id in FAMILY_IDS.items() if family_id == family), "")
-            if flags & HAS_FAMILY
-            else ""
-        )
-        if chip:
-            chips.add(chip)
+        if flags & HAS_FAMILY and family in CHIP_BY_FAMILY:
+            chips.add(CHIP_BY_FAMILY[family])
             if block_number != len(block_counts_by_family.setdefault(family, [])) or block_number >= block_count:
                 raise UsageError(f"{file_name}: block {index} claims to be number {block_number} of {block_count}")
             block_counts_by_family[family].append(block_count)

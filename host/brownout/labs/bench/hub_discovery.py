@@ -16,8 +16,8 @@ from ...config.rig.outlets import OutletsSpec, open_outlets
 from ...contracts import Gateway, Outlets
 from ...drivers.uhubctl import Uhubctl
 from ...errors import RigError
-from ...hardware.gateway.setup import has_program
 from ...hardware.gateway.sudo import Sudo
+from ...util.plurals import inflect
 from ..lab import wait_until
 
 USB_DEVICE_PATTERN = re.compile(r"^DEVPATH=.*/(\d+-[\d.]+)\.(\d+):\d+\.\d+/", re.MULTILINE)  # not at a root hub
@@ -27,6 +27,8 @@ HUB_PATTERN = re.compile(r"^Current status for hub (\S+) \[([0-9a-f]{4}:[0-9a-f]
 BUILT_IN_HUBS = {"0424:9514": ("1",), "0424:2514": ("1", "1.1"), "2109:3431": ("1",)}
 MODEL_FILES = ("/proc/device-tree/model", "/sys/class/dmi/id/sys_vendor")
 PI_WITH_HUB_PATTERN = re.compile(r"Raspberry Pi (Model B|[234])")
+COMMAND_BY_PACKAGE = {"udev": ["udevadm", "--version"], "uhubctl": ["uhubctl", "-N"]}  # they change nothing
+COMMAND_NOT_FOUND = 127
 OFF_TIMEOUT_S, ON_TIMEOUT_S = 4.0, 15.0
 POLL_INTERVAL_S = 0.1
 LIST_EXISTING_SCRIPT = 'for port; do [ ! -e "$port" ] || printf "%s\\0" "$port"; done'
@@ -107,8 +109,7 @@ class HubFinder:
 
     def find_candidates(self) -> dict[str, HubPort]:
         """Returns the hub port that each board is plugged into, if uhubctl can switch it. Switches nothing."""
-        if not has_program(self._gateway, "uhubctl"):
-            raise RigError(f"gateway {self._gateway.name}: uhubctl is missing; run there: sudo apt install uhubctl")
+        self._require_packages()
         locations = {board: locate_port(self._gateway, port) for board, port in self._ports.items()}
         hub_ids = self._list_switchable_hubs({location.hub for location in locations.values() if location})
         candidates = {}
@@ -120,6 +121,17 @@ class HubFinder:
             else:
                 candidates[board] = location
         return candidates
+
+    def _require_packages(self) -> None:
+        """Starts each tool, since one may be on the path and still lack its package or a library."""
+        missing = [
+            package
+            for package, argv in COMMAND_BY_PACKAGE.items()
+            if self._gateway.run(argv, check=False).exit_code == COMMAND_NOT_FOUND
+        ]
+        if missing:
+            problem = f"{' and '.join(missing)} {inflect(len(missing), 'is', 'are')} missing"
+            raise RigError(f"gateway {self._gateway.name}: {problem}; run there: sudo apt install {' '.join(missing)}")
 
     def _is_built_in(self, hub: str, hub_id: str) -> bool:
         if _path_of(hub) not in BUILT_IN_HUBS.get(hub_id, ()):
