@@ -58,6 +58,10 @@ class UsageError(Exception):
     """The user's input cannot be used (exit code 2). The message names the file, the key and the allowed values."""
 
 
+class CannotResumeError(UsageError):
+    """A run cannot go on after its break, and trying again will not help. The message says why."""
+
+
 class NotSimulatedError(UsageError):
     """A user's firmware has done something that needs real time."""
 

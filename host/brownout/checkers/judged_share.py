@@ -58,10 +58,11 @@ def allowed_lost_count(run: Run) -> int:
 
 
 def find_lost_boards(run: Run) -> list[Mishap]:
-    """The mishaps by which boards have gone or were set aside, and did not come back."""
-    kinds = (MishapKind.BOARD_GONE, *SET_ASIDE_KINDS)
-    lasting = (mishap for mishap in run.timeline.mishaps if mishap.kind in kinds and mishap.until_ns == NEVER_NS)
-    return list({mishap.subject: mishap for mishap in lasting}.values())
+    """The mishaps by which boards have gone or were set aside, and did not come back by themselves."""
+    absences = [mishap for mishap in run.timeline.mishaps if mishap.kind in (MishapKind.BOARD_GONE, *SET_ASIDE_KINDS)]
+    cycled = {mishap.subject: mishap for mishap in absences if mishap.needed_power_cycle}
+    lasting = {mishap.subject: mishap for mishap in absences if mishap.until_ns == NEVER_NS}
+    return list((run.piece.add_up(f"{STATE_PREFIX}faults.cycled", cycled, or_) | lasting).values())
 
 
 def report_judged_share(

@@ -128,7 +128,7 @@ def _lock_rigs_with_ports(ports: Sequence[str]) -> Iterator[None]:
             except UsageError:  # no command can be using it
                 continue
             if any(is_among_ports(board.port) for board in rig.boards):
-                stack.enter_context(lab_kind_for(rig).lock_boards(current_command_name()))
+                stack.enter_context(lab_kind_for(rig.in_use()).lock_boards(current_command_name()))
         yield
 
 

@@ -392,16 +392,20 @@ def current_command_name() -> str:
     return click.get_current_context().command_path
 
 
-def open_rig_for_command(rig_name: str, force: bool = False, *, read_only: bool = False) -> OpenRig:
+def open_rig_for_command(
+    rig_name: str, force: bool = False, *, read_only: bool = False, changes_boards: bool = False
+) -> OpenRig:
     """Opens a rig for switching by hand; use as a context manager.
 
     force: ignore the rig's budgets.
     read_only: also works while a run is using the rig.
+    changes_boards: no earlier run can be resumed afterwards.
     """
     from ..config.rig.file import load_rig
     from ..labs.open_rig import OpenRig
 
-    return OpenRig(load_rig(rig_name).forced(force), holder=current_command_name(), read_only=read_only)
+    rig = load_rig(rig_name).forced(force)
+    return OpenRig(rig.in_use() if changes_boards else rig, holder=current_command_name(), read_only=read_only)
 
 
 require_expected_option = click.option(

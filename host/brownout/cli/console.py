@@ -43,7 +43,7 @@ def console(board: str | None, program: str | None, stay: bool, rig_name: str, w
     baud_rate = next((entry.console_baud_rate for entry in rig.boards if entry.name == board), 115_200)
     if program is None:  # an interactive console locks only the port, so that power can still be switched
         lab_kind.require_console_access()
-    with nullcontext() if program is None else lab_kind.lock_boards(current_command_name()):
+    with nullcontext() if program is None else lab_kind_for(rig.in_use()).lock_boards(current_command_name()):
         try:
             with lab_kind.open_board_port(board) as port:
                 return _run_console_session(board, port, baud_rate, program, stay)

@@ -76,7 +76,7 @@ def flash(
     if folder is not None:
         _write_board_images(boards, where, rig_name, folder, blocks)
         return
-    with open_rig_for_command(rig_name, force) as open_rig, LiveProgress() as progress:
+    with open_rig_for_command(rig_name, force, changes_boards=True) as open_rig, LiveProgress() as progress:
         results = (open_rig.uninstall_firmware if backwards else open_rig.flash)(
             progress, _selected_boards(open_rig, boards, where)
         )

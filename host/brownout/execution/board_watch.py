@@ -68,6 +68,13 @@ class BoardWatch:
             elif board not in held_boards and (board in self.overdue_since_ns or not has_port):
                 self._look_for_absence(board, calm_since_ns)
 
+    def note_power_cycle(self, board: str) -> None:
+        """The run is about to restart this absent board, which then gets the time for a boot."""
+        index, now_ns = self._find_last_absence(board), self._testbed.now_ns()
+        absence = self.absences[index]
+        self.absences[index] = replace(absence, power_cycles_ns=[*absence.power_cycles_ns, now_ns])
+        self.overdue_since_ns[board] = self.released_ns[board] = now_ns
+
     def take_back_freed_boards(self) -> None:
         """For a run that does not `look`, and so cannot wait until they are heard."""
         for board in self.absent_boards:
@@ -121,8 +128,11 @@ class BoardWatch:
     def _is_stuck(self, board: str) -> bool:
         return any(board in boards for boards in self._stuck_boards.values())
 
+    def _find_last_absence(self, board: str) -> int:
+        return max(index for index, absence in enumerate(self.absences) if absence.board == board)
+
     def _look_for_return(self, board: str, *, may_return: bool) -> None:
-        index = max(index for index, absence in enumerate(self.absences) if absence.board == board)
+        index = self._find_last_absence(board)
         absence, heard_ns = self.absences[index], self._testbed.cluster_state.last_heard_ns(board)
         if heard_ns <= max(absence.noticed_ns, self.released_ns.get(board, 0)) or self._is_stuck(board):
             return

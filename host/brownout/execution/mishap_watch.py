@@ -13,17 +13,21 @@ from typing import Any
 
 from ..config.faults import kinds
 from ..config.faults.planned import PlannedFault
+from ..config.rig.lock import BenchInUseError
 from ..errors import RigError
 from ..history.absences import (
     ABSENCES_KEY,
     EQUIPMENT_FAILURES_KEY,
     GATEWAY_AWAY,
     LAB_FAILURE_KEY,
+    NO_PORT,
+    NOT_BOOTED,
     POWERED_NS,
     list_overdue_boards,
 )
 from ..history.types import FaultRecord, FaultStage, InfrastructureFailure
 from ..util.clock import Task
+from .board_rescue import BoardRescue
 from .board_watch import POLL_INTERVAL_S, BoardWatch
 from .equipment_log import EquipmentLog
 from .faults.testbed import FaultTestbed
@@ -52,6 +56,8 @@ class MishapWatch:
         self.accepts_returns = True  # once the campaign is over, a board that is absent stays lost
         self.equipment_log = EquipmentLog(testbed.now_ns)
         self._boards = BoardWatch(testbed, self.boot_limit_s)
+        self.has_real_boards = testbed.rig.place.is_wired  # they may come back, by themselves or after a power cycle
+        self._rescue = BoardRescue(testbed, self._boards, self.equipment_log, self.boot_limit_s)
         self.obstacle = ""  # what keeps the next fault from beginning, as a clause for people
         self.error: RigError | None = None  # why the run cannot go on
         self._lock = testbed.clock.condition()
@@ -84,6 +90,7 @@ class MishapWatch:
 
     def stop(self) -> None:
         self._stop.set()
+        self._rescue.close()
 
     def _keep_looking(self) -> None:
         while not self._stop.wait(POLL_INTERVAL_S):
@@ -135,7 +142,7 @@ class MishapWatch:
             self._note_failures(InfrastructureFailure("broker", "late", *period) for period in lags)
 
     def is_any_boot_awaited(self) -> bool:
-        return self._watches_boards and self._boards.is_any_boot_awaited()
+        return self._watches_boards and (self._rescue.is_at_work or self._boards.is_any_boot_awaited())
 
     def look_after_failed_healing(self) -> None:
         """A run that does not watch its boards learns only now that some have no port."""
@@ -204,7 +211,11 @@ class MishapWatch:
 
     def _look_at_gateways(self) -> str:
         testbed = self._testbed
-        unreachable, now_ns = testbed.unreachable_gateways(), testbed.now_ns()
+        try:
+            unreachable, now_ns = testbed.unreachable_gateways(), testbed.now_ns()
+        except BenchInUseError as error:
+            self.error = error
+            return "the bench has gone to somebody else"
         self._abandoned_gateways &= unreachable.keys()
         unreachable = {name: since_ns for name, since_ns in unreachable.items() if name not in self._abandoned_gateways}
         if unreachable:
@@ -219,7 +230,7 @@ class MishapWatch:
             return ""
         obstacle = f"gateway {', '.join(self._gateways_away_ns)} is out of reach"
         since_ns = min(self._gateways_away_ns.values())
-        if now_ns - since_ns > self._patience_ns and 2 * sum(map(testbed.has_port, testbed.names)) > len(testbed.names):
+        if self._has_waited_enough(since_ns) and 2 * sum(map(testbed.has_port, testbed.names)) > len(testbed.names):
             self._abandoned_gateways.update(unreachable)  # its boards will count as absent, and the others go on
         else:
             self._give_up_if_too_long(obstacle, since_ns)
@@ -243,8 +254,8 @@ class MishapWatch:
             try:
                 brokers.broker.start()  # the next look shows whether it has worked
             except Exception:
-                # A broker that is not ours to start may come back by itself. A rig that has ended as a whole does not.
-                if not any(map(self._testbed.has_port, self._testbed.names)):
+                # A broker that is not ours to start may come back by itself. A virtual lab that has ended does not.
+                if not self.has_real_boards and not any(map(self._testbed.has_port, self._testbed.names)):
                     problem = "the broker and all boards ended in mid-run; is the rig still up?"
                     self.error = RigError(problem, definite=False)
         self._give_up_if_too_long("the broker does not answer", outage.from_ns)
@@ -269,18 +280,30 @@ class MishapWatch:
             self.on_stall(until_ns - max(from_ns, self._last_stall_ns, self._started_ns))
             self._last_stall_ns = until_ns
 
+    def _has_waited_enough(self, since_ns: int) -> bool:
+        """The time in which the host stood still does not count, since it has tried nothing then."""
+        waited_ns = self._testbed.now_ns() - since_ns
+        for failure in self._testbed.host_failures():
+            if failure.what == "host" and failure.until_ns > since_ns:
+                waited_ns -= failure.until_ns - max(failure.from_ns, since_ns)
+        return waited_ns > self._patience_ns
+
     def _give_up_if_too_long(self, obstacle: str, since_ns: int) -> None:
-        if self._testbed.now_ns() - since_ns > self._patience_ns:
+        if self._has_waited_enough(since_ns):
             advice = "check it with `brownout rig doctor`"
             waited_text = f"the run has waited for {self._patience_ns / 60e9:.0f} min"
             self.error = RigError(f"{obstacle}, and {waited_text}; {advice}", definite=False)
 
     def _look_at_boards(self) -> str:
-        """Returns an obstacle if a majority is only waiting for its equipment to work again."""
+        """Returns an obstacle if no board is left, or if a majority is only waiting for its equipment to work again."""
         names, now_ns = self._testbed.names, self._testbed.now_ns()
         faults = (record for record in list(self._active_faults.values()) if record.kind not in PORT_SPARING_KINDS)
         held_boards = {board for record in faults for board in record.boards}
-        self._boards.look(held_boards, self._last_stall_ns, accepts_returns=self.accepts_returns)
+        # A board that returns just as its power cycle begins is about to go again.
+        accepts_returns = self.accepts_returns and not self._rescue.is_at_work
+        self._boards.look(held_boards, self._last_stall_ns, accepts_returns=accepts_returns)
+        if self.has_real_boards and self.accepts_returns:
+            self._rescue.look(held_boards)
         since_ns = max(self._pending_repairs.values(), default=None)
         if (
             since_ns is not None
@@ -289,12 +312,27 @@ class MishapWatch:
         ):
             self._note_stall(since_ns, now_ns)
             return f"the equipment has not undone {', '.join(self._pending_repairs)}"
-        if self.absent_boards.issuperset(names) and not self.is_any_boot_awaited():
-            problem = "all boards have gone; check their supply with `brownout rig doctor`"
-            if failures := self.equipment_log.failures:
-                problem = f"no board is left; the last error was in {failures[-1].step}: {failures[-1].error}"
-            self.error = RigError(problem, definite=False)
+        return self._wait_for_any_board() if self.absent_boards.issuperset(names) else ""
+
+    def _wait_for_any_board(self) -> str:
+        since_ns = self._boards.last_change_ns
+        if self.has_real_boards and self.accepts_returns and not self._has_waited_enough(since_ns):
+            self._note_stall(since_ns, self._testbed.now_ns())
+            return "no board is left"
+        if not self.is_any_boot_awaited():
+            self.error = RigError(self._explain_loss_of_all_boards(), definite=False)
         return ""
+
+    def _explain_loss_of_all_boards(self) -> str:
+        """Says only what was seen."""
+        if failures := self.equipment_log.failures:
+            return f"no board is left; the last error was in {failures[-1].step}: {failures[-1].error}"
+        causes = {absence.cause for absence in self._boards.absences if absence.until_ns is None}
+        if NO_PORT in causes:
+            return "the boards' serial ports have gone, although boards are still heard; try `brownout rig doctor`"
+        if NOT_BOOTED in causes:
+            return "no board is left, and some have not finished their boot; see their logs in serial/"
+        return "all boards have gone: they have no serial ports, and are silent; try `brownout rig doctor`"
 
     def _look_for_foreign_board(self) -> None:
         """A board that wakes with another run's files has lost all that it stored in this one, through no bug."""

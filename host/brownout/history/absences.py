@@ -38,6 +38,7 @@ class BoardAbsence:
     until_ns: int | None = None  # when it was heard again; None if it was lost for good
     fault: str = ""  # if it is STUCK: the id of the fault, and its kind
     fault_kind: str = ""
+    power_cycles_ns: Sequence[int] = ()  # when the run tried to bring it back
 
 
 @dataclass(frozen=True)

@@ -91,7 +91,8 @@ class OpenRig:
 
     def acquire_lab(self, setup: LabSetup | None = None) -> Lab:
         """Opens and locks the lab. setup: given if it is for a run."""
-        lab = self._stack.enter_context(lab_kind_for(self.rig).open_lab(self.holder, setup, read_only=self._read_only))
+        rig = self.rig if setup is None else self.rig.in_use()
+        lab = self._stack.enter_context(lab_kind_for(rig).open_lab(self.holder, setup, read_only=self._read_only))
         self.attach_lab(lab)
         return lab
 

@@ -12,10 +12,11 @@ import posixpath
 import socket
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import Any
 
 from ..config.rig.file import Rig
+from ..config.rig.ledger import SafetySpec, WearLedger
 from ..config.rig.lock import (
     POLL_INTERVAL_S,
     BenchInUseError,
@@ -36,9 +37,10 @@ from ..config.rig.lock import (
     user_name,
     wait_for_lock,
 )
+from ..errors import CannotResumeError
 from ..hardware.gateway.connection import GatewayUnreachableError, SshGateway
 from ..hardware.gateway.lock_session import LockSession, repeat_in_background
-from ..on_gateway.lock_agent import SILENCE_S
+from ..on_gateway.lock_agent import SILENCE_S, was_used_by_another
 from .bench import BenchSpec
 
 RENEWAL_INTERVAL_S = 2.0
@@ -104,31 +106,58 @@ def _refusal_error(rig: Rig, state: dict[str, Any]) -> BenchInUseError:
     return not_next_error(rig.source, state["queue"][0]["owner"], state["queue"][0]["host"])
 
 
-class _HeldLock:
-    """A process's turn. After a reboot of the gateway it is taken again, unless somebody else was faster."""
+def _describe_use(use: dict[str, Any]) -> str:
+    return f"{use['owner']} on {use['host']} has used the boards since: {use['purpose']}"
 
-    def __init__(self, rig: Rig, session: LockSession, purpose: str) -> None:
-        self._rig, self._session = rig, session
-        self._who = _describe_self(purpose, for_process=True)
+
+def _require_no_other_use(rig: Rig, last_use: dict[str, Any] | None, who: dict[str, Any]) -> None:
+    if rig.use and rig.use.is_continued and last_use and was_used_by_another(last_use, who):
+        raise CannotResumeError(_describe_use(last_use))
+
+
+def _record_local_use(rig: Rig, who: dict[str, Any]) -> None:
+    ledger, boards = WearLedger(rig.source, SafetySpec()), [board.name for board in rig.boards]
+    for last_use in ledger.list_last_uses(boards):
+        _require_no_other_use(rig, last_use, who)
+    ledger.record_use(boards, who)
+
+
+class _HeldLock:
+    """A process's turn. After a break it is taken again, unless somebody else has the boards, or has used them."""
+
+    def __init__(self, rig: Rig, session: LockSession, who: dict[str, Any]) -> None:
+        self._rig, self._session, self._who = rig, session, who
         self._loss = ""
-        self._asked_s = time.time()  # unlike the monotonic clock, this one goes on while a laptop sleeps
-        state = session.request("hold", who=self._who)
+        self._confirmed_s = time.time()  # unlike the monotonic clock, this one goes on while a laptop sleeps
+        self._failed_s = 0.0
+        state = session.request("hold", who=who, is_continued=bool(rig.use and rig.use.is_continued))
         if not state["granted"]:
+            _require_no_other_use(rig, state["last_use"], who)
             raise _refusal_error(rig, state)
 
     def renew(self) -> None:
-        self._asked_s = time.time()
-        if not self._loss and not (state := self._session.request("hold", who=self._who))["granted"]:
-            self._loss = ", ".join(map(describe_lock, _read_locks(state))) or "somebody has unlocked it"
+        if self._loss:
+            return
+        asked_s = time.time()
+        state = self._session.request("hold", who=self._who, is_continued=True)
+        if state["granted"]:
+            self._confirmed_s = asked_s
+        elif locks := _read_locks(state):
+            self._loss = ", ".join(map(describe_lock, locks))
+        elif was_used_by_another(state["last_use"], self._who):
+            self._loss = _describe_use(state["last_use"])
+        else:
+            self._loss = "somebody has unlocked it"
 
     def require_held(self) -> None:
-        if time.time() - self._asked_s > SILENCE_S:
+        """Asks the gateway if the turn may have expired. Call it once the connection for a command stands."""
+        if time.time() - max(self._confirmed_s, self._failed_s) > SILENCE_S:
             for _attempt in range(2):  # the first finds the old session dead
-                try:
+                with suppress(GatewayUnreachableError):
                     self.renew()
                     break
-                except GatewayUnreachableError:  # then nobody else can have taken it either
-                    continue
+            else:  # only the lock's gateway is away, so nobody else can have taken the lock either
+                self._failed_s = time.time()
         if self._loss:
             raise BenchInUseError(f"{self._rig.source}: this command has lost the bench ({self._loss})")
 
@@ -139,10 +168,15 @@ def hold_rig(rig: Rig, purpose: str) -> Iterator[LockGuard]:
     with ExitStack() as stack:
         stack.enter_context(hold_bench_lock(rig.source, purpose))
         session = stack.enter_context(_open_session(rig))
+        who = _describe_self(purpose, for_process=True)
+        if rig.use is not None:
+            who["use"] = rig.use.id
         if session is None:
+            if rig.use is not None:
+                _record_local_use(rig, who)
             yield lambda: None
             return
-        held_lock = _HeldLock(rig, session, purpose)
+        held_lock = _HeldLock(rig, session, who)
         stack.enter_context(repeat_in_background(held_lock.renew, RENEWAL_INTERVAL_S))
         yield held_lock.require_held
 

@@ -2,11 +2,11 @@
 
     python3 -c TEXT FILE
 
-FILE holds the reservation, the process that is using the bench, and the queue. Each line of input is a request in JSON,
-and is answered by a line with `granted` and that state:
+FILE holds the reservation, the process that is using the bench, the queue, and the last use that changed the boards.
+Each line of input is a request in JSON, and is answered by a line with `granted` and that state:
 
     {"do": "show"}
-    {"do": "hold", "who": WHO}                              repeated as a sign of life, until `release`
+    {"do": "hold", "who": WHO, "is_continued": B}           repeated as a sign of life, until `release`
     {"do": "reserve", "who": WHO, "for_s": S, "wait": B}    with `wait`, repeated until it is granted
     {"do": "unlock", "force": B}                            ends the reservation; with `force`, the process's turn too
     {"do": "guard", "undo": [ARGV...], "after_s": S}        repeated until `release`; see `Session.undo_if_abandoned`
@@ -57,6 +57,17 @@ def is_same_user(first: Record, second: Record) -> bool:
     return have_same(("owner", "host"), first, second)
 
 
+def is_same_holder(process: Record, who: Record) -> bool:
+    """A process may come back on a new connection, and a run in a new process."""
+    if who.get("use") and process.get("use") == who["use"]:
+        return have_same(("owner", "host", "purpose"), process, who)
+    return have_same(("owner", "host", "pid", "started"), process, who)
+
+
+def was_used_by_another(last_use: Record | None, who: Record) -> bool:
+    return last_use is not None and bool(who.get("use")) and last_use["use"] != who["use"]
+
+
 @contextlib.contextmanager
 def edit_state(path: str) -> Iterator[Record]:
     """Yields the state without what has expired. It is rewritten in place, which a full disk usually allows."""
@@ -64,7 +75,7 @@ def edit_state(path: str) -> Iterator[Record]:
     with open(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+", encoding="utf-8") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         text = file.read()
-        state: Record = {"reservation": None, "process": None, "queue": [], "guard": None}
+        state: Record = {"reservation": None, "process": None, "queue": [], "guard": None, "last_use": None}
         with contextlib.suppress(ValueError):  # it is new, or the gateway lost power while writing it
             state.update(json.loads(text))
         if state["reservation"] and state["reservation"]["until"] < time.time():
@@ -77,6 +88,7 @@ def edit_state(path: str) -> Iterator[Record]:
             file.seek(0)
             file.write(json.dumps(state))
             file.truncate()
+            os.fsync(file.fileno())
 
 
 def read_process_lock(path: os.PathLike[str]) -> Record | None:
@@ -106,16 +118,21 @@ class Session:
     def do_show(self, _state: Record) -> bool:
         return True
 
-    def do_hold(self, state: Record, who: Record) -> bool:
+    def do_hold(self, state: Record, who: Record, is_continued: bool = False) -> bool:
+        """Whoever changes the boards has an id, `use`. is_continued: it is refused if another one has come since."""
         process, reservation = state["process"], state["reservation"]
         if self.has_held:
             return self.is_mine(process)
-        if process is not None:  # the same process may come back on a new connection
-            self.has_held = have_same(("owner", "host", "pid", "started"), process, who)
+        if is_continued and was_used_by_another(state["last_use"], who):
+            return False
+        if process is not None:
+            self.has_held = is_same_holder(process, who)
         else:
             self.has_held = self.is_next(state, who) if reservation is None else is_same_user(reservation, who)
         if self.has_held:
             state["process"] = dict(who, session=self.id)
+            if who.get("use"):
+                state["last_use"] = who
         return self.has_held
 
     def do_reserve(self, state: Record, who: Record, for_s: float, wait: bool) -> bool:

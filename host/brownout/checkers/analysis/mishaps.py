@@ -72,6 +72,7 @@ class Mishap:
     noticed_ns: int | None = None  # for an absence: from then on, the run did without the board
     events: tuple[BoardEvent, ...] = ()  # the board's own events that show it
     failure: EquipmentFailure | None = None  # for an error of the equipment
+    needed_power_cycle: bool = False  # an absent board has not come back by itself
 
     @property
     def boards(self) -> Sequence[str]:
@@ -242,13 +243,16 @@ def _convert_absence(run: RunIndex, absence: BoardAbsence) -> Mishap:
         return Mishap(kind, board, from_ns, NEVER_NS, text, detail, absence.noticed_ns)
     text = f"{past_text} for {_format_seconds(until_ns - from_ns)}"
     detail = f"{past_text} from {run.moment(from_ns)} to {run.moment(until_ns)}"
-    return Mishap(kind, board, from_ns, until_ns, text, detail, absence.noticed_ns)
+    if was_cycled := bool(absence.power_cycles_ns):
+        text, detail = (f"{words}, until the run power-cycled it" for words in (text, detail))
+    return Mishap(kind, board, from_ns, until_ns, text, detail, absence.noticed_ns, needed_power_cycle=was_cycled)
 
 
 def _was_own_restart(absence: BoardAbsence, incidents: Sequence[UnplannedIncident]) -> bool:
     """Whether the board came back with the reset cause of a watchdog, for example. A USB port goes away then too."""
     return (
         absence.cause != STUCK
+        and not absence.power_cycles_ns
         and absence.until_ns is not None
         and any(
             (incident.kind, incident.board) == (RESTART, absence.board)
@@ -263,11 +267,18 @@ def _drop_known_absences(run: RunIndex, incidents: Sequence[UnplannedIncident]) 
 
     def is_known(incident: UnplannedIncident) -> bool:
         return incident.kind != RESTART and any(
-            absence.board == incident.board and incident.from_ns <= absence.noticed_ns <= incident.until_ns
-            for absence in run.absences
+            absence.board == incident.board and _is_part_of_absence(incident, absence) for absence in run.absences
         )
 
     return [incident for incident in incidents if not is_known(incident)]
+
+
+def _is_part_of_absence(incident: UnplannedIncident, absence: BoardAbsence) -> bool:
+    if incident.from_ns <= absence.noticed_ns <= incident.until_ns:
+        return True
+    # A board that has lost only its port is heard until its power cycle.
+    first_cycle_ns = min(absence.power_cycles_ns, default=NEVER_NS)
+    return first_cycle_ns <= incident.until_ns <= (absence.until_ns or NEVER_NS)
 
 
 def _convert_incident(incident: UnplannedIncident) -> Mishap:

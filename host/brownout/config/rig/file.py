@@ -24,6 +24,7 @@ from ...util.toml_reader import TomlTable, spelling_hint
 from ..faults.kinds import KINDS
 from .boards import BoardModel, BoardSpec, GatewaySpec, load_board_model
 from .ledger import SafetySpec, read_set_aside_boards
+from .lock import BoardUse
 from .sim_timing import SimSettings
 from .sites import Sites, read_sites
 from .tags import matching_board_names
@@ -148,6 +149,7 @@ class Rig:
     tags: str | None = None  # the --where that chose them
     measured: tuple[str, float] | None = None  # the measured pace: (reason, slowdown relative to a Pico)
     place: LabConfig = field(default_factory=LabConfig)
+    use: BoardUse | None = None  # see `in_use`
 
     @property
     def capacity(self) -> int:
@@ -216,6 +218,10 @@ class Rig:
     def can_switch_all_chips(self) -> bool:
         """Whether this is a rig of real boards in which each microcontroller has an outlet."""
         return self.safety is not None and all(board.outlet or board.computer for board in self.boards)
+
+    def in_use(self) -> Rig:
+        """For whoever changes what the boards hold. Once it has locked them, no earlier run can be resumed."""
+        return replace(self, use=self.use or BoardUse())
 
     def forced(self, force: bool = True) -> Rig:
         """Returns the rig with budgets that still count usage but refuse nothing."""

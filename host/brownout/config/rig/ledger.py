@@ -250,6 +250,17 @@ class WearLedger:
         with self._edit_entries() as entries:
             return _get_or_create_board_entry(entries, board).pop("aside", None) is not None
 
+    # The latest use, for boards that have no gateway to remember it.
+
+    def list_last_uses(self, boards: Sequence[str]) -> list[dict[str, Any]]:
+        entries = self._read_entries()
+        return [entries[board]["last_use"] for board in boards if "last_use" in entries.get(board, ())]
+
+    def record_use(self, boards: Sequence[str], who: Mapping[str, Any]) -> None:
+        with self._edit_entries() as entries:
+            for board in boards:
+                _get_or_create_board_entry(entries, board)["last_use"] = who
+
     # The file.
 
     def _read_entries(self) -> dict[str, Any]:

@@ -19,7 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from math import inf
 from pathlib import Path
 
@@ -47,6 +47,17 @@ class BenchLock:
     until: float  # seconds since 1970
     pid: int = 0
     started: str = ""
+
+
+@dataclass(frozen=True)
+class BoardUse:
+    """A run, or a command that changes what boards hold. A rig remembers its latest one.
+
+    is_continued: it has had the boards before, and wants them only if nobody else has used them since.
+    """
+
+    id: str = field(default_factory=lambda: os.urandom(8).hex())
+    is_continued: bool = False
 
 
 @dataclass(frozen=True)
@@ -200,6 +211,7 @@ def _create_file_atomically(path: Path, text: str) -> None:
     with tempfile.NamedTemporaryFile("w", dir=path.parent, prefix=".lock-", encoding="utf-8") as temporary_file:
         temporary_file.write(text)
         temporary_file.flush()
+        os.fsync(temporary_file.fileno())  # or a power cut may leave an empty lock, which only a person can remove
         Path(temporary_file.name).chmod(0o644)
         os.link(temporary_file.name, path)
 

@@ -208,7 +208,6 @@ class _CommandRunner:
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
         """Runs a command. Raises RigError if the gateway is unreachable, on timeout, or (with `check`) on failure."""
         line = shell_line_with_timeout(argv, timeout_s)
-        self.guard()
         command_text = shlex.join(
             argument if len(argument) <= MAX_ARGUMENT_CHARACTERS else f"{argument[:MAX_ARGUMENT_CHARACTERS]}..."
             for argument in argv
@@ -262,6 +261,7 @@ class LocalGateway(_CommandRunner):
         self._context = invoke.Context(invoke.Config(overrides=settings, lazy=True))
 
     def _execute_shell_line(self, line: str, host_timeout_s: float) -> Any:
+        self.guard()
         return self._context.run(line, timeout=host_timeout_s, **RUN_OPTIONS)
 
 
@@ -290,7 +290,8 @@ class CommandStream:
             raise BrokenPipeError(f"the session has ended: {error}") from error
 
     def close(self) -> None:
-        self._channel.close()
+        with contextlib.suppress(EOFError, OSError):  # the connection has broken
+            self._channel.close()
 
 
 class SshGateway(_CommandRunner):
@@ -328,6 +329,7 @@ class SshGateway(_CommandRunner):
 
     def _execute_shell_line_once(self, line: str, host_timeout_s: float) -> Any:
         connection = self._ensure_connection()
+        self.guard()
         try:
             outcome = self._run_when_session_is_free(connection, line, host_timeout_s)
         except (_CommandNotStartedError, CommandTimedOut, ThreadException):
@@ -454,13 +456,17 @@ class SshGateway(_CommandRunner):
     def open_stream(self, argv: Sequence[str]) -> CommandStream:
         """Starts a long-running interactive command, in a separate session on the same connection."""
         line = interactive_shell_line(argv)
+        connection = self._ensure_connection()
         self.guard()
         log_command(self.name, argv, "starts a stream")
         try:
-            channel = self._ensure_connection().transport.open_session(timeout=CHANNEL_TIMEOUT_S)
+            channel = connection.transport.open_session(timeout=CHANNEL_TIMEOUT_S)
             _start_command(channel, line)
         except (paramiko.SSHException, EOFError, OSError) as error:
-            raise RigError(f"gateway {self.name}: {argv[0]}: no session ({error}); is its link up?") from error
+            if not isinstance(error, paramiko.ChannelException):
+                self._discard_connection(connection)
+            message = f"gateway {self.name}: {argv[0]}: no session ({error}); is its link up?"
+            raise GatewayUnreachableError(message) from error
         return CommandStream(channel)
 
     def open_tcp_channel(self, host: str, port: int) -> Any:

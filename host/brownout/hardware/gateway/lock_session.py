@@ -42,6 +42,7 @@ class LockSession:
                 return answer
             error_output = self._stream.read_stderr().strip().rpartition("\n")[2]
             self.close()
+            self._gateway.close()  # its connection may be dead, as after a change of this computer's address
             error_class = RigError if error_output else GatewayUnreachableError
             raise error_class(f"gateway {self._gateway.name}: the lock {self._path}: {error_output or problem}")
 
@@ -55,8 +56,7 @@ class LockSession:
     def close(self) -> None:
         stream, self._stream = self._stream, None
         if stream is not None:
-            with suppress(OSError, EOFError):
-                stream.close()
+            stream.close()
 
 
 @contextmanager

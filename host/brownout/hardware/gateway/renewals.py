@@ -31,6 +31,7 @@ class LeaseRenewer:
 
     def __init__(self, lease_s: float, renewals: Iterable[LeaseRenewal]) -> None:
         self._interval_s = lease_s / RENEWALS_PER_LEASE
+        self.break_count = 0  # goes up whenever a lease may have expired
         self._stop = threading.Event()
         self._failures: dict[LeaseRenewal, str] = {}
         self._renewals_by_thread = {
@@ -47,12 +48,16 @@ class LeaseRenewer:
                 thread.start()
 
     def _renew_periodically(self, renewal: LeaseRenewal) -> None:
+        renewed_s = time.time()  # unlike the monotonic clock, this one goes on while a laptop sleeps
         while not self._stop.wait(self._interval_s):
             try:
                 renewal.renew()
                 self._failures.pop(renewal, None)
             except RigError as error:  # keep the first error: later ones only show that a lease expired
                 self._failures.setdefault(renewal, str(error))
+            previous_s, renewed_s = renewed_s, time.time()
+            if renewal in self._failures or renewed_s - previous_s > (RENEWALS_PER_LEASE - 1) * self._interval_s:
+                self.break_count += 1
 
     @property
     def failure_reason(self) -> str | None:

@@ -8,6 +8,7 @@ Must not interpret the bytes.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 import selectors
 import socket
@@ -16,10 +17,12 @@ import termios
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ...config.rig.lock import user_name
+from ...config.rig.boards import GatewaySpec
+from ...config.rig.lock import BenchInUseError, BoardUse, user_name
 from ...errors import RigError
 from ...on_gateway import board_agent
 from ...on_gateway.serial_agent import (
@@ -48,6 +51,21 @@ PORT_TIMEOUT_S = 5.0
 REFUSED_PORT_TIMEOUT_S = 1.5  # the session of the previous command may still be ending, or udev be setting permissions
 ALIVE_INTERVAL_S = 2.0
 FIRST_REPORT_TIMEOUT_S, FIRST_REPORT_SPREAD_S = 1.0, 0.1
+GONE_AFTER_S = 8.0  # a silent connection is replaced after this long; the kernel would keep it for a quarter of an hour
+# Arguments: holder, claim, command. A session that broke keeps its ports until the gateway notices, so this first ends
+# the processes that have the same claim in their environment. It works with the agents of earlier releases too.
+TAKE_BACK_SCRIPT = f"""
+for file in $(grep -lsF "BROWNOUT_CLAIM=$2" /proc/[0-9]*/environ); do
+    process=${{file#/proc/}}
+    kill "${{process%/environ}}" 2>/dev/null
+done
+export {HOLDER_VARIABLE}="$1" BROWNOUT_CLAIM="$2"; shift 2; exec "$@"
+"""
+
+
+def with_dead_peer_timeout(spec: GatewaySpec) -> GatewaySpec:
+    """For the connection of a tunnel, which has to notice by itself that it is dead."""
+    return replace(spec, gone_after_s=spec.gone_after_s or GONE_AFTER_S)
 
 
 def _describe_this_process() -> str:
@@ -98,6 +116,7 @@ class SerialTunnel:
     ports: board -> the path of its port on the gateway.
     directory: where to create the local symlinks.
     unreachable_timeout_s: for a gateway that is a board itself. None: it must answer at once.
+    use: the run that it serves, whose earlier sessions it replaces. Without one, it replaces only its own.
     """
 
     def __init__(
@@ -107,12 +126,13 @@ class SerialTunnel:
         ports: Mapping[str, str],
         directory: Path,
         unreachable_timeout_s: float | None = None,
+        use: BoardUse | None = None,
     ) -> None:
         self._gateway = gateway
         self._unreachable_timeout_s = unreachable_timeout_s
         self._holder = _describe_this_process()
-        script = f'export {HOLDER_VARIABLE}="$1"; shift; exec "$@"'
-        self._command = ["sh", "-c", script, "sh", self._holder, tool, "carry", *ports.values()]
+        claim = hashlib.sha256(repr([(use or BoardUse()).id, gateway.name, *ports]).encode()).hexdigest()
+        self._command = ["sh", "-c", TAKE_BACK_SCRIPT, "sh", self._holder, claim, tool, "carry", *ports.values()]
         directory.mkdir(parents=True, exist_ok=True)
         self._local_ports = [_LocalPort(directory / board) for board in ports]
         self._control_lines = [control_line_states(port) for port in ports.values()]
@@ -120,6 +140,7 @@ class SerialTunnel:
         self._stream: CommandStream | None = None
         self._last_heard_ns = time.monotonic_ns()
         self.broken_since_ns: int | None = None  # while it has no session: when the gateway was last heard from
+        self.lock_error: BenchInUseError | None = None  # set if the bench went to somebody else during a break
         self._send_lock = threading.Lock()  # keeps frames whole
         self._lock = threading.Lock()  # guards the local ports
         self._stop = threading.Event()
@@ -170,7 +191,7 @@ class SerialTunnel:
 
     def _port_timeout_s(self, board: str) -> float:
         refusal = self.refusals().get(board, "")
-        if self._holder in refusal:  # a session of this process that broke, which the gateway has yet to notice
+        if self._holder in refusal:  # an earlier tunnel of this process broke, which the gateway has yet to notice
             return SILENCE_S + PORT_TIMEOUT_S
         return REFUSED_PORT_TIMEOUT_S if refusal else self._unreachable_timeout_s or PORT_TIMEOUT_S
 
@@ -207,8 +228,12 @@ class SerialTunnel:
                     terminal.set_present(False)
             if self._stop.wait(RETRY_S):
                 return
-            with contextlib.suppress(RigError):  # the gateway is unreachable, which `broken_since_ns` shows
+            try:
                 self._stream = self._open_session()
+            except BenchInUseError as error:
+                self.lock_error = error
+            except RigError:  # the gateway is unreachable, which `broken_since_ns` shows
+                continue
         if self._stream is not None:  # it was opened while the tunnel was closing
             self._stream.close()
 

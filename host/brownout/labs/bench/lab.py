@@ -27,7 +27,7 @@ from ...hardware.gateway.computers import JIG_COMMANDS, ComputerBoards
 from ...hardware.gateway.connection import SshGateway, open_gateway
 from ...hardware.gateway.leases import GatewayLeases
 from ...hardware.gateway.lock_session import undo_if_host_dies
-from ...hardware.gateway.serial_tunnel import SerialTunnel
+from ...hardware.gateway.serial_tunnel import SerialTunnel, with_dead_peer_timeout
 from ...hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL
 from ...hardware.gateway.tcp_forwarding import ForwardedPort
 from ...hardware.transport import broker_keys
@@ -102,6 +102,7 @@ class BenchLab(Lab):
             raise RigError(f"{rig.source}: it has no [links], so no campaign can run on it; see docs/guides/bench.md")
         self.rig = rig
         self.spec = rig.place
+        self._guard = guard
         self.ledger = WearLedger(rig.source, self.spec.safety or SafetySpec())
         self._exit_stack = ExitStack()
         self._gateways: dict[str, Gateway] = {}
@@ -156,7 +157,7 @@ class BenchLab(Lab):
 
     def _connect_gateways(self, guard: Callable[[], None], carried_boards: Collection[str]) -> None:
         for name, spec in self.rig.gateways.items():
-            self._gateways[name] = open_gateway(spec, guard)
+            self._gateways[name] = open_gateway(with_dead_peer_timeout(spec), guard)
         boards = [board for board in self.rig.boards if board.name in carried_boards]
         for name, gateway in self._gateways.items():
             ports = {board.name: board.port for board in boards if board.gateway == name}
@@ -164,7 +165,7 @@ class BenchLab(Lab):
             if ports and isinstance(gateway, SshGateway):
                 tool = f"{self.rig.gateways[name].tools}/{SERIAL_TOOL}"
                 boot_timeout_s = self.rig.boots_within_s(name) if name in self.rig.computers else None
-                tunnel = SerialTunnel(gateway, tool, ports, self.directory / "serial", boot_timeout_s)
+                tunnel = SerialTunnel(gateway, tool, ports, self.directory / "serial", boot_timeout_s, self.rig.use)
                 self._exit_stack.callback(tunnel.close)
                 tunnel.start()
                 self._tunnels.append(tunnel)
@@ -235,7 +236,8 @@ class BenchLab(Lab):
                 self.device_proxy_problem = f"the broker does not let {board} use topics of its own; {SETUP_ADVICE}"
                 return
         self._counts_syns = self._choose_proxy(DEVICES).get("counts_syns", False)
-        gateway = self._exit_stack.enter_context(closing(open_gateway(self.rig.gateways[self.spec.links.gateway])))
+        spec = with_dead_peer_timeout(self.rig.gateways[self.spec.links.gateway])
+        gateway = self._exit_stack.enter_context(closing(open_gateway(spec, self._guard)))
         self.device_events = DeviceEvents(gateway, self.spec.links.control)
 
     def fetch_device_events(self) -> list[dict[str, Any]]:
@@ -348,6 +350,7 @@ class BenchLab(Lab):
             if isinstance(self._gateways[name], SshGateway):
                 # Its own connection: the others close with the switches, which would look like the host's death.
                 gateway = self._exit_stack.enter_context(closing(SshGateway(self.rig.gateways[name])))
+                gateway.guard = self._guard  # after a break, it must not replace the commands of another run
                 self._exit_stack.enter_context(undo_if_host_dies(gateway, path, undo_commands, self.spec.links.lease_s))
 
     def wait_for_ports(self, boards: Sequence[str]) -> list[str]:

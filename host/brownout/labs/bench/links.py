@@ -11,9 +11,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
-import math
 import threading
-import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -295,7 +293,7 @@ class NftablesIsolation(LinkMechanism):
             run_all_collecting_errors(partial(self._renew_set_leases, gateway, set_name) for set_name in ("up", "down"))
 
     def _renew_set_leases(self, gateway: Gateway, set_name: str) -> None:
-        """Renews the set's addresses. Expired ones are not added again, so that the counts reveal the gap."""
+        """Renews the set's addresses. BenchLink adds expired ones again, once it has noted the gap."""
         addresses = self._addresses_to_renew.get((gateway.name, set_name))
         if not addresses:
             return
@@ -353,13 +351,16 @@ class BenchLink:
         self._lease_holders = tuple(lease_holders)
         self._uncleared: dict[str, tuple[LinkMechanism, LinkRule]] = {}  # by id: the rules whose removal has failed
         self._proxy_rule_ids: frozenset[str] = frozenset()  # replaced, never mutated, because other threads read it
-        self._proxy_rules: dict[str, tuple[LinkRule, float]] = {}  # by id, with the time at which it was applied
-        self._interrupted_ids: frozenset[str] = frozenset()  # of those that a restart of the proxy has lifted meanwhile
+        self._proxy_rules: dict[str, LinkRule] = {}  # by id
+        self._interrupted_ids: frozenset[str] = frozenset()  # of those that a break has lifted for a while
         self._mechanism_by_rule_id: dict[str, LinkMechanism] = {}
         self._adopted_rule_ids: frozenset[str] = frozenset()
+        self._applied_ids: frozenset[str] = frozenset()  # of the mechanisms' rules that this process has put in place
+        self._mended_break_count = 0
         self._lock = threading.Lock()  # guards the ownership of rules; never held while waiting for a gateway
         holder_renewals = [renewal for holder in lease_holders for renewal in holder.renewals()]
-        self._renewer = LeaseRenewer(lease_s, [LeaseRenewal(gateway, self._renew_proxy_lease), *holder_renewals])
+        own_renewals = [LeaseRenewal(gateway, renew) for renew in (self._renew_proxy_lease, self._restore_after_break)]
+        self._renewer = LeaseRenewer(lease_s, [*own_renewals, *holder_renewals])
 
     def apply(self, rules: Sequence[LinkRule]) -> None:
         if not rules:
@@ -369,6 +370,9 @@ class BenchLink:
         for rule, mechanism in assignments:
             if mechanism is not None:
                 mechanism.apply(rule)
+                with self._lock:
+                    self._applied_ids = (self._applied_ids | {rule.id}).intersection(self._mechanism_by_rule_id)
+                    self._interrupted_ids -= {rule.id}
         shaped_rules = [
             rule for rule, mechanism in assignments if mechanism is not None and mechanism.takes_all_inbound
         ]
@@ -379,23 +383,44 @@ class BenchLink:
             with self._lock:
                 self._proxy_rule_ids |= {rule.id for rule in proxy_rules}
                 self._interrupted_ids -= {rule.id for rule in proxy_rules}
-                known_rules = self._proxy_rules | {rule.id: (rule, time.monotonic()) for rule in proxy_rules}
+                known_rules = self._proxy_rules | {rule.id: rule for rule in proxy_rules}
                 self._proxy_rules = {rule_id: known_rules[rule_id] for rule_id in self._proxy_rule_ids}
 
     def restore_rules(self) -> None:
-        """Gives a proxy that has restarted the rules that are still due. Their faults stay unproven."""
-        if not self._proxy_rule_ids:
+        """Gives the proxy the rules that a restart or a break has taken from it. Their faults stay unproven."""
+        if not (due_ids := self._proxy_rule_ids):
             return
-        state = self._control.request("link", "state")
-        started_s = time.monotonic() - state.get("up_s", math.inf)
+        missing_ids = due_ids - set(self._control.request("link", "state")["rules"])
         with self._lock:
-            missing = [self._proxy_rules[rule_id] for rule_id in sorted(self._proxy_rule_ids - set(state["rules"]))]
-            rules = [rule for rule, applied_s in missing if applied_s < started_s]  # the others have expired
+            rules = [self._proxy_rules[rule_id] for rule_id in sorted(missing_ids & self._proxy_rule_ids)]
             self._interrupted_ids |= {rule.id for rule in rules}
         if rules:
             self._proxy.apply(rules)
         if ended_ids := [rule.id for rule in rules if rule.id not in self._proxy_rule_ids]:  # cleared meanwhile
             self._proxy.clear(ended_ids)
+
+    def _restore_after_break(self) -> None:
+        """Does the same for the mechanisms' rules, if the renewals have failed or paused."""
+        break_count = self._renewer.break_count
+        if break_count == self._mended_break_count:
+            return
+        for mechanism in self._mechanisms:
+            for rule in mechanism.active_rules(self._applied_ids):
+                try:
+                    mechanism.counts_for_rule(rule)
+                except LeaseExpiredError:
+                    self._apply_again(mechanism, rule)
+        self._mended_break_count = break_count
+
+    def _apply_again(self, mechanism: LinkMechanism, rule: LinkRule) -> None:
+        with self._lock:
+            if rule.id not in self._mechanism_by_rule_id:
+                return
+            self._interrupted_ids |= {rule.id}
+        mechanism.apply(rule)
+        if rule.id not in self._mechanism_by_rule_id:  # cleared meanwhile
+            mechanism.claim(rule)
+            mechanism.clear([rule.id])
 
     @property
     def rules_beside_proxy(self) -> list[LinkRule]:
@@ -494,6 +519,8 @@ class BenchLink:
     def _mechanism_counts(self, mechanism: LinkMechanism, ids: Collection[str] | None) -> list[LinkCount]:
         """Nobody renews an adopted rule, so it may end at any moment. That is no failure."""
         rules = mechanism.active_rules(ids)
+        if interrupted_ids := sorted(self._interrupted_ids.intersection(rule.id for rule in rules)):
+            raise LeaseExpiredError(f"rules {', '.join(interrupted_ids)}: {_lease_expired_message()}")
         counts = mechanism.counts([rule.id for rule in rules if rule.id not in self._adopted_rule_ids])
         for rule in rules:
             if rule.id in self._adopted_rule_ids:

@@ -6,6 +6,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from ...config.rig.lock import BenchInUseError
 from ...contracts import Gateway
 from ...errors import RigError
 from ...hardware.gateway.serial_tunnel import SerialTunnel
@@ -31,7 +32,10 @@ class GatewayPresence:
             self._probed[gateway.name], self._answered_ns[gateway.name] = gateway, time.monotonic_ns()
 
     def list_unreachable(self) -> dict[str, int]:
-        """Gateway -> when it was last heard from, by the monotonic clock."""
+        """Gateway -> when it was last heard from, by the monotonic clock. Raises BenchInUseError if it is lost."""
+        for tunnel in self._tunnels.values():
+            if tunnel.lock_error is not None:
+                raise tunnel.lock_error
         broken_since_ns = {name: tunnel.broken_since_ns for name, tunnel in self._tunnels.items()}
         unreachable = {name: since_ns for name, since_ns in broken_since_ns.items() if since_ns is not None}
         for name, gateway in self._probed.items():
@@ -40,6 +44,8 @@ class GatewayPresence:
             try:
                 gateway.run(["true"], timeout_s=PROBE_TIMEOUT_S)
                 self._answered_ns[name] = time.monotonic_ns()
+            except BenchInUseError:
+                raise
             except RigError:
                 unreachable[name] = self._answered_ns[name]
         return unreachable

@@ -25,7 +25,7 @@ class DeskKind(FlashedLabKind):
     @contextmanager
     def open_lab(self, holder: str, setup: LabSetup | None = None, *, read_only: bool = False) -> Iterator[Lab]:
         """Locks the desk even if `read_only` is set, because its serial ports are opened."""
-        with self.lock_boards(holder), closing(DeskLab(self.rig)) as lab:
+        with self.lock_boards(holder) as guard, closing(DeskLab(self.rig, guard)) as lab:
             if setup is not None:
                 setup.progress("starting broker and links", 0, 1)
                 lab.start(setup)

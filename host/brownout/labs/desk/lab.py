@@ -89,7 +89,8 @@ class DeskLab(Lab):
 
     ports_appear_late = True  # a board's USB port disappears while it restarts
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: Rig, guard: Callable[[], None] = lambda: None) -> None:
+        """guard: raises RigError once the boards are somebody else's."""
         if rig.computers:
             raise UsageError(
                 f"{rig.source}: {', '.join(rig.computers)}: Raspberry Pis need [links]; see docs/guides/bench.md"
@@ -101,7 +102,7 @@ class DeskLab(Lab):
         # switched power may have been left off
         self.restores_power_on_failure = self.was_already_running = rig.place.is_persistent
         self.ledger = None if rig.safety is None else WearLedger(rig.source, rig.safety)
-        self._forwarder = PortForwarder()
+        self._forwarder = PortForwarder(guard, rig.use)
         try:
             self._ports = self._locate_ports()
         except BaseException:
@@ -231,6 +232,9 @@ class DeskLab(Lab):
 
     def is_enumerated(self, board: str) -> bool:
         return Path(self._ports[board]).exists()
+
+    def unreachable_gateways(self) -> dict[str, int]:
+        return self._forwarder.presence.list_unreachable()
 
     def _record_wipe(self, boards: Sequence[str]) -> None:
         if self.ledger is not None:

@@ -20,9 +20,11 @@ def describe_judged_share(document: VerdictDocument) -> str:
     if judged["of_faults"]:
         text += f", and {judged['faults']:,} of {judged['of_faults']:,} {inflect(judged['of_faults'], 'fault')}"
     losses = [row for row in mishaps if row["subject"] in judged["lost_boards"] and row["until_s"] is None]
+    cycled_boards = sorted({*judged["lost_boards"]} - {row["subject"] for row in losses})
     text += "".join(f"; {row['subject']} was lost at {_format_start(row)}" for row in losses)
-    if other_count := len(mishaps) - len(losses):
-        text += f"; {other_count}{' other' * bool(losses)} {inflect(other_count, 'mishap')}"
+    text += "".join(f"; {board} was lost until a power cycle" for board in cycled_boards)
+    if other_count := len(mishaps) - len(losses) - len(cycled_boards):
+        text += f"; {other_count}{' other' * bool(judged['lost_boards'])} {inflect(other_count, 'mishap')}"
     return text
 
 

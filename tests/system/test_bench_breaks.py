@@ -1,0 +1,71 @@
+"""A soak on the tutorial's mock bench reaches its verdict, whatever comes between its host and its gateway."""
+
+import signal
+import time
+from functools import partial
+
+import pytest
+from bench_failures import inject_bench_failure
+from brownout_virtual.bench.namespaces import inside, run
+from night_bench import Night, list_doubts, tutorial_bench
+
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.needs("sshd", "mosquitto"), pytest.mark.timeout(900)]
+
+
+@pytest.fixture(scope="module")
+def bench(tmp_path_factory):
+    with tutorial_bench(tmp_path_factory.mktemp("bench")) as bench:
+        yield bench
+
+
+def find_host_address(bench):
+    """(the bench's own bridge, the host's address on it)."""
+    words = run("ip", "-o", "route", "get", bench.rig.broker.host).split()
+    return words[words.index("dev") + 1], words[words.index("src") + 1]
+
+
+def change_address(night):
+    bridge, address = find_host_address(night.bench)
+    network, _, number = address.rpartition(".")
+    run("ip", "address", "del", f"{address}/24", "dev", bridge)
+    run("ip", "address", "add", f"{network}.{int(number) - 1}/24", "dev", bridge)
+
+
+def lose_packets(seconds, night):
+    nft, address = [*inside(night.bench.namespace("east")), "nft"], find_host_address(night.bench)[1]
+    incoming = f"chain i {{ type filter hook input priority 0; ip saddr {address} drop; }}"
+    outgoing = f"chain o {{ type filter hook output priority 0; ip daddr {address} drop; }}"
+    run(*nft, f"table inet blip {{ {incoming}; {outgoing}; }}")
+    time.sleep(seconds)
+    run(*nft, "delete table inet blip")
+
+
+def sleep_for_five_minutes(night):
+    night.process.send_signal(signal.SIGSTOP)
+    lose_packets(300, night)
+    night.process.send_signal(signal.SIGCONT)
+
+
+def unplug_board(night):
+    inject_bench_failure(night.bench, "east", "plug", "out", "b5")
+
+
+BREAKS = {
+    "address": change_address,
+    "usb": unplug_board,
+    **{f"loss{seconds}s": partial(lose_packets, seconds) for seconds in (40, 15, 5, 100)},
+    "sleep": sleep_for_five_minutes,
+}
+
+
+@pytest.mark.parametrize("name", BREAKS)
+@pytest.mark.parametrize(("seed", "stage"), [(1, "applied"), (2, "healed"), (3, "planned")])
+def test_soak_outlasts_a_break(bench, tmp_path, name, seed, stage):
+    with Night(bench, tmp_path, "soak", "--for", "60s", "--seed", seed) as night:
+        night.start().wait_for_fault("f01", stage)
+        BREAKS[name](night)
+        document = night.wait_for_verdict()
+    # So short a soak cannot do without the fault that the break has touched.
+    assert document["verdict"] != "invalid" and list_doubts(document).keys() <= {"faults"}, night.output
+    assert document["mishaps"] and document["judged"]["faults"] and "not healed" not in night.output, night.output
+    assert all(mishap["until_s"] is not None for mishap in document["mishaps"]), night.output
