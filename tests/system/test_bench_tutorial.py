@@ -87,7 +87,7 @@ def test_tutorial_leads_to_a_valid_run(tmp_path):
 @pytest.mark.parametrize(
     ("right", "wrong", "symptom"),
     [
-        (" polkitd uhubctl'", " polkitd'", "missing, or out of order: b1 is on port 1"),
+        (" polkitd uhubctl'", " polkitd'", "uhubctl is missing"),
         ("```sh bench\nbrownout rig setup --install", "```sh bench\nbrownout rig setup", "missing, or out of order"),
     ],
 )

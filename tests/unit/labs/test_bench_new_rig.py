@@ -39,7 +39,7 @@ class UsbGateway:
     def run(self, argv, *, timeout_s=10.0, check=True):
         is_root = argv[0] == "sudo"
         argv, output = argv[2:] if is_root else argv, ""
-        if argv[0] == "udevadm":
+        if argv[:2] == ["udevadm", "info"]:
             socket = self.socket_by_port[argv[-1].removeprefix("--name=")]
             output = f"DEVPATH=/devices/platform/usb1/1-1/{socket}/{socket}:1.0/ttyUSB0/tty/ttyUSB0\n"
         elif "-a" in argv:
@@ -262,3 +262,15 @@ def test_external_hub_may_have_the_chip_of_a_built_in_one(model, hub, chip, is_c
 def test_hub_is_found_on_a_renumbered_bus(socket, hubs, expected):
     gateway = ListingGateway(socket, {hub: f"2109:2817, USB {3 if hub == '4-2' else 2}.10" for hub in hubs})
     assert hub_discovery.find_current_hub(gateway, "1-2", {4: "/dev/b1"}) == expected
+
+
+@pytest.mark.parametrize(("tool", "package"), [("uhubctl", "uhubctl"), ("udevadm", "udev")])
+def test_missing_package_is_named_instead_of_the_hub(tool, package):
+    class BareGateway(UsbGateway):
+        def run(self, argv, **options):
+            not_found = CommandResult(tuple(argv), 127, "", f"{tool}: not found", 0.0, self.name)
+            return not_found if argv[0] == tool else super().run(argv, **options)
+
+    gateway = BareGateway({"/dev/b1": "1-1.2.1"})
+    with pytest.raises(RigError, match=f"sudo apt install {package}$"):
+        HubFinder(gateway, Sudo(gateway, lambda: ""), {"b1": "/dev/b1"}).find_candidates()

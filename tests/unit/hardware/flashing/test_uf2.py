@@ -137,3 +137,8 @@ def test_board_that_never_starts_is_reported(tmp_path: Path) -> None:
     (tmp_path / "INFO_UF2.TXT").write_text(INFO_FILE_TEXT)
     with pytest.raises(RigError, match="6 blocks were copied, but the board did not start"):
         copy_to_drive(image, tmp_path, restart_timeout_s=0.05)
+
+
+def test_risc_v_image_is_one_for_a_pico_2():
+    header = struct.pack("<8I", 0x0A324655, 0x9E5D5157, 0x2000, 0x10000000, 256, 0, 1, 0xE48BFF5A)
+    assert validate_uf2(header + bytes(476) + struct.pack("<I", 0x0AB16F30), "riscv.uf2") == "rp2350"
