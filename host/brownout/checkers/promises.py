@@ -40,7 +40,7 @@ CLEAN_POWER_OFF_KINDS = frozenset(
     )
 )
 PROMISE_KINDS = HEIGHT_KINDS | {"member", "written"}
-MAX_SINGLE_ATTEMPT_NS = 1_000_000_000  # clients turn to another board only after a longer wait (execution/clients.py)
+MAX_SINGLE_ATTEMPT_NS = 1_000_000_000  # clients turn to another board only after a longer wait (execution/load/)
 # Each kind of vote, with the fields of the boot event that hold its round and value. Boards keep the last of each.
 PERSISTED_VOTES = (
     ("prevote", "prevote_round", "prevoted"),

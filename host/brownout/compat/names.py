@@ -84,6 +84,10 @@ NAMES = expand_rows(
         "execution.faults.holds": "injector.PowerHolds=Holds",
         "execution.faults.power": "injector.GIVEN_BACK_WITHIN_S=RESTORE_TIMEOUT_S injector.SILENCE_S",
         "execution.base_session": "session.FAULTS_WITHIN_S=FAULT_END_TIMEOUT_S",
+        "execution.load.background": "workload.GOSSIP_KEYS=GOSSIP_KEY_COUNT",
+        "execution.load.requests": "workload.FINAL_PAUSE_S=FINAL_READ_RETRY_S workload.IDLE_S=IDLE_POLL_INTERVAL_S"
+        " workload.FINAL_READ_S=FINAL_READ_TIMEOUT_S workload.Pending=PendingOperation workload.STATUS_NAMES"
+        " workload.REFUSALS=REJECTION_STATUSES workload.Slot=ClientSlot workload.TRY_S=ATTEMPT_TIMEOUT_S",
         "execution.session": "session.SessionBed=SessionTestbed",
         "hardware.flashing.flash": "flash.RESCUES=MAX_ATTEMPTS",
         "hardware.flashing.ownership": "flash.CONFIG=CONFIG_FILE",

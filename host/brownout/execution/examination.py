@@ -24,7 +24,8 @@ from ..history.types import FIRST_UNCOUNTED_BOOT, BoardEvent, Operation
 from ..protocols.operations import LOG_OPERATIONS
 from ..protocols.registry import PROTOCOLS, custom_protocols, option_values, protocol_operations, single_board_config
 from ..util.clock import Clock
-from .clients import ATTEMPT_TIMEOUT_S, ClientSlot, Workload
+from .clients import Workload
+from .load.requests import ATTEMPT_TIMEOUT_S, ClientSlot
 from .mishap_watch import MishapWatch
 
 MIN_CLIENTS = 6  # how many boards are examined at a time; in a large cluster, a third of them

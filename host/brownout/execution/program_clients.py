@@ -7,7 +7,8 @@ from typing import Any
 
 from ..protocols.operations import ClientOperation
 from ..protocols.programs.lines import AnswerAssembler
-from .clients import ClientReply, Workload
+from .clients import Workload
+from .load.requests import ClientReply
 
 
 class ChunkedReplyWorkload(Workload):

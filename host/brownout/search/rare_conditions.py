@@ -14,9 +14,8 @@ from random import Random
 from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.workload import WorkloadPlan
 from ..config.faults.kinds import BYZANTINE_KINDS
-from ..execution.clients import GOSSIP_KEY_COUNT
 from ..labs.simulated.flash import BLOCK_BYTES, DEFAULT_BLOCK_COUNT
-from ..protocols.operations import random_voter, unique_value
+from ..protocols.operations import GOSSIP_KEY_COUNT, random_voter, unique_value
 from ..protocols.registry import (
     PROTOCOLS,
     filter_protocols,

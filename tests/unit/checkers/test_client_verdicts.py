@@ -8,7 +8,7 @@ import pytest
 from brownout import load_campaign, runner
 from brownout.checkers import check_history
 from brownout.checkers.analysis.run import Run
-from brownout.execution.clients import FINAL_READ_RETRY_S
+from brownout.execution.load.requests import FINAL_READ_RETRY_S
 from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
 from brownout.history.types import CLOSING, WITNESS

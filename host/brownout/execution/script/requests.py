@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ...config.campaign.workload import PlannedOperation
-from ..clients import PendingOperation, Workload
+from ..clients import Workload
+from ..load.requests import PendingOperation
 
 
 class ScriptedRequests:

@@ -20,8 +20,8 @@ from ...config.campaign.planner import FaultPlanner
 from ...config.campaign.workload import PlannedOperation
 from ...config.faults.kinds import KINDS
 from ...config.faults.planned import PlannedFault, link_rules
-from ...execution.clients import PendingOperation
 from ...execution.faults.links import link_evidence
+from ...execution.load.requests import PendingOperation
 from ...execution.session import RunSession
 from ...history.types import FaultRecord, FaultStage, Outcome
 from ...labs.simulated.testbed import SimTestbed

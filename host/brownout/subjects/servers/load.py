@@ -8,7 +8,7 @@ from collections.abc import Callable, Generator, Mapping
 from functools import partial
 from typing import Any
 
-from ...execution.clients import FINAL_READ_RETRY_S, ClientReply, ClientSlot, PendingOperation, RequestFields
+from ...execution.load.requests import FINAL_READ_RETRY_S, ClientReply, ClientSlot, PendingOperation, RequestFields
 from ...execution.program_clients import JsonWorkload
 from ...hardware.transport.mqtt import Connector
 from ...history.types import WITNESS, Operation

@@ -1,0 +1,1 @@
+"""The parts of a run's clients. execution/clients.py puts them together."""
