@@ -187,7 +187,7 @@ def _find_reconnection_ns(run: RunIndex, failure: InfrastructureFailure) -> int:
 
 
 def _add_host_lag(run: RunIndex, stalls: list[Mishap]) -> list[Mishap]:
-    """A host that has stood still also reads its events late. That is one mishap, which lasts as long as both."""
+    """A host that has stood still or lost its gateway also reads events late. That is one mishap, as long as both."""
     for from_ns, until_ns in run.late_ns:
         index = next((index for index, stall in enumerate(stalls) if _is_same_stall(stall, from_ns, until_ns)), None)
         if index is not None:
@@ -201,7 +201,7 @@ def _add_host_lag(run: RunIndex, stalls: list[Mishap]) -> list[Mishap]:
 
 
 def _is_same_stall(stall: Mishap, from_ns: int, until_ns: int) -> bool:
-    return is_stall_of_host(stall) and stall.overlaps(from_ns, until_ns)
+    return (is_stall_of_host(stall) or is_gateway_outage(stall)) and stall.overlaps(from_ns, until_ns)
 
 
 def _convert_equipment_failure(run: RunIndex, failure: EquipmentFailure) -> Mishap:
