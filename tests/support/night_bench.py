@@ -12,24 +12,31 @@ from cli_runner import BROWNOUT_ARGV
 from namespace_bench import NamespaceBench
 from tutorial_bench import set_up_as_in_tutorial
 
-# Like `soak`, but short enough that one break touches a large share of its faults.
-SHORT_NIGHT = """
-fault = [
-    { kind = "cut", select = ["b2"], at_s = 2, for_s = 2 },
-    { kind = "split", shape = "halves", at_s = 8, for_s = 3 },
-    { kind = "cut", select = ["b4"], at_s = 15, for_s = 2 },
-    { kind = "split", shape = "halves", at_s = 21, for_s = 3 },
-]
-[campaign]
-name = "night"
-duration_s = 26
-voters = 5
-[workload]
-operations_per_s = 1.5
-rumours_per_s = 1
-[checks]
-unjudged_faults_percent = 50
+# As sitecustomize.py, it notes how much of each file has reached the disk.
+SYNC_LOGGER = """
+import os
+def fsync(descriptor, fsync=os.fsync):
+    about = os.fstat(descriptor)
+    fsync(descriptor)
+    with open(os.path.join(os.path.dirname(__file__), "synced"), "a") as log:
+        log.write(f"{about.st_ino} {about.st_size}\\n")
+os.fsync = fsync
 """
+APPENDED_FILES = ("*.jsonl", "serial/*", "flight/tap.bin.gz")
+
+
+def cut_unsynced_ends(folder, synced_sizes, random):
+    """What a power cut may leave: a part of each file's unsynced end, perhaps with zeros after it. Sizes: by inode."""
+    for path in sorted(path for pattern in APPENDED_FILES for path in folder.glob(pattern)):
+        size = path.stat().st_size
+        synced = min(size, synced_sizes.get(path.stat().st_ino, 0))
+        os.truncate(path, random.choice([synced, random.randint(synced, size)]))
+        if random.random() < 0.3:
+            os.truncate(path, size)
+
+
+def read_files(folder):
+    return {path: path.is_file() and path.read_bytes() for path in folder.rglob("*")}
 
 
 @contextmanager
@@ -47,6 +54,11 @@ class Night:
         self.bench, self.runs, self._log = bench, folder / "runs", folder / "night.log"
         self._arguments = ["run", *arguments, "--rig", bench.rig.source, "--plain", "--out", self.runs]
         self.process = None
+        self._site = folder / "site"
+        self._site.mkdir(parents=True)
+        (self._site / "sitecustomize.py").write_text(SYNC_LOGGER)
+        path = filter(None, [str(self._site), os.environ.get("PYTHONPATH")])
+        self._environment = os.environ | {"PYTHONPATH": os.pathsep.join(path)}
 
     def __enter__(self):
         return self
@@ -55,13 +67,13 @@ class Night:
         if self.process is not None:
             self.kill()
 
-    def start(self, *options, environment=None):
+    def start(self, *options):
         command = [*BROWNOUT_ARGV, *map(str, [*self._arguments, *options])]
         if (env_file := self.bench.folder / "env").exists():
             command = ["sh", "-c", '. "$0"; exec "$@"', env_file, *command]
         with self._log.open("a") as log:
             self._output_from = log.tell()
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | (environment or {}))
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=self._environment)
         return self
 
     @property
@@ -85,6 +97,10 @@ class Night:
     def kill(self):
         self.process.kill()
         self.process.wait()
+
+    def lose_unsynced_ends(self, random):
+        lines = (self._site / "synced").read_text().splitlines()
+        cut_unsynced_ends(self.folder, dict(map(int, line.split()) for line in lines), random)
 
     def wait_for_verdict(self):
         assert self.process.wait() in (0, 1, 3) and "Traceback" not in self.output, self.output

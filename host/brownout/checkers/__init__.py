@@ -28,7 +28,7 @@ from . import crashes, telemetry, workload
 from .analysis import compute_coverage, compute_metrics
 from .analysis.figures import RunFigures
 from .analysis.first_violation import describe_first_violation
-from .analysis.mishaps import is_stall_of_host, suggest_remedy_for
+from .analysis.mishaps import suggest_remedy_for
 from .analysis.run import Run
 from .analysis.timebase import CAMPAIGN_CLOCK, TimeConverter
 from .analysis.verdict_part import VerdictPart
@@ -121,7 +121,7 @@ def _add_remedy(run: Run, check: Check) -> Check:
     """A check that names no remedy is most likely unknown because of what has happened to the run."""
     if check.verdict is not Verdict.UNKNOWN or check.remedy:
         return check
-    if run.timeline.starved_ns or any(map(is_stall_of_host, run.timeline.mishaps)):
+    if run.timeline.starved_ns or Remedy.FREE_THE_HOST in map(suggest_remedy_for, run.timeline.mishaps):
         return replace(check, remedy=Remedy.FREE_THE_HOST)
     if run.timeline.mishaps:
         return replace(check, remedy=suggest_remedy_for(run.timeline.mishaps[-1]))

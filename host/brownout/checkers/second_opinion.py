@@ -5,6 +5,7 @@
 - What a board does after the lab has changed its files proves nothing. So a check stays `invalid` only if it is also
   invalid on the part of the history that came before.
 - The same holds once a board has used a boot number twice, since the events of those two boots cannot be told apart.
+- It also holds after a resume has restarted a user's code that its campaign never restarts, and that may store nothing.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from dataclasses import replace
 
 from ..history.absences import LAB_FAILURE_KEY
 from ..history.finding_kinds import Remedy
+from ..history.in_progress import list_operations_until
 from ..history.types import EXAMINATION_KEY, Check, History, Verdict
 from .analysis.run import Run
 from .crashes import describe_repeated_boot
@@ -56,6 +58,10 @@ def _find_first_doubt(run: Run) -> tuple[int, str] | None:
     doubts = [(repeat["at_ns"] + 1, describe_repeated_boot(run, repeat)) for repeat in repeats]
     if (failure := run.timeline.lab_failure) is not None:
         doubts.append((failure.from_ns, failure.detail))
+    if run.manifest.may_not_survive_restart:
+        cause = "the boards were restarted to resume the run, although no fault of the campaign restarts any"
+        breaks_ns = (resume["from_ns"] for resume in run.manifest.resumes)
+        doubts += [(at_ns, cause) for at_ns in breaks_ns if at_ns <= run.whole.ended_ns]
     return min(doubts, default=None)
 
 
@@ -81,6 +87,7 @@ def _history_until(history: History, until_ns: int) -> History:
     return replace(
         history,
         examination=None,
+        operations=list_operations_until(history.operations, until_ns),
         events=[event for event in history.events if event.received_ns < until_ns],
         faults=[record for record in history.faults if record.at_ns < until_ns],
         manifest={**manifest, **end_fields, "crashes": crashes, "repeated_boots": repeats},

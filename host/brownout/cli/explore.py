@@ -26,10 +26,11 @@ from .common import (
     warn_of_idle_options,
     warn_of_ineffective_settings,
 )
+from .exit_codes import EXIT_CODES, EXIT_INTERRUPTED
 from .firmware import firmware_option, import_firmware
 from .printing import print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
-from .run import EXIT_CODES, EXIT_INTERRUPTED, out_option
+from .run import out_option
 
 if TYPE_CHECKING:
     from .. import Campaign, Rig

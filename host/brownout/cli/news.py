@@ -18,8 +18,8 @@ MAX_MISHAP_NOTIFICATIONS = 5  # a board with a loose cable must not page anybody
 
 
 class NewsPrinter:
-    """notify_command: runs at the first violation of any run, at a mishap that needs a person, and when a run can no
-    longer end valid. The run does not wait for it.
+    """notify_command: runs at the first violation of any run, at a mishap that needs a person, when a run can no
+    longer end valid, and when it is resumed. The run does not wait for it.
 
     stops_at_violation: the run then ends, and notifies anyway.
     """
@@ -52,6 +52,9 @@ class NewsPrinter:
                 status if news["is_proven"] else "unproven",
             )
             text = "   ".join(filter(None, parts))
+        elif news["type"] == "resume":
+            text = news["text"]
+            self._notify(news, run, "unknown", text)
         else:
             text = news["text"]
             self._follow_mishap(news, run)

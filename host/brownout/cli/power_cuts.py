@@ -17,9 +17,10 @@ from ..errors import UsageError, require_writable_file
 from ..util.earlier_files import keep_foreign_text
 from ..util.operating_system import require_linux
 from .common import NEW_FILE, json_option, parse_positive_duration, parse_seconds, plain_option
+from .exit_codes import EXIT_CODES, EXIT_INTERRUPTED
 from .printing import echo_line, format_shell_command, print_json
 from .progress import LiveProgress
-from .run import EXIT_CODES, EXIT_INTERRUPTED, out_option
+from .run import out_option
 
 if TYPE_CHECKING:
     from ..power_cuts.engine import SearchOptions

@@ -2,52 +2,37 @@
 
 from __future__ import annotations
 
-import secrets
-import sys
-from contextlib import nullcontext, redirect_stdout
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from ..config.campaign.plan_part import PlanPart
-from ..errors import RigError, UsageError
-from .closing import print_verdict
+from ..errors import UsageError
 from .common import (
     NEW_FILE,
     PATH,
     all_checks_option,
-    choose_default_rig,
     combine_options,
     complete_campaigns,
     force_run_option,
     json_option,
     open_rig_for_command,
-    parse_positive_duration,
-    parse_seed_range,
     plain_option,
     require_expected_option,
     rig_option,
     run_argument,
-    warn_of_idle_options,
-    warn_of_ineffective_settings,
     where_option,
 )
 from .consent import confirm_rig_files
 from .firmware import firmware_option, import_firmware
 from .live import serve_live_page
 from .printing import echo_line, print_path, print_result
-from .progress import HEALING_NOTICE, LiveProgress, announce_interrupt
 
 if TYPE_CHECKING:
-    from .. import Campaign, RunResult
+    pass
 
 REPORT_FORMATS = ("html", "md", "json", "junit", "github")
-EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 3}
-EXIT_USAGE, EXIT_RIG_FAILURE, EXIT_INTERRUPTED = 2, 4, 130
 DEMO_SEED = "1"
-MIN_SIMULATED_NEWS_S = 120  # a shorter simulated run is over before its news would come
 
 out_option = click.option(
     "--out",
@@ -121,7 +106,13 @@ def demo(
     help="Run this shell command at the end, if a run is not valid or ends with an error. The environment variable "
     "BROWNOUT_FOUND holds the reason. The command also runs at once, with BROWNOUT_RUNNING=1: at the first violation "
     "if 30 s or more of the campaign remain, when a board is lost, when a gateway or the broker has been away for a "
-    "minute, and when the run can no longer end valid.",
+    "minute, when the run can no longer end valid, and when it is resumed.",
+)
+@click.option(
+    "--resume",
+    is_flag=True,
+    help="On real boards: continue this campaign's latest run in --out if that is unfinished, or else begin one that "
+    "outlives a power cut of this computer. Give the same options as before.",
 )
 @click.option(
     "--stop-at-violation",
@@ -176,15 +167,7 @@ def run(
     live_less: bool,
     live: bool,
     live_port: int,
-    where: str | None = None,
-    image: Path | None = None,
-    seeds: str | None = None,
-    notify: str | None = None,
-    how_long: str | None = None,
-    settings: tuple[str, ...] = (),
-    require_expected: bool = False,
-    stop_at_violation: bool = False,
-    outage: str | None = None,
+    **options: Any,
 ) -> int:
     """Run CAMPAIGN as written, and judge it.
 
@@ -194,107 +177,14 @@ def run(
     command line does so and you give no --rig, all of them run on virtual boards, even if this folder has a rig file
     for real ones.
     """
-    firmware = _firmware_to_flash(firmware, rig_name)
-    from .. import load_rig
-    from .. import runner as runner
-    from ..config.campaign.fit import fit_campaign_to_rig, with_duration
-    from ..config.campaign.settings import load_campaign_with_settings
-    from ..util.toml_reader import parse_seed
+    firmware = _firmware_to_flash(firmware, rig_name)  # first, since the next line imports the firmware
+    from .run_steps import RunCommand, RunOptions
 
-    # A user's protocol may print, both when it is loaded and when it is simulated.
-    protect_json = redirect_stdout(sys.stderr) if as_json else nullcontext()
-    with protect_json:
-        campaigns = {name: load_campaign_with_settings(name, settings) for name in campaign}
-    context = click.get_current_context(silent=True)
-    is_default_rig = context and context.get_parameter_source("rig_name") is click.core.ParameterSource.DEFAULT
-    if is_default_rig:
-        is_virtual = any(map(_needs_virtual_boards, campaigns.values()))
-        reason = "since a campaign has a program or brokers of its own" if is_virtual else ""
-        rig_name = choose_default_rig(rig_name, fixed_reason=reason)
-    rig = load_rig(rig_name) if where is None else load_rig(rig_name).where(where)
-    if seed is not None and seeds is not None:
-        raise UsageError("--seed and --seeds: use only one of them")
-    seed_number = parse_seed(secrets.randbelow(10**6) if seed is None else seed)
-    if image is not None:
-        rig = rig.with_image(image)
-    if how_long is not None:
-        campaigns = {
-            name: with_duration(loaded_campaign, parse_positive_duration(how_long, "--for"))
-            for name, loaded_campaign in campaigns.items()
-        }
-    if outage is not None:
-        from ..subjects.own_firmware.lab.trials import select_outage
-
-        campaigns = {name: select_outage(loaded_campaign, outage) for name, loaded_campaign in campaigns.items()}
-    for loaded_campaign in campaigns.values():
-        for note in fit_campaign_to_rig(loaded_campaign, rig)[1]:
-            echo_line(f"{loaded_campaign.name}: {note}", err=True)
-        warn_of_ineffective_settings(loaded_campaign, rig, firmware)
-        if stop_at_violation and (warning := loaded_campaign.subject.why_judged_at_end):
-            echo_line(f"{loaded_campaign.name}: warning: --stop-at-violation: {warning}", err=True)
-    if not any(loaded_campaign.expects for loaded_campaign in campaigns.values()):
-        warn_of_idle_options(["require_expected"], "no campaign has `expects`")
-    from . import series
-    from .expectations import Expectations
-    from .news import NewsPrinter
-
-    expectations, news = Expectations(), NewsPrinter(notify, as_json=as_json, stops_at_violation=stop_at_violation)
-
-    def run_once(name: str, seed_number: int) -> RunResult:
-        with protect_json, LiveProgress(live=not live_less) as progress, announce_interrupt(HEALING_NOTICE, progress):
-            has_news = not rig.place.imports_firmware or campaigns[name].duration_s >= MIN_SIMULATED_NEWS_S
-            result = runner.run(
-                campaigns[name],
-                rig,
-                seed_number,
-                folder,
-                progress=progress,
-                firmware=firmware,
-                trust_switches=trust_switches,
-                force=force,
-                on_news=partial(news.show, progress.print_above, campaigns[name], seed_number) if has_news else None,
-                stop_at_violation=stop_at_violation,
-            )
-        expectations.add_run(name, campaigns[name].expects, result.document)
-        return result
-
+    first_options = (campaign, rig_name, seed, folder, firmware, trust_switches, force, as_json, live_less)
+    command = RunCommand(RunOptions(*first_options, **options))
     with serve_live_page(folder, live, live_port):
-        if seeds is not None or len(campaign) > 1:
-            first_seed, last_seed = (seed_number, seed_number) if seeds is None else parse_seed_range(seeds)
-            planned_runs = [(name, run_seed) for name in campaign for run_seed in range(first_seed, last_seed + 1)]
-            exit_code, rows = series.run_series(
-                planned_runs, folder, run_once, as_json=as_json, stop_at_violation=stop_at_violation
-            )
-            for line in expectations.describe():
-                echo_line(line, err=as_json)
-        else:
-            try:
-                result = run_once(campaign[0], seed_number)
-            except runner.RunInterrupted as interrupt:
-                print_result(as_json, interrupt.result.document, partial(print_run_result, interrupt.result))
-                raise
-            except (UsageError, RigError) as error:
-                if notify is not None:
-                    failed_row = series.failed_run_row(campaign[0], seed_number, error)
-                    exit_code = EXIT_RIG_FAILURE if isinstance(error, RigError) else EXIT_USAGE
-                    series.run_notify_command(notify, exit_code, [failed_row], folder, as_json=as_json)
-                raise
-            exit_code, rows = EXIT_CODES[result.verdict], []
-    if not rows:
-        print_result(as_json, result.document, lambda: print_run_result(result, campaigns[campaign[0]]))
-        rows = [series.run_summary_row(result)]
-    if require_expected:
-        exit_code = expectations.choose_exit_code(rows)
-    news.wait_for_notification()
-    if exit_code and notify is not None:
-        missed = expectations.describe_missed() if require_expected else ""
-        series.run_notify_command(notify, exit_code, rows, folder, as_json=as_json, missed=missed)
-    return exit_code
-
-
-def _needs_virtual_boards(campaign: Campaign) -> bool:
-    """Whether it brings a program or brokers of its own, which real boards would not get."""
-    return bool(campaign.sites) or PlanPart.of(campaign.subject).needs_virtual_boards
+        command.run()
+    return command.report()
 
 
 def _firmware_to_flash(firmware: Path | None, rig_name: str) -> Path | None:
@@ -308,17 +198,6 @@ def _firmware_to_flash(firmware: Path | None, rig_name: str) -> Path | None:
         return firmware
     import_firmware(firmware)
     return None
-
-
-def print_run_result(result: RunResult, campaign: Campaign | None = None) -> None:
-    """Prints the verdict with its reasons, the report's path, and the commands that may come next.
-
-    campaign: if it expects a violation, also prints whether that occurred. The verdict and exit code are unaffected.
-    """
-    from ..checkers.expected_violations import describe_outcomes, find_expected_violations
-
-    expected = find_expected_violations(campaign.expects if campaign else (), result.document["checks"])
-    print_verdict(result.document, result.folder, list(describe_outcomes(expected)))
 
 
 @click.command()

@@ -12,9 +12,10 @@ import click
 
 from ..util.plurals import format_count, format_times, inflect
 from .common import NEW_FILE, complete_campaigns, fixed_rig_option, json_option, parse_positive_duration, plain_option
+from .exit_codes import EXIT_CODES
 from .printing import format_shell_command, print_json, rich_console, styled_text
 from .progress import LiveProgress
-from .run import EXIT_CODES, out_option
+from .run import out_option
 
 if TYPE_CHECKING:
     from ..subjects.own_firmware.sags.band import VoltageBandSearch, VoltageRange

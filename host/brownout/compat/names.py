@@ -15,7 +15,9 @@ NAMES = expand_rows(
         " checkers.run.STARVED_MS=STARVED_TICK_DELAY_MS",
         "cli.benchmarks.decision": "bench.decision.vote_bed=get_vote_testbed",
         "cli.benchmarks.long_runs": "bench.reporting.STEPS=COUNTER_BY_FIELD bench.reporting.TIMES=TIME_FIELDS",
-        "cli.closing": "cli.run.MOST_ANOMALIES=MAX_ANOMALIES_SHOWN cli.run.MOST_EVIDENCE=MAX_EVIDENCE_LINES",
+        "cli.closing": "cli.run.MOST_ANOMALIES=MAX_ANOMALIES_SHOWN cli.run.MOST_EVIDENCE=MAX_EVIDENCE_LINES"
+        " cli.run.print_verdict cli.run.show_verdict=print_verdict",
+        "cli.exit_codes": "cli.run.EXIT_CODES",
         "cli.common": "cli.common.open_hand=open_rig_for_command cli.explore.MOST_SEEDS=MAX_SEEDS"
         " cli.explore.parse_time=parse_positive_duration cli.link.boards_argument"
         " cli.power.boards_argument",

@@ -16,15 +16,17 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from functools import cache, partial
-from typing import Any, Protocol, Self
+from typing import Any, Protocol, Self, cast
 
 from ..config.campaign.planner import Plan
-from ..config.campaign.slow_boots import with_boot_pauses
+from ..config.campaign.slow_boots import SwitchTime, with_boot_pauses
+from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig
 from ..contracts import Progress
 from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..hardware.transport.mqtt import Connector
-from ..history.absences import BEGAN_AT_KEY
+from ..history.absences import BEGAN_AT_KEY, RESUMES_KEY
+from ..history.folder import RunFolder
 from ..history.types import (
     BoardEvent,
     FaultRecord,
@@ -32,11 +34,14 @@ from ..history.types import (
     Operation,
 )
 from ..util.durations import format_duration
+from .checkpoints import CheckpointWriter
 from .equipment_log import describe_error
 from .faults.campaign_clock import CampaignClock
 from .faults.injector import FaultInjector
 from .faults.testbed import FaultTestbed
 from .mishap_watch import MishapWatch
+from .resumption import ResumableTestbed, Resumption
+from .survey import RunSurvey
 
 FAULT_END_TIMEOUT_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
 POLL_INTERVAL_S = 0.05
@@ -109,6 +114,10 @@ class BaseSession:
     announces_end = True  # False if the faults wait for the boards, so that the end is not known
     injector: FaultInjector  # once the faults have started
     workload: Any  # what `create_workload` has returned
+    resumption: Resumption | None = None  # set if it continues an earlier process's run
+    first_s = 0.0  # where on the campaign's clock it begins
+    has_record = True  # False while a resume may still be refused, and must leave the record alone
+    checkpoints: CheckpointWriter | None = None  # on real boards, once the campaign has begun
     _campaign_clock: CampaignClock
 
     def __init__(
@@ -125,6 +134,7 @@ class BaseSession:
         self.progress = progress
         self.testbed = testbed
         self.watch = MishapWatch(testbed)
+        self.survey = RunSurvey(testbed, self.watch, testbed.last_facts)
         self.manifest: dict[str, Any] = self.initial_manifest()
         self.on_tick: Callable[[Any], None] = lambda _session: None  # called now and then during the campaign
         self.gaps: list[Gap] = []
@@ -141,9 +151,9 @@ class BaseSession:
         except (RigError, OSError) as error:
             if isinstance(error, HealError):
                 self.manifest["unhealed"] = str(error)
-            self.manifest["crashes"] = self._crashes_to_json()
+            self.manifest["crashes"] = self.survey.list_crashes()
             self.finish_record(finished=False, reason=str(error))
-            if isinstance(error, (OSError, HealError)) or not self.testbed.crashes:
+            if isinstance(error, (OSError, HealError)) or not (self.testbed.crashes and self.has_record):
                 raise
         except RunStoppedError as error:
             self.finish_record(finished=False, reason=str(error))
@@ -156,57 +166,130 @@ class BaseSession:
         else:
             self.finish_record(finished=True)
 
+    def resume(self, resumption: Resumption, on_resumed: Callable[[], None]) -> None:
+        """Has `run` continue an earlier process's run. on_resumed: called just before the record is first changed."""
+        self.resumption, self._on_resumed, self.has_record = resumption, on_resumed, False
+        self.manifest = resumption.build_open_manifest() | {"host_pid": os.getpid()}
+        self.survey.resumption = resumption
+        self.plan = self._with_boot_pauses()
+        self.first_s = resumption.find_campaign_s(self.plan)
+        cast("ResumableTestbed", self.testbed).continue_after(resumption)
+
     def _run_phases(self) -> None:
-        self.record.write_manifest(self.manifest)
-        with self.testbed as testbed:
-            self.manifest |= self.describe_boards()
-            self._add_boot_pauses()
+        if self.has_record:
             self.record.write_manifest(self.manifest)
-            stop_recording = testbed.telemetry.subscribe(self.record.append_events)
-            self.record.append_events(testbed.telemetry.events())  # earlier ones; readers drop duplicates
-            self.on_boards_up()
-            workload = self.create_workload()
-            start_ns = self._begin_campaign()
-            injector = self.create_injector(workload, start_ns)
-            injector.network = self.plan.network or injector.network
-            injector.is_brief = bool(self.plan.workload.get("is_brief"))
-            injector.watch = self.watch
-            self._campaign_clock, self.injector, self.workload = injector.campaign_clock, injector, workload
+        with self.testbed:
+            stop_recording = self._begin_record() if self.resumption is None else self._continue_record(self.resumption)
+            self._prepare_load_and_faults()
             try:
-                workload.start(testbed.connect)
-                self.start_watch()
-                injector.start()
-                self.record.write_manifest(self.manifest)  # the live page needs `began_ns`
-                self.wait_for_campaign_duration(start_ns)
-                self.end_faults(injector)
-                self.outlast_mishaps(self.wait_for_progress)
-                self.outlast_mishaps(testbed.check_standing)  # so that clients do not wait for a broker that has died
-                workload.stop()
-                self.raise_background_error()
-                try:
-                    self.outlast_mishaps(partial(self.run_final_reads, workload))
-                    self.outlast_mishaps(self.collect_final_events)
-                    injector.confirm_lasting_faults()
-                    self.examine_boards(workload)
-                except queue.Empty:
-                    raise RunStoppedError("the host was too slow: its clients stalled in the final reads") from None
+                self._run_load_and_faults()
+                self._run_closing_phases()
                 self.manifest["finished"] = True
             except BaseException as error:
-                injector.abort()
-                injector.join(FAULT_END_TIMEOUT_S)
-                self._note_boards_left_out()
-                self._heal_after_error(error)
+                self._abort(error)
                 raise
             finally:
-                self.watch.stop()
-                workload.close()
-                self.gaps = testbed.telemetry.gaps()
-                self.manifest |= self._final_metadata()
-            has_leftovers = injector.lasting or self.plan.network or "unhealed" in self.manifest
+                self._stop_and_sum_up()
+            has_leftovers = self.injector.lasting or self.plan.network or "unhealed" in self.manifest
             if has_leftovers and not self.rig.place.creates_boards:
                 stop_recording()
                 self._try_to_heal()  # what lasted for the run must not outlast it
             self._note_boards_left_out()
+
+    def _begin_record(self) -> Callable[[], None]:
+        """Records the boards and their events. Returns a function that ends the latter."""
+        self.manifest |= self.describe_boards()
+        self._add_boot_pauses()
+        self.record.write_manifest(self.manifest)
+        stop_recording = self.testbed.telemetry.subscribe(self.record.append_events)
+        self.record.append_events(self.testbed.telemetry.events())  # earlier ones; readers drop duplicates
+        self.on_boards_up()
+        self.workload = self.create_workload()
+        return stop_recording
+
+    def _continue_record(self, resumption: Resumption) -> Callable[[], None]:
+        """The same for a run that is resumed, once its testbed has found the boards unchanged."""
+        self.reopen_record(resumption)
+        self.on_boards_up()
+        self.workload = self.create_workload()
+        self.recall_load(resumption)
+        now_ns = self.testbed.now_ns()
+        for record in resumption.iter_fault_endings(now_ns):
+            self.record.append_fault(record)
+        resumption.end_break(now_ns)
+        self.manifest |= {key: resumption.facts[key] for key in (RESUMES_KEY, "surroundings")}
+        return self.testbed.telemetry.subscribe(self.record.append_events, with_earlier=True)
+
+    def reopen_record(self, resumption: Resumption) -> None:
+        self._on_resumed()
+        resumption.reopen(cast("RunFolder", self.record), self.manifest)
+        self.has_record = True
+
+    def _prepare_load_and_faults(self) -> None:
+        injector = self.injector = self.create_injector(self.workload, self._begin_campaign())
+        injector.network = self.plan.network or injector.network
+        injector.is_brief = bool(self.plan.workload.get("is_brief"))
+        injector.watch = self.watch
+        self._campaign_clock = injector.campaign_clock
+        if self.rig.use is not None:
+            self.record.write_manifest(self.manifest)
+            record = cast("RunFolder", self.record)
+            self.checkpoints = CheckpointWriter(record, self.testbed, self.survey, self._campaign_clock.elapsed_s)
+            self.checkpoints.start()
+
+    def _run_load_and_faults(self) -> None:
+        self.workload.start(self.testbed.connect)
+        self.start_watch()
+        if self.only_examines:
+            self._close_roster()
+            return
+        self.injector.start()
+        self.record.write_manifest(self.manifest)  # the live page needs `began_ns`
+        self.wait_for_campaign_duration(self.injector.start_ns)
+        self.end_faults(self.injector)
+        self.outlast_mishaps(self.wait_for_progress)
+        self.outlast_mishaps(self.testbed.check_standing)  # so that clients do not wait for a broker that has died
+
+    def _run_closing_phases(self) -> None:
+        self.workload.stop()
+        self.raise_background_error()
+        try:
+            if not self.only_examines:
+                self.outlast_mishaps(partial(self.run_final_reads, self.workload))
+                self.outlast_mishaps(self.collect_final_events)
+                self.injector.confirm_lasting_faults()
+            self.examine_boards(self.workload)
+        except queue.Empty:
+            raise RunStoppedError("the host was too slow: its clients stalled in the final reads") from None
+
+    def _abort(self, error: BaseException) -> None:
+        if self.checkpoints is not None:
+            self.checkpoints.stop()
+        self.injector.abort()
+        self.injector.join(FAULT_END_TIMEOUT_S)
+        self._note_boards_left_out()
+        self._heal_after_error(error)
+
+    def _stop_and_sum_up(self) -> None:
+        if self.checkpoints is not None:
+            self.checkpoints.stop()
+        self.watch.stop()
+        self.workload.close()
+        self.gaps = self.survey.list_gaps()
+        facts = self.survey.describe_end()
+        self.manifest |= facts
+        if self.checkpoints is not None:
+            self.checkpoints.write_last(facts, self.gaps)
+
+    @property
+    def only_examines(self) -> bool:
+        return self.resumption is not None and self.resumption.is_in_examination
+
+    @property
+    def coming_faults(self) -> tuple[PlannedFault, ...]:
+        """Those of the plan that no earlier process has begun."""
+        begun_ids = self.resumption.faults if self.resumption else ()
+        return tuple(fault for fault in self.plan.faults if fault.id not in begun_ids)
 
     # The steps that a subject's session may fill in or extend, in the order in which they happen.
 
@@ -241,13 +324,16 @@ class BaseSession:
         """The load: an object with `start(connect)`, `stop()` and `close()`."""
         raise NotImplementedError
 
+    def recall_load(self, resumption: Resumption) -> None:
+        """Tells the workload what the run has done before its break."""
+
     @property
     def runs_step_by_step(self) -> bool:
         """Whether each step of the plan waits for the one before it, so that the plan needs no pauses for boots."""
         return False
 
     def create_injector(self, workload: Any, start_ns: int) -> FaultInjector:
-        return FaultInjector(self.testbed, self.plan.faults, self.record.append_fault, start_ns)
+        return FaultInjector(self.testbed, self.coming_faults, self.record.append_fault, start_ns)
 
     def start_watch(self) -> None:
         """Starts to look for mishaps, if the boards have ports that must stay."""
@@ -274,6 +360,8 @@ class BaseSession:
     def raise_background_error(self) -> None:
         """Raises an error that another thread has met, if the run cannot go on after it."""
         self.record.confirm()
+        if self.checkpoints is not None and self.checkpoints.error is not None:
+            raise self.checkpoints.error
         if self.watch.error is not None:
             raise self.watch.error
 
@@ -290,9 +378,7 @@ class BaseSession:
             self.manifest["waited_s"] = round(injector.campaign_clock.paused_ns / 1e9, 1)
         if not (injector.lasting or self.plan.network):  # it would undo those too
             self.outlast_mishaps(self._try_to_heal)
-        self.watch.accepts_returns = False
-        if injector.lasting or self.watch.absent_boards:
-            self.keep_to_survivors()
+        self._close_roster()
         self.manifest["healed_ns"] = self.testbed.now_ns()
         self.progress("healing", 1, 1)
 
@@ -314,18 +400,29 @@ class BaseSession:
     # What all subjects share.
 
     def _begin_campaign(self) -> int:
-        """Notes the campaign's time zero, and returns it. A long run in real time also says when it will end."""
-        start_ns: int = self.testbed.now_ns()
-        self.manifest["began_ns"] = start_ns
+        """Notes the campaign's time zero, and returns it. After a break, returns a time zero that leaves that out."""
+        now_ns: int = self.testbed.now_ns()
+        self.manifest.setdefault("began_ns", now_ns)
         self.manifest["time_origin"] = "stored times count from before flashing; subtract began_ns for printed ones"
         if self.plan.rung in ("virtual", "bench"):
-            now, duration_s = datetime.now().astimezone(), self.plan.duration_s
-            self.manifest[BEGAN_AT_KEY] = now.isoformat(timespec="milliseconds")
-            if duration_s >= MIN_ANNOUNCED_S and self.announces_end:
-                end = now + timedelta(seconds=duration_s)
-                end_text = f"{end:%H:%M}" if end.date() == now.date() else f"{end:%H:%M on %A}"
-                self.progress(f"the campaign takes {format_duration(duration_s)}, and ends at about {end_text}", 1, 1)
-        return start_ns
+            now = datetime.now().astimezone()
+            self.manifest.setdefault(BEGAN_AT_KEY, now.isoformat(timespec="milliseconds"))
+            self._announce_end(now)
+        return now_ns - int(self.first_s * 1e9)
+
+    def _announce_end(self, now: datetime) -> None:
+        duration_s = self.plan.duration_s - self.first_s
+        if duration_s >= MIN_ANNOUNCED_S and self.announces_end:
+            end = now + timedelta(seconds=duration_s)
+            end_text = f"{end:%H:%M}" if end.date() == now.date() else f"{end:%H:%M on %A}"
+            what = "the rest of the campaign" if self.resumption else "the campaign"
+            self.progress(f"{what} takes {format_duration(duration_s)}, and ends at about {end_text}", 1, 1)
+
+    def _close_roster(self) -> None:
+        """From now on, a board that is absent stays lost."""
+        self.watch.accepts_returns = False
+        if self.injector.lasting or self.watch.absent_boards:
+            self.keep_to_survivors()
 
     def _wait_while(self, condition: Callable[[], object]) -> None:
         """Keeps the live judging and the errors of other threads in view meanwhile."""
@@ -356,20 +453,25 @@ class BaseSession:
                     raise error
                 return
 
-    def _add_boot_pauses(self) -> None:
-        """If switches or boots are slow, adds a pause to the plan after each fault that restarts boards."""
+    def _with_boot_pauses(self) -> Plan:
+        """If switches or boots are slow, the plan gets a pause after each fault that restarts boards."""
         if "boot_s" not in self.manifest or self.runs_step_by_step:
-            return
-        boot_s = self.manifest["boot_s"]
-        paused_plan = with_boot_pauses(self.plan, boot_s, self.manifest.get("switch_times", {}))
+            return self.plan
+        switch_times = {board: SwitchTime(*entry) for board, entry in self.manifest.get("switch_times", {}).items()}
+        return with_boot_pauses(self.plan, self.manifest["boot_s"], switch_times)
+
+    def _add_boot_pauses(self) -> None:
+        paused_plan = self._with_boot_pauses()
         if paused_plan is not self.plan:
             extra_s = self.manifest["paused_s"] = round(paused_plan.duration_s - self.plan.duration_s, 3)
-            self.progress(f"{extra_s:g} s of pauses for switches, and for boots of {boot_s:g} s", 1, 1)
+            self.progress(f"{extra_s:g} s of pauses for switches, and for boots of {self.manifest['boot_s']:g} s", 1, 1)
             self.plan = paused_plan
             self.record.write_plan(paused_plan.to_document())
 
     def finish_record(self, *, finished: bool, reason: str | None = None) -> None:
         """Writes the final manifest, which completes the record."""
+        if not self.has_record:
+            return
         if not finished:
             self.manifest["finished"] = False
             self.manifest["reason"] = reason
@@ -423,12 +525,3 @@ class BaseSession:
             self.manifest.setdefault("unhealed", f"the run has left {', '.join(lost_boards)} out of its healing")
         if self.rig.place.is_persistent and "unhealed" in self.manifest and self.manifest["finished"]:
             self.progress("the rig is not healed; once its equipment works again, run: brownout heal", 1, 1)
-
-    def _final_metadata(self) -> dict[str, Any]:
-        metadata = {"ended_ns": self.testbed.now_ns(), "crashes": self._crashes_to_json(), "surroundings": []}
-        facts = self.watch.add_to_facts(self.testbed.last_facts())
-        telemetry = self.testbed.telemetry
-        return {**metadata, **facts, **telemetry.malformed_summary(), **telemetry.repeated_boots_summary()}
-
-    def _crashes_to_json(self) -> list[dict[str, Any]]:
-        return [asdict(crash) for crash in self.testbed.crashes]

@@ -51,7 +51,7 @@ class BoardWatch:
         self._stuck_boards[fault.id] = boards
         for board in boards:
             if board not in held_before:
-                self._add_absence(BoardAbsence(board, STUCK, now_ns, now_ns, None, fault.id, fault.kind))
+                self.add_absence(BoardAbsence(board, STUCK, now_ns, now_ns, None, fault.id, fault.kind))
         for board in held_before:
             if board not in boards:
                 self.overdue_since_ns[board] = self.released_ns[board] = now_ns
@@ -91,7 +91,7 @@ class BoardWatch:
                 is_heard = (
                     testbed.now_ns() - testbed.cluster_state.last_heard_ns(board) < self._boot_limit_s(board) * 1e9
                 )
-                self._add_absence(BoardAbsence(board, NO_PORT if is_heard else GONE, from_ns, testbed.now_ns()))
+                self.add_absence(BoardAbsence(board, NO_PORT if is_heard else GONE, from_ns, testbed.now_ns()))
 
     def _look_for_absence(self, board: str, calm_since_ns: int) -> None:
         testbed = self._testbed
@@ -105,7 +105,7 @@ class BoardWatch:
                 self.is_port_missing |= not testbed.has_port(board)
             else:
                 cause = NOT_BOOTED if testbed.has_port(board) else GONE
-                self._add_absence(BoardAbsence(board, cause, powered_ns, now_ns))
+                self.add_absence(BoardAbsence(board, cause, powered_ns, now_ns))
             return
 
         # A board whose port has not been seen since its last fault may still be starting.
@@ -114,13 +114,11 @@ class BoardWatch:
         since_ns = seen_ns if is_heard else heard_ns
         limit_ns = self.gone_after_ns if since_ns >= released_ns else int(self._boot_limit_s(board) * 1e9)
         if now_ns - max(since_ns, released_ns, calm_since_ns) >= limit_ns:
-            self._add_absence(
-                BoardAbsence(board, NO_PORT if is_heard else GONE, max(since_ns, self.started_ns), now_ns)
-            )
+            self.add_absence(BoardAbsence(board, NO_PORT if is_heard else GONE, max(since_ns, self.started_ns), now_ns))
         else:
             self.is_port_missing |= now_ns - since_ns >= POLL_INTERVAL_S * 1e9
 
-    def _add_absence(self, absence: BoardAbsence) -> None:
+    def add_absence(self, absence: BoardAbsence) -> None:
         self.absences = [*self.absences, absence]
         self.absent_boards |= {absence.board}
         self.last_change_ns = absence.noticed_ns

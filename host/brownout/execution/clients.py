@@ -4,6 +4,7 @@ load/requests.py     the task, and one request from its start to its end
 load/random_mix.py   operations that the seed draws
 load/scripted.py     operations that a campaign lists
 load/background.py   gossip writes, and keys that are left alone
+load/earlier.py      what a resumed run takes over
 load/closing.py      the final reads, and the requests of the closing examination
 """
 
@@ -16,14 +17,14 @@ from functools import partial
 from ..hardware.transport.mqtt import Connector
 from ..history.types import Operation
 from . import kept_keys
-from .load.background import BackgroundClients
 from .load.closing import ClosingClients
+from .load.earlier import ResumedClients
 from .load.random_mix import RandomClients
 from .load.requests import PendingOperation
 from .load.scripted import ScriptedClients
 
 
-class Workload(RandomClients, ScriptedClients, BackgroundClients, ClosingClients):
+class Workload(RandomClients, ScriptedClients, ResumedClients, ClosingClients):
     """All clients of one run, as its session starts and stops them. RequestLoop describes the arguments."""
 
     def start(self, connect: Connector) -> None:
@@ -31,16 +32,23 @@ class Workload(RandomClients, ScriptedClients, BackgroundClients, ClosingClients
         self._connection = connect(
             [(f"{self.topic_prefix}/re/+", 1)], lambda topic, data: self._inbox.put((topic, data))
         )
-        self._started_s = now_s = self._now_s()
+        if self._has_load and self._owed_reads:
+            self._read_earlier_keys(then=self._start_load)
+        elif self._has_load:
+            self._start_load()
+        self._task = self._clock.start(self._run_event_loop, "workload")
+
+    def _start_load(self) -> None:
+        now_s = self._now_s()
+        self._started_s = now_s - self._first_s
         if self.plan.operations:
             self._start_client_scripts(now_s)
         elif self.plan.operations_per_s > 0 and self.plan.mix:
             self._start_random_clients(now_s)
         if self.plan.rumours_per_s > 0 and not self.plan.operations:
             self._schedule_next_rumour(now_s)
-        for script in kept_keys.plan_scripts(self.plan, self._protocols):
-            self._schedule_at(now_s + kept_keys.FIRST_AT_S, partial(self._keep_keys, script, None, None))
-        self._task = self._clock.start(self._run_event_loop, "workload")
+        for script in kept_keys.plan_scripts(self.plan, self._protocols, self._kept_key_writes):
+            self._schedule_at(self._started_s + kept_keys.FIRST_AT_S, partial(self._keep_keys, script, None, None))
 
     def stop(self) -> list[Operation]:
         """Stops starting operations, waits for those in progress to end, and returns all operations."""

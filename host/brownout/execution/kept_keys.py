@@ -22,22 +22,25 @@ PLAIN_PROTOCOLS = frozenset((*DEFAULT_PROTOCOLS, "lifeguard", "recovery"))
 Script = Generator[tuple[str, str, str | None], Operation, None]  # yields operation, key, value; is sent the outcome
 
 
-def plan_scripts(plan: WorkloadPlan, protocols: Sequence[str]) -> list[Script]:
-    """One script for each store that the random load writes to."""
+def plan_scripts(
+    plan: WorkloadPlan, protocols: Sequence[str], earlier_writes: Sequence[Operation] = ()
+) -> list[Script]:
+    """One script for each store that the random load writes to. earlier_writes: those of KEYS before a break."""
     if plan.operations or plan.model or plan.quiet_s or not PLAIN_PROTOCOLS.issuperset(protocols):
         return []
     scripts = []
     if plan.rumours_per_s:
-        scripts.append(_keep_keys("write", "delete", "read"))
+        scripts.append(_keep_keys("write", "delete", "read", earlier_writes))
     if plan.clients and plan.operations_per_s and "put" in plan.mix and plan.keys <= MAX_LOAD_KEYS:
-        scripts.append(_keep_keys("put", "put", "get"))
+        scripts.append(_keep_keys("put", "put", "get", earlier_writes))
     return scripts
 
 
-def _keep_keys(write: str, delete: str, read: str) -> Script:
-    attempt_count = 0
+def _keep_keys(write: str, delete: str, read: str, earlier_writes: Sequence[Operation]) -> Script:
+    attempt_count = len(earlier_writes)
+    done_steps = {(one.operation, one.key, bool(one.value)) for one in earlier_writes if one.outcome is Outcome.OK}
     for name, key, has_value in ((write, KEPT_KEY, True), (write, DELETED_KEY, True), (delete, DELETED_KEY, False)):
-        is_done = False
+        is_done = (name, key, has_value) in done_steps
         while not is_done:
             attempt_count += 1
             operation = yield name, key, f"kept-{attempt_count}" if has_value else None

@@ -5,23 +5,23 @@ The processes are checkers/streaming/worker.py. The run never waits for them. Mu
 
 from __future__ import annotations
 
+import math
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Any
 
 from ..history.absences import EquipmentFailure, format_time_of_day
 from ..history.folder import VERDICT, RunFolder
 from ..history.in_progress import NEWS, PROGRESS, JsonLinesTail, RunProgress, write_progress
+from ..util.durations import format_duration
 from .base_session import BaseSession, RunStoppedError
 
 NewsListener = Callable[[Mapping[str, Any]], None]
 
 PROGRESS_INTERVAL_S = 1.0
-SURVEY_INTERVAL_S = 5.0  # asking the lab about its own delays takes a command on the gateway
 MAX_UNMENTIONED_DELAY_S, DELAY_NOTICE_INTERVAL_S = 30.0, 30.0
 WORKER_MODULE = "brownout.checkers.streaming.worker"
 
@@ -45,14 +45,14 @@ class LiveJudging:
         self._news = JsonLinesTail(folder.path / NEWS)
         self._violated_checks: set[str] = set()
         self._facts: dict[str, Any] = {}
-        self._judged_s, self._surveyed_ns = 0.0, 0
-        self._next_progress_s = self._next_survey_s = self._next_notice_s = 0.0
+        self._judged_s, self._told_until_s = 0.0, -math.inf
+        self._next_progress_s = self._next_notice_s = 0.0
 
     def on_tick(self, session: BaseSession) -> None:
         """For the session to call while the campaign lasts. Raises RunStoppedError at a violation, if asked to."""
         if (now_s := time.monotonic()) >= self._next_progress_s and self._roles:
             self._next_progress_s = now_s + PROGRESS_INTERVAL_S
-            self._write_progress(session, now_s)
+            self._write_progress(session)
             self._tend_workers(session, now_s)
         for news in self._news.read_new_lines()[0] if self._workers else ():
             at_ns = session.manifest["began_ns"] + round(news["at_s"] * 1e9)
@@ -76,18 +76,28 @@ class LiveJudging:
             }
         )
 
-    def _write_progress(self, session: BaseSession, now_s: float) -> None:
-        testbed = session.testbed
-        recorded_ns = testbed.now_ns()
+    def tell_resume(self, session: BaseSession) -> None:
+        """The lookout reads the run from its start. Of the time before the break, only violations are told again."""
+        assert session.resumption is not None
+        began_ns, now_ns = session.manifest.get("began_ns", 0), session.testbed.now_ns()
+        self._told_until_s = (session.resumption.last_ns - began_ns) / 1e9
+        break_text = format_duration((now_ns - session.resumption.checkpoint.at_ns) / 1e9)
+        self._on_news(
+            {
+                "type": "resume",
+                "at_s": round((now_ns - began_ns) / 1e9, 3),
+                "time_of_day": format_time_of_day(session.manifest, now_ns),
+                "folder": str(self._folder.path),
+                "text": f"the run is resumed after a break of {break_text}",
+            }
+        )
+
+    def _write_progress(self, session: BaseSession) -> None:
+        survey, recorded_ns = session.survey, session.testbed.now_ns()
         self._folder.flush()
-        is_survey_due = now_s >= self._next_survey_s or session.rig.place.imports_firmware
-        # A stall of the host is over once anybody can look, and is told at once. A gateway that is away is not asked.
-        if (is_survey_due or session.watch.last_stall_ns() > self._surveyed_ns) and not session.watch.is_gateway_away:
-            self._facts, self._surveyed_ns = testbed.describe_surroundings(), recorded_ns
-            self._next_survey_s = now_s + SURVEY_INTERVAL_S
-        facts = {**session.watch.add_to_facts(self._facts), "crashes": [asdict(crash) for crash in testbed.crashes]}
-        facts |= testbed.telemetry.repeated_boots_summary()
-        write_progress(self._folder.path, RunProgress(recorded_ns, self._surveyed_ns, facts, testbed.telemetry.gaps()))
+        self._facts = survey.describe_so_far()
+        surveyed_ns = min(recorded_ns, survey.surveyed_ns)
+        write_progress(self._folder.path, RunProgress(recorded_ns, surveyed_ns, self._facts, survey.list_gaps()))
 
     def _tend_workers(self, session: BaseSession, now_s: float) -> None:
         at_s = (session.testbed.now_ns() - session.manifest["began_ns"]) / 1e9
@@ -114,7 +124,8 @@ class LiveJudging:
         if news["type"] == "judged":
             self._judged_s = news["at_s"]
         elif news["type"] in ("fault", "mishap", "outlook"):
-            self._on_news(news)
+            if news["at_s"] > self._told_until_s or news["type"] == "outlook":
+                self._on_news(news)
         elif news["check"] not in self._violated_checks:
             self._violated_checks.add(news["check"])
             self._on_news(news)

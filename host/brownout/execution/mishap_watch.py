@@ -19,10 +19,12 @@ from ..history.absences import (
     ABSENCES_KEY,
     EQUIPMENT_FAILURES_KEY,
     GATEWAY_AWAY,
+    GONE,
     LAB_FAILURE_KEY,
     NO_PORT,
     NOT_BOOTED,
     POWERED_NS,
+    BoardAbsence,
     list_overdue_boards,
 )
 from ..history.types import FaultRecord, FaultStage, InfrastructureFailure
@@ -87,6 +89,12 @@ class MishapWatch:
         """For boards that may be silent or without a port as they please. Nothing but the gateways is watched."""
         self._watches_only_gateways = True
         self.start(campaign_s, 0.0)
+
+    def note_missing_boards(self, boards: Collection[str]) -> None:
+        """For the boards without which a run is resumed."""
+        for board in sorted(boards):
+            self._boards.add_absence(BoardAbsence(board, GONE, self._testbed.now_ns(), self._testbed.now_ns()))
+            self.on_absence_change()
 
     def stop(self) -> None:
         self._stop.set()

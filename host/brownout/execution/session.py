@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from functools import cached_property
+from itertools import islice
 from typing import Any, Protocol
 
 from brownout_node.core import schema
@@ -22,6 +23,7 @@ from ..consistency.protocols.model import Circumstances
 from ..consistency.workloads import MODELS
 from ..contracts import Progress
 from ..history.absences import BOOT_LIMITS_KEY
+from ..history.reopening import iter_operations
 from ..history.types import (
     CLOSING,
     CONVERGING_KEY,
@@ -43,6 +45,7 @@ from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.injector import FaultInjector
+from .resumption import Resumption
 from .script.client_script import ClientScriptInjector
 from .start_and_end import StartAndEnd, StepObserver
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
@@ -50,6 +53,7 @@ from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_
 POST_HEAL_LOAD_S = 2.5  # how long the load goes on after the last heal
 POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, for workloads that slow to a trickle after `full_s` seconds
 COLLECT_TIMEOUT_S = 6.0  # a board sends an unacknowledged event again after 3 s
+RECALL_BATCH_SIZE = 1000
 EXAMINING = "examining"  # the phase that `progress` is told of
 FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 
@@ -164,6 +168,7 @@ class RunSession(BaseSession):
         self.watch.boot_limits_s = self.manifest[BOOT_LIMITS_KEY] = boot_limits_s
         self.watch.on_stall = self._campaign_clock.set_back  # so that the campaign gets all its time
         self.watch.on_absence_change = self.keep_to_survivors
+        self.watch.note_missing_boards(self.testbed.lost_boards)
         self.watch.start(self.plan.duration_s, single_board_config(self.plan.timing).metrics_period_ms / 1e3)
 
     def keep_to_survivors(self) -> None:
@@ -202,7 +207,9 @@ class RunSession(BaseSession):
         if not self.manifest[EXAMINATION_KEY]["is_due"] or self.manifest.get(NO_QUORUM_KEY):
             return
         self.progress(EXAMINING, 0, 1)
-        record = self.manifest[EXAMINATION_KEY] = {**self.manifest[EXAMINATION_KEY], "from_ns": self.testbed.now_ns()}
+        record = self.manifest[EXAMINATION_KEY] = {"from_ns": self.testbed.now_ns(), **self.manifest[EXAMINATION_KEY]}
+        if self.checkpoints is not None:  # so that a break from now on leaves the time before it alone
+            self.checkpoints.write()
         if self.plan.subject.counts_messages_of_load:
             record["load_facts"] = self.testbed.last_facts()
         self.record.write_manifest(self.manifest)
@@ -229,9 +236,17 @@ class RunSession(BaseSession):
             protocols=self.plan.protocols,
             first_client=max(schema.FIRST_CLIENT, len(self.plan.boards) + 1),
             names_by_number={board.board: board.name for board in self.plan.boards},
-            on_invoke=self.record.append_operation_invoke,
+            on_invoke=self._on_operation_invoke,
             on_complete=self._on_operation_complete,
         )
+
+    def recall_load(self, resumption: Resumption) -> None:
+        operations = (operation for _index, operation in iter_operations(resumption.folder))
+        while batch := list(islice(operations, RECALL_BATCH_SIZE)):
+            self.workload.recall(batch)
+            if self._may_forget_operations:
+                self._models.consume(self.workload.take_ended_operations())
+        self.workload.continue_at(self.first_s, has_load=not self.only_examines)
 
     @property
     def has_slow_steps(self) -> bool:
@@ -252,6 +267,14 @@ class RunSession(BaseSession):
         )
         self.manifest["script"] = injector.script_record
         return injector
+
+    def _on_operation_invoke(self, operation: Operation) -> None:
+        self.record.append_operation_invoke(operation)
+        if self.checkpoints is not None and self.checkpoints.is_synced:  # the wait for the disk is not the boards' time
+            waited_ns = self.testbed.now_ns() - operation.invoked_ns
+            operation.invoked_ns += waited_ns
+            if operation.planned_ns is not None:
+                operation.planned_ns += waited_ns
 
     def _on_operation_complete(self, operation: Operation) -> None:
         is_progress = not operation.purpose and (

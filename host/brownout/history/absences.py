@@ -18,6 +18,8 @@ LAB_FAILURE_KEY = "lab_failure"  # in a manifest: `from_ns` and `what` of a fail
 POWERED_NS = "powered_ns"  # in a board's entry in a fault's evidence: when the fault had given its power back
 BOARD_GATEWAYS_KEY = "board_gateways"  # in the manifest: board -> the gateways of its port and of its switch
 GATEWAY_AWAY = "out of reach"  # the `how` of an InfrastructureFailure of a gateway
+RESUMES_KEY = "resumes"  # in a manifest: `from_ns` and `until_ns` of each break after which the run was resumed
+HOST_AWAY = "away from the run"  # the `how` of the InfrastructureFailure that stands for such a break
 
 # The causes of an absence. GONE has evidence from outside the firmware: the board's serial port has disappeared. With
 # NOT_BOOTED the port is there, but no boot was reported in time, and the firmware may be to blame.

@@ -18,7 +18,7 @@ import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -126,13 +126,14 @@ class RunFolder:
         self._index_lock = threading.Lock()
         self._operations_file = _JsonLinesAppender(path / OPERATIONS)
         self.syncs_faults = True
+        self.syncs_requests = False  # if so, no board can hold a write that a power cut has taken from the record
         self._faults_file = _JsonLinesAppender(path / FAULTS)
         events_file = _JsonLinesAppender(path / EVENTS_LIVE)
         self._event_writer = EventWriter(events_file.write)
         self._gaps_file = _JsonLinesAppender(path / GAPS)
         self._files = (self._operations_file, self._faults_file, self._gaps_file, events_file)
         self._operation_indexes: dict[tuple[int, int], int] = {}  # of those that have not ended
-        self._operation_count = 0
+        self.operation_count = 0
 
     @classmethod
     def create(
@@ -171,8 +172,8 @@ class RunFolder:
     def append_operation_invoke(self, operation: Operation) -> int:
         """Records that an operation is about to be sent. Returns its index in this run."""
         with self._index_lock:
-            index = self._operation_count
-            self._operation_count += 1
+            index = self.operation_count
+            self.operation_count += 1
             self._operation_indexes[(operation.client, operation.request)] = index
         request_fields = {name: getattr(operation, name) for name in INVOKE_FIELDS}
         if operation.planned_ns is not None:
@@ -180,7 +181,8 @@ class RunFolder:
         if operation.purpose:
             request_fields["purpose"] = operation.purpose
         self._operations_file.append(
-            [{"type": "invoke", "index": index, "time_ns": operation.invoked_ns, **request_fields}]
+            [{"type": "invoke", "index": index, "time_ns": operation.invoked_ns, **request_fields}],
+            sync=self.syncs_requests,
         )
         return index
 
@@ -191,11 +193,20 @@ class RunFolder:
         completion: dict[str, Any] = {"type": str(operation.outcome), "index": index, "time_ns": operation.finished_ns}
         if len(operation.tried) > 1:
             completion["tried"] = operation.tried
+        if self.syncs_requests:  # the request has left only after its line was synced
+            completion |= {"sent_ns": operation.invoked_ns, "planned_ns": operation.planned_ns}
         if operation.repeated:
             completion["repeated"] = operation.repeated
         if operation.gave_up_ns is not None:
             completion["gave_up_ns"] = operation.gave_up_ns
         self._operations_file.append([completion | {name: getattr(operation, name) for name in COMPLETION_FIELDS}])
+
+    def take_over_operations(self, count: int, unanswered: Mapping[int, Operation], at_ns: int) -> None:
+        """Goes on after an earlier process's `count` operations. Gives up those, by index, that it has left open."""
+        self.operation_count = count
+        for index, operation in unanswered.items():
+            self._operation_indexes[operation.client, operation.request] = index
+            self.append_operation_complete(replace(operation, status="timeout", gave_up_ns=at_ns))
 
     def append_fault(self, record: FaultRecord) -> None:
         """Records one stage of a fault, and syncs it to disk if a crash of the host could leave it in place."""
@@ -228,7 +239,7 @@ class RunFolder:
         integrity_fields: dict[str, Any] = {}
         if manifest.get("finished"):
             integrity_fields = {
-                "operations": self._operation_count,
+                "operations": self.operation_count,
                 integrity.CHECKSUMS_KEY: integrity.folder_checksums(self.path),
             }
         damage_fields = {"damage": [*manifest.get("damage", ()), *damage]} if damage else {}
@@ -349,6 +360,8 @@ def apply_operation_line(line: Mapping[str, Any], operations: dict[int, Operatio
         return
     operation.outcome = Outcome(line["type"])
     operation.finished_ns, operation.gave_up_ns = line["time_ns"], line.get("gave_up_ns")
+    if "sent_ns" in line:
+        operation.invoked_ns, operation.planned_ns = line["sent_ns"], line["planned_ns"]
     operation.tried = list(line.get("tried", ()))
     operation.repeated = [(at_ns, board) for at_ns, board in line.get("repeated", ())]
     for name in COMPLETION_FIELDS:

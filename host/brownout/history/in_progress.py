@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -78,12 +78,17 @@ def end_at_last_event(history: History) -> History:
     Faults stay as they are, since one takes effect a little before it is recorded.
     """
     end_ns = max((event.received_ns for event in history.events), default=0)
-    operations = [
+    operations = list_operations_until(history.operations, end_ns)
+    return replace(history, operations=operations, manifest={**history.manifest, IN_PROGRESS_KEY: True})
+
+
+def list_operations_until(operations: Iterable[Operation], end_ns: int) -> list[Operation]:
+    """The operations as they stood at that time."""
+    return [
         operation if operation.finished_ns is None or operation.finished_ns <= end_ns else _without_answer(operation)
-        for operation in history.operations
+        for operation in operations
         if operation.invoked_ns <= end_ns
     ]
-    return replace(history, operations=operations, manifest={**history.manifest, IN_PROGRESS_KEY: True})
 
 
 def _without_answer(operation: Operation) -> Operation:

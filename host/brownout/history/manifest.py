@@ -157,6 +157,8 @@ class Manifest:
 
     # How well the run was observed.
     surroundings: Sequence[Entries] = ()  # failures of the test equipment
+    resumes: Sequence[Entries] = ()  # `from_ns` and `until_ns` of each break, which ended with a restart of the boards
+    may_not_survive_restart: bool = False  # a resume has restarted a user's code, which its campaign never does
     lab_failure: Entries | None = None  # `from_ns` and `what` of a failure that changed what boards had stored
     host_lag: Entries = field(default_factory=dict)  # when the host read events late
     processor: Entries | None = None  # when virtual boards had to wait for a processor

@@ -128,7 +128,7 @@ class RecordReader:
             yield event
 
 
-def iter_table_events(folder: Path) -> Iterator[BoardEvent]:
+def iter_table_events(folder: Path, *, include_recordings: bool = False) -> Iterator[BoardEvent]:
     """The events of events.parquet, in the order of their arrival."""
     table = table_files.read_parquet_sql(folder / EVENTS)
     with closing(table_files.create_database(*table_files.FRUGAL_SETTINGS)) as connection:
@@ -140,7 +140,7 @@ def iter_table_events(folder: Path) -> Iterator[BoardEvent]:
             count += slice_count
             if count >= events_per_query or last_ns == slices[-1][2]:
                 clause = f"WHERE received_ns BETWEEN {from_ns} AND {last_ns} ORDER BY received_ns, board, sequence"
-                yield from read_table_events(connection, folder, clause)
+                yield from read_table_events(connection, folder, clause, (), include_recordings)
                 count, from_ns = 0, last_ns + 1
 
 

@@ -38,6 +38,7 @@ class RunSetup:
     firmware: Path | None
     progress: Progress
     noise: NetworkNoise | None
+    awaits_resume: bool = False  # if the run breaks off, what it has put on the boards has to stay
 
 
 class LabKind:

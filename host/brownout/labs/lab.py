@@ -67,7 +67,7 @@ class LabSetup:
         """Writes the user's protocols beside the lab, so that the link proxy can parse their messages."""
         folder = self.directory.parent / "own"
         if self.custom_protocols:
-            folder.mkdir()
+            folder.mkdir(exist_ok=True)
         for name, text in self.custom_protocols.items():
             (folder / name).write_text(text, encoding="utf-8")
         return tuple(folder / name for name in self.custom_protocols)

@@ -30,8 +30,9 @@ class CurrentRecorder:
         self._meter = meter
         self._boards = boards
         self._now_ns = now_ns
-        self._file = path.open("wb", buffering=0)
-        self._file.write(CSV_HEADER.encode())
+        self._file = path.open("ab", buffering=0)  # a resumed run has begun it
+        if not self._file.tell():
+            self._file.write(CSV_HEADER.encode())
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._poll_until_stopped, name="metering", daemon=True)
         self._thread.start()

@@ -7,10 +7,12 @@ from pathlib import Path
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan
+from ..config.campaign.slow_boots import restarts_boards
 from ..config.rig.file import Rig
 from ..contracts import Progress
 from ..execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ..execution.session import RunSession
+from ..protocols.registry import custom_protocols
 from ..subject_table import SubjectPart
 from .kinds import RunSetup, lab_kind_for
 
@@ -35,6 +37,10 @@ class RunPart(SubjectPart):
     def create_simulation(self, plan: Plan, rig: Rig, record: RunRecorder, progress: Progress) -> BaseSession | None:
         """The session for a run without a folder, if the subject has a simulated testbed of its own."""
         return None
+
+    def may_not_survive_restart(self, plan: Plan) -> bool:
+        """Whether the boards may lose their state by design when a resume restarts them."""
+        return bool(custom_protocols(plan.protocols)) and not any(map(restarts_boards, plan.faults))
 
     def finish_run(self, rig: Rig, setup: RunSetup) -> bool:
         """Adds to the folder of a finished run, before it is judged. Returns whether Ctrl-C has cut that short."""

@@ -15,19 +15,23 @@ from ..config.campaign.network import NETWORK_KEY, Network
 from ..config.rig.file import PlannedBoard, Rig
 from ..config.rig.ledger import format_set_aside_advice
 from ..config.rig.sites import routes_config
-from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
+from ..errors import CannotResumeError, HealError, RigError, UsageError, join_with_cleanup_error
 from ..execution.faults.links import count_network_effects
 from ..execution.faults.testbed import FaultGroups
+from ..execution.resumption import Resumption
 from ..hardware.flashing import next_release
+from ..history.types import FIRST_UNCOUNTED_BOOT
 from ..on_gateway.links.rule import LinkRule
 from ..protocols.registry import DEFAULT_PROTOCOLS, signing_keys_entry
 from . import readiness
+from .bench.budgets import FLASHING_KINDS
 from .bench.qualify import saved_hardware_times
 from .lab import LabSetup
 from .watched_rig import POWER_POLL_INTERVAL_S, WatchedRig
 
 DEAD_AFTER_S = 10.0  # the firmware reports its metrics much more often
 PORT_TIMEOUT_S = 10.0  # for a serial port to appear after power-on
+CATCH_UP_S = 3.0  # between two boards that are restarted in turn
 PORT_ADVICE = (
     "is the board plugged in, and is `port` right? /dev/ttyUSB0 may come back under another name: "
     "brownout rig discover shows the stable names"
@@ -78,7 +82,11 @@ class Testbed(WatchedRig):
 
     def __enter__(self) -> Self:
         try:
-            self._flash_and_boot()
+            self._open_lab()
+            if self.resumption is None:
+                self._flash_and_boot()
+            else:
+                self._restart_after_break(self.resumption)
         except BaseException as error:
             self._restore_power_and_close(error)
             raise
@@ -109,7 +117,7 @@ class Testbed(WatchedRig):
         self._require_serial_ports(repairs)
         return repairs
 
-    def _flash_and_boot(self) -> None:
+    def _open_lab(self) -> None:
         lab = self.acquire_lab(
             LabSetup(self.directory / "lab", self.boards, self.seed, self.custom_protocols, self.sites, self.progress)
         )
@@ -119,30 +127,92 @@ class Testbed(WatchedRig):
         self.names = tuple(board.name for board in self.boards)
         lab.mark_serial_only([board.name for board in self.boards if board.mesh == "serial"])
         lab.require_free_ports(self.names)
-        if lab.was_already_running:  # a killed run may have left faults, and flashing needs power and ports
+
+    def _flash_and_boot(self) -> None:
+        if self.lab.was_already_running:  # a killed run may have left faults, and flashing needs power and ports
             self._require_serial_ports(super().heal())
         self._flash_all_boards()
-        self._must_restore_power = lab.restores_power_on_failure
-        computers = [name for name in self.names if name in self.rig.computers]  # their SD cards are spared a cut
-        chips = [name for name in self.names if name not in computers]
-        lab.stop_computers(computers)
-        # At a desk, some boards may have an outlet and others none. Those are reset below.
-        has_outlets = any(board.outlet for board in self.rig.boards)
-        self.power.off([name for name in chips if not has_outlets or self.rig.board(name).outlet])
-        still_powered = [name for name, state in self.power.state(chips).items() if state.on]
-        lab.discard_console_output()
+        still_powered = self._stop_boards(self.names)
+        self.lab.discard_console_output()
+        self._apply_first_rules()
+        self.start_telemetry()
+        self._start_boards(self.names, still_powered)
+        self.open_serial_ports()
+        self.lab.set_serial_hub(self.hub)
+        readiness.wait_until_ready(self)
+
+    def _apply_first_rules(self) -> None:
         if first_rules := [*self._network_rules, *self._barrier_rules]:  # before the first message
             self.link.apply(first_rules)
-        self.start_telemetry()
-        self.power.on(chips)
-        lab.start_computers(computers)
+
+    def _stop_boards(self, names: Sequence[str]) -> list[str]:
+        """Returns those that still have power. The SD cards of computers are spared a cut."""
+        self._must_restore_power = self.lab.restores_power_on_failure
+        chips = [name for name in names if name not in self.rig.computers]
+        self.lab.stop_computers([name for name in names if name not in chips])
+        # At a desk, some boards may have an outlet and others none.
+        has_outlets = any(board.outlet for board in self.rig.boards)
+        self.power.off([name for name in chips if not has_outlets or self.rig.board(name).outlet])
+        return [name for name, state in self.power.state(chips).items() if state.on]
+
+    def _start_boards(self, names: Sequence[str], still_powered: Sequence[str]) -> None:
+        self.power.on([name for name in names if name not in self.rig.computers])
+        self.lab.start_computers([name for name in names if name in self.rig.computers])
         # their switches do not cut power, so they are reset instead; power cuts on them will be unproven
         if still_powered:
             self.power.reset(still_powered)
         self._powered_ns = self.now_ns()
+
+    def _restart_after_break(self, resumption: Resumption) -> None:
+        """Heals the rig, and restarts the boards with the journals that they have."""
+        self._heal_all_but_a_minority()
+        self.lab.prepare_for_replicas()
+        self._apply_first_rules()
+        names = [name for name in self.names if name not in self.lost_boards]
+        self.telemetry.ignore_running_boots(names)
+        self.start_telemetry()
         self.open_serial_ports()
-        lab.set_serial_hub(self.hub)
-        readiness.wait_until_ready(self)
+        self.lab.set_serial_hub(self.hub)
+        # A board that a reset restarts is never off, so its old boot has to be known by then.
+        self.telemetry.wait_for_running_boots(DEAD_AFTER_S)
+        # A user's protocol may count on what its peers have in memory, so there the boards take turns.
+        for group in [[name] for name in names] if self.custom_protocols else [names]:
+            self.progress(f"restarting {', '.join(group)}", 1, 1)
+            still_powered = self._stop_boards(group)
+            self.telemetry.accept_next_boots(group)
+            self._start_boards(group, still_powered)
+            readiness.wait_until_ready(self, group)
+            self._require_same_firmware(resumption, group)
+            if self.custom_protocols:
+                self.clock.sleep(CATCH_UP_S)
+
+    def _heal_all_but_a_minority(self) -> None:
+        """A run goes on without a few boards that stay dead, as it would have without its break."""
+        try:
+            self.heal()
+        except HealError:
+            dead_boards = [name for name, state in self.power.state(self.names).items() if not state.on]
+            if not 0 < 2 * len(dead_boards) < len(self.names):
+                raise
+            self.lost_boards = frozenset(dead_boards)
+            self.heal()
+
+    def _require_same_firmware(self, resumption: Resumption, names: Sequence[str]) -> None:
+        upgrades = (records[0] for records in resumption.faults.values() if records[0].kind in FLASHING_KINDS)
+        unchanged_boards = set(names).difference(*(record.boards for record in upgrades))
+        for earlier in resumption.manifest["boards"]:
+            if (name := earlier["name"]) not in unchanged_boards:
+                continue
+            boot = self.cluster_state.last_boot_event(name)
+            assert boot is not None, "the board is ready"
+            changes = sorted({path for path, _hash in self.described[name].items() ^ earlier["files"].items()})
+            changes = changes or [
+                key for key in ("implementation", "version", "firmware") if boot.fields[key] != earlier[key]
+            ]
+            if changes:
+                raise CannotResumeError(f"the firmware of {name} has changed ({', '.join(changes[:3])})")
+            if boot.boot <= resumption.boards[name].boot < FIRST_UNCOUNTED_BOOT:
+                raise CannotResumeError(f"{name} has another journal: it counts fewer boots than the run has seen")
 
     def _require_serial_ports(self, repairs: list[str]) -> None:
         missing = self.lab.wait_for_ports([name for name in self.names if name not in self.lost_boards])

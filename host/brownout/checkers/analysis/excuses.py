@@ -57,7 +57,7 @@ def make_excuse(run: RunIndex, cause: str, boards: Iterable[str] | None, from_ns
 
 
 def find_fault_excuses(run: RunIndex) -> Iterator[Excuse]:
-    """One for each fault, and one for each board on which the equipment has left a fault in place."""
+    """One for each fault and each resume, and one for each board on which the equipment has left a fault in place."""
     for outage in run.outages:
         records, boards = run.fault_records[outage.fault], outage.applied.boards
         is_for_all = outage.kind in BROKER_KINDS or (kind_named(outage.kind).group == "broker" and not boards)
@@ -73,6 +73,10 @@ def find_fault_excuses(run: RunIndex) -> Iterator[Excuse]:
     for absence in (absence for absence in run.absences if absence.fault):
         excuse = make_excuse(run, absence.fault_kind, [absence.board], absence.from_ns, absence.until_ns or NEVER_NS)
         yield replace(excuse, fault=absence.fault)
+    # What the boards did in a break is lost, and they are restarted at its end. That is all that a blackout excuses.
+    for resume in run.manifest.resumes:
+        if resume["from_ns"] <= run.ended_ns:
+            yield replace(make_excuse(run, "blackout", None, resume["from_ns"], resume["until_ns"]), is_proven=True)
 
 
 def find_noise_end_ns(

@@ -14,6 +14,7 @@ from ...history.absences import (
     BOARD_GATEWAYS_KEY,
     GATEWAY_AWAY,
     GONE,
+    HOST_AWAY,
     NO_PORT,
     NOT_BOOTED,
     STUCK,
@@ -72,6 +73,7 @@ class Mishap:
     noticed_ns: int | None = None  # for an absence: from then on, the run did without the board
     events: tuple[BoardEvent, ...] = ()  # the board's own events that show it
     failure: EquipmentFailure | None = None  # for an error of the equipment
+    is_break: bool = False  # the host's process ended, and another has resumed the run
     needed_power_cycle: bool = False  # an absent board has not come back by itself
 
     @property
@@ -104,6 +106,8 @@ def is_stall_of_host(mishap: Mishap) -> bool:
 
 
 def suggest_remedy_for(mishap: Mishap) -> Remedy:
+    if mishap.is_break:
+        return Remedy.ALLOW_UNJUDGED
     return Remedy.FREE_THE_HOST if is_stall_of_host(mishap) else REMEDIES.get(mishap.kind, Remedy.ALLOW_UNJUDGED)
 
 
@@ -163,7 +167,17 @@ def _convert_failure(run: RunIndex, failure: InfrastructureFailure) -> Mishap:
     has_own_time = failure.what == "machine" or failure.how.endswith("at some time")
     duration_text = "" if has_own_time else f" for {_format_seconds(failure.until_ns - failure.from_ns)}"
     text = f"{subject} {verb}{duration_text}"
-    return Mishap(kind, failure.what, failure.from_ns, until_ns, text, describe_failure(run, failure))
+    if failure.how == HOST_AWAY:
+        text = f"the run broke off{duration_text}, and was resumed with a restart of the boards"
+    return Mishap(
+        kind,
+        failure.what,
+        failure.from_ns,
+        until_ns,
+        text,
+        describe_failure(run, failure),
+        is_break=failure.how == HOST_AWAY,
+    )
 
 
 def describe_failure(run: RunIndex, failure: InfrastructureFailure) -> str:

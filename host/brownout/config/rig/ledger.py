@@ -153,12 +153,19 @@ class WearLedger:
 
     # Flash.
 
-    def record_erases(self, erases_by_board: Mapping[str, int]) -> None:
-        """Counts erases that have already happened, so it never refuses."""
+    def record_erases(self, erases_by_board: Mapping[str, int], run_id: str = "") -> None:
+        """Counts erases that have already happened, so it never refuses.
+
+        run_id: they are all that this run has made so far, and those that it has reported before count only once.
+        """
         with self._edit_entries() as entries:
             now_s = self._clock()
-            for board, count in erases_by_board.items():
+            for board, total in erases_by_board.items():
                 entry = _get_or_create_board_entry(entries, board)
+                counted = entry.get("erased_in_run", {}).get(run_id, 0)
+                count = max(0, total - counted)
+                if run_id:
+                    entry["erased_in_run"] = {run_id: counted + count}
                 recent_erases = [
                     [time_s, erase_count] for time_s, erase_count in entry.get("erases", ()) if now_s - time_s < DAY_S
                 ]
@@ -327,7 +334,8 @@ def format_set_aside_advice(rig_file: str, boards: Sequence[str]) -> str:
 class FlashWearCounter:
     """Adds up the flash erases that boards report. Their counters restart at each boot."""
 
-    def __init__(self) -> None:
+    def __init__(self, earlier_erases: Mapping[str, int] | None = None) -> None:
+        self._earlier_erases = earlier_erases or {}  # by board, from before a break
         self._erases_by_boot: dict[tuple[str, int], int] = {}
 
     def on_events(self, events: Sequence[Any]) -> None:
@@ -338,7 +346,7 @@ class FlashWearCounter:
                 self._erases_by_boot[boot] = max(self._erases_by_boot.get(boot, 0), int(event.fields["erases"]))
 
     def erases_by_board(self) -> dict[str, int]:
-        totals: dict[str, int] = {}
+        totals = dict(self._earlier_erases)
         for (board, _boot), count in self._erases_by_boot.items():
             totals[board] = totals.get(board, 0) + count
         return totals

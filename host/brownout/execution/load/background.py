@@ -28,6 +28,10 @@ class BackgroundClients(RequestLoop):
         self._witness_random = random.Random(f"{self._seed} witnesses")
         self._idle_witness_slots: list[ClientSlot] = []
 
+    @property
+    def _has_witnesses(self) -> bool:
+        return not self.plan.is_brief and self._operation_spec("read").key is random_gossip_key
+
     def _schedule_next_rumour(self, after_s: float) -> None:
         due_s = after_s + self._rumour_random.expovariate(
             self._load_pattern.request_rate(self.plan.rumours_per_s, self._elapsed_s())
@@ -52,8 +56,7 @@ class BackgroundClients(RequestLoop):
         if value is not None and self.plan.odd and self._rumour_random.random() < self.plan.odd:
             value = edge_cases.pad_value(value)
         self._start_operation(slot, (name, key, value, None), [board], self.plan.operation_timeout_s, planned_s=due_s)
-        has_witnesses = not self.plan.is_brief and self._operation_spec("read").key is random_gossip_key
-        if has_witnesses and self._witness_random.random() < WITNESS_PROBABILITY:
+        if self._has_witnesses and self._witness_random.random() < WITNESS_PROBABILITY:
             read_s = self._now_s() + self._witness_random.uniform(0.0, MAX_WITNESS_DELAY_S)
             self._schedule_at(read_s, partial(self._read_as_witness, key, self._witness_random.choice(self._boards)))
 

@@ -16,6 +16,7 @@ import json
 import os
 import struct
 import threading
+import time
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
@@ -27,6 +28,7 @@ from brownout_node.core import schema
 from brownout_node.core.config import Config
 from brownout_node.storage.journal import Journal
 
+from ...config.rig.lock import BoardUse
 from ...errors import UsageError
 from ...history import integrity
 from ...protocols.programs.exit_reason import LineListener
@@ -43,6 +45,7 @@ from .tap_header import CHUNK, HOST, MESSAGE, RECORD_HEADER
 from .transcript import TRANSCRIPT_FILE
 
 TAP_FILE = "tap.bin.gz"
+MEMBER_INTERVAL_S = 1.0
 ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)  # the earliest date a zip file allows; a fixed date makes archives reproducible
 _BOARDS_JSON_END = "\n}}\n"
 _CHUNK_HEADER = struct.Struct("<II")
@@ -63,26 +66,62 @@ def unpack_chunk(record: TapRecord) -> tuple[int, int, bytes]:
     return boot, offset, record.data[_CHUNK_HEADER.size :]
 
 
+class _GzipAppender:
+    """A gzip file that gets a complete member every second, so that another process can go on with it."""
+
+    def __init__(self, path: Path) -> None:
+        self._file = path.open("ab")
+        self._waiting = bytearray()
+        self._due_s = 0.0
+
+    def write(self, data: bytes) -> None:
+        self._waiting += data
+        if time.monotonic() >= self._due_s:
+            self._write_member()
+
+    def _write_member(self) -> None:
+        data, self._waiting, self._due_s = self._waiting, bytearray(), time.monotonic() + MEMBER_INTERVAL_S
+        self._file.write(gzip.compress(data, compresslevel=1))
+        self._file.flush()
+
+    def close(self) -> None:
+        with self._file:
+            self._write_member()
+
+
 class RecordingWriter:
     """Writes the recording of one run. All methods may be called from any thread.
 
     If a write to the tap fails, the tap ends there and the run continues; `ended_ns` records when.
+    use: given if the run can be resumed, or is.
     """
 
     ended_ns: int | None = None
 
     def __init__(
-        self, folder: Path, clock: Callable[[], int], *, by_events: bool, firmware: Path | None = None
+        self,
+        folder: Path,
+        clock: Callable[[], int],
+        *,
+        by_events: bool,
+        firmware: Path | None = None,
+        use: BoardUse | None = None,
     ) -> None:
         self.path = folder / FLIGHT_FOLDER
         self.path.mkdir(parents=True, exist_ok=True)
         self._clock = clock
         self._by_events = by_events
         self._lock = threading.Lock()
-        # Buffered, because calling zlib for each short message would be slow.
-        compressed = gzip.open(self.path / TAP_FILE, "wb", compresslevel=1)  # noqa: SIM115
-        self._file: BufferedWriter | None = BufferedWriter(compressed)
-        self._has_boards = False
+        self._file: BufferedWriter | _GzipAppender | None
+        if use is None:  # buffered, because calling zlib for each short message would be slow
+            self._file = BufferedWriter(gzip.open(self.path / TAP_FILE, "wb", compresslevel=1))  # noqa: SIM115
+        else:
+            self._file = _GzipAppender(self.path / TAP_FILE)
+        self._has_boards = use is not None and use.is_continued
+        if not self._has_boards:
+            self._archive_firmware(firmware)
+
+    def _archive_firmware(self, firmware: Path | None) -> None:
         package = resources.firmware_package_directory() if firmware is None else firmware / PACKAGE
         files = source_files(package)
         self._source_hash = source_hash(files)

@@ -55,6 +55,8 @@ class Telemetry:
         self.pair_counts: Counter[tuple[str, str]] = Counter()  # what the tap saw: (from, to) -> messages
         self.malformed: list[tuple[str, str, str]] = []  # (board, channel, what was wrong)
         self.malformed_count = 0
+        self._unrestarted_boards: set[str] = set()
+        self._ignored_boots: dict[str, set[int]] = {}  # by board
         self._clock = clock
         self._decode = decode
         self._lag_bound_s = lag_bound_s
@@ -141,6 +143,8 @@ class Telemetry:
             self._record_malformed(board, channel, str(error), error.count)
         with self._delivery_lock:
             with self._lock:
+                if board in self._ignored_boots:
+                    decoded = self._drop_ignored_boots(board, decoded)
                 rejected_before = self._tracker.dropped_count
                 new_events = self._tracker.add_events(board, decoded, channel, now_ns, previous, invalid_ids)
                 if self._tracker.dropped_count > rejected_before:
@@ -193,11 +197,37 @@ class Telemetry:
             entries = [{"board": board, "boot": boot, "at_ns": at_ns} for board, (boot, at_ns) in repeats]
         return {"repeated_boots": entries} if entries else {}
 
+    # After a break.
+
+    def ignore_running_boots(self, boards: Collection[str]) -> None:
+        """Drops the events of all boots that are heard before `accept_next_boots`, since their starts were missed."""
+        self._unrestarted_boards = set(boards)
+        self._ignored_boots = {board: set() for board in boards}
+
+    def wait_for_running_boots(self, timeout_s: float) -> None:
+        with self._changed:
+            self._changed.wait_for(lambda: all(self._ignored_boots.values()), timeout_s)
+
+    def accept_next_boots(self, boards: Collection[str]) -> None:
+        with self._changed:
+            self._unrestarted_boards.difference_update(boards)
+
+    def _drop_ignored_boots(self, board: str, events: list[DecodedEvent]) -> list[DecodedEvent]:
+        if board in self._unrestarted_boards:
+            self._ignored_boots[board].update(event[0] for event in events)
+            self._changed.notify_all()
+        return [event for event in events if event[0] not in self._ignored_boots[board]]
+
     # Watching.
 
-    def subscribe(self, callback: EventCallback) -> Callable[[], None]:
-        """Passes every new batch to `callback` from now on. Returns a function that unsubscribes."""
+    def subscribe(self, callback: EventCallback, *, with_earlier: bool = False) -> Callable[[], None]:
+        """Passes every new batch to `callback` from now on. Returns a function that unsubscribes.
+
+        with_earlier: it first gets the events that are still in memory, in the order of their arrival.
+        """
         with self._delivery_lock, self._changed:
+            if with_earlier:
+                callback(list(self._recent_events))
             self._subscribers.append(callback)
 
         def unsubscribe() -> None:

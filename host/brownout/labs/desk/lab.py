@@ -28,6 +28,7 @@ from ...hardware.flashing.restart import restart_board, restart_with_borrowed_po
 from ...hardware.gateway.connection import LocalGateway
 from ...hardware.transport.cable import open_port, require_local_port
 from ...hardware.transport.cables import SerialHub
+from ...history.checkpoint import LOGINS
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.serial_agent import GatewayPort
 from ...util.atomic_write import write_bytes
@@ -152,6 +153,10 @@ class DeskLab(Lab):
             for board in map(self.rig.board, networked_boards)
             if self._runs_custom_firmware and self._probe_mqtt_port(board, setup)
         ]
+        ports = {board.name: board.mqtt_port for board in fixed_port_boards}
+        logins_path = setup.directory.parent / LOGINS
+        if logins_path.exists():  # the run is resumed, and its boards know these
+            ports, self._passwords = json.loads(logins_path.read_bytes())
         passwords_path = setup.directory / "passwords.json"
         write_bytes(passwords_path, json.dumps(self._passwords).encode(), private=True)
         options = LabOptions(
@@ -167,10 +172,13 @@ class DeskLab(Lab):
             foreign=self._runs_custom_firmware,
             certificate=setup.foreign.certificate if setup.foreign else "",
             key=setup.foreign.key if setup.foreign else "",
-            ports={board.name: board.mqtt_port for board in fixed_port_boards},
+            ports=ports,
             addresses=boards_by_client_key,
         )
         self._virtual_lab = VirtualLab.start(setup.directory, options)
+        if self._passwords and logins_path.parent.exists() and not logins_path.exists():
+            ports = {board: self.broker_address(board)[1] for board in self._passwords}
+            write_bytes(logins_path, json.dumps([ports, self._passwords]).encode(), private=True)
 
     def _probe_mqtt_port(self, board: BoardSpec, setup: LabSetup) -> bool:
         """Whether the board's MQTT port is free. If not, raises RigError unless the board needs no broker."""

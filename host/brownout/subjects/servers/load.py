@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -17,6 +17,7 @@ from .catch_up import MARKER_INTERVAL_S, MARKER_KEY
 
 # One of these is written with each marker, so each keeps its value for five seconds.
 KEPT_KEYS = tuple(f"brownout-kept-{number}" for number in range(25))
+OWN_PUT_PREFIX = "brownout-put-"
 OWN_CAS_PREFIX = "brownout-cas-"  # with a board's name: a key that only `cas` writes, and only at that board
 NEVER_WRITTEN = "never written"
 # It yields requests for one board, and gets each back once it has ended.
@@ -43,8 +44,16 @@ class ServerWorkload(JsonWorkload):
 
     def start(self, connect: Connector) -> None:
         super().start(connect)
-        if self.has_marker:
+        if self.has_marker and self._has_load:
             self.call_later(0.0, self._write_and_read_marker)
+
+    def recall(self, operations: Iterable[Operation]) -> None:
+        for operation in operations:
+            super().recall([operation])
+            if (operation.operation, operation.key) == ("put", MARKER_KEY):
+                self._marker_numbers = itertools.count(int(operation.value or 0) + 1)
+            elif operation.key.startswith((OWN_PUT_PREFIX, OWN_CAS_PREFIX)) and operation.key not in self._own_keys:
+                self._own_keys.append(operation.key)
 
     def may_leave_to_leader(self, operation: str) -> bool:
         return self._operation_spec(operation).is_write and not self.shares_writes
@@ -60,7 +69,7 @@ class ServerWorkload(JsonWorkload):
 
     def _write_own_keys(self, board: str, limit_s: float) -> Script:
         if "put" in self.plan.mix:
-            self._own_keys.append(key := f"brownout-put-{board}")
+            self._own_keys.append(key := OWN_PUT_PREFIX + board)
             yield "put", key, board, None
         if "cas" not in self.plan.mix:
             return

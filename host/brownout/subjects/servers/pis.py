@@ -21,7 +21,8 @@ from typing import Any
 from ...config.rig.file import Rig
 from ...config.rig.ledger import read_set_aside_boards
 from ...contracts import Gateway, Progress
-from ...errors import RigError, UsageError
+from ...errors import CannotResumeError, RigError, UsageError
+from ...execution.base_session import RunStoppedError
 from ...hardware.gateway.computers import (
     NFT_ADVICE,
     RETRY_INTERVAL_S,
@@ -100,6 +101,7 @@ class Pi:
         self.hardware_addresses: Sequence[str] = self.network.hardware_addresses
         self.packet_filter = PacketFilter()  # it is chosen once the networks of all Pis are known
         self._tools = tools
+        self._is_taken_over = False
         owners = read_folder_owners(gateway, tools)
         usable_folders = [folder for wanted in ("own", "free") for folder in owners if owners[folder] == wanted]
         if not usable_folders:
@@ -122,6 +124,8 @@ class Pi:
         paths = {word: f"{self._root}/files/{Path(word).name}" for word in server.files}
         files = [GatewayFile(self._agent_argv[-1], AGENT_FILE.read_bytes())]
         files += [GatewayFile(path, Path(server.folder, word).read_bytes()) for word, path in paths.items()]
+        if self._is_taken_over and install_files(self.gateway, files[1:], dry_run=True):
+            raise CannotResumeError(f"the server's files differ from those on {self.gateway.name}")
         install_files(self.gateway, files)
         self.gateway.run(["mkdir", "-p", "--", self.folder])
         sync_paths(self.gateway, [self.folder, self._root])
@@ -143,6 +147,21 @@ class Pi:
             return False
         return True
 
+    def stop_server(self) -> None:
+        """Ends the server and its link faults, and keeps its data."""
+        self._kill_server()
+        _remove_rules(self.gateway, self._nft_prefix)
+
+    def take_over_server(self) -> None:
+        """For a run that is resumed. Raises CannotResumeError if its data has gone."""
+        if self.gateway.run(["test", "-d", self.folder], check=False).exit_code:
+            raise CannotResumeError(
+                f"the server's data on {self.gateway.name} has been removed. `brownout heal` does that, and so does a"
+                " run that was begun without --resume"
+            )
+        self._is_taken_over = True
+        self.stop_server()
+
     def remove_server(self) -> list[str]:
         """Removes the server, its service, its files and its link faults. Returns a sentence for what there was."""
         gateway, removed = self.gateway, []
@@ -159,7 +178,7 @@ class Pi:
         return removed + _remove_rules(gateway, self._nft_prefix)
 
     def _kill_server(self) -> None:
-        """Its data is not needed any more, and an orderly end may wait long for peers that have gone."""
+        """An orderly end may wait long for peers that have gone."""
         with suppress(OSError), closing(self.gateway.open_stream([*self._agent_argv, "attach", self._root])) as stream:
             stream.set_timeout(ANSWER_TIMEOUT_S)
             stream.send(b'{"do": "kill", "number": 0}\n')
@@ -169,13 +188,18 @@ class Pi:
 
 
 class Pis:
-    """Implements machines.Machines. holder: shown to others who want the bench meanwhile."""
+    """Implements machines.Machines. holder: shown to others who want the bench meanwhile.
+
+    awaits_resume: if the run breaks off, the servers are stopped, but their data stays.
+    """
 
     client_prefix: Sequence[str] = ()
     leftovers = ""
     power: BenchPower
 
-    def __init__(self, rig: Rig, holder: str, progress: Progress, has_link_faults: bool) -> None:
+    def __init__(
+        self, rig: Rig, holder: str, progress: Progress, has_link_faults: bool, awaits_resume: bool = False
+    ) -> None:
         assert isinstance(rig.place, BenchSpec)
         self.lease_s = rig.place.links.lease_s
         self.machines: dict[str, Pi] = {}
@@ -183,6 +207,7 @@ class Pis:
         self._boards: Mapping[str, ServerBoard] = {}
         self._errors: dict[str, RigError] = {}  # board -> why it could not be followed, the last time
         self._has_ended = threading.Event()
+        self._awaits_resume = awaits_resume
 
     def open(self, stack: ExitStack, boards: Mapping[str, ServerBoard]) -> None:
         self._boards = boards
@@ -201,7 +226,10 @@ class Pis:
             if error := wait_for_computer(lab.gateways[name], self._rig.boots_within_s(name)):
                 raise error
             self.machines[name] = Pi(self._rig, name, lab.gateways[name])
-            self.machines[name].remove_server()
+            if self._rig.use is not None and self._rig.use.is_continued:
+                self.machines[name].take_over_server()
+            else:
+                self.machines[name].remove_server()
 
         run_for_each(reach, boards)
         self._require_network()
@@ -209,7 +237,7 @@ class Pis:
             run_for_each(self._prepare_link_faults, boards)
         for line in premises.describe_failures(list(premises.list_computer_checks(self._rig, list(boards)))):
             self._progress(f"warning: {line}", 1, 1)
-        stack.callback(self._remove_servers)
+        stack.push(self._remove_servers)
 
     def _require_network(self) -> None:
         for name, pi in self.machines.items():
@@ -276,14 +304,20 @@ class Pis:
         needed = {gateway for name in self._boards for gateway in self._lab.gateways_for_board(name)}
         return {name: since_ns for name, since_ns in self._lab.unreachable_gateways().items() if name in needed}
 
-    def _remove_servers(self) -> None:
+    def _remove_servers(self, error_class: type[BaseException] | None, *_details: object) -> None:
         self._has_ended.set()
+        has_broken_off = error_class is not None and not issubclass(error_class, RunStoppedError)
+        if keeps_data := self._awaits_resume and has_broken_off:
+            self.leftovers = "the servers' data is kept for --resume"
 
         def remove(name: str) -> None:
             if not self._boards[name].is_reachable:  # a fault may have taken it for good
                 self.power.switch_on([name])
                 wait_for_computer(self.machines[name].gateway, self._rig.boots_within_s(name))
-            self.machines[name].remove_server()
+            if keeps_data:
+                self.machines[name].stop_server()
+            else:
+                self.machines[name].remove_server()
 
         try:
             run_for_each(remove, self.machines)

@@ -55,6 +55,11 @@ class Readiness:
                     " return None for a missing key, and the server must keep all its data in $BROWNOUT_FOLDER"
                 )
 
+    def wait_for_restart(self) -> None:
+        """For servers that have their data from before a break: waits until every board answers a read."""
+        for name in self._boards:
+            self._call_until_answered([name], ("read" if self._has_model else "get", TRIAL_KEY, None, None))
+
     def require_no_answers(self) -> None:
         """For the moment in which all that the start scripts have started is paused."""
         read = ("read" if self._has_model else "get", TRIAL_KEY, None, None)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from ...config.campaign.file import Campaign
 from ...config.campaign.planner import Plan
+from ...config.campaign.slow_boots import restarts_boards
 from ...config.rig.file import Rig
 from ...execution.base_session import BaseSession
 from ...execution.clients import Workload
@@ -42,10 +43,13 @@ class ServerRun(Servers, RunPart, ClientsPart):
         machines: Machines
         if rig.computers:
             has_link_faults = any(fault.kind in LINK_KINDS for fault in setup.plan.faults)
-            machines = Pis(rig, f"the run in {setup.directory}", setup.progress, has_link_faults)
+            machines = Pis(rig, f"the run in {setup.directory}", setup.progress, has_link_faults, setup.awaits_resume)
         else:
             machines = Namespaces(setup.directory / "lab")
         return ServerTestbed(self.server, machines, rig, setup, self.fault_support(rig))
+
+    def may_not_survive_restart(self, plan: Plan) -> bool:
+        return not any(map(restarts_boards, plan.faults))
 
     def choose_clients(self) -> type[Workload]:
         from .load import ServerWorkload

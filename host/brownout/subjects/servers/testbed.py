@@ -21,6 +21,7 @@ from ...errors import CannotStartError
 from ...execution.cluster_state import ClusterState
 from ...execution.faults.holds import POWER
 from ...execution.faults.testbed import FaultGroups
+from ...execution.resumption import Resumption
 from ...hardware.transport.host_lag import HostLagMonitor
 from ...hardware.transport.mqtt import Connector
 from ...hardware.transport.telemetry import Telemetry
@@ -115,6 +116,7 @@ class ServerTestbed:
     lost_boards = frozenset[str]()
     link: ServerLinks
     _client: ClientProcess
+    _resumption: Resumption | None = None
 
     def __init__(
         self, server: ServerTable, machines: Machines, rig: Rig, setup: RunSetup, support: Mapping[str, Support]
@@ -157,8 +159,12 @@ class ServerTestbed:
             self._stack = stack.pop_all()
         return self
 
-    def __exit__(self, *_exception: object) -> None:
-        self._stack.close()
+    def __exit__(self, *exception: Any) -> None:
+        self._stack.__exit__(*exception)
+
+    def continue_after(self, resumption: Resumption) -> None:
+        self._resumption = resumption
+        self._started_ns = self.clock.now_ns() - resumption.restart_ns
 
     def _start(self, stack: ExitStack) -> None:
         setup, machines = self._setup, self._machines
@@ -166,6 +172,8 @@ class ServerTestbed:
         for name in self.names:
             self._boards[name] = ServerBoard(name, setup.directory / "serial" / f"{name}.log", self, self.now_ns)
             stack.callback(self._boards[name].log.close)
+            if self._resumption is not None:
+                self._boards[name].start_count = self._resumption.boards[name].boot
         machines.open(stack, self._boards)
         self.link = stack.enter_context(closing(ServerLinks(machines.machines, self._boards, machines.lease_s)))
         run_for_each(self._install_server, self.names)
@@ -184,6 +192,10 @@ class ServerTestbed:
     def _wait_until_serving(self) -> None:
         plan = self._setup.plan
         readiness = Readiness(self.server, plan, self._client, self._boards, self._require_running_servers)
+        if self._resumption is not None:
+            readiness.wait_for_restart()
+            self._has_served = True
+            return
         readiness.wait_for_reads()
         # On a Pi, a daemon may run the server in the start script's place. A virtual board has no other processes.
         if self.rig.computers and any(fault.kind in PROCESS_KINDS for fault in plan.faults):

@@ -18,7 +18,7 @@ from brownout.checkers.analysis.anomalies import (
     find_anomalies,
 )
 from brownout.cli import main
-from brownout.cli.run import print_verdict
+from brownout.cli.closing import print_verdict
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import UsageError
 from brownout.history.types import BoardEvent

@@ -1,0 +1,135 @@
+"""What a session takes over from the process that ran the same run before a break.
+
+    ... recorded ...|-- perhaps recorded --|------- no host -------|-- heal, restart, compare --|... recorded ...
+                checkpoint              last_ns               restart_ns
+                    |------------------------------ the break ----------------------------------|
+
+The boards are restarted, so each boot is either heard from its start or not at all. What the record lacks of the last
+boots is then like the events that die in a power cut, which all checks allow for. Must not judge.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any, Protocol
+
+from ..config.campaign.planner import Plan
+from ..history.absences import ABSENCES_KEY, EQUIPMENT_FAILURES_KEY, HOST_AWAY, RESUMES_KEY, STUCK
+from ..history.checkpoint import join_facts, read_checkpoint
+from ..history.folder import MANIFEST, RunFolder, read_faults, read_json_object
+from ..history.integrity import CHECKSUMS_KEY
+from ..history.reopening import iter_operations, summarise_boards, undo_closing
+from ..history.types import EXAMINATION_KEY, FaultRecord, FaultStage, InfrastructureFailure, Operation
+from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
+
+MIN_BREAK_NS = 1_000_000_000
+# What a manifest says only once its run is closed, and only once its campaign is over.
+CLOSING_KEYS = ("ended_ns", "reason", "unhealed", "damage", "operations", "dead_boards", "crashes", CHECKSUMS_KEY)
+CAMPAIGN_END_KEYS = ("healed_ns", "digests", "not_begun", "ended_early", LOST_BOARDS_KEY, NO_QUORUM_KEY)
+BREAK_EVIDENCE = {"error": "the run broke off"}
+
+
+class ResumableTestbed(Protocol):
+    """A testbed whose boards outlive their host."""
+
+    def continue_after(self, resumption: Resumption) -> None:
+        """Called before it is entered. It then goes on with the run's clock, and restarts the boards as they are."""
+
+
+class Resumption:
+    """A run that has broken off, as its folder has it. Only `reopen` writes."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.checkpoint = read_checkpoint(folder)
+        self.manifest = read_json_object(folder, MANIFEST)
+        self.boards = summarise_boards(folder)
+        self.log_sizes = {path.stem: path.stat().st_size for path in folder.glob("serial/*.log")}  # by board
+        self.faults: dict[str, list[FaultRecord]] = {}  # those that have begun
+        for record in read_faults(folder):
+            self.faults.setdefault(record.id, []).append(record)
+        times_ns = [board.heard_ns for board in self.boards.values()]
+        times_ns += [records[-1].at_ns for records in self.faults.values()]
+        self.last_ns = max([self.checkpoint.at_ns, *times_ns])
+        self.operation_count = 0
+        self._unanswered: dict[int, Operation] = {}
+        self._scan_operations()
+        # A computer without a battery for its clock may believe that no time has passed, or less than none.
+        by_wall_clock_ns = self.checkpoint.at_ns + int((time.time() - self.checkpoint.wall_s) * 1e9)
+        self.restart_ns = max(self.last_ns + MIN_BREAK_NS, by_wall_clock_ns)
+        self.facts = {
+            key: value for key, value in self.checkpoint.facts.items() if key not in ("ended_ns", "dead_boards")
+        }
+
+    def _scan_operations(self) -> None:
+        for index, operation in iter_operations(self.folder):
+            self.operation_count += 1
+            self.last_ns = max(self.last_ns, operation.finished_ns or operation.gave_up_ns or operation.invoked_ns)
+            if operation.status is None:
+                self._unanswered[index] = operation
+
+    @property
+    def is_in_examination(self) -> bool:
+        """Whether the closing examination had begun. No load may follow it, so only the examination is repeated."""
+        return "from_ns" in self.manifest.get(EXAMINATION_KEY, {})
+
+    def find_campaign_s(self, plan: Plan) -> float:
+        """From where the campaign goes on."""
+        begun_s = [fault.at_s for fault in plan.faults if fault.id in self.faults]
+        coming_s = [fault.at_s for fault in plan.faults if fault.id not in self.faults]
+        return min([max([self.checkpoint.campaign_s, *begun_s]), plan.duration_s, *coming_s])
+
+    def build_open_manifest(self) -> dict[str, Any]:
+        """The manifest as it was while the run went on."""
+        ended_keys = CLOSING_KEYS if self.is_in_examination else CLOSING_KEYS + CAMPAIGN_END_KEYS
+        manifest = {key: value for key, value in (self.manifest | self.facts).items() if key not in ended_keys}
+        return manifest | {"finished": False}
+
+    def reopen(self, record: RunFolder, manifest: Mapping[str, Any]) -> None:
+        """Makes the record ready for more. The manifest comes first, since a closed one has the files' checksums."""
+        record.write_manifest(manifest)
+        undo_closing(self.folder)
+        record.take_over_operations(self.operation_count, self._unanswered, self.last_ns)
+
+    def iter_fault_endings(self, now_ns: int) -> Iterator[FaultRecord]:
+        """The records that end the faults which the break has cut short. One that was due may have acted."""
+        for records in self.faults.values():
+            stages = {record.stage for record in records}
+            if FaultStage.HEALED in stages or (FaultStage.UNPROVEN in stages and FaultStage.APPLIED not in stages):
+                continue
+            ending = replace(records[0], evidence=BREAK_EVIDENCE)
+            if FaultStage.APPLIED not in stages:
+                yield replace(ending, stage=FaultStage.APPLIED)
+            yield replace(ending, stage=FaultStage.UNPROVEN, at_ns=now_ns)
+            yield replace(ending, stage=FaultStage.HEALED, at_ns=now_ns, evidence={})
+
+    def end_break(self, now_ns: int) -> None:
+        """Adds the break to `facts`. The mishaps that lasted until then end with it."""
+        span = {"from_ns": self.checkpoint.at_ns, "until_ns": now_ns}
+        failure = InfrastructureFailure("host", HOST_AWAY, **span)
+        self.facts = join_facts(self.facts, {RESUMES_KEY: [span], "surroundings": [asdict(failure)]})
+        for absence in self.facts.get(ABSENCES_KEY, ()):
+            if absence["until_ns"] is None:
+                absence["until_ns"] = now_ns
+                if absence["cause"] != STUCK:  # it has not come back by itself, and so still counts as lost
+                    absence["power_cycles_ns"] = [*absence["power_cycles_ns"], self.restart_ns]
+        for entry in self.facts.get(EQUIPMENT_FAILURES_KEY, ()):
+            if entry["until_ns"] is None:
+                entry |= {"until_ns": now_ns, "is_given_up": True}
+
+    def add_earlier_facts(self, facts: Mapping[str, Any]) -> dict[str, Any]:
+        """Joins this process's entries for the manifest to the earlier ones."""
+        # A lab also tells of troubles from before this process, which are recorded already or lie in the break.
+        own_facts = dict(facts)
+        own_facts["surroundings"] = [
+            failure | {"from_ns": max(failure["from_ns"], self.restart_ns)}
+            for failure in facts.get("surroundings", ())
+            if failure["until_ns"] > self.restart_ns
+        ]
+        if processor := facts.get("processor"):
+            spells = [spell for spell in processor["spells"] if spell[1] > self.checkpoint.at_ns]
+            own_facts["processor"] = processor | {"spells": spells}
+        return join_facts(self.facts, own_facts)

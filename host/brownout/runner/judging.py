@@ -1,0 +1,129 @@
+"""The last steps of a run: its verdict and its report, also if it has broken off."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from .. import checkers
+from ..config.campaign.planner import Plan
+from ..config.rig.file import Rig
+from ..errors import RigError, TerminationInterrupt
+from ..execution.base_session import BaseSession
+from ..execution.live_judging import LiveJudging
+from ..history.causes import CAUSES_FILE
+from ..history.checkpoint import RESUME_FOLDER
+from ..history.folder import MANIFEST, REPORT, read_json_object
+from ..history.verdict import VerdictDocument
+from ..output import report
+from .planning import PlannedRun
+
+if TYPE_CHECKING:
+    from ..labs.simulated.network import NetworkNoise
+
+
+HEALED_NOTE = "the rig is healed: no fault is left"
+
+
+@dataclass(frozen=True)
+class RunResult:
+    """The result of `run`. document: the contents of verdict.json."""
+
+    folder: Path
+    verdict: str
+    document: VerdictDocument
+
+
+class RunInterrupted(KeyboardInterrupt):
+    """Ctrl-C ended a run early but cleanly. result: the verdict on what was recorded until then."""
+
+    def __init__(self, result: RunResult) -> None:
+        super().__init__(f"the run so far is {result.verdict}, and is saved in {result.folder}\n{HEALED_NOTE}")
+        self.result = result
+
+
+def judge_and_report(planned: PlannedRun, folder: Path, judging: LiveJudging | None, *, is_finished: bool) -> RunResult:
+    """For a run that no longer needs its boards. Raises RunInterrupted if Ctrl-C has cut a part of this short."""
+    is_interrupted = is_finished and planned.subject.finish_run(planned.rig, planned.make_setup(folder))
+    document = _write_verdict(folder, judging)
+    if document["verdict"] == "invalid":
+        try:
+            _write_causes(folder, planned.plan, planned.rig, planned.request.weather, document)
+        except KeyboardInterrupt:
+            is_interrupted = True
+    report.write_report(folder)
+    shutil.rmtree(folder / RESUME_FOLDER, ignore_errors=True)
+    result = RunResult(folder, document["verdict"], document)
+    if is_interrupted:
+        raise RunInterrupted(result)
+    return result
+
+
+@contextmanager
+def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging) -> Iterator[None]:
+    """After a failure of the rig or Ctrl-C, judges what was recorded, and adds to the error where that is."""
+    try:
+        yield
+    except RigError as error:
+        if session.has_record and "began_ns" in session.manifest and session.rig.rung == "bench":
+            check_and_write_report(folder, judging)
+            error.args = (f"{error}. The run so far: {folder / REPORT}",)
+        raise
+    except KeyboardInterrupt as error:
+        if not session.has_record:
+            raise
+        healing_note = _describe_healing(session.rig, session.manifest, error)
+        if isinstance(error, TerminationInterrupt):
+            _write_verdict(folder, judging)  # skip the slow report; `brownout report` can write it later
+        else:
+            document = check_and_write_report(folder, judging)
+            if session.manifest["finished"]:
+                raise RunInterrupted(RunResult(folder, document["verdict"], document)) from None
+        flash_note = f"{error}; " if str(error) else ""  # which boards were flashed, if flashing was interrupted
+        raise KeyboardInterrupt(f"{flash_note}the run so far is saved in {folder}\n{healing_note}") from None
+
+
+def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None, verdict: VerdictDocument) -> None:
+    from ..checkers.analysis.reported_causes import find_reported_causes
+    from ..checkers.streaming.stored import is_long_run
+    from ..history.folder import load_history
+    from ..labs.simulated.causes import find_causes
+
+    causes = None
+    if rig.rung == "sim":
+        causes = find_causes(plan, rig, noise, verdict, read_json_object(folder, MANIFEST))
+    elif plan.observed_protocols and not is_long_run(folder):  # the events of a long run may not fit in memory
+        causes = find_reported_causes(load_history(folder), verdict)
+    if causes is not None:
+        (folder / CAUSES_FILE).write_text(json.dumps(causes), encoding="utf-8")
+
+
+def _describe_healing(rig: Rig, manifest: Mapping[str, Any], interrupt: KeyboardInterrupt) -> str:
+    """Says whether an interrupted run has left faults on the rig."""
+    if "began_ns" not in manifest:
+        return "no fault had begun, so there was nothing to heal"
+    # An interrupt that was raised while another was being handled has cut the healing short.
+    cause = interrupt.__context__
+    while cause is not None and not isinstance(cause, KeyboardInterrupt):
+        cause = cause.__context__
+    if not rig.place.is_persistent or (cause is None and "unhealed" not in manifest):  # other rigs end with the run
+        return HEALED_NOTE
+    return f"the rig may not be healed; to undo its faults: brownout heal --rig {shlex.quote(rig.source)}"
+
+
+def _write_verdict(folder: Path, judging: LiveJudging | None) -> VerdictDocument:
+    is_judged = judging is not None and judging.wait_for_verdict()
+    return checkers.load_verdict(folder) if is_judged else checkers.check_run_folder(folder)
+
+
+def check_and_write_report(folder: Path, judging: LiveJudging | None = None) -> VerdictDocument:
+    """Checks a run's folder, unless `judging` has, and writes its report. Returns the contents of verdict.json."""
+    document = _write_verdict(folder, judging)
+    report.write_report(folder)
+    return document

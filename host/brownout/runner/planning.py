@@ -1,0 +1,136 @@
+"""The first step of a run: makes its plan, and refuses one that cannot run. Writes nothing."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from ..config.campaign.file import Campaign
+from ..config.campaign.fit import fit_campaign_to_rig, sets_all_times
+from ..config.campaign.plan_part import PlanPart
+from ..config.campaign.planner import Plan
+from ..config.campaign.planner import plan as make_plan
+from ..config.campaign.portability import require_portable_protocols
+from ..config.campaign.record_size import require_checkable_size
+from ..config.campaign.topology_support import map_own_board_names
+from ..config.rig.file import Rig
+from ..contracts import Progress
+from ..errors import UsageError
+from ..execution.recording.firmware import is_imported
+from ..labs.kinds import RunSetup, lab_kind_for
+from ..labs.run_part import RunPart
+
+if TYPE_CHECKING:
+    from ..labs.simulated.network import NetworkNoise
+
+
+@dataclass(frozen=True)
+class RunRequest:
+    """The arguments of `runner.run`, which describes them."""
+
+    campaign: Campaign
+    rig: Rig
+    seed: int
+    out: Path
+    progress: Progress
+    firmware: Path | None
+    weather: NetworkNoise | None
+    trust_switches: bool
+    force: bool
+    drawn: bool
+    resume: bool
+
+
+@dataclass(frozen=True)
+class PlannedRun:
+    """A request with its plan. Campaign and rig are fitted to each other; `manifest` has the entries that say how."""
+
+    request: RunRequest
+    campaign: Campaign
+    rig: Rig
+    plan: Plan
+    manifest: dict[str, Any]
+
+    @property
+    def subject(self) -> RunPart:
+        return RunPart.of(self.plan.subject)
+
+    def make_setup(self, folder: Path) -> RunSetup:
+        request = self.request
+        return RunSetup(
+            self.plan, folder.absolute(), request.firmware, request.progress, request.weather, request.resume
+        )
+
+
+def plan_run(request: RunRequest) -> PlannedRun:
+    """Raises UsageError or RigError if the campaign cannot run on this rig."""
+    planned = fit_and_plan(request, request.rig)
+    _require_runnable(planned)
+    planned = _adapt_to_speed(planned)
+    planned.manifest.update(_describe_fit(planned))
+    if planned.rig.place.is_wired:  # real boards outlive their host, so the run can be resumed
+        planned = replace(planned, rig=planned.rig.in_use())
+    return planned
+
+
+def fit_and_plan(request: RunRequest, rig: Rig) -> PlannedRun:
+    campaign, notes = fit_campaign_to_rig(request.campaign, rig)
+    manifest = {"pace": notes[-1]} if rig.pace[1] > request.rig.pace[1] else {}
+    return PlannedRun(request, campaign, rig, make_plan(campaign, rig, request.seed), manifest)
+
+
+def _require_runnable(planned: PlannedRun) -> None:
+    request = planned.request
+    if not request.force:
+        for note in require_checkable_size(planned.plan, request.out):
+            request.progress(note, 1, 1)
+    if request.firmware is not None:
+        _validate_firmware_folder(request.firmware, planned.rig)
+    if not planned.rig.place.imports_firmware:
+        require_portable_protocols(planned.campaign)
+    planned.subject.validate_plan(planned.plan, planned.rig, trust_switches=request.trust_switches)
+
+
+def _adapt_to_speed(planned: PlannedRun) -> PlannedRun:
+    """Plans again if the boards turn out to be slow, unless the campaign or the rig file has settled their pace."""
+    request, plan = planned.request, planned.plan
+    if sets_all_times(request.campaign) or planned.rig.pace[1] != 1 or not PlanPart.of(plan.subject).can_slow_down:
+        return planned
+    rig = lab_kind_for(planned.rig).rig_with_measured_speed([board.name for board in plan.boards])
+    if rig.pace[1] <= 1:
+        return replace(planned, rig=rig)
+    slower = fit_and_plan(request, rig)
+    request.progress(slower.manifest["pace"], 1, 1)
+    return slower
+
+
+def _describe_fit(planned: PlannedRun) -> dict[str, Any]:
+    request, campaign, plan = planned.request, planned.campaign, planned.plan
+    entries: dict[str, Any] = {"expects": list(campaign.expects)} if campaign.expects else {}
+    if campaign.duration_s != request.campaign.duration_s:
+        entries["slowdown"] = planned.rig.pace[1]
+    if own_names := map_own_board_names(campaign, [board.name for board in plan.boards]):
+        entries["own_names"] = {board: own_name for own_name, board in own_names.items()}
+    # A campaign that allows idle faults cannot tell by its faults whether it has reached its conditions.
+    if campaign.checks.allow_idle_faults and plan.rung in ("virtual", "bench") and not plan.needs_chance:
+        from ..labs.simulated.counterpart import list_simulated_violations
+
+        entries["fails_in_simulator"] = list_simulated_violations(request.campaign, plan, request.firmware)
+    return entries
+
+
+def _validate_firmware_folder(firmware: Path, rig: Rig) -> None:
+    """Raises UsageError unless this folder can be flashed to the rig's boards."""
+    if rig.place.imports_firmware:
+        if is_imported(firmware):
+            return
+        raise UsageError(
+            f"{firmware}: simulated boards run the firmware that this program has imported; start it as"
+            f" `brownout run --firmware {firmware}`, or pytest with --firmware"
+        )
+    from ..hardware.flashing.build import ENTRY_FILES
+
+    for name in (*ENTRY_FILES, "brownout_node"):
+        if not (firmware / name).exists():
+            raise UsageError(f"--firmware: {firmware} has no {name}; give a folder laid out like the one that ships")

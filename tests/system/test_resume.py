@@ -1,0 +1,188 @@
+"""`run --resume` on the mock bench, after the host's process has ended in every way."""
+
+import signal
+import subprocess
+import sys
+import time
+from random import Random
+
+import pytest
+from bench_failures import inject_bench_failure
+from campaign_process import count_faults
+from cli_runner import run_brownout
+from namespace_bench import NamespaceBench, bench_fixture
+from night_bench import Night, list_doubts, read_files
+from sensor_bench import bench_with_sensors
+from server_runs import format_small_campaign
+
+pytestmark = [pytest.mark.system, pytest.mark.needs("sshd", "mosquitto"), pytest.mark.timeout(900)]
+BOARDS = ["b1", "b2", "b3"]
+bench = bench_fixture({"east": BOARDS})
+CUT, SPLIT = 'kind = "cut", select = ["b2"]', 'kind = "split", shape = "halves"'
+CHECKS = "[checks]\nunjudged_faults_percent = 70\n"
+
+
+def format_faults(*kinds, every_s=5):
+    return [f"{{ {kind}, at_s = {2 + number * every_s}, for_s = 2 }}" for number, kind in enumerate(kinds)]
+
+
+def open_night(bench, folder, text, *options):
+    (folder / "night.toml").write_text(text)
+    return Night(bench, folder, folder / "night.toml", "--trust-switches", *options)
+
+
+def format_night(*kinds):
+    return f"""
+        fault = [{", ".join(format_faults(*kinds))}]
+        [campaign]
+        name = "night"
+        duration_s = {5 * len(kinds)}
+        voters = 3
+        [workload]
+        operations_per_s = 3
+        rumours_per_s = 2
+        {CHECKS}"""
+
+
+def assert_sound(night, break_count=1):
+    document = night.wait_for_verdict()
+    assert document["verdict"] != "invalid" and not list_doubts(document), night.output
+    assert sum("resumed" in mishap["text"] for mishap in document["mishaps"]) >= break_count
+    assert not (night.folder / "resume").exists()
+    return document
+
+
+def wait_for_moment(night, moment, random):
+    if moment == "resume":
+        night.wait_until(lambda: "resuming" in night.output)
+        time.sleep(random.uniform(0, 8))
+    elif moment == "any":
+        night.wait_until(lambda: "campaign night" in night.output)
+        time.sleep(random.uniform(0, 4))
+    else:
+        night.wait_until(lambda: "campaign night" in night.output)
+        count = count_faults(night.runs, "planned", moment)
+        night.wait_until(lambda: count_faults(night.runs, "planned", moment) > count)
+        time.sleep(random.uniform(0, 2))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(5))
+def test_run_outlives_four_deaths_of_its_host(bench, tmp_path, seed):
+    random = Random(seed)
+    moments = random.sample(["cut", "split", "any"], 3)
+    moments.insert(random.randint(1, 3), "resume")
+    with open_night(bench, tmp_path, format_night(*[CUT, SPLIT] * 4), "--resume", "--seed", seed) as night:
+        for moment in moments:
+            wait_for_moment(night.start(), moment, random)
+            night.kill()
+            if random.random() < 0.5:
+                night.lose_unsynced_ends(random)
+        document = assert_sound(night.start(), break_count=3)
+    assert document["judged"]["of_faults"] == 8
+    run_brownout("replay", str(night.folder), code=0)
+
+
+@pytest.mark.rest
+def test_interrupted_run_goes_on_in_its_folder(bench, tmp_path):
+    with open_night(bench, tmp_path, format_night(CUT, CUT)) as night:
+        night.start().wait_for_fault("f01", "proven")
+        night.process.send_signal(signal.SIGINT)
+        assert night.process.wait() == 130
+        document = assert_sound(night.start("--resume", "--notify", f'echo "$BROWNOUT_FOUND" >> {tmp_path}/told'))
+    assert "f01" in document["judged"]["unjudged_faults"]
+    assert "resumed after a break" in (tmp_path / "told").read_text()
+    assert "the run broke off" in (night.folder / "report.html").read_text()
+
+
+def assert_refused(night, reason, *options):
+    files = read_files(night.folder)
+    assert night.start(*options).process.wait() == 2 and reason in " ".join(night.output.split()), night.output
+    assert read_files(night.folder) == files
+
+
+@pytest.mark.long
+def test_refusals_leave_the_folder_as_it_was(bench, tmp_path):
+    with open_night(bench, tmp_path, format_night(SPLIT, SPLIT, SPLIT), "--resume") as night:
+        night.start().wait_for_fault("f01", "applied")
+        first_process = night.process
+        assert night.start().process.wait() == 4 and "still going" in night.output
+        night.process = first_process
+        night.kill()
+        night.lose_unsynced_ends(Random(1))
+        assert_refused(night, "duration_s", "--for", "1m")
+        edit = "with open('boot.py', 'a') as file: file.write('#')"
+        port = bench.rig.board("b1").port
+        subprocess.run([sys.executable, "-m", "mpremote", "connect", port, "resume", "exec", edit], check=True)
+        assert_refused(night, "the firmware of b1 has changed (boot.py)")
+        run_brownout("flash", "--rig", bench.rig.source, code=0)
+        assert_refused(night, "has used the boards since")
+
+
+@pytest.mark.long
+def test_run_is_resumed_without_a_dead_board(tmp_path):
+    text = format_night(CUT, CUT) + "lost_boards_at_most = 1"
+    with NamespaceBench(tmp_path, {"east": BOARDS}) as bench, open_night(bench, tmp_path, text, "--resume") as night:
+        night.start().wait_for_fault("f01", "proven")
+        night.kill()
+        run_brownout("heal", str(night.folder), code=0)
+        inject_bench_failure(bench, "east", "die", "b3")
+        assert assert_sound(night.start())["judged"]["lost_boards"] == ["b3"]
+
+
+SENSOR_NIGHT = f"""
+    fault = [{", ".join(format_faults('kind = "broker_kill"', CUT, 'kind = "broker_kill"', CUT, every_s=8))}]
+    [campaign]
+    name = "night"
+    duration_s = 30
+    boards = 2
+    {CHECKS}
+    [under_test]
+    works = {{ topic = "dev/{{board}}/reading" }}
+    ask = {{ every_s = 1, text = "{{count}}", topic = "dev/{{board}}/set" }}
+    every_s = 3
+    back_within_s = 15
+"""
+
+
+@pytest.mark.long
+def test_own_firmware_is_resumed(tmp_path):
+    with (
+        bench_with_sensors(tmp_path, {"b1": "none", "b2": "none"}) as bench,
+        open_night(bench, tmp_path, SENSOR_NIGHT, "--resume") as night,
+    ):
+        night.start().wait_for_fault("f01", "applied")
+        night.kill()
+        night.start().wait_for_fault("f02", "applied")
+        night.process.send_signal(signal.SIGINT)
+        assert night.process.wait() == 130
+        assert assert_sound(night.start(), break_count=2)["judged"]["of_faults"] == 4
+
+
+@pytest.mark.long
+def test_finished_trials_are_not_repeated(tmp_path):
+    with (
+        bench_with_sensors(tmp_path, {"b1": "none", "b2": "none"}) as bench,
+        open_night(bench, tmp_path, SENSOR_NIGHT + "by_kind = true", "--resume") as night,
+    ):
+        night.start().wait_until(lambda: len(list(night.runs.glob("*/outages/*/faults.jsonl"))) == 2)
+        night.kill()
+        (finished,) = night.folder.glob("outages/*/verdict.json")
+        files = read_files(finished.parent)
+        assert_sound(night.start())
+    assert read_files(finished.parent) == files and len(list(night.folder.glob("outages/*"))) == 2
+
+
+@pytest.mark.long
+def test_servers_are_resumed_with_their_data(tmp_path):
+    text = format_small_campaign(tmp_path, faults=format_faults(CUT, CUT, CUT), duration_s=15, limit_s=10)
+    options = "--resume", "--set", "checks.unjudged_faults_percent=70"
+    with (
+        NamespaceBench(tmp_path / "lab", {"east": BOARDS}, computers=BOARDS) as bench,
+        open_night(bench, tmp_path, text, *options) as night,
+    ):
+        for fault, ending in ("f01", signal.SIGKILL), ("f02", signal.SIGINT):
+            night.start().wait_for_fault(fault, "applied")
+            night.process.send_signal(ending)
+            night.process.wait()
+        assert_sound(night.start(), break_count=2)
