@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.system, pytest.mark.needs("sshd", "mosquitto"), pytest
 BOARDS = ["b1", "b2", "b3"]
 bench = bench_fixture({"east": BOARDS})
 CUT, SPLIT = 'kind = "cut", select = ["b2"]', 'kind = "split", shape = "halves"'
-CHECKS = "[checks]\nunjudged_faults_percent = 70\n"
+CHECKS = "[checks]\nunjudged_faults_percent = 50\n"
 
 
 def format_faults(*kinds, every_s=5):
@@ -175,8 +175,8 @@ def test_finished_trials_are_not_repeated(tmp_path):
 
 @pytest.mark.long
 def test_servers_are_resumed_with_their_data(tmp_path):
-    text = format_small_campaign(tmp_path, faults=format_faults(CUT, CUT, CUT), duration_s=15, limit_s=10)
-    options = "--resume", "--set", "checks.unjudged_faults_percent=70"
+    text = format_small_campaign(tmp_path, faults=format_faults(*[CUT] * 4), duration_s=20, limit_s=10)
+    options = "--resume", "--set", "checks.unjudged_faults_percent=50"
     with (
         NamespaceBench(tmp_path / "lab", {"east": BOARDS}, computers=BOARDS) as bench,
         open_night(bench, tmp_path, text, *options) as night,

@@ -23,13 +23,14 @@ import click
 
 from ..errors import CannotStartError, RigError, TerminationInterrupt, UsageError, describe_disk_error
 from .common import RIG_ADVICE_META_KEY
+from .exit_codes import EXIT_INTERRUPTED, EXIT_RIG_FAILURE, EXIT_USAGE
 from .firmware import FirmwareRestartError
 from .help import add_examples, handle_guessed_command, keep_only_likely_suggestion, write_command_sections
 from .linux_only import guard_linux_commands
 from .printing import echo_line
 from .terminal import survive_terminal_close
 
-EXIT_USAGE, EXIT_RIG_FAILURE, EXIT_INTERNAL_ERROR, EXIT_INTERRUPTED, EXIT_CLOSED_PIPE = 2, 4, 70, 130, 141
+EXIT_INTERNAL_ERROR, EXIT_CLOSED_PIPE = 70, 141
 DUCKDB_INTERRUPTED = "Query interrupted"  # DuckDB raises this RuntimeError instead of KeyboardInterrupt
 
 EPILOG = (

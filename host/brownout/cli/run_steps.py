@@ -2,19 +2,6 @@
 
 from __future__ import annotations
 
-from .. import Campaign, Rig, RunResult
-from .expectations import Expectations
-from .news import NewsPrinter
-from ..config.campaign.fit import with_duration
-from ..config.campaign.settings import load_campaign_with_settings
-from .. import load_rig
-from ..history.folder import MANIFEST, read_json_object
-from ..runner.resuming import find_unfinished_run
-from ..util.toml_reader import parse_seed
-from ..config.campaign.fit import fit_campaign_to_rig
-from ..runner import RunInterrupted
-from .. import runner
-from ..checkers.expected_violations import describe_outcomes, find_expected_violations
 import secrets
 import sys
 from collections.abc import Sequence
@@ -22,10 +9,11 @@ from contextlib import nullcontext, redirect_stdout
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from .. import Campaign, Rig, RunResult
 from ..config.campaign.plan_part import PlanPart
 from ..errors import RigError, UsageError
 from . import series
@@ -38,11 +26,8 @@ from .common import (
     warn_of_ineffective_settings,
 )
 from .exit_codes import EXIT_CODES, EXIT_RIG_FAILURE, EXIT_USAGE
-from .firmware import import_firmware
 from .printing import echo_line, print_result
 from .progress import HEALING_NOTICE, LiveProgress, announce_interrupt
-
-    from .. import Campaign, Rig, RunResult
 
 MIN_SIMULATED_NEWS_S = 120  # a shorter simulated run is over before its news would come
 

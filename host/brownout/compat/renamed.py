@@ -136,8 +136,7 @@ RENAMED = {
     " show_state=print_board_state",
     "cli.replay_prompt": "ReplayPrompt.follower=stepper",
     "cli.run": "REPORTS=REPORT_FORMATS"
-    " live_option=plain_option_with_aliases page_option=live_page_option port_option=live_port_option"
-    " show_verdict=print_verdict",
+    " live_option=plain_option_with_aliases page_option=live_page_option port_option=live_port_option",
     "cli.shrink": "DEFAULT_LIMIT=DEFAULT_TIME_LIMIT",
     "cli.terminal": "outlived=survive_terminal_close",
     "compat.left": "FaultLife.boot_evidence=wait_for_boot_evidence FaultLife.note=record_stage"

@@ -74,7 +74,7 @@ def read_checkpoint(folder: Path) -> Checkpoint:
 
 
 def join_facts(earlier: Mapping[str, Any], later: Mapping[str, Any], *, are_counts: bool = False) -> dict[str, Any]:
-    """The manifest's entries for two parts of a run. Lists are joined; of numbers that count nothing, the worst stays."""
+    """The manifest's entries for two parts of a run. Lists are joined, counts add up, and a maximum stays one."""
     joined = {**earlier, **later}
     for key in earlier.keys() & later.keys():
         old, new = earlier[key], later[key]

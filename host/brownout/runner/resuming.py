@@ -21,7 +21,7 @@ from ..config.rig.lock import BenchInUseError, BoardUse
 from ..errors import CannotResumeError
 from ..execution.resumption import Resumption
 from ..history.checkpoint import CHECKPOINT, read_boot_id
-from ..history.folder import MANIFEST, read_json_object
+from ..history.folder import MANIFEST, PLAN, read_json_object
 from ..history.in_progress import is_run_in_progress
 from ..history.integrity import OPERATIONS
 from ..history.runs import list_run_folders
@@ -90,7 +90,7 @@ def explain_refusal(folder: Path) -> Iterator[None]:
 
 
 def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
-    """Makes the plan that the run in this folder began with. Nothing in the folder is executed."""
+    """Makes the plan that the run in this folder began with."""
     manifest = read_json_object(folder, MANIFEST)
     if not request.rig.place.is_wired:
         raise CannotResumeError("only real boards keep their state without their host")
@@ -106,6 +106,9 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
         raise CannotResumeError(
             f"the campaign, the rig or the options give another plan now ({', '.join(changed_keys)})"
         )
+    # The verdict executes the check file that the folder holds, so that has to be the campaign's.
+    if read_json_object(folder, PLAN).get("sources", {}) != dict(planned.plan.sources):
+        raise CannotResumeError(f"its {PLAN} holds other code than the campaign")
     return planned
 
 

@@ -58,7 +58,8 @@ class ResumedClients(BackgroundClients):
         if self._is_draining or (read := next(reads, None)) is None:
             then()
             return
-        slot.purpose, slot.insists = WITNESS, True
+        # A `get` may go through the log, and whatever is in the log has to belong to the load.
+        slot.purpose, slot.insists = "" if read[0] == "get" else WITNESS, True
         boards = slot.random.sample(self._boards, len(self._boards))
         pending = self._start_operation(slot, (*read, None, None), boards, self.plan.operation_timeout_s)
         read_next = partial(self._read_next_key, slot, reads, then)

@@ -37,6 +37,10 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         require_rig_support(plan, rig, trust_switches=False)
         return OutageSession(plan, rig, record, create_testbed(plan, rig, None, progress), progress)
 
+    def may_not_survive_restart(self, plan: Plan) -> bool:
+        """The checks of an outage test take a resume for the power cut that it is."""
+        return False
+
     def finish_run(self, rig: Rig, setup: RunSetup) -> bool:
         """Makes the search of `search_s`, and adds its summary to the manifest."""
         if not self.under_test.search_s:

@@ -54,7 +54,7 @@ def test_inputs_come_in_order_of_time():
 def test_each_board_gets_another_text():
     keys = 'inputs = [{ every_s = 1, boards = ["b1", "b2"], text = ["red {count}", "blue {count}"] }]'
     campaign = parse_campaign_text(f"{HEAD}{keys}\n")
-    testbed = Mock(under_test=campaign.under_test)
+    testbed = Mock(under_test=campaign.under_test, observer=Mock(earlier_input_count=0))
     testbed.clock.start = lambda give_inputs, _name: give_inputs
     InputGiver(testbed, iter_due_inputs(campaign.under_test.inputs, (), 2.5), is_due=lambda _due: True).task()
     lines = [call.args for call in testbed.send_console_line.call_args_list]

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from ....checkers.analysis.interval_index import IntervalIndex
+from ....history.absences import HOST_AWAY
 from ....history.types import BoardEvent
 from .open_requests import OpenRequests
 from .value_patterns import ValuePattern, mask_numbers, numeric_difference
@@ -173,6 +174,16 @@ def has_counter_gone_backwards(last_value: str, found_value: str, pattern: Value
     return step * pattern.counting_direction < 0 and not (pattern.rise_count and pattern.fall_count)
 
 
+def _may_be_later_value(last_value: str, found_value: str, pattern: ValuePattern) -> bool:
+    """Whether a board that nobody listened to may have replaced the one value with the other."""
+    if found_value == last_value:
+        return False
+    if not pattern.promise_count:  # only reported at boot: a setting, or a count of boots or hours
+        return (numeric_difference(last_value, found_value) or 0) > 0
+    is_default = found_value in pattern.default_values and not pattern.has_repeats
+    return not (is_default or has_counter_gone_backwards(last_value, found_value, pattern))
+
+
 def compare_stored_values(
     events: Iterable[BoardEvent],
     patterns: Mapping[str, ValuePattern],
@@ -209,11 +220,14 @@ class _StoredValueTracker:
         self._last_alive_ns = 0  # the last time at which the board was known not to have restarted
         self._earliest_boot_ns = 0  # a boot is recorded with its first output, which may not be its first line
         self._awaits_boot = False
+        self._break_ns = -1  # when the run last broke off, after which the board went on unheard
         self._is_console_complete = True  # the console was read from the start of this boot
         self._has_found_any_value = self._is_using_defaults = self._is_report_overdue = False
 
     def on_event(self, event: BoardEvent) -> Iterator[ValueComparison]:
         if event.kind == "power":
+            if event.fields["why"] == HOST_AWAY:
+                self._break_ns = event.received_ns
             if not event.fields["there"] or event.fields["why"] == "reset":
                 yield from self.report_missing_keys()
                 self._power_off_ns = event.received_ns
@@ -290,7 +304,11 @@ class _StoredValueTracker:
             is_lost, undecided_reason = state.compare_found_value(value, pattern, self._requests, self._power_off_ns)
             if (is_lost or undecided_reason) and self._has_console_gap(expected_event.received_ns, event):
                 is_lost, undecided_reason = False, REASON_LINES_LOST
-            yield ValueComparison(expected_event, event, self._power_off_ns, is_lost, undecided_reason)
+            last_value = expected_event.fields["value"]
+            if expected_event.received_ns <= self._break_ns and _may_be_later_value(last_value, value, pattern):
+                is_lost = False
+            else:
+                yield ValueComparison(expected_event, event, self._power_off_ns, is_lost, undecided_reason)
             state.expected_event = state.overdue_event = None
             if is_lost:
                 state.earlier_values.clear()

@@ -70,7 +70,7 @@ class InputGiver:
         self._releases_ns: dict[tuple[str, int], int] = {}  # (board, pin) -> when to let it go
         self._repeats: list[tuple[int, int, str]] = []  # further presses: when, of which entry, on which board
         self._expects_requests = expects_requests
-        self._counts = count(1)
+        self._counts = count(testbed.observer.earlier_input_count + 1)
         self._is_cancelled = False
         self.task = testbed.clock.start(self._give_inputs, "gives inputs")
 

@@ -18,11 +18,14 @@ from brownout_node.core import schema
 from paho.mqtt.client import topic_matches_sub
 
 from ....config.campaign.under_test import LINE, TOPIC, UnderTest
+from ....execution.resumption import Resumption
 from ....hardware.transport.telemetry import Telemetry
+from ....history.absences import HOST_AWAY
 from ....history.consoles import notices
 from ....history.consoles.lines import PartialLine
 from ....history.consoles.parser import BootStart, ConsoleFinding, ConsoleParser, ResetReason, is_start_line
 from ....history.consoles.parser import ConsoleCrash as Panic
+from ....history.folder import read_events, sort_events
 from ....history.types import ANNOUNCED_RESTART, SILENT_BOOT, BoardEvent, Crash
 from ....on_gateway.devices.events import MAX_TEXT_BYTES
 from ....util.patterns import SlowPatternError, TimeLimitedPattern, captured_key_values
@@ -72,6 +75,7 @@ class BoardObserver(Telemetry):
     def __init__(self, boards: Collection[str], under_test: UnderTest, now_ns: Callable[[], int]) -> None:
         super().__init__("", now_ns, boards=boards)
         self.power_cut_count = 0
+        self.earlier_request_count = self.earlier_input_count = 0  # before a break; their numbers are not used again
         self.stale_output_ns = STALE_OUTPUT_NS
         # When a board's port was opened, for ports that vanish while the board is off. Earlier output is lost.
         self.opened_ns: Callable[[str], int] = lambda _board: 0
@@ -106,6 +110,23 @@ class BoardObserver(Telemetry):
         self.sessions = BrokerSessions(self, boards, under_test)
         # board -> when it last gave a sign of life that no other device can give
         self.last_alive_ns: dict[str, int] = {}
+
+    def continue_after(self, resumption: Resumption) -> None:
+        """Goes on with each board's last boot. The break ends that like a power cut, and also ends all outages."""
+        for board, so_far in resumption.boards.items():
+            self._boot_states[board] = BootState(so_far.boot, so_far.sequence, so_far.booted_ns, has_power=False)
+        last_network_events = {}
+        for event in sort_events(read_events(resumption.folder, [], ("network", "asked", INPUT))):
+            self.earlier_input_count += event.kind == INPUT
+            if event.kind == "asked":
+                self.earlier_request_count = max(self.earlier_request_count, event.fields.get("count", 0))
+            elif event.kind == "network":
+                last_network_events[event.board, event.fields["why"]] = event
+        for board in resumption.boards:
+            self._emit_event(board, "power", {"there": False, "why": HOST_AWAY}, HOST_CHANNEL, resumption.last_ns)
+        for (board, reason), event in last_network_events.items():
+            if not event.fields["there"]:
+                self._emit_event(board, "network", {"there": True, "why": reason}, HOST_CHANNEL)
 
     # What the host does.
 
@@ -413,11 +434,11 @@ class BoardObserver(Telemetry):
         for kind, fields in observations:
             self._emit_event(board, kind, fields, channel)
 
-    def _emit_event(self, board: str, kind: str, fields: dict[str, Any], channel: str) -> None:
+    def _emit_event(self, board: str, kind: str, fields: dict[str, Any], channel: str, at_ns: int = 0) -> None:
         state = self._boot_states[board]
         if not state.boot:
             return  # the board has shown no output yet, so there is no boot to record this in
-        now_ns = self._now_ns()
+        now_ns = at_ns or self._now_ns()
         if kind == "works":
             self._last_healthy_ns[board] = self.last_alive_ns[board] = now_ns
             state.is_starting = False

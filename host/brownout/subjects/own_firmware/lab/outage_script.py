@@ -6,7 +6,7 @@ them to work. Must not judge.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from ....config.campaign.planner import Plan
@@ -32,12 +32,23 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
     testbed: Any
     giver: InputGiver
 
-    def __init__(self, testbed: Any, plan: Plan, record: Callable[[FaultRecord], None], start_ns: int) -> None:
+    def __init__(
+        self,
+        testbed: Any,
+        plan: Plan,
+        record: Callable[[FaultRecord], None],
+        start_ns: int,
+        faults: Sequence[PlannedFault],
+        first_s: float,
+    ) -> None:
+        """faults, first_s: those of the plan that are still to come, and from when on. A resume skips the rest."""
         self._entries = testbed.under_test.inputs
         due_inputs = iter_due_inputs(self._entries, plan.faults, plan.duration_s)
-        self._inputs = [due for due in due_inputs if not self._entries[due.index_in_campaign].every_s]
-        moments = list_moments(plan.faults, self._inputs, plan.waits, plan.duration_s)
-        super().__init__(testbed, plan.faults, record, start_ns, moments)
+        self._inputs = [
+            due for due in due_inputs if due.at_s >= first_s and not self._entries[due.index_in_campaign].every_s
+        ]
+        moments = list_moments(faults, self._inputs, plan.waits, plan.duration_s)
+        super().__init__(testbed, faults, record, start_ns, moments)
 
     def _run_script(self) -> None:
         try:

@@ -41,7 +41,7 @@ class PeriodicRequester:
 
     def _send_requests(self) -> None:
         assert self._request is not None
-        number, previous_lateness = 1, 0.0
+        number, previous_lateness = self._testbed.observer.earlier_request_count + 1, 0.0
         while True:
             lateness = request_lateness(number)
             if self.stop_signal.wait(self._request.every_s * (1 + lateness - previous_lateness)):

@@ -61,8 +61,10 @@ class OutageSession(BaseSession):
 
     def create_injector(self, workload: Any, start_ns: int) -> FaultInjector:
         if has_script(self.plan):
-            return OutageScriptInjector(self.testbed, self.plan, self.record.append_fault, start_ns)
-        return RecoveryAwareInjector(self.testbed, self.plan.faults, self.record.append_fault, start_ns)
+            return OutageScriptInjector(
+                self.testbed, self.plan, self.record.append_fault, start_ns, self.coming_faults, self.first_s
+            )
+        return RecoveryAwareInjector(self.testbed, self.coming_faults, self.record.append_fault, start_ns)
 
     def start_watch(self) -> None:
         """Also begins to give the campaign's inputs, and to follow the boards' state."""
@@ -88,7 +90,7 @@ class OutageSession(BaseSession):
         due_inputs = iter_due_inputs(entries, self.plan.faults, self.plan.duration_s)
         self._inputs = InputGiver(
             self.testbed,
-            (due for due in due_inputs if entries[due.index_in_campaign].every_s),
+            (due for due in due_inputs if entries[due.index_in_campaign].every_s and due.at_s >= self.first_s),
             is_due=lambda due: injector.campaign_clock.elapsed_s() >= due.at_s,
             expects_requests=lambda: injector.has_steps_left,
         )

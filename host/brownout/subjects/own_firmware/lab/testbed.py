@@ -28,6 +28,7 @@ from ....contracts import Progress
 from ....errors import RigError
 from ....execution.faults.lifecycle import PROOF_TIMEOUT_S
 from ....execution.faults.testbed import FaultGroups
+from ....execution.resumption import Resumption
 from ....hardware.transport.cables import SerialHub
 from ....hardware.transport.host_lag import HostLagMonitor
 from ....hardware.transport.mqtt import MqttConnection
@@ -76,6 +77,10 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             raise
         return self
 
+    def continue_after(self, resumption: Resumption) -> None:
+        super().continue_after(resumption)
+        self.observer.continue_after(resumption)
+
     def _bring_up_boards(self) -> None:
         setup = build_lab_setup(self.under_test, self.directory / "lab", self.boards, self.seed, self.progress)
         lab = self.acquire_lab(setup)
@@ -102,7 +107,8 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         since_ns = self.now_ns() if maybe_powered else 0
         self.power.on([name for name, state in states.items() if not state.on or name in maybe_powered])
         lab.set_serial_hub(self.hub)
-        for name in self.names if self.under_test.is_trial else ():  # the last trial may have left it hanging
+        # The last trial may have left a board hanging, and a resumed run needs a boot that it hears from the start.
+        for name in self.names if self.under_test.is_trial or self.resumption else ():
             if states[name].on and name not in maybe_powered:
                 with suppress(RigError):  # nothing can reset it, but it may work anyway
                     self.power.reset([name])

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -15,12 +16,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ....checkers import check_run_folder
 from ....config.campaign.file import Campaign
 from ....config.campaign.under_test import ESP32, HTTP, PICO_W, PORT, UnderTest
 from ....config.faults.kinds import ROAMING
 from ....config.faults.outage_kinds import WRITE_CUT, group_into_outages, name_outage
 from ....errors import RigError, UsageError
-from ....history.folder import TRIALS_FOLDER, TRIALS_KEY
+from ....execution.resumption import Resumption
+from ....history.checkpoint import RESUME_FOLDER, Checkpoint, write_checkpoint
+from ....history.folder import MANIFEST, TRIALS_FOLDER, TRIALS_KEY, read_json_object
+from ....labs.kinds import lab_kind_for
 from ....labs.virtual import VirtualSpec
 from ....util.toml_reader import spelling_hint
 from ..projects.project import load_project
@@ -116,6 +121,14 @@ def _repeat_on_other_board(trials: list[Trial], under_test: UnderTest) -> list[T
     return [_repeat_trial(trial, board, board=board) for board in others for trial in wifi_trials]
 
 
+def _has_result(trial_folder: Path) -> bool:
+    """Whether a trial has come to its end, or has found a violation before it broke off."""
+    if not (trial_folder / MANIFEST).exists():
+        return False
+    is_finished = read_json_object(trial_folder, MANIFEST)["finished"] and not (trial_folder / RESUME_FOLDER).exists()
+    return is_finished or check_run_folder(trial_folder)["verdict"] == "invalid"
+
+
 class TrialsSession(OutageSession):
     """run_campaign: runner.run, with this run's options."""
 
@@ -138,7 +151,9 @@ class TrialsSession(OutageSession):
         self.manifest[TRIALS_KEY] = list(self._entries.values())
 
     def run(self) -> None:
-        started_ns = time.monotonic_ns()
+        self._started_ns = time.monotonic_ns()
+        if self.resumption is not None:
+            self._take_over_trials(self.resumption)
         self.record.write_manifest(self.manifest)
         reason = None
         try:
@@ -150,8 +165,32 @@ class TrialsSession(OutageSession):
             reason = str(error)
             raise
         finally:  # after Ctrl-C, the trials so far are worth a verdict
-            self.manifest |= {"ended_ns": time.monotonic_ns() - started_ns, "finished": reason is None}
+            self.manifest |= {"ended_ns": time.monotonic_ns() - self._started_ns, "finished": reason is None}
             self.finish_record(finished=reason is None, reason=reason)
+
+    def _take_over_trials(self, resumption: Resumption) -> None:
+        """Each trial has a fresh start, so one that has broken off begins again, unless it has found a violation."""
+        self._started_ns -= resumption.restart_ns
+        folder: Path = self.record.path.absolute()
+        trial_folders = [folder / TRIALS_FOLDER / trial.folder_name for trial in self._trials]
+        last_folder = next(filter(Path.exists, reversed(trial_folders)), folder)
+        # Taking the lock shows whether anybody has used the boards. The last trial may still have it.
+        with lab_kind_for(self.rig).lock_boards(f"the run in {last_folder}"):
+            self.reopen_record(resumption)
+        resumption.end_break(resumption.restart_ns)
+        self.manifest |= resumption.facts | {TRIALS_KEY: list(self._entries.values())}
+        for trial_folder in filter(Path.exists, trial_folders):
+            if _has_result(trial_folder):
+                del self._runs[trial_folder.name]
+            else:
+                shutil.rmtree(trial_folder)
+
+    def _write_checkpoint(self) -> None:
+        if self.rig.use is not None:
+            facts = self.resumption.facts if self.resumption else {}
+            write_checkpoint(
+                self.record.path, Checkpoint(time.monotonic_ns() - self._started_ns, time.time(), facts=facts)
+            )
 
     def _count_labs(self) -> int:
         under_test = self.plan.under_test
@@ -167,6 +206,9 @@ class TrialsSession(OutageSession):
     def _run_in_turn(self, trials: list[Trial]) -> None:
         """An error in the first trial is the run's. A later one ends the run with what it has found."""
         for number, trial in enumerate(trials, 1):
+            if trial.folder_name not in self._runs:
+                continue
+            self._write_checkpoint()
             self.progress(f"outage {number} of {len(trials)}: {trial.kind}", 1, 1)
             try:
                 self._runs[trial.folder_name](progress=self.progress)
