@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from itertools import chain
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
@@ -16,7 +17,7 @@ from .integrity import EVENTS, FAULTS, OPERATIONS
 from .types import MAX_UPTIME_MS, BoardEvent, FaultRecord, Operation
 
 # A query's rows take more memory than the piece of a run with few events, but each query decodes whole row groups.
-MAX_EVENTS_PER_QUERY, MIN_QUERIES = 20_000, 15
+MAX_EVENTS_PER_QUERY, MIN_QUERIES = 40_000, 15
 READ_BYTES = 1 << 18
 
 Item = TypeVar("Item")
@@ -139,8 +140,11 @@ def iter_table_events(folder: Path, *, include_recordings: bool = False) -> Iter
         for slice_count, _, last_ns in slices:
             count += slice_count
             if count >= events_per_query or last_ns == slices[-1][2]:
-                clause = f"WHERE received_ns BETWEEN {from_ns} AND {last_ns} ORDER BY received_ns, board, sequence"
-                yield from read_table_events(connection, folder, clause, (), include_recordings)
+                # The checks go through one board's events after another's, and are faster if these lie together
+                # in memory. So they are made in that order, and sorted by time only afterwards.
+                clause = f"WHERE received_ns BETWEEN {from_ns} AND {last_ns} ORDER BY board, received_ns, sequence"
+                events = read_table_events(connection, folder, clause, (), include_recordings)
+                yield from sorted(events, key=attrgetter("received_ns"))
                 count, from_ns = 0, last_ns + 1
 
 

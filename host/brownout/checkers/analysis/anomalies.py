@@ -196,7 +196,11 @@ def _find_clock_contradiction(events: list[BoardEvent], send_times: Mapping[tupl
     upper_bound: _ClockBound | None = None
     for event in sorted(events, key=lambda event: event.sequence):
         latest_ns = event.received_ns - event.now_ms * 1_000_000
-        if lower_bound is not None and (anomaly := _detect_crossed_bounds(lower_bound, (latest_ns, event), "ahead")):
+        if (
+            lower_bound is not None
+            and lower_bound[0] > latest_ns
+            and (anomaly := _detect_crossed_bounds(lower_bound, (latest_ns, event), "ahead"))
+        ):
             return anomaly
         fields = event.fields
         if "client" in fields and (sent_ns := send_times.get((fields["client"], fields.get("request")))) is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from ...history.gc_tuning import disable_gc
 from ...history.verdict import VerdictDocument
 from ...util.renamed_metrics import with_former_names
 from . import clocks, energy, theory
@@ -30,6 +31,7 @@ def metric_samples(database: RunDatabase) -> dict[str, list[float]]:
     return compute_samples_and_analysis(database)[0]
 
 
+@disable_gc()
 def compute_samples_and_analysis(database: RunDatabase) -> tuple[dict[str, list[float]], dict[str, Any]]:
     """(`metric_samples`, the document), computed together."""
     figures, traffic = database.figures, measure_traffic(database)

@@ -139,7 +139,7 @@ class Judge(PieceCutter):
             return False
         with disable_gc():
             self.window.trim(self._judge_piece(until_ns, now_ns), self._find_horizon_ns(until_ns))
-        gc.collect()  # the index of a piece has cycles
+            gc.collect()  # the index of a piece has cycles; outside this block, Python would first collect by itself
         return True
 
     @disable_gc()
