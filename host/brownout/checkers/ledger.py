@@ -101,8 +101,13 @@ def _update_ledger(run: Run) -> dict[str, KeyLedger]:
 def _may_have_left_no_trace(run: Run, write: Operation) -> bool:
     """Whether the board ran when it was asked, and events of that boot from then on may be missing."""
     until_ns = write.finished_ns or write.gave_up_ns or run.ended_ns
-    for uptime in run.timeline.uptimes.get(write.board, ()):
-        if uptime.from_ns <= until_ns and write.invoked_ns <= uptime.until_ns:
+    if any(mishap.is_break for mishap in run.timeline.mishaps_between(write.invoked_ns, until_ns)):
+        return True
+    uptimes = run.timeline.uptimes.get(write.board, [])
+    for uptime, next_uptime in zip(uptimes, [*uptimes[1:], None], strict=False):
+        # A boot that has ended at an unknown time may have run until the next one.
+        ran_until_ns = uptime.until_ns if uptime.is_end_known or next_uptime is None else next_uptime.from_ns
+        if uptime.from_ns <= until_ns and write.invoked_ns <= ran_until_ns:
             has_reported_since = run.times.happened_ns(uptime.boot.events[-1]) > until_ns
             if not (has_reported_since and uptime.boot.is_whole):
                 return True

@@ -208,11 +208,11 @@ class RunSession(BaseSession):
             return
         self.progress(EXAMINING, 0, 1)
         record = self.manifest[EXAMINATION_KEY] = {"from_ns": self.testbed.now_ns(), **self.manifest[EXAMINATION_KEY]}
-        if self.checkpoints is not None:  # so that a break from now on leaves the time before it alone
-            self.checkpoints.write()
         if self.plan.subject.counts_messages_of_load:
             record["load_facts"] = self.testbed.last_facts()
         self.record.write_manifest(self.manifest)
+        if self.checkpoints is not None:  # so that a break from now on leaves the time before it alone
+            self.checkpoints.write()
         examination = ClosingExamination(
             self.plan, self._cluster, workload, self._roles, self.watch, self.testbed.clock
         )

@@ -105,7 +105,7 @@ def mend_tentatively(folder: Path) -> Iterator[Callable[[], None]]:
 
 def _put_back(new_paths: set[Path], sizes: dict[Path, int], torn_ends: dict[Path, bytes]) -> None:
     for path in new_paths:
-        if path.is_dir():
+        if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink(missing_ok=True)

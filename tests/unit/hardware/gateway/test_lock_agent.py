@@ -17,10 +17,10 @@ PROGRAM = (ON_GATEWAY_FOLDER / "lock_agent.py").read_text(encoding="utf-8")
 def open_session(tmp_path):
     with ExitStack() as stack:
 
-        def start(owner, host="laptop", program=PROGRAM):
+        def start(owner, host="laptop", program=PROGRAM, **more):
             command = [sys.executable, "-IS", "-c", program, str(tmp_path / "lock.json")]
             process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
-            who = {"owner": owner, "host": host, "purpose": "", "pid": process.pid, "started": "1"}
+            who = {"owner": owner, "host": host, "purpose": "", "pid": process.pid, "started": "1", **more}
 
             def request(verb, **fields):
                 fields |= {"who": who} if verb in ("hold", "reserve") else {}
@@ -81,3 +81,19 @@ def test_guard_acts_only_for_a_host_that_vanished(open_session, tmp_path, ending
     guard.process.stdin.close()
     guard.process.wait(30)
     assert (tmp_path / "undone").exists() == is_undone
+
+
+def test_run_takes_its_own_lock_back_and_no_other(open_session):
+    earlier_process = open_session("anna", use="night")
+    assert earlier_process("hold")
+    assert not open_session("anna", use="another night")("hold")
+    assert not open_session("anna", "another laptop", use="night")("hold", is_continued=True)
+    assert open_session("anna", use="night")("hold", is_continued=True)
+    assert not earlier_process("hold")
+
+
+@pytest.mark.parametrize(("visitor", "may_go_on"), [({}, True), ({"use": "flash"}, False)])
+def test_run_goes_on_only_if_nobody_has_changed_its_boards(open_session, visitor, may_go_on):
+    for session in open_session("anna", use="night"), open_session("ben", **visitor):
+        assert session("hold") and session("release")
+    assert open_session("anna", use="night")("hold", is_continued=True) == may_go_on
