@@ -1,19 +1,24 @@
 """`run --resume` on the mock bench, after the host's process has ended in every way."""
 
+import shutil
 import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
+import brownout
 import pytest
 from bench_failures import inject_bench_failure
 from campaign_process import count_faults
-from cli_runner import run_brownout
+from cli_runner import BROWNOUT_ARGV, run_brownout
 from namespace_bench import NamespaceBench, bench_fixture
 from night_bench import Night, list_doubts, read_files
 from sensor_bench import bench_with_sensors
 from server_runs import format_small_campaign
+from virtual_lab_helpers import start_lab
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("sshd", "mosquitto"), pytest.mark.timeout(900)]
 BOARDS = ["b1", "b2", "b3"]
@@ -128,6 +133,41 @@ def test_run_is_resumed_without_a_dead_board(tmp_path):
         run_brownout("heal", str(night.folder), code=0)
         inject_bench_failure(bench, "east", "die", "b3")
         assert assert_sound(night.start())["judged"]["lost_boards"] == ["b3"]
+
+
+@pytest.mark.long
+def test_write_that_is_lost_after_the_break_is_found_and_shrunk(bench, tmp_path):
+    """Only the resume restarts boards, so each write that this firmware loses is from before the break."""
+    firmware = shutil.copytree(Path(__file__).parents[2] / "firmware", tmp_path / "firmware")
+    register = firmware / "brownout_node" / "core" / "register.py"
+    register.write_text(register.read_text().replace("if base == self.base:", "if base is None:", 1))
+    with open_night(bench, tmp_path, format_night(SPLIT, SPLIT), "--resume", "--firmware", firmware) as night:
+        night.start().wait_for_fault("f02", "applied")
+        night.kill()
+        night.lose_unsynced_ends(Random(1))
+        assert night.start().wait_for_verdict()["verdict"] == "invalid"
+    for command, code in (["check"], 1), (["report"], 0), (["shrink", "--time-limit", "60s", "--out", "small.toml"], 0):
+        assert subprocess.run([*BROWNOUT_ARGV, *command, night.folder], cwd=tmp_path).returncode == code
+    assert "blackout" in (tmp_path / "small.toml").read_text()
+
+
+@pytest.mark.long
+def test_own_protocol_is_resumed_at_a_desk(tmp_path, monkeypatch):
+    """The desk's broker has died with the host, and nothing switches the boards' power."""
+    monkeypatch.setenv("BROWNOUT_WIFI_PASSWORD", "password")
+    shutil.copy(Path(brownout.__file__).parent / "subjects/bundled/examples/raft/raft.py", tmp_path)
+    text = format_night(SPLIT, SPLIT).replace("voters = 3", 'voters = 3\nprotocols = ["raft.py"]')
+    with start_lab(tmp_path / "boards", *BOARDS) as lab:
+        ports = str(Path(lab.serial_port("b1")).parent)
+        run_brownout("rig", "new", "--port", ports, "--wifi", "attic", code=0, folder=tmp_path)
+        with (tmp_path / "rig.toml").open("a") as file:
+            file.write('[broker]\nhost = "127.0.0.1"\n')
+        desk = SimpleNamespace(folder=tmp_path, rig=brownout.load_rig(str(tmp_path / "rig.toml")))
+        with open_night(desk, tmp_path, text.replace("rumours_per_s = 2", ""), "--resume") as night:
+            night.start().wait_for_fault("f01", "applied")
+            night.kill()
+            assert_sound(night.start())
+    assert "restarting b2\n" in night.output
 
 
 SENSOR_NIGHT = f"""

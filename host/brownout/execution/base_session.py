@@ -216,7 +216,7 @@ class BaseSession:
         now_ns = self.testbed.now_ns()
         for record in resumption.iter_fault_endings(now_ns):
             self.record.append_fault(record)
-        resumption.end_break(now_ns)
+        resumption.end_break(now_ns, self.first_s)
         self.manifest |= {key: resumption.facts[key] for key in (RESUMES_KEY, "surroundings")}
         return self.testbed.telemetry.subscribe(self.record.append_events, with_earlier=True)
 

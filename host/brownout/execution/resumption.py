@@ -106,11 +106,13 @@ class Resumption:
             yield replace(ending, stage=FaultStage.UNPROVEN, at_ns=now_ns)
             yield replace(ending, stage=FaultStage.HEALED, at_ns=now_ns, evidence={})
 
-    def end_break(self, now_ns: int) -> None:
+    def end_break(self, now_ns: int, campaign_s: float = 0.0) -> None:
         """Adds the break to `facts`. The mishaps that lasted until then end with it."""
         span = {"from_ns": self.checkpoint.at_ns, "until_ns": now_ns}
         failure = InfrastructureFailure("host", HOST_AWAY, **span)
-        self.facts = join_facts(self.facts, {RESUMES_KEY: [span], "surroundings": [asdict(failure)]})
+        self.facts = join_facts(
+            self.facts, {RESUMES_KEY: [{**span, "campaign_s": round(campaign_s, 3)}], "surroundings": [asdict(failure)]}
+        )
         for absence in self.facts.get(ABSENCES_KEY, ()):
             if absence["until_ns"] is None:
                 absence["until_ns"] = now_ns

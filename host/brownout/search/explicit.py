@@ -28,6 +28,7 @@ from ..history.manifest import Manifest
 from ..history.types import CLOSING, FaultRecord, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
 from ..protocols.operations import ClientOperation, unique_value
+from .breaks import leave_out_breaks_s, replace_breaks
 
 MESSAGE_WINDOW_S = 0.03  # the margin around a message that can be identified only by its time
 MAX_NAME_LENGTH = 32
@@ -62,6 +63,8 @@ def read_failed_run(folder: Path) -> FailedRun:
             return read_failed_run(folder / trial["folder"])
     noise = NetworkNoise(**Manifest.of(history).weather)
     times_s = {check["name"]: (check.get("first") or {}).get("at_s") for check in verdict["checks"]}
+    times_s = {check: leave_out_breaks_s(Manifest.of(history), at_s) for check, at_s in times_s.items()}
+    history = replace_breaks(history)
     return FailedRun(dict(history.plan), noise, history, violated_checks, times_s)
 
 

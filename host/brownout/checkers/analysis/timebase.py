@@ -61,7 +61,10 @@ class TimeConverter:
 
     def happened_ns(self, event: BoardEvent) -> int:
         """The recorded time at which an event happened."""
-        at_ns = self._board_time_to_ns(event.board, event.boot, event.now_ms)
+        try:
+            at_ns = self._board_time_to_ns(event.board, event.boot, event.now_ms)
+        except KeyError:  # a piece of a long run has inherited the event from a boot that it no longer holds
+            return event.received_ns
         return at_ns if at_ns < event.received_ns else event.received_ns  # a hot path, and faster than min()
 
     def _board_time_to_ns(self, board: str, boot: int, now_ms: int) -> int:

@@ -296,8 +296,8 @@ NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]",
     "Adds random faults until one would outlast the run. The run's seed decides their kinds, times and targets; a"
     " target may be whichever board is the proposer at that moment.", keys_of(NemesisSpec))  # fmt: skip
 CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
-    "The limits by which a run is judged. A test of your own firmware (`[under_test]`) takes only `file` and"
-    " `converge_within_s`.", {
+    "The limits by which a run is judged. A test of your own firmware (`[under_test]`) takes only `file`,"
+    " `converge_within_s` and `unjudged_faults_percent`.", {
     **keys_of(CheckLimits),
     "file": Key(PATH.read_by(TomlTable.get_text, max_length=200), "a Python file with a check of your own", None),
 })  # fmt: skip

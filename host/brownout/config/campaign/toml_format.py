@@ -44,8 +44,9 @@ def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool =
         sections.append(format_table("[nemesis]", vars(campaign.nemesis)))
     check_limits = {key: value for key, value in vars(campaign.checks).items() if has_clients and value not in ({}, "")}
     check_limits = _omit_defaults(check_limits, defaults)
-    if not has_clients and campaign.checks.converge_within_s != CheckLimits.converge_within_s:
-        check_limits["converge_within_s"] = campaign.checks.converge_within_s
+    for key in () if has_clients else ("converge_within_s", "unjudged_faults_percent"):
+        if getattr(campaign.checks, key) != getattr(CheckLimits, key):
+            check_limits[key] = getattr(campaign.checks, key)
     if check_limits or campaign.checker:
         sections.append(format_table("[checks]", {**check_limits, "file": campaign.checker}))
     return "\n".join(section for section in sections if section)

@@ -20,6 +20,8 @@ from ...util.toml_keys import integer_in, texts_of
 from ...util.toml_reader import TomlTable
 from ...util.toml_writer import format_table
 
+LIMIT_KEYS = ("converge_within_s", "unjudged_faults_percent")
+
 
 def parse_outage_campaign(document: TomlTable) -> Campaign:
     """Parses an outage test: a campaign for third-party firmware, which is observed only from outside."""
@@ -27,7 +29,7 @@ def parse_outage_campaign(document: TomlTable) -> Campaign:
         "campaign", "under_test", "fault", "wait", "nemesis", "checks", "sweep", "sim", "chance"
     )
     checks = document.get_table("checks", {})
-    checks.reject_unknown_keys("file", "converge_within_s")
+    checks.reject_unknown_keys("file", *LIMIT_KEYS)
     values = CAMPAIGN_KEYS.without("voters", "learners", "serial_only", "protocols", "names").read(
         document.get_table("campaign"),
         boards=integer_in(1, MAX_BOARDS),
@@ -41,7 +43,7 @@ def parse_outage_campaign(document: TomlTable) -> Campaign:
         **values,
         **read_faults_and_check(document, values["duration_s"], {}),
         workload=WorkloadPlan(clients=0, operations_per_s=0.0, mix={}, rumours_per_s=0.0),
-        checks=CheckLimits(operations_at_least=0, converge_within_s=CHECK_KEYS.get(checks, "converge_within_s")),
+        checks=CheckLimits(operations_at_least=0, **{key: CHECK_KEYS.get(checks, key) for key in LIMIT_KEYS}),
         sim=read_sim_timing(document.get_table("sim", {})),
         chance=read_chance(document),
         waits=_read_waits(document, values["duration_s"]),
