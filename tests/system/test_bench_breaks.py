@@ -1,11 +1,16 @@
 """A soak on the tutorial's mock bench reaches its verdict, whatever comes between its host and its gateway."""
 
+import json
+import shutil
 import signal
+import subprocess
 import time
 from functools import partial
+from pathlib import Path
 
 import pytest
 from bench_failures import inject_bench_failure
+from brownout.on_gateway.lock_agent import SILENCE_S
 from brownout_virtual.bench.namespaces import inside, run
 from night_bench import Night, list_doubts, tutorial_bench
 
@@ -69,3 +74,16 @@ def test_soak_outlasts_a_break(bench, tmp_path, name, seed, stage):
     assert document["verdict"] != "invalid" and list_doubts(document).keys() <= {"faults"}, night.output
     assert document["mishaps"] and document["judged"]["faults"] and "not healed" not in night.output, night.output
     assert all(mishap["until_s"] is not None for mishap in document["mishaps"]), night.output
+
+
+def test_run_does_not_take_back_boards_that_another_has_used(bench, tmp_path):
+    other_rig = shutil.copy(bench.rig.source, Path(bench.rig.source).with_name("copy.toml"))
+    flash = ["sh", "-c", '. "$0"; brownout flash --rig "$1"', bench.folder / "env", other_rig]
+    with Night(bench, tmp_path, "soak", "--for", "60s") as night:
+        night.start().wait_until(lambda: "campaign soak" in night.output)
+        night.process.send_signal(signal.SIGSTOP)
+        time.sleep(SILENCE_S + 5)
+        subprocess.run(flash, check=True)
+        night.process.send_signal(signal.SIGCONT)
+        assert night.process.wait() == 4 and "has used the boards since" in night.output, night.output
+    assert json.loads((night.folder / "verdict.json").read_text())["verdict"] == "unknown"

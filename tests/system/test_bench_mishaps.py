@@ -7,7 +7,7 @@ from math import inf
 from pathlib import Path
 
 import pytest
-from bench_failures import active_link_faults, inject_bench_failure
+from bench_failures import active_link_faults, inject_bench_failure, nftables_elements
 from broken_equipment import break_operation
 from brownout import load_campaign, load_rig, plan
 from brownout.checkers import check_history
@@ -129,3 +129,19 @@ def test_no_error_of_the_equipment_convicts_a_sound_server(tmp_path, fault, call
     assert failures[0] and document["verdict"] != "invalid", document["first"]
     assert any("no answer" in mishap["text"] for mishap in document["mishaps"])
     assert not list_processes_in(tmp_path)
+
+
+def test_expired_rules_are_taken_back_after_a_break(tmp_path):
+    by_proxy = LinkRule(id="r1", action="drop", sources=("b1",), targets=("b2",))
+    by_firewall = LinkRule(id="r2", action="drop", sources=("b3",), targets=("*",))
+    with NamespaceBench(tmp_path, {"east": BOARDS}) as bench, closing(bench.open_lab()) as lab:
+        link, gateway = lab.open_switches().link, lab.gateways["east"]
+        link.apply([by_proxy, by_firewall])
+        inject_bench_failure(bench, "east", "sshd", "kill")
+        time.sleep(lab.spec.links.lease_s + 1)
+        inject_bench_failure(bench, "east", "sshd", "start")
+        state = [lab.spec.links.control, "link", "state"]
+        wait_until(lambda: "r1" in gateway.run(state).stdout and nftables_elements(lab), "the rules are back", 60.0)
+        for rule in by_proxy, by_firewall:
+            with pytest.raises(RigError, match="ended early"):
+                link.counts([rule.id])

@@ -20,6 +20,7 @@ from markupsafe import escape
 
 from ...errors import UsageError
 from ...history import integrity
+from ...history.checkpoint import RESUME_FOLDER
 from ...history.folder import FAULTS, MANIFEST, REPORT, VERDICT, read_json_object
 from ...util.atomic_write import replace_atomically
 
@@ -61,7 +62,7 @@ def export(run_folder: Path, output_path: Path) -> Path:
         _add_archive_member(archive, f"{run_name}/README.txt", readme)
         for path in sorted(run_folder.rglob("*")):
             relative_path = path.relative_to(run_folder).as_posix()
-            if path.is_file() and relative_path != "README.txt":
+            if path.is_file() and relative_path != "README.txt" and path.parent.name != RESUME_FOLDER:  # passwords
                 data = path.read_bytes()
                 if relative_path in FILES_WITH_PATHS or path.suffix == ".log":
                     data = folder_pattern.sub(b"", data)
