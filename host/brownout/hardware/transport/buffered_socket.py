@@ -6,6 +6,7 @@ call for each, the host could not keep up with a large rig (docs/performance.md)
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import ssl
 from typing import Any
@@ -56,12 +57,16 @@ class BufferedSocket:
 
     def fill_buffer(self) -> None:
         try:
-            self._received = self._inner.recv(READ_BYTES)
+            received = bytearray(self._inner.recv(READ_BYTES))
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
             return
         except OSError:
-            self._received = b""  # treated as the end of the stream
-        self._read_offset, self.has_unread_data = 0, True
+            received = bytearray()  # treated as the end of the stream
+        if isinstance(self._inner, ssl.SSLSocket):  # which returns one record at a time, often one message
+            with contextlib.suppress(OSError):
+                while 0 < len(received) < READ_BYTES and (record := self._inner.recv(READ_BYTES)):
+                    received += record
+        self._received, self._read_offset, self.has_unread_data = bytes(received), 0, True
 
     def recv(self, size: int) -> bytes:
         if not self.has_unread_data:
