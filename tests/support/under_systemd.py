@@ -84,4 +84,5 @@ def main() -> None:
     Path(sys.argv[1]).write_text(json.dumps({name: job.result() for name, job in jobs.items()}))
 
 
-main()
+if __name__ == "__main__":
+    main()

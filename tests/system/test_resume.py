@@ -12,6 +12,8 @@ from types import SimpleNamespace
 import brownout
 import pytest
 from bench_failures import inject_bench_failure
+from brownout.execution.recording.recording import read_recording
+from brownout.output.replay.engine import RunReplay
 from campaign_process import count_faults
 from cli_runner import BROWNOUT_ARGV, run_brownout
 from namespace_bench import NamespaceBench, bench_fixture
@@ -85,7 +87,10 @@ def test_run_outlives_four_deaths_of_its_host(bench, tmp_path, seed):
                 night.lose_unsynced_ends(random)
         document = assert_sound(night.start(), break_count=3)
     assert document["judged"]["of_faults"] == 8
-    run_brownout("replay", str(night.folder), code=0)
+    boots = RunReplay(read_recording(night.folder)).run()
+    assert not any(boot.difference for boot in boots)
+    last_boots = {boot.board: boot for boot in boots}.values()  # no break has ended these
+    assert all(boot.replayed == boot.steps > 0 for boot in last_boots), last_boots
 
 
 @pytest.mark.rest
@@ -146,7 +151,7 @@ def test_write_that_is_lost_after_the_break_is_found_and_shrunk(bench, tmp_path)
         night.kill()
         night.lose_unsynced_ends(Random(1))
         assert night.start().wait_for_verdict()["verdict"] == "invalid"
-    for command, code in (["check"], 1), (["report"], 0), (["shrink", "--time-limit", "60s", "--out", "small.toml"], 0):
+    for command, code in (["check"], 1), (["report"], 0), (["shrink", "--time-limit", "60s", "--out", "small.toml"], 1):
         assert subprocess.run([*BROWNOUT_ARGV, *command, night.folder], cwd=tmp_path).returncode == code
     assert "blackout" in (tmp_path / "small.toml").read_text()
 
