@@ -47,6 +47,11 @@ def test_real_user_manager_runs_installed_units(root: Path, tmp_path: Path) -> N
     assert results["board"]["processes"] == 7
 
 
+def test_guides_unit_restarts_a_night_until_its_verdict(root: Path, tmp_path: Path) -> None:
+    starts = run_under_systemd(root, tmp_path, "night_under_systemd.py", str(root / "docs/guides/long-runs.md"))
+    assert starts == {code: ["run soak --for 8h --resume --plain --notify ./page-me"] * 3 for code in "0123"}
+
+
 @pytest.mark.needs("udevadm", "pkaction", "mosquitto")
 def test_owner_script_grants_only_needed_permissions(root: Path, tmp_path: Path) -> None:
     rig_text = TWO_GATEWAY_RIG.format(port=8883, plain=1883).replace('"west"\ndevice', '"east"\ndevice')

@@ -1,10 +1,12 @@
 """`run --resume` on the mock bench, after the host's process has ended in every way."""
 
+import os
 import shutil
 import signal
 import subprocess
 import sys
 import time
+from itertools import cycle, islice
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -103,6 +105,34 @@ def test_interrupted_run_goes_on_in_its_folder(bench, tmp_path):
     assert "f01" in document["judged"]["unjudged_faults"]
     assert "resumed after a break" in (tmp_path / "told").read_text()
     assert "the run broke off" in (night.folder / "report.html").read_text()
+
+
+def measure_resume(night):
+    """Resumes and kills. Returns (seconds, processor seconds, peak MiB) until the campaign went on."""
+    started = time.monotonic()
+    night.start().wait_until(lambda: "campaign night" in night.output)
+    process = Path(f"/proc/{night.process.pid}")
+    ticks = sum(map(int, (process / "stat").read_text().split()[13:15]))
+    peak_kib = int((process / "status").read_text().split("VmHWM:")[1].split()[0])
+    night.kill()
+    return time.monotonic() - started, ticks / os.sysconf("SC_CLK_TCK"), peak_kib / 1024
+
+
+@pytest.mark.long
+def test_million_events_are_resumed_in_flat_memory(bench, tmp_path):
+    """The record is padded with copies of its own events."""
+    with open_night(bench, tmp_path, format_night(SPLIT, SPLIT, SPLIT), "--resume") as night:
+        night.start().wait_for_fault("f01", "healed")
+        night.kill()
+        lines = (night.folder / "events.jsonl").read_bytes().splitlines(keepends=True)[:-1]
+        figures = []
+        for added_count in 250_000, 750_000:
+            with (night.folder / "events.jsonl").open("ab") as file:
+                file.writelines(islice(cycle(lines), added_count))
+            figures.append(measure_resume(night))
+        run_brownout("heal", str(night.folder), code=0)
+    print(figures)
+    assert figures[1][2] < 1.3 * figures[0][2]
 
 
 def assert_refused(night, reason, *options):
