@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from brownout.history.absences import HOST_AWAY
 from brownout.history.types import BoardEvent
 from brownout.power_cuts.command_start import CommandStart
 from brownout.power_cuts.dialogue import Dialogue
@@ -60,19 +61,20 @@ def is_lost_in_search(before: list[str], later: list[str], after: list[str]) -> 
     )
 
 
-def is_lost_in_outage(before: list[str], after: list[str]) -> bool:
+def is_lost_in_outage(before: list[str], after: list[str], why: str = "cut") -> bool:
     steps: list[tuple[str, dict[str, object]]] = []
     for lines in (before, after):
         steps.append(("boot", {}))
         reports = [report for line in lines for report in Dialogue().parse_reports(line, 0)]
         steps += [(kind, {"key": key, "value": value}) for kind, key, value, _ in reports]
-        steps += [("works", {}), ("works", {}), ("power", {"there": False, "why": "cut"})]
+        steps += [("works", {}), ("works", {}), ("power", {"there": False, "why": why})]
     events = [
         BoardEvent("b1", 1, number, 0, 0, kind, fields, number * 5 * 10**9, "serial")
         for number, (kind, fields) in enumerate(steps, 1)
     ]
     comparisons = list(compare_stored_values(events, learn_value_patterns([events])))
-    assert comparisons and not any(comparison.undecided_reason for comparison in comparisons)
+    assert comparisons or why == HOST_AWAY
+    assert not any(comparison.undecided_reason for comparison in comparisons)
     return any(comparison.is_lost for comparison in comparisons)
 
 
@@ -80,3 +82,8 @@ def is_lost_in_outage(before: list[str], after: list[str]) -> bool:
 def test_both_judges_agree(name: str) -> None:
     before, later, after = (text.split("; ") for text in CASES[name][:3])
     assert (is_lost_in_search(before, later, after), is_lost_in_outage(before, after)) == (CASES[name][3],) * 2
+
+
+@pytest.mark.parametrize(("found", "is_lost"), [(3, KEPT), (500, KEPT), (2, LOST), (0, LOST)])
+def test_counter_may_only_have_gone_on_while_the_host_was_away(found: int, is_lost: bool) -> None:
+    assert is_lost_in_outage(COUNTER.split("; "), [f"found n {found}"], HOST_AWAY) == is_lost
