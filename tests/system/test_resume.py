@@ -56,7 +56,7 @@ def format_night(*kinds):
 def assert_sound(night, break_count=1):
     document = night.wait_for_verdict()
     assert document["verdict"] != "invalid" and not list_doubts(document), night.output
-    assert sum("resumed" in mishap["text"] for mishap in document["mishaps"]) >= break_count
+    assert sum("resumed" in mishap["text"] for mishap in document.get("mishaps", ())) >= break_count
     assert not (night.folder / "resume").exists()
     return document
 
@@ -244,7 +244,7 @@ def test_finished_trials_are_not_repeated(tmp_path):
         night.kill()
         (finished,) = night.folder.glob("outages/*/verdict.json")
         files = read_files(finished.parent)
-        assert_sound(night.start())
+        assert_sound(night.start(), break_count=0)  # the trial with the break is repeated
     assert read_files(finished.parent) == files and len(list(night.folder.glob("outages/*"))) == 2
 
 

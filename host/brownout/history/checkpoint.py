@@ -70,7 +70,8 @@ def sync_path(path: Path) -> None:
 def read_checkpoint(folder: Path) -> Checkpoint:
     document = integrity.read_json_object(folder, CHECKPOINT)
     with integrity.translate_read_errors(folder / CHECKPOINT):
-        return Checkpoint(**document | {"gaps": [Gap(**gap) for gap in document["gaps"]]})
+        document["gaps"] = [Gap(**gap) for gap in document["gaps"]]
+        return Checkpoint(**document)
 
 
 def join_facts(earlier: Mapping[str, Any], later: Mapping[str, Any], *, are_counts: bool = False) -> dict[str, Any]:
