@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -27,9 +27,6 @@ from .consent import confirm_rig_files
 from .firmware import firmware_option, import_firmware
 from .live import serve_live_page
 from .printing import echo_line, print_path, print_result
-
-if TYPE_CHECKING:
-    pass
 
 REPORT_FORMATS = ("html", "md", "json", "junit", "github")
 DEMO_SEED = "1"

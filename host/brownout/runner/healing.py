@@ -6,7 +6,7 @@ import shlex
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..config.rig.file import read_rig
 from ..errors import UsageError
@@ -16,9 +16,6 @@ from ..history.types import FaultStage
 from ..labs.run_part import RunPart
 from ..subject_table import find_subject
 from ..util import resources
-
-if TYPE_CHECKING:
-    pass
 
 
 def heal_killed_runs(path: Path) -> list[str]:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ..config.campaign.file import Campaign
 from ..config.faults.kinds import FOR_GOOD
@@ -26,10 +26,6 @@ from ..history.in_progress import is_run_in_progress
 from ..history.integrity import OPERATIONS
 from ..history.runs import list_run_folders
 from .planning import PlannedRun, RunRequest, fit_and_plan
-
-if TYPE_CHECKING:
-    pass
-
 
 IDENTITY_KEY = "identity"  # in the manifest of a run on real boards: what a resume has to find unchanged
 
