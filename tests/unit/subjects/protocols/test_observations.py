@@ -185,7 +185,7 @@ PLAIN_CHECK = "from brownout import *\ndef check(run):\n    return Findings('min
         (f"always = lambda boards, before: not {FELL}", "invalid", "valid"),
         (GROWS.replace("boards", "nodes") + "always({}, {})", "invalid", "valid"),
         (GROWS + "if __name__ == '__main__':\n    always({}, {})", "invalid", "valid"),
-        (f"def always(boards, before):\n    return {FELL}", "unknown", "unknown"),
+        (f"def always(boards, before):\n    return {FELL}", "invalid", "valid"),
         (f"def always(boards, before):\n    return 'bad' if {FELL} else 'ok'", "unknown", "unknown"),
         (f"async def always(boards, before):\n    assert not {FELL}", "unknown", "unknown"),
     ],
