@@ -293,7 +293,7 @@ def test_scaffolded_protocol_runs_and_detects_bug(tmp_path: Path) -> None:
     [
         ("x = 1", "check.py: not a check; it has to define check(run)"),
         ("def check(run):\n    return run.nothing", "check.py:2: AttributeError"),
-        ("def check(run):\n    return True", "check.py: check(run) returned bool"),
+        ("def check(run):\n    return 7", "check.py: check(run) returned int"),
     ],
 )
 def test_broken_check_error_names_line(check_source: str, message: str, tmp_path: Path) -> None:
