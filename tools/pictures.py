@@ -22,7 +22,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from brownout.output.report import study
+from brownout.output.report import study, study_tables
 from brownout.util import resources
 from reference import DOCS, markdown_table
 
@@ -148,14 +148,16 @@ def write_studies(runs_folder: Path) -> None:
     page = (DOCS / "results.md").read_text(encoding="utf-8")
     for name, args in studies.items():
         summary = run_study_once(runs_folder / name, *args)
-        metrics = summary["main_metrics"]
+        metrics = study_tables.list_answer_metrics(summary)
         study.write_study_report(summary, runs_folder / name)
         shutil.copy(runs_folder / name / "charts" / f"{metrics[0]}.svg", PICTURES_FOLDER / f"{name}.svg")
         text = f'<img src="pictures/{name}.svg" width="560" alt="{summary["metrics"][metrics[0]]}">\n'
         for metric in metrics:
-            title = study.describe_metric(summary, metric).capitalize()
-            text += f"\n{title}.\n\n{markdown_table(*study.metric_table(summary, metric))}"
+            title = study_tables.describe_metric(summary, metric).capitalize()
+            text += f"\n{title}.\n\n{markdown_table(*study_tables.metric_table(summary, metric))}"
         page = re.sub(rf"(?s)(<!-- {name}: [^>]*>\n).*?(<!-- /{name} -->)", rf"\1\n{text}\n\2", page)
+    partition_chart = runs_folder / "catch-up-by-fault" / "charts" / "store_catch_up_after_split_ms.svg"
+    shutil.copy(partition_chart, PICTURES_FOLDER / "catch-up-after-partition.svg")
     (DOCS / "results.md").write_text(page, encoding="utf-8")
 
 

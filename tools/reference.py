@@ -737,7 +737,10 @@ def metrics_page() -> str:
         "that the others waited for it counts as a lower bound of `failover_takeover_ms`.\n\n"
         "`operation_NAME_ms` and `spread_ms` also have 90th and 99th percentiles, such as\n"
         "`operation_put_p99_ms`. If a run has fewer than 100 samples, the 99th percentile is the longest of them.\n"
-        f"{', '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `spread_mean_ms`.\n"
+        f"{', '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `spread_mean_ms`.\n\n"
+        "Three metrics also exist for each [kind of fault](faults.md) that a run has, as the median over the faults\n"
+        "of that kind: `store_catch_up_after_KIND_ms`, `log_catch_up_after_KIND_ms` and `downtime_during_KIND_ms`.\n"
+        "For example, `store_catch_up_after_split_ms` is the store's catch-up after a partition.\n"
     )
 
 

@@ -252,8 +252,12 @@ class Commands:
         elif action == "clear":
             proxy.clear(list(args[1:]) or None)
         if action != "counts":
-            self._link_changes_ns.append((started_ns, time.monotonic_ns()))
+            self._note_link_change(started_ns)
         return proxy.counts()
+
+    def _note_link_change(self, started_ns: int) -> None:
+        """The host asks for these times, since it sees only when its own command began and ended."""
+        self._link_changes_ns.append((started_ns, time.monotonic_ns()))
 
     def _require_device_proxy(self, command: str) -> DeviceProxy:
         if not isinstance(self._lab.proxy, DeviceProxy):
@@ -312,10 +316,13 @@ class Commands:
         if line is None:
             joined_pairs = "there are none" if sites is None else ", ".join(" ".join(pair) for pair in sites.lines)
             raise CommandError(f"bridge {action} takes two sites that are joined: {joined_pairs}")
+        started_ns = time.monotonic_ns()
         if action == "cut":
             line.cut()
         elif action == "join":
             line.join()
+        if action != "state":
+            self._note_link_change(started_ns)
         return line.state()
 
     async def _run_uplink_command(self, args: Sequence[str]) -> Any:
@@ -324,10 +331,13 @@ class Commands:
         if len(args) < 3 or args[1] not in site_names:
             raise CommandError(f"uplink {action} takes SITE BOARD...; the sites are: {', '.join(site_names) or 'none'}")
         site, boards = args[1], [chip.name for chip in self._resolve_boards(args[2:])]
+        started_ns = time.monotonic_ns()
         if action == "cut":
             self._lab.proxy.cut_from_site(site, boards)
         elif action == "join":
             self._lab.proxy.reconnect_to_site(boards, site)
+        if action != "state":
+            self._note_link_change(started_ns)
         return {board: {"whole": self._lab.proxy.can_reach_site(board, site)} for board in boards}
 
     async def _run_cable_command(self, args: Sequence[str]) -> Any:

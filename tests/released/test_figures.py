@@ -3,7 +3,7 @@
 import json
 import subprocess
 from pathlib import Path
-from statistics import median_low
+from statistics import median
 
 import pytest
 from brownout.history.folder import load_history
@@ -73,6 +73,6 @@ def test_stored_virtual_run_gets_figures_that_match_its_events(tmp_path):
     )
     assert bound_ms < 15
     assert spread["count"] == len(spreads_ms) > 50
-    assert (spread["p50"], spread["max"]) == pytest.approx((median_low(spreads_ms), max(spreads_ms)), abs=bound_ms)
+    assert (spread["p50"], spread["max"]) == pytest.approx((median(spreads_ms), max(spreads_ms)), abs=bound_ms)
     converged_ms = {row["fault"]: row["converged_ms"] for row in report["analysis"]["faults"]}
     assert converged_ms == pytest.approx(catch_ups_ms, abs=bound_ms)

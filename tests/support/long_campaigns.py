@@ -84,7 +84,8 @@ def iter_differences(whole, pieced, path=""):
             for rows in (whole, pieced)
         )
     if isinstance(whole, dict) and isinstance(pieced, dict):
-        for key in whole | pieced:
+        # Errors are bounds, and depend on how much a piece has seen of each clock.
+        for key in (key for key in whole | pieced if not str(key).endswith(("error_ms", "errors_ms", "within_ms"))):
             yield from iter_differences(whole.get(key), pieced.get(key), f"{path}.{key}")
     elif isinstance(whole, float) and isinstance(pieced, float):
         clock_error = 3.0 if "ms" in path else 0.003  # each piece estimates the clocks of the boards anew

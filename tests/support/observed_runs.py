@@ -86,9 +86,6 @@ class ObservedBoard(SimBoard):
         if isinstance(node, Node) and is_new_boot and (gossip := node.protocol("gossip")):
             purge_key = gossip._purge_key
             gossip._purge_key = lambda key: (self.between_messages(), purge_key(key))
-        # A board dates its connection by the last step that had an input.
-        stepped_ns = self.engine.now_ns if is_new_boot else self._stepped_ns
-        self._stepped_ns = self.engine.now_ns if tick or self.inbox else stepped_ns
         super().work(tick=tick)
         if not isinstance(node, Node):
             return
@@ -99,7 +96,7 @@ class ObservedBoard(SimBoard):
             self._boot |= {"booted": now_ns, "number": node.boot, "has_broker": self.mesh == "mqtt"}
             observation.boots.append(self._boot)
         if self.uplink.connected:
-            self._boot.setdefault("joined", stepped_ns)
+            self._boot.setdefault("joined", now_ns)
         while self._last_sequence < node._event_sequence:
             self._last_sequence += 1
             observation.event_times_ns[self.name, node.boot, self._last_sequence] = now_ns

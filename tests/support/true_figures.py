@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
+from statistics import median
 from typing import NamedTuple
 
 MS = 1_000_000
@@ -45,9 +46,12 @@ def rank_of(count, percent):
 
 def pick(times, percent):
     """A percentile is exact only if it would stay the same however long the unfinished times turned out to be."""
-    rank = rank_of(len(times), percent)
-    least = sorted(time.ms for time in times)[rank - 1]
-    most = sorted(math.inf if time.is_unfinished else time.ms for time in times)[rank - 1]
+
+    def select(values):
+        return median(values) if percent == 50 else sorted(values)[rank_of(len(times), percent) - 1]
+
+    least = select(time.ms for time in times)
+    most = select(math.inf if time.is_unfinished else time.ms for time in times)
     return Time(least, most > least)
 
 
@@ -187,6 +191,11 @@ class Truth:
                     begin = max(at for at, board in stops if board in stages["applied"].boards)
                 is_healed = "healed" in stages
                 reported = stages["healed"].evidence if is_healed else {}
+                end = reported.get("undone_ns", stages["healed"].at_ns) if is_healed else self.end
+                if kind == "link_flap" and is_healed:  # it is recorded as healed after a further pause
+                    end = max(
+                        at for at, cause, _ in observation.links if cause in observation.causes[fault_id] and at < end
+                    )
                 boots = [
                     boot
                     for boot in observation.boots
@@ -199,9 +208,7 @@ class Truth:
                         "boards": stages["applied"].boards,
                         "planned": stages["planned"].at_ns,
                         "begin": begin,
-                        "end": stages["healed"].evidence.get("undone_ns", stages["healed"].at_ns)
-                        if is_healed
-                        else self.end,
+                        "end": end,
                         "causes": observation.causes[fault_id],
                         "stops": fault_id in observation.stopping,
                         "is_healed": is_healed,

@@ -32,7 +32,7 @@ def assert_agrees(cell, name):
 
 
 def test_every_study_is_tested_and_named_in_the_help():
-    assert set(resources.bundled_studies()) == {*PUBLISHED, "false-suspicions"}
+    assert set(resources.bundled_studies()) == {*PUBLISHED, "false-suspicions", "catch-up-by-fault"}
     assert all(name in sweep.help for name in resources.bundled_studies())
 
 

@@ -176,7 +176,9 @@ def check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> N
         if run.outages and piece.has(healed_ns)
         else []
     )
-    for catch_up in piece.add_up(f"{findings.name}.catch_up", [duration for _, duration, _ in cases]):
+    # The deadline counts from the latest moment at which the heal can have been, and the figure from the likeliest.
+    catch_ups = [meter.measure_catch_up(run.timeline.last_recovery)] if cases else []
+    for catch_up in piece.add_up(f"{findings.name}.catch_up", catch_ups):
         if not catch_up.is_unfinished:
             findings.metrics["caught_up_after_s"] = round(catch_up.ms / 1e3, 3)
     for index in meter.updates_between(max(healed_ns, piece.from_ns), min(run.ended_ns, piece.until_ns)):
@@ -185,8 +187,10 @@ def check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> N
     is_awaited = not piece.is_last and not _have_digests_met(run)
     # The last digests agree, so an unfinished case has lost its events, or its update; durability.py judges the latter.
     finished = [case for case in cases if not case[1].is_unfinished or is_awaited]
-    quiet_since_ns = max(healed_ns, meter.holdings.updates[-1].at_ns)
-    converged_ns = max([quiet_since_ns, *(from_ns + round(duration.ms * 1e6) for from_ns, duration, _ in finished)])
+    quiet_since_ns = max(run.timeline.last_recovery.at_ns, meter.holdings.updates[-1].at_ns)
+    ends_ns = [from_ns + round(duration.ms * 1e6) for from_ns, duration, _ in finished if duration.ms]
+    ends_ns += [run.timeline.last_recovery.at_ns + round(one.ms * 1e6) for one in catch_ups if not one.is_unfinished]
+    converged_ns = max([quiet_since_ns, *ends_ns])
     findings.metrics["converged_after_s"] = round((converged_ns - quiet_since_ns) / 1e9, 3)
     for from_ns, duration, what in finished:
         # In a run that was interrupted, the time of the last heal is unknown.
@@ -201,6 +205,8 @@ def check_spread_deadline(run: Run, findings: Findings, meter: SpreadMeter) -> N
                 continue
             if duration.is_uncertain:
                 findings.open(f"{detail}, but events are missing", last_merge)
+            elif (duration.ms - duration.error_ms) * 1e6 <= run.converge_ns and not duration.is_unfinished:
+                findings.open(f"{detail}, but that time may be off by {duration.error_ms:.0f} ms", last_merge)
             else:
                 findings.overdue(
                     run,

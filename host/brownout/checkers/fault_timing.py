@@ -5,7 +5,7 @@ from __future__ import annotations
 from operator import or_
 from typing import Any
 
-from .analysis.distribution import UNCERTAIN_FROM_MS
+from .analysis.distribution import UNCERTAIN_FROM_MS, round_error
 from .analysis.run import Run
 
 MIN_NOTED_WAIT_S = 0.5
@@ -14,13 +14,13 @@ MIN_NOTED_WAIT_S = 0.5
 def measure_fault_timing(run: Run) -> dict[str, Any]:
     """Metrics of the check `faults`; empty where faults take no time, as in the simulator."""
     outages = [outage for outage in run.outages_in_piece if outage.changes]
-    errors_ms = [max(outage.start_error_ms(), outage.end_error_ms()) for outage in outages]
+    errors_ms = [max(run.date_beginning(outage).error_ms, run.date_end(outage).error_ms) for outage in outages]
     if not (worst_errors_ms := run.piece.add_up("faults.dated_within", sorted(errors_ms)[-1:], max)):
         return {}
     cut_times_ns = {outage.fault: [stops[0].earliest_ns for stops in outage.stops.values()] for outage in outages}
     apart_ms = {fault: round((max(times) - min(times)) / 1e6, 1) for fault, times in cut_times_ns.items() if times[1:]}
     return {
-        "dated_within_ms": round(worst_errors_ms[0], 1),
+        "dated_within_ms": round_error(worst_errors_ms[0]),
         "cuts_apart_ms": run.piece.add_up("faults.cuts_apart", apart_ms, or_),
         "paused_s": run.manifest.paused_s,
         "waited_s": run.manifest.waited_s,

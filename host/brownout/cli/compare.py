@@ -170,7 +170,7 @@ def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lin
     echo_line(f"grouped by {document['by']}; --by chooses another key", err=True)
     for name, reason in document["passed_over"].items():
         echo_line(f"skipped {name}: {reason}", err=True)
-    lines = [format_verdict_summary(document), *filter(None, [document["too_few"]])]
+    lines = [format_verdict_summary(document), *filter(None, [document["too_few"]]), *document["notes"]]
     lines += ["runs with equal seeds are paired"] if any(row["paired"] for row in document["metrics"]) else []
     for table in comparison_tables({**document, "metrics": rows}):
         lines += ["", *align_columns([table.header, *table.rows])]

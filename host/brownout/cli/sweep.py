@@ -78,8 +78,7 @@ MAX_FINDINGS_SHOWN = 3
     "metrics",
     metavar="NAME",
     multiple=True,
-    help="A metric to print as a table, named like its column in runs.csv; also one of your own check. "
-    "May be repeated.",
+    help="A metric to show first, named like its column in runs.csv; also one of your own check. May be repeated.",
 )
 @click.option("--out", "folder", type=PATH, show_default="studies/CAMPAIGN", help="The study's folder.")
 @click.option("--jobs", type=click.IntRange(1, 1024), help="Processes for simulated runs, by default one per core.")
@@ -107,16 +106,17 @@ def sweep(
     """Repeat CAMPAIGN over a grid of settings.
 
     Runs CAMPAIGN with every combination of the given values, rigs and firmware, each with the same seeds. The result is
-    a study: a folder with a table of all runs (runs.csv) and a report with charts. If you repeat the command after an
-    interruption, or with more values or seeds, it does only the missing runs.
+    a study: a folder with tables of all runs (runs.csv) and of their faults (faults.csv), and a report with charts. If
+    you repeat the command after an interruption, or with more values or seeds, it does only the missing runs.
 
     CAMPAIGN is a campaign file, a shipped campaign or a shipped study. The file can describe the study in a `[sweep]`
     table; options on the command line override that table.
 
     The shipped studies measure how fast an update spreads (spread-by-size, spread-under-loss), how many boards it never
     reaches compared with the messages that it costs (residue-and-traffic), how soon a failed board is noticed
-    (detection-by-size), how often a working board is taken for failed (false-suspicions), and the recovery after a
-    partition (catch-up).
+    (detection-by-size), how often a working board is taken for failed (false-suspicions), how the catch-up depends on
+    a partition's length (catch-up), and how size and loss affect it after a partition and after a power cut
+    (catch-up-by-fault).
     """
     from ..checkers.expected_violations import is_any_missed
     from ..config.campaign.settings import parse_settings
@@ -219,14 +219,14 @@ def _print_summary(summary: Mapping[str, Any], folder: Path) -> None:
     from ..checkers.expected_violations import describe_outcomes
     from ..history.folder import REPORT
     from ..history.study_folder import RUNS_CSV
-    from ..output.report import study
+    from ..output.report.convergence import explain_marks
+    from ..output.report.study_tables import answer_table, describe_precision, describe_verdicts
 
     lines = []
-    for name in summary["main_metrics"]:
-        for title, table in study.list_metric_tables(summary, name):
-            lines += [title, *align_columns([table.header, *table.rows]), ""]
-    lines += [study.MARKS_NOTE] if {">", "≤", "?"} & set("".join(lines)) else []
-    lines += filter(None, [study.describe_precision(summary), study.describe_verdicts(summary)])
+    if summary["main_metrics"]:
+        title, table = answer_table(summary)
+        lines += [title, *align_columns([table.header, *table.rows]), ""]
+    lines += filter(None, [explain_marks(lines), describe_precision(summary), describe_verdicts(summary)])
     cell_count = len(summary["cells"])
     outcome_counts = Counter(line for cell in summary["cells"] for line in describe_outcomes(cell["expected"]))
     for line, count in outcome_counts.items():

@@ -26,9 +26,10 @@ RIG, FIRMWARE, BOARDS = "rig", "firmware", "boards"  # columns that every study 
 MARK_COLUMNS = ("lower_bounds", "uncertain", "upper_bounds")  # each names the metrics with one mark of a Figure
 TEXT_COLUMNS = (*MARK_COLUMNS[:2], "found", "folder", "command", *MARK_COLUMNS[2:])
 SLOWDOWN = "slowdown"
-FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS)
+ERRORS, LOWER_MEDIANS = JSON_COLUMNS = ("metric_errors_ms", "lower_medians")  # each holds a table by metric
+FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS, *JSON_COLUMNS)
 STUDIES_FOLDER = Path("studies")
-CURVES_CSV = "curves.csv"
+CURVES_CSV, FAULTS_CSV = "curves.csv", "faults.csv"
 FAILED = "failed"  # the verdict of a run that could not be carried out
 
 
@@ -46,13 +47,15 @@ class RunRow:
     verdict: str
     is_expected: bool = False
     found: str = ""
-    metrics: Mapping[str, tuple[float, bool, bool, bool]] = field(default_factory=dict)
+    metrics: Mapping[str, tuple[float, bool, bool, bool, float]] = field(default_factory=dict)
     folder: str = ""
     expected: Mapping[str, str] = field(default_factory=dict)
     details: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     slowdown: float | None = None  # by which its times were stretched; unknown if the rig failed
     demands: Mapping[str, bool] = field(default_factory=dict)  # whether it has tested each
     missing_tests: Sequence[str] = ()  # the demands for whose sake alone it is unknown
+    faults: Sequence[Mapping[str, Any]] = ()  # the lines of its faults.csv
+    lower_medians: Mapping[str, tuple[float, bool]] = field(default_factory=dict)  # see stored_metrics.py
 
 
 class ResultStore:
@@ -115,10 +118,10 @@ def write_run_tables(folder: Path, columns: Mapping[str, str], rows: Iterable[Ma
             database.execute(table_files.copy_to_file_sql(query, draft, table_files.PARQUET_OPTIONS))
 
 
-def write_curve_table(folder: Path, rows: Iterable[Iterable[Any]]) -> None:
-    """Writes curves.csv. rows: the header first."""
+def write_table(path: Path, rows: Iterable[Iterable[Any]]) -> None:
+    """Writes a CSV file. rows: the header first."""
     with (
-        replace_atomically(folder / CURVES_CSV) as draft,
+        replace_atomically(path) as draft,
         draft.open("w", encoding="utf-8", errors="replace", newline="") as file,
     ):
         csv.writer(file, lineterminator="\n").writerows(map(guard_against_formula, row) for row in rows)

@@ -5,7 +5,7 @@ import json
 import os
 import random
 import shutil
-from statistics import median_low
+import statistics
 
 import pytest
 from brownout import load_rig, read_campaign, run
@@ -79,7 +79,7 @@ def test_each_kind_has_its_median_and_worst(result):
         values_ms = [fault["catch_up"]["store"]["ms"] for fault in faults if fault["kind"] == kind]
         count, median, p99, worst = (cell.strip("> ?") for cell in rows[f"{kind}: store catch-up"])
         assert count == f"{len(values_ms)} of {len(values_ms)}"
-        assert (median, p99, worst) == (format_ms(median_low(values_ms)), "–", format_ms(max(values_ms)))
+        assert (median, p99, worst) == (format_ms(statistics.median(values_ms)), "–", format_ms(max(values_ms)))
 
 
 def write_run_so_far(finished, folder, events_until_ns, others_until_ns):

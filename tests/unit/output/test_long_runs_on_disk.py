@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from brownout.checkers.analysis.long_run_summary import summarise_long_run
-from brownout.checkers.analysis.run_summary import summarise_run_folder
+from brownout.checkers.analysis.stored_metrics import read_run_metrics
 from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.execution.recording import on_disk, recording, stream
 from brownout.history.folder import RunFolder
@@ -103,7 +103,7 @@ def test_metrics_from_a_verdict_are_those_of_the_whole_run(folder: Path, tmp_pat
     copy = shutil.copytree(folder, tmp_path / "copy")
     RunFolder(copy).write_verdict(verdict)
     assert summarise_long_run(copy, fits=lambda _count: True) is None
-    picked, (computed, _) = summarise_long_run(copy, fits=lambda _count: False), summarise_run_folder(folder)
+    picked, computed = summarise_long_run(copy, fits=lambda _count: False), read_run_metrics(folder).figures
     assert verdict["pieces"] > 1 and len(picked) > 25
     for name, figure in picked.items():
         assert figure.value == pytest.approx(computed[name].value, rel=0.01, abs=0.01), name

@@ -19,7 +19,8 @@ import pytest
 from bench_files import FULL_BENCH_RIG
 from brownout import RigError, UsageError, load_campaign, read_study
 from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.run_summary import metric_label, summarise_run_folder, summarise_runs
+from brownout.checkers.analysis.run_summary import metric_label, summarise_runs
+from brownout.checkers.analysis.stored_metrics import read_run_metrics
 from brownout.config.campaign.settings import format_setting_value, load_campaign_with_settings, parse_settings
 from brownout.config.campaign.sweep import SweepSpec
 from brownout.history.study_folder import ResultStore
@@ -76,7 +77,7 @@ def test_table_shows_median_and_interval_of_the_rows(finished):
             values = [row["spread_ms"] for row in cell]
             expected += [statistics.median(values), min(values), max(values)]
         assert list(map(float, re.findall(r"[\d.]+", line))) == pytest.approx(expected, rel=0.005)
-    assert re.search(r"the widest interval is ±[\d.]+ % \(.*boards [35], fan-out [12]\);", output.stdout)
+    assert re.search(r"the widest interval is ±[\d.]+ % \(.*[35] boards, fan-out [12]\);", output.stdout)
     assert "18 more runs in a cell would halve it: --seeds 1-24" in output.stdout
 
 
@@ -104,7 +105,7 @@ def test_command_of_a_row_repeats_its_figures(folder):
     run_sweep(folder, "--set campaign.protocols=[membership,gossip,vote] --set fault[0].select=proposer --seeds 4")
     (row,) = read_study(folder / "s")
     run_brownout(*shlex.split(row["command"])[1:], folder=folder, code=0)
-    recorded = {name: figure.value for name, figure in summarise_run_folder(next(folder.glob("runs/*")))[0].items()}
+    recorded = {name: figure.value for name, figure in read_run_metrics(next(folder.glob("runs/*"))).figures.items()}
     reported = json.loads(run_brownout("report", "--format", "json", folder=folder).stdout)["analysis"]["metrics"]
     assert {name: recorded[current_metric_name(name)] for name in reported} == {
         name: value["median"] for name, value in reported.items()
@@ -292,5 +293,5 @@ def test_setting_changes_only_the_named_faults():
 def test_study_runs_on_virtual_boards_beside_the_simulator(folder):
     run_sweep(folder, "--rig sim --rig virtual --seeds 1")
     simulated, virtual = read_study(folder / "s")
-    assert virtual["spread_ms"] == summarise_run_folder(folder / "s" / virtual["folder"])[0]["spread_ms"].value
+    assert virtual["spread_ms"] == read_run_metrics(folder / "s" / virtual["folder"]).figures["spread_ms"].value
     assert virtual["copies_per_board"] == pytest.approx(simulated["copies_per_board"], rel=0.3)

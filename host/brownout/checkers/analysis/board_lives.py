@@ -14,6 +14,7 @@ from typing import Any
 from ...config.faults import kinds
 from ...history.absences import POWERED_NS
 from ...history.events import MQTT
+from ...history.fault_dates import Dated
 from ...history.types import BoardEvent, FaultRecord
 from .boots import Boot, Outage
 from .run_index import POWER_OFF_KINDS, RunIndex
@@ -103,13 +104,33 @@ def _find_join(run: RunIndex, boot: Boot, from_ns: int, until_ns: int) -> tuple[
     """Returns `joined_ns` and `has_joined` for a boot of a board that uses a broker."""
     limit_s = run.manifest.boots_within_s.get(boot.board, DEFAULT_JOIN_LIMIT_S)
     latest_ns = max(from_ns, min(until_ns, from_ns + int(limit_s * 1e9)))
-    if connections := boot.of(CONNECTED_KINDS):  # dated by the board's last step, so up to one tick early
+    if connections := boot.of(CONNECTED_KINDS):
         joined_ns = max(from_ns, run.times.happened_ns(connections[0]))
     elif run.plan.sites:  # its cable may have stood in for the broker
         joined_ns = from_ns
     else:  # that event may be lost, but any other that came through the broker shows a connection too
         joined_ns = min((event.received_ns for event in boot.events if event.channel == MQTT), default=NEVER_NS)
     return min(joined_ns, latest_ns), joined_ns <= latest_ns
+
+
+def date_boot(run: RunIndex, uptime: Uptime) -> Dated:
+    """`from_ns` with its bounds."""
+    earlier_ns, later_ns = run.times.bound_clock_error_ns(uptime.boot.board, uptime.boot.number, uptime.from_ns)
+    return Dated(uptime.from_ns, uptime.from_ns - earlier_ns, uptime.from_ns + later_ns)
+
+
+def date_join(run: RunIndex, uptime: Uptime) -> Dated:
+    """`joined_ns` with its bounds."""
+    if not uptime.has_joined:
+        return Dated.exactly(uptime.joined_ns)
+    connections = uptime.boot.of(CONNECTED_KINDS)
+    if not connections:
+        boot = date_boot(run, uptime)
+        return Dated(uptime.joined_ns, boot.earliest_ns, max(boot.latest_ns, uptime.joined_ns))
+    # Firmware of earlier releases gives this event the time of the board's last step, which may be a tick ago.
+    connection = run.times.date_event(connections[0])
+    latest_ns = min(connections[0].received_ns, connection.latest_ns + run.setting("tick_ms") * 1_000_000)
+    return Dated(uptime.joined_ns, connection.earliest_ns, max(uptime.joined_ns, latest_ns))
 
 
 # Stopping.

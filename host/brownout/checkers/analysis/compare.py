@@ -25,6 +25,7 @@ from .confidence import (
     round_significant,
 )
 from .groups import Groups, Trial, group_run_folders
+from .kind_metrics import divide_by_kind, list_kind_metrics
 from .own_metrics import HIGHER, LOWER
 from .permutation import compute_p_values
 from .run_summary import MAIN_METRICS, summarise_runs
@@ -61,6 +62,7 @@ def compare_groups(groups: Groups) -> dict[str, Any]:
         if smallest_size < MIN_VALUES
         else None,
         "passed_over": groups.skipped,
+        "notes": list(groups.notes),
         "metrics": rows,
     }
 
@@ -128,6 +130,7 @@ def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[
     usual = [*groups.own_metrics, *MAIN_METRICS, *latencies, "messages_sent"]
     names = [name for name in groups.main_metrics or usual if name in present]
     del names[max(MAX_MAIN_METRICS, len(groups.main_metrics), len(groups.own_metrics)) :]
+    names = list(dict.fromkeys(part for name in names for part in (name, *divide_by_kind(name, present))))
     selected: list[Mapping[str, Any]] = []
     for _table, grouped in groupby(rows, itemgetter("group", "cell")):
         table = list(grouped)
@@ -159,6 +162,8 @@ def explain_doubt(row: Mapping[str, Any]) -> str | None:
 def explain_inconclusive(document: Mapping[str, Any]) -> str | None:
     """Why a regression could have gone unnoticed, or None."""
     for row in document["metrics"]:
+        if row["after"] is None and row["metric"] in list_kind_metrics():
+            continue  # other seeds may draw other kinds of fault; the metric of all faults still has to be there
         if row["after"] is None and row["before"]["count"] >= MIN_VALUES:
             return f"no run of {row['group']} has {row['metric']}"
         # A tail is a lower bound as soon as one request times out, so only medians count.

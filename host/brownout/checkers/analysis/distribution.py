@@ -6,18 +6,49 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from ...history.fault_dates import Dated
+
 STATISTICS = {"min": 0, "p50": 50, "p90": 90, "p99": 99, "max": 100}  # name -> percentile
-# A time is uncertain if what is unknown can move it by this much; for a fault's date, also by this share of it.
+# A time is uncertain if lost events can move it by this much. Its error matters if it also reaches this share of it.
 UNCERTAIN_FROM_MS, MAX_ERROR_SHARE = 20.0, 0.2
+UNKNOWN_ERROR = math.inf
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
-    """The nearest-rank percentile of a sorted, non-empty sample: always a value that was measured."""
-    return ordered[_nearest_rank(len(ordered), percent) - 1]
+    """A percentile of a sorted, non-empty sample.
+
+    The 50th is the usual median, which lies halfway between the two middle values of an even count. Any other is the
+    value at the nearest rank, and so one that was measured.
+    """
+    rank = max(1, math.ceil(len(ordered) * percent / 100))
+    if percent == 50 and len(ordered) % 2 == 0:
+        return (ordered[rank - 1] + ordered[rank]) / 2
+    return ordered[rank - 1]
 
 
-def _nearest_rank(count: int, percent: float) -> int:
-    return max(1, math.ceil(count * percent / 100))
+def bound_percentile_errors(values_and_errors: Sequence[tuple[float, float]], percents: Iterable[float]) -> list[float]:
+    """How far each of these percentiles can move, if each value may be off by its error."""
+    errors = {error for _, error in values_and_errors}
+    if len(errors) == 1 or UNKNOWN_ERROR in errors:
+        return [max(errors) for _ in percents]
+    lowest = sorted(value - error for value, error in values_and_errors)
+    measured = sorted(value for value, _ in values_and_errors)
+    highest = sorted(value + error for value, error in values_and_errors)
+    bounds = []
+    for percent in percents:
+        value = percentile(measured, percent)
+        bounds.append(max(value - percentile(lowest, percent), percentile(highest, percent) - value))
+    return bounds
+
+
+def round_error(error_ms: float) -> float | None:
+    """Rounds up to a tenth, so that it remains a bound. None if it is unknown."""
+    return None if error_ms == UNKNOWN_ERROR else math.ceil(round(10 * error_ms, 3)) / 10
+
+
+def does_error_matter(value_ms: float, error_ms: float | None) -> bool:
+    """Whether people should see the error beside the value."""
+    return error_ms is not None and max(UNCERTAIN_FROM_MS, MAX_ERROR_SHARE * value_ms) <= error_ms < UNKNOWN_ERROR
 
 
 def summarise_distribution(values: Iterable[float | None]) -> dict[str, Any]:
@@ -35,11 +66,14 @@ class Figure(NamedTuple):
     is_lower_bound: bool = False
     is_uncertain: bool = False
     is_upper_bound: bool = False
+    error_ms: float = UNKNOWN_ERROR
 
     @property
-    def marks(self) -> dict[str, bool]:
-        """As JSON has them; `at_most` only if it applies."""
-        marks = {"more_than": self.is_lower_bound, "uncertain": self.is_uncertain}
+    def marks(self) -> dict[str, Any]:
+        """As JSON has them; `at_most` only if it applies, and `error_ms` only if it is known."""
+        marks: dict[str, Any] = {"more_than": self.is_lower_bound, "uncertain": self.is_uncertain}
+        if self.error_ms != UNKNOWN_ERROR and not self.is_uncertain:
+            marks["error_ms"] = round_error(self.error_ms)
         return {**marks, "at_most": True} if self.is_upper_bound else marks
 
 
@@ -47,61 +81,92 @@ class Duration(NamedTuple):
     """A measured time.
 
     is_unfinished: what was awaited had not happened yet, so the true time is longer.
-    is_uncertain: events that never arrived could change it, or the fault is not dated well enough for it.
+    is_uncertain: events that never arrived could change it, so its error has no bound.
     is_upper_bound: it comes from digests, which show an update only once two states are equal.
+    error_ms: how far it may be off, because the moments between which it is measured are not known exactly.
     """
 
     ms: float
     is_unfinished: bool = False
     is_uncertain: bool = False
     is_upper_bound: bool = False
+    error_ms: float = UNKNOWN_ERROR
+
+    @classmethod
+    def between(cls, start: Dated, end: Dated, *, is_unfinished: bool = False) -> Duration:
+        duration = cls(max(0, end.at_ns - start.at_ns) / 1e6, is_unfinished)
+        shortest_ns, longest_ns = end.earliest_ns - start.latest_ns, end.latest_ns - start.earliest_ns
+        return duration.with_bounds(shortest_ns / 1e6, longest_ns / 1e6)
 
     def with_error(self, error_ms: float) -> Duration:
-        """Marks it if it may be off by too much, because a fault's date is known only to within `error_ms`."""
-        is_too_vague = error_ms >= max(UNCERTAIN_FROM_MS, MAX_ERROR_SHARE * self.ms)
-        return self._replace(is_uncertain=True) if is_too_vague else self
+        return self._replace(error_ms=error_ms)
+
+    def with_bounds(self, shortest_ms: float, longest_ms: float) -> Duration:
+        """Gives it the error that covers this range. No duration is negative."""
+        return self.with_error(max(0.0, self.ms - max(0.0, shortest_ms), longest_ms - self.ms))
 
     def to_json(self) -> dict[str, Any]:
         return {"ms": round(self.ms, 3), **Figure(*self).marks}
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> Duration:
-        return cls(document["ms"], document["more_than"], document["uncertain"], document.get("at_most", False))
+        marks = document["more_than"], document["uncertain"], document.get("at_most", False)
+        return cls(document["ms"], *marks, document.get("error_ms", UNKNOWN_ERROR))
 
 
 def duration_to_json(duration: Duration | None) -> dict[str, Any] | None:
     return None if duration is None else duration.to_json()
 
 
-def duration_at_rank(ordered: Sequence[Duration], rank: int) -> Duration:
-    """The `rank`-th shortest, from 1. It is a lower bound if it depends on how long the unfinished ones take."""
-    finished_ms = [duration.ms for duration in ordered if not duration.is_unfinished]
-    is_unfinished = len(finished_ms) < rank or finished_ms[rank - 1] > ordered[rank - 1].ms
-    is_upper_bound = not is_unfinished and any(duration.is_upper_bound for duration in ordered)
-    is_uncertain = any(duration.is_uncertain for duration in ordered)
-    return Duration(ordered[rank - 1].ms, is_unfinished, is_uncertain, is_upper_bound)
+def _pick_percentiles(durations: Sequence[Duration], percents: Sequence[float]) -> list[Duration]:
+    """A percentile is a lower bound if it depends on how long the unfinished durations take."""
+    measured_ms = sorted(duration.ms for duration in durations)
+    worst_case_ms = sorted(math.inf if duration.is_unfinished else duration.ms for duration in durations)
+    errors_ms = bound_percentile_errors([(duration.ms, duration.error_ms) for duration in durations], percents)
+    is_uncertain = any(duration.is_uncertain for duration in durations)
+    has_upper_bounds = any(duration.is_upper_bound for duration in durations)
+    picks = []
+    for percent, error_ms in zip(percents, errors_ms, strict=True):
+        ms = percentile(measured_ms, percent)
+        is_unfinished = percentile(worst_case_ms, percent) > ms
+        picks.append(Duration(ms, is_unfinished, is_uncertain, has_upper_bounds and not is_unfinished, error_ms))
+    return picks
 
 
 def duration_percentile(durations: Iterable[Duration], percent: float) -> Duration | None:
     """Like `percentile`: 0 gives the shortest, and 100 the longest. None if there are no durations."""
-    ordered = sorted(durations)
-    return duration_at_rank(ordered, _nearest_rank(len(ordered), percent)) if ordered else None
+    sample = list(durations)
+    return _pick_percentiles(sample, [percent])[0] if sample else None
 
 
 def summarise_durations(durations: Iterable[Duration]) -> dict[str, Any]:
-    """Like `summarise_distribution`, with four more keys where they apply.
+    """Like `summarise_distribution`, with more keys where they apply.
 
     unfinished, uncertain, at_most: how many durations have that mark.
     more_than: the statistics that are only lower bounds.
+    errors_ms: the error of each statistic.
     """
-    ordered = sorted(durations)
-    summary = summarise_distribution(duration.ms for duration in ordered)
-    if unfinished_count := sum(duration.is_unfinished for duration in ordered):
-        ranks = {name: _nearest_rank(len(ordered), percent) for name, percent in STATISTICS.items()}
+    sample = list(durations)
+    summary: dict[str, Any] = {"count": len(sample)}
+    if not sample:
+        return summary
+    picks = dict(zip(STATISTICS, _pick_percentiles(sample, list(STATISTICS.values())), strict=True))
+    summary |= {name: round(pick.ms, 3) for name, pick in picks.items()}
+    if unfinished_count := sum(duration.is_unfinished for duration in sample):
         summary["unfinished"] = unfinished_count
-        summary["more_than"] = [name for name, rank in ranks.items() if duration_at_rank(ordered, rank).is_unfinished]
-    if uncertain_count := sum(duration.is_uncertain for duration in ordered):
+        summary["more_than"] = [name for name, pick in picks.items() if pick.is_unfinished]
+    if uncertain_count := sum(duration.is_uncertain for duration in sample):
         summary["uncertain"] = uncertain_count
-    if upper_bound_count := sum(duration.is_upper_bound for duration in ordered):
+    elif picks["max"].error_ms != UNKNOWN_ERROR:
+        summary["errors_ms"] = {name: round_error(pick.error_ms) for name, pick in picks.items()}
+    if upper_bound_count := sum(duration.is_upper_bound for duration in sample):
         summary["at_most"] = upper_bound_count
     return summary
+
+
+def pick_statistic(summary: Mapping[str, Any], name: str) -> Figure:
+    """One statistic of what `summarise_durations` returns for a sample that is not empty."""
+    is_lower_bound = name in summary.get("more_than", ())
+    is_upper_bound = bool(summary.get("at_most")) and not is_lower_bound
+    error_ms = summary.get("errors_ms", {}).get(name, UNKNOWN_ERROR)
+    return Figure(summary[name], is_lower_bound, bool(summary.get("uncertain")), is_upper_bound, error_ms)

@@ -74,7 +74,9 @@ class Divergence:
         )
         is_unfinished = self._is_open_at_end and until_ns >= self._end_ns
         share = sum(lengths_ms) * 1e6 / max(1, until_ns - from_ns)
-        return share, Duration(max(lengths_ms), is_unfinished, is_uncertain).with_error(self._error_ms)
+        longest = Duration(max(lengths_ms), is_unfinished, is_uncertain)
+        # Only sampled states have a bound. Otherwise a clock's smallest error may join two stretches, or part them.
+        return share, longest.with_error(self._error_ms) if self._error_ms else longest
 
     def _lengths_ms(self, from_ns: int, until_ns: int) -> list[float]:
         periods_ns = self._periods.iter_overlapping(from_ns, until_ns)

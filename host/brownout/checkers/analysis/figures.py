@@ -14,11 +14,12 @@ from functools import cached_property, partial
 from typing import Any
 
 from ...config.campaign.network import Network
+from ...history.fault_dates import Dated
 from ...history.types import History
 from . import theory
 from .boots import Outage
 from .confidence import round_significant
-from .distribution import Duration, duration_percentile, duration_to_json, summarise_durations
+from .distribution import Duration, duration_percentile, duration_to_json, round_error, summarise_durations
 from .divergence import Divergence
 from .failover import FailOver, measure_failovers
 from .gossip_spread import Spread
@@ -45,11 +46,8 @@ class RunFigures:
         self._faults = run.outages_in_piece if faults is None else faults
         self.spreads: list[Spread] = run.store.spreads if run.store else []
         self._boundaries_ns = sorted(
-            {run.zero_ns, run.ended_ns, *(at_ns for fault in run.outages for at_ns in self._span_ns(fault))}
+            {run.zero_ns, run.ended_ns, *(at_ns for fault in run.outages for at_ns in self.run.span_ns(fault))}
         )
-
-    def _span_ns(self, fault: Outage) -> tuple[int, int]:
-        return fault.from_ns, max(fault.from_ns, self.run.undone_ns(fault))
 
     @cached_property
     def divergence(self) -> Divergence | None:
@@ -62,6 +60,16 @@ class RunFigures:
 
     @cached_property
     def failovers(self) -> list[FailOver]:
+        """Their errors cover the date of the cut, and the clocks of the boards that reported what followed."""
+        failovers = []
+        for failover in self._find_failovers():
+            clock_error_ms = sum(self.run.timeline.report_dates.bound_clock_errors_ns(failover.cut_ns)) / 1e6
+            commit_error_ms = failover.commit_error_ms + clock_error_ms
+            takeover_error_ms = failover.takeover_error_ms + clock_error_ms
+            failovers.append(replace(failover, commit_error_ms=commit_error_ms, takeover_error_ms=takeover_error_ms))
+        return failovers
+
+    def _find_failovers(self) -> list[FailOver]:
         run = self.run
         if not any(fault.get("select") == "proposer" for fault in run.planned_faults.values()):
             return measure_leader_changes(run)
@@ -93,6 +101,7 @@ class RunFigures:
         own_count = None if piece.is_whole else holdings.unreported_in_piece
         if count := piece.add_up("unreported updates", holdings.unreported_count if own_count is None else own_count):
             summary["uncertain"] = summary.get("uncertain", 0) + count
+            summary.pop("errors_ms", None)
         return summary
 
     # A period.
@@ -104,6 +113,7 @@ class RunFigures:
         spread = summarise_durations(self.spreads[index].all for index in indexes)
         if run.store and run.store.holdings.unreported_count and run.store.is_blind(from_ns, until_ns):
             spread.setdefault("uncertain", 1)  # an update of this period may be missing altogether
+            spread.pop("errors_ms", None)
         return {
             "spread_ms": spread,
             "staleness": self._measure_staleness(indexes),
@@ -170,29 +180,32 @@ class RunFigures:
     def _catch_ups(self) -> dict[str, dict[str, Duration | None]]:
         """Fault -> "store" and LOG -> the time to catch up; None if it was never healed, or nothing is replicated."""
         meters = {"store": self.run.store if self.spreads else None, LOG: self.run.log}
-        measures: dict[str, Callable[[int], Duration | None] | None] = {
-            name: meter.catch_up if meter else None for name, meter in meters.items()
+        measures: dict[str, Callable[[Dated], Duration | None] | None] = {
+            name: meter.measure_catch_up if meter else None for name, meter in meters.items()
         }
         measures["store"] = measures["store"] or partial(VerdictPart.of(self.run.subject).measure_catch_up, self.run)
 
         def measure(name: str, fault: Outage) -> Duration | None:
             if fault.until_ns is None or (measure_from := measures[name]) is None:
                 return None
-            catch_up = measure_from(self.run.timeline.recovered_ns(fault))
-            return None if catch_up is None else catch_up.with_error(fault.end_error_ms())
+            return measure_from(self.run.timeline.date_recovery(fault))
 
         return {fault.fault: {name: measure(name, fault) for name in measures} for fault in self._faults}
 
+    def _measure_downtime(self, fault: Outage, name: str) -> Duration | None:
+        """A fault's downtime of the operations of LOG or GOSSIP."""
+        return self.run.waits[name].measure_fault_downtime(self.run.date_beginning(fault), self.run.date_end(fault))
+
     def _unavailable(self, fault: Outage) -> Duration | None:
         """A fault's downtime: of the log's operations, or of gossip's if there are no others."""
-        waits = self.run.waits
-        return waits[LOG if waits[LOG].requests else GOSSIP].measure_downtime(*self._span_ns(fault))
+        return self._measure_downtime(fault, LOG if self.run.waits[LOG].requests else GOSSIP)
 
     def fault_rows(self, phases: Iterable[str] = ALL_PHASES) -> list[dict[str, Any]]:
         """One row for each fault. `before` and `after` reach to the nearest start or end of another fault."""
         rows = []
         for fault in self._faults:
-            from_ns, until_ns = self._span_ns(fault)
+            from_ns, until_ns = self.run.span_ns(fault)
+            beginning, end = self.run.date_beginning(fault), self.run.date_end(fault)
             boundaries_ns = self._boundaries_ns
             previous_ns = boundaries_ns[max(0, bisect_left(boundaries_ns, from_ns) - 1)]
             next_ns = boundaries_ns[min(len(boundaries_ns) - 1, bisect_right(boundaries_ns, until_ns))]
@@ -200,8 +213,7 @@ class RunFigures:
             periods = {phase: self.measure_period(*periods_ns[phase]) for phase in phases}
             if "during" in periods:  # a downtime that outlasts its fault counts in full
                 periods["during"]["outage"] = {
-                    name: duration_to_json(waits.measure_downtime(from_ns, until_ns))
-                    for name, waits in self.run.waits.items()
+                    name: duration_to_json(self._measure_downtime(fault, name)) for name in self.run.waits
                 }
             unavailable, catch_ups = self._unavailable(fault), self._catch_ups[fault.fault]
             store = catch_ups["store"] or Duration(0.0, is_unfinished=True)
@@ -212,9 +224,10 @@ class RunFigures:
                     "fault": fault.fault,
                     "kind": fault.kind,
                     "lasted_ms": round_significant((until_ns - from_ns) / 1e6),
+                    "lasted_error_ms": round_error(Duration.between(beginning, end).error_ms),
                     "dated_within_ms": {
-                        "fault": round(fault.start_error_ms(), 1),
-                        "heal": round(fault.end_error_ms(), 1),
+                        "fault": round_error(beginning.error_ms),
+                        "heal": round_error(end.error_ms),
                         **({"boot": round(error_ms, 1)} if (error_ms := fault.power_return_error_ms()) else {}),
                     },
                     "unavailable_ms": None if unavailable is None else round_significant(unavailable.ms),
@@ -229,23 +242,29 @@ class RunFigures:
         return rows
 
     @cached_property
+    def study_fault_rows(self) -> list[dict[str, Any]]:
+        """The rows from which a study takes its table of faults, and its metrics for each kind."""
+        return self.fault_rows(DURING)
+
+    @cached_property
     def study_samples(self) -> dict[str, list[Duration]]:
         """`samples`, and those that only studies show."""
         run = self.run
         samples = {**self.samples, "fault_spread_ms": self.spreads_during_faults()}
-        for name, waits in (("log_downtime_ms", run.waits[LOG]), ("gossip_downtime_ms", run.waits[GOSSIP])):
-            samples[name] = list(filter(None, (waits.measure_downtime(*self._span_ns(fault)) for fault in run.outages)))
+        for name in (LOG, GOSSIP):
+            downtimes = (self._measure_downtime(fault, name) for fault in run.outages)
+            samples[f"{name}_downtime_ms"] = list(filter(None, downtimes))
         if (own := run.own_store) is not None and own is not run.store and own.spreads:
-            heals_ns = [run.timeline.recovered_ns(fault) for fault in run.outages if fault.until_ns is not None]
+            recoveries = [run.timeline.date_recovery(fault) for fault in run.outages if fault.until_ns is not None]
             samples["own_spread_ms"] = [spread.all for spread in own.spreads]
-            samples["own_catch_up_ms"] = list(map(own.catch_up, heals_ns))
+            samples["own_catch_up_ms"] = list(map(own.measure_catch_up, recoveries))
         return samples
 
     def spreads_during_faults(self) -> list[Duration]:
         """The spread of each update that was written while any fault lasted."""
         if (store := self.run.store) is None:
             return []
-        indexes = {index for fault in self.run.outages for index in store.updates_between(*self._span_ns(fault))}
+        indexes = {index for fault in self.run.outages for index in store.updates_between(*self.run.span_ns(fault))}
         return [self.spreads[index].all for index in sorted(indexes)]
 
     def first_suspicions(self) -> list[Duration]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from ...history.fault_dates import Dated
 from .board_lives import NEVER_NS
 from .distribution import UNCERTAIN_FROM_MS, Duration
 from .holdings import Holdings, Update
@@ -73,10 +74,15 @@ class SpreadMeter:
         is_uncertain |= end_ns == NEVER_NS and known_until_ns - from_ns < UNCERTAIN_FROM_NS
         is_unfinished, is_inferred = end_ns == NEVER_NS, self.holdings.is_inferred
         is_uncertain |= is_inferred and is_unfinished  # states that differ may all include it
-        duration = Duration(
-            (known_until_ns - from_ns) / 1e6, is_unfinished, is_uncertain, is_inferred and not is_unfinished
-        )
-        return duration.with_error(self._timeline.stop_error_ms(known_until_ns) + self.holdings.error_ms)
+        duration = Duration.between(self._timeline.report_dates.date(from_ns), self._date_arrival(known_until_ns))
+        return Duration(duration.ms, is_unfinished, is_uncertain, is_inferred and not is_unfinished, duration.error_ms)
+
+    def _date_arrival(self, at_ns: int) -> Dated:
+        """Gives bounds to the end of a wait. It may have ended because the last board that was awaited has stopped."""
+        report = self._timeline.report_dates.date(at_ns)
+        sampling_error_ns = round(self.holdings.error_ms * 1e6)
+        latest_ns = max(report.latest_ns, at_ns + round(self._timeline.stop_error_ms(at_ns) * 1e6))
+        return Dated(at_ns, report.earliest_ns - sampling_error_ns, latest_ns + sampling_error_ns)
 
     # Spread and staleness.
 
@@ -177,6 +183,30 @@ class SpreadMeter:
             best_end_ns = self._find_held_ns(healed_ns, {key: version for _, key, version in earlier}, boards)
             end_ns = end_ns if best_end_ns == NEVER_NS else best_end_ns
         return self._make_duration(healed_ns, end_ns, best_end_ns)
+
+    def measure_catch_up(self, start: Dated, board: str | None = None) -> Duration:
+        """`catch_up` from a moment that is not known exactly, with the error that follows from that."""
+        duration = self.catch_up(start.at_ns, board)
+        end_ns = start.at_ns + round(duration.ms * 1e6)
+        earliest_end_ns = latest_end_ns = end_ns
+        if not (duration.is_unfinished or duration.is_upper_bound):
+            # An update that was written about the start may have come before it, and so be awaited, or after it. The
+            # end is therefore found again for the fewest and for the most updates that the boards can have had.
+            earlier_ns, later_ns = self._timeline.report_dates.bound_clock_errors_ns(start.at_ns)
+            surely_before_ns = start.earliest_ns - later_ns
+            possibly_before_ns = start.latest_ns + earlier_ns
+            earliest_end_ns = min(end_ns, self._find_caught_up_ns(start.at_ns, surely_before_ns, board))
+            latest_end_ns = max(end_ns, self._find_caught_up_ns(start.at_ns, possibly_before_ns, board))
+        if latest_end_ns == NEVER_NS:
+            return duration._replace(is_uncertain=True)
+        shortest_ns = self._date_arrival(earliest_end_ns).earliest_ns - start.latest_ns
+        longest_ns = self._date_arrival(latest_end_ns).latest_ns - start.earliest_ns
+        return duration.with_bounds(shortest_ns / 1e6, longest_ns / 1e6)
+
+    def _find_caught_up_ns(self, start_ns: int, held_at_ns: int, board: str | None) -> int:
+        """When the boards had all that those which ran at the start held at another time."""
+        versions = self.holdings.newest_versions(self._timeline.period_at(start_ns).running, held_at_ns)
+        return self._find_held_ns(start_ns, versions, None if board is None else frozenset([board]))
 
     def time_until_held(self, from_ns: int, versions: Mapping[str, Any], boards: frozenset[str]) -> Duration:
         """The time until those of these boards that ran had these versions of their keys."""

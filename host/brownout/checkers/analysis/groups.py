@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -10,12 +10,11 @@ from ...contracts import Progress
 from ...errors import RigError, UsageError
 from ...history.folder import MANIFEST, VERDICT, read_json_object
 from ...history.runs import firmware_digests, firmware_name, list_run_folders
-from ...history.study_folder import FAILED, FIRMWARE, MARK_COLUMNS, SUMMARY, is_study_folder, read_study
-from ...util.renamed_metrics import avoid_own_names, current_metric_name
+from ...history.study_folder import FAILED, FIRMWARE, SUMMARY, is_study_folder, read_study
+from ...util.renamed_metrics import current_metric_name
 from ...util.toml_reader import spelling_hint
 from .distribution import Figure
-from .long_run_summary import summarise_long_run
-from .run_summary import metric_label, read_own_metrics, summarise_run_folder
+from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
 
 FOLDER = "folder"  # groups runs by the argument that named them
 MAX_GROUPS = 8
@@ -36,10 +35,21 @@ class Trial(NamedTuple):
         return {key: figure.value for key, figure in self.figures.items()}
 
 
+class StudiedRun(NamedTuple):
+    """One run of a study, with its place in a comparison."""
+
+    group: str
+    cell: str
+    seed: int
+    verdict: str
+    metrics: StoredMetrics
+
+
 class Groups(NamedTuple):
     """skipped: a run or a cell -> why it is left out. own_metrics: those of a user's check -> `unit` and `better`.
 
     main_metrics: those that the studies show first.
+    notes: what was done about runs that an earlier release has measured.
     """
 
     key: str
@@ -47,6 +57,7 @@ class Groups(NamedTuple):
     skipped: dict[str, str]
     own_metrics: Mapping[str, Mapping[str, Any]] = {}
     main_metrics: Sequence[str] = ()
+    notes: Sequence[str] = ()
 
 
 def read_groups(paths: Sequence[Path], key: str | None, progress: Progress) -> Groups:
@@ -59,14 +70,15 @@ def read_groups(paths: Sequence[Path], key: str | None, progress: Progress) -> G
         raise UsageError(f"{studies[0]} is a study and {other_paths[0]} is not; compare studies, or runs")
     if len(studies) > 1 and key not in (None, FOLDER):
         raise UsageError(f"--by {key}: several studies are compared with each other; --by divides a single one")
-    return _group_studies(studies, FOLDER if len(studies) > 1 else key)
+    return _group_studies(studies, FOLDER if len(studies) > 1 else key, progress)
 
 
 def select_metrics(groups: Groups, names: Sequence[str]) -> Groups:
     names = [current_metric_name(name, groups.own_metrics) for name in names]
     known = sorted({name for trials in groups.trials.values() for trial in trials for _, name in trial.figures})
     for name in (name for name in names if name not in known):
-        raise UsageError(f"--metric: no run has {name!r}{spelling_hint(name, known)}; allowed: {', '.join(known)}")
+        problem = f"--metric: no run has {name!r}{spelling_hint(name, known)}; allowed: {', '.join(known)}"
+        raise UsageError("\n".join([problem, *groups.notes]))
 
     def select(trial: Trial) -> Trial:
         return trial._replace(figures={key: figure for key, figure in trial.figures.items() if key[1] in names})
@@ -84,7 +96,7 @@ def _require_group_count(key: str, group_of_each_run: Sequence[str]) -> None:
         )
 
 
-def _group_studies(folders: Sequence[Path], key: str | None) -> Groups:
+def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress) -> Groups:
     """Cells are matched by the keys that vary within a study. One that any group lacks is skipped."""
     tables = {str(folder): [row for row in read_study(folder) if row["verdict"] != FAILED] for folder in folders}
     varied_keys = list(dict.fromkeys(name for rows in tables.values() for name in _list_varied_keys(rows)))
@@ -95,26 +107,30 @@ def _group_studies(folders: Sequence[Path], key: str | None) -> Groups:
     _require_group_count(key, [name for name, cells in cells_by_group.items() for rows in cells.values() for _ in rows])
     skipped = _find_unmatched_cells(cells_by_group, varied_keys)
     own_metrics, main_metrics = _read_study_metrics(folders)
-    trials = {
-        name: _join_by_seed(
-            ((cell, row) for cell, rows in cells.items() if cell not in skipped for row in rows), own_metrics
-        )
-        for name, cells in cells_by_group.items()
-    }
-    return Groups(key, trials, skipped, own_metrics, main_metrics)
+    runs: list[StudiedRun] = []
+    for group, cells in cells_by_group.items():
+        for cell in (cell for cell in cells if cell not in skipped):
+            for folder, row in cells[cell]:
+                if row["folder"]:  # it may have to be measured again, which takes a while
+                    progress("reading runs", len(runs), sum(map(len, tables.values())))
+                metrics = read_row_metrics(folder, row, own_metrics)
+                runs.append(StudiedRun(group, cell, row["seed"], row["verdict"], metrics))
+    notes = align_definitions([run.metrics for run in runs], own_metrics)
+    trials = {group: _join_by_seed(run for run in runs if run.group == group) for group in cells_by_group}
+    return Groups(key, trials, skipped, own_metrics, main_metrics, notes)
 
 
 def _sort_rows_into_cells(
     tables: Mapping[str, Sequence[Any]], key: str, varied_keys: Sequence[str]
 ) -> dict[str, dict[str, list[Any]]]:
-    """Group -> cell -> rows. `key` chooses a row's group, and the other varied keys choose its cell."""
+    """Group -> cell -> (study, row) for each run. `key` chooses its group, and the other varied keys its cell."""
     cell_keys = [name for name in varied_keys if name != key]
     cells_by_group: dict[str, dict[str, list[Any]]] = {}
     for folder, rows in tables.items():
         for row in rows:
             group = folder if key == FOLDER else str(row[key])
             cell = " ".join(f"{name}={row.get(name, 'default')}".removesuffix(".0") for name in cell_keys)
-            cells_by_group.setdefault(group, {}).setdefault(cell, []).append(row)
+            cells_by_group.setdefault(group, {}).setdefault(cell, []).append((Path(folder), row))
     return cells_by_group
 
 
@@ -147,16 +163,12 @@ def _list_varied_keys(rows: Sequence[Mapping[str, Any]]) -> list[str]:
     return [name for name in columns[: columns.index("seed")] if len({row[name] for row in rows}) > 1]
 
 
-def _join_by_seed(rows: Iterable[tuple[str, Mapping[str, Any]]], own_metrics: Container[str]) -> list[Trial]:
+def _join_by_seed(runs: Iterable[StudiedRun]) -> list[Trial]:
     trials: dict[int, Trial] = {}
-    for cell, row in rows:
-        trial = trials.setdefault(row["seed"], Trial(row["seed"], [], {}))
-        trial.verdicts.append(row["verdict"])
-        marked_names = [(row.get(column) or "").split() for column in MARK_COLUMNS]
-        for name, value in row.items():
-            if value is not None and (name in own_metrics or metric_label(name)):
-                figure = Figure(value, *(name in names for names in marked_names))
-                trial.figures[cell, current_metric_name(name, own_metrics)] = figure
+    for run in runs:
+        trial = trials.setdefault(run.seed, Trial(run.seed, [], {}))
+        trial.verdicts.append(run.verdict)
+        trial.figures.update({(run.cell, name): figure for name, figure in run.metrics.figures.items()})
     return list(trials.values())
 
 
@@ -173,17 +185,18 @@ def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, 
     elif key != FIRMWARE:
         group_by_run = {run: _manifest_value(manifest, key, run) for run, manifest in manifests.items()}
     _require_group_count(key, list(group_by_run.values()))
-    trials: dict[str, list[Trial]] = {}
+    metrics_by_run: dict[Path, StoredMetrics] = {}
     own_metrics: dict[str, Any] = {}
-    for done_count, (run, group_name) in enumerate(group_by_run.items()):
-        progress("reading runs", done_count, len(group_by_run))
-        checks = read_json_object(run, VERDICT).get("checks", ()) if (run / VERDICT).exists() else ()
-        own_values, own_details = read_own_metrics(checks)
-        own_metrics |= own_details
-        values = summarise_long_run(run) or summarise_run_folder(run)[0]
-        figures = {("", name): figure for name, figure in (avoid_own_names(values, own_values) | own_values).items()}
+    for run in group_by_run:
+        progress("reading runs", len(metrics_by_run), len(group_by_run))
+        metrics_by_run[run] = read_run_metrics(run)
+        own_metrics |= metrics_by_run[run].own_details
+    notes = align_definitions(list(metrics_by_run.values()), own_metrics)
+    trials: dict[str, list[Trial]] = {}
+    for run, group_name in group_by_run.items():
+        figures = {("", name): figure for name, figure in metrics_by_run[run].figures.items()}
         trials.setdefault(group_name, []).append(Trial(manifests[run].get("seed"), [read_stored_verdict(run)], figures))
-    return Groups(key, trials, skipped, own_metrics)
+    return Groups(key, trials, skipped, own_metrics, notes=notes)
 
 
 def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:

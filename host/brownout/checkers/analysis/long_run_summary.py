@@ -13,7 +13,8 @@ from typing import Any
 from ...config.campaign.record_size import fits_in_memory
 from ...history.folder import count_events
 from ...history.integrity import VERDICT, read_verdict
-from .distribution import Duration, Figure, duration_percentile
+from .distribution import Duration, Figure, duration_percentile, pick_statistic
+from .kind_metrics import summarise_kinds
 from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
 
 MEMORY_FACTOR = 2  # the analysis also holds an index of the messages, and tables of the events
@@ -41,7 +42,9 @@ def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
     faults = metrics["faults"]
     store, log = ([row["catch_up"][name] for row in faults] for name in ("store", "log"))
     log_outages, store_outages = ([row["during"]["outage"][name] for row in faults] for name in ("log", "gossip"))
-    outages = log_outages if metrics["overall"]["latency_ms"]["log"]["count"] else store_outages
+    has_log_requests = bool(metrics["overall"]["latency_ms"]["log"]["count"])
+    outages = log_outages if has_log_requests else store_outages
+    figures |= summarise_kinds(faults, has_log_requests=has_log_requests)
     for name, documents, percent in (
         ("store_catch_up_ms", store, 50),
         ("longest_catch_up_ms", store, 100),
@@ -58,7 +61,4 @@ def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
 
 def _pick_statistic(summary: Mapping[str, Any], name: str) -> Figure | None:
     """summary: as `summarise_durations` returns it."""
-    if not summary.get("count"):
-        return None
-    is_lower_bound = name in summary.get("more_than", ())
-    return Figure(summary[name], is_lower_bound, "uncertain" in summary, "at_most" in summary and not is_lower_bound)
+    return pick_statistic(summary, name) if summary.get("count") else None

@@ -1,7 +1,8 @@
 """The numbers that a user's check reports, in the form that verdict.json and studies keep. Gives no verdicts.
 
-A measure is a table with its `value`, and with any of: `unit`; `better`, the direction; `quantiles`, if it was a list
-of samples; `points` and `x_label`, if it was a series; `combine`, if that is not WORST.
+A measure is a table with its `value`, and with any of: `unit`; `better`, the direction; `quantiles` and
+`sample_count`, if it was a list of samples; `points` and `x_label`, if it was a series; `combine`, if that is not
+WORST.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from .distribution import percentile
 
 LOWER, HIGHER = DIRECTIONS = ("lower", "higher")
 WORST, SUM, MEAN = COMBINATIONS = ("worst", "sum", "mean")  # how the values of several trials become one
+SAMPLE_COUNT = "sample_count"
 MAX_QUANTILES = 100
 MAX_POINTS = 10_000
 Measure = dict[str, Any]
@@ -35,7 +37,9 @@ def make_measure(value: Any, unit: str, better: str | None, combine: str = WORST
     measure: Measure = {"value": percentile(samples, 50) if samples else None, "unit": str(unit), "better": better}
     if combine != WORST:
         measure["combine"] = combine
-    return {**measure, "quantiles": pick_quantiles(samples)} if has_samples and samples else measure
+    if has_samples and samples:
+        measure |= {"quantiles": pick_quantiles(samples), SAMPLE_COUNT: len(samples)}
+    return measure
 
 
 def make_series(points: Any, unit: str, better: str | None, x_label: str) -> Measure:

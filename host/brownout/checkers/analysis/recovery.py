@@ -9,9 +9,10 @@ from itertools import accumulate
 from typing import Any
 
 from ...history.absences import list_overdue_boards
-from .board_lives import CONNECTED_KINDS, iter_power_returns
+from ...history.fault_dates import Dated
+from .board_lives import CONNECTED_KINDS, date_boot, date_join, iter_power_returns
 from .boots import Outage
-from .distribution import Duration
+from .distribution import UNKNOWN_ERROR, Duration, round_error
 from .run import Run
 from .waiting import LOG
 
@@ -27,6 +28,7 @@ class FaultRecovery:
     first_operation_s: float | None  # of those that were planned after the heal, and that need the cluster
     caught_up_s: Mapping[str, float | None]  # affected board -> until it had the log, or else the store, of the heal
     uncertain: bool = False  # lost events could change those times
+    error_ms: float | None = None  # the largest error among the times to catch up
 
     def to_json(self) -> dict[str, Any]:
         return {name: _round_seconds(value) for name, value in vars(self).items()}
@@ -47,15 +49,15 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
     earliest_ends_ns = list(accumulate((request.until_ns for request in reversed(served)), min))[::-1]
     meter = run.log or run.store
     recoveries = []
-    for outage in sorted((outage for outage in run.outages_in_piece if outage.until_ns is not None), key=run.undone_ns):
-        healed_ns = run.undone_ns(outage)
+    for outage in sorted((outage for outage in run.outages_in_piece if outage.until_ns is not None), key=run.date_end):
+        healed_ns = run.date_end(outage).at_ns
         first_decision_s, first_operation_s = (
             (ends_ns[index] - healed_ns) / 1e9 if (index := bisect_left(starts_ns, healed_ns)) < len(ends_ns) else None
             for starts_ns, ends_ns in ((decisions_ns, decisions_ns), (planned_ns, earliest_ends_ns))
         )
         catch_ups = (
             {
-                board: meter.catch_up(run.timeline.recovered_ns(outage), board).with_error(outage.end_error_ms())
+                board: meter.measure_catch_up(run.timeline.date_recovery(outage), board)
                 for board in outage.applied.boards
             }
             if meter
@@ -64,7 +66,8 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
         caught_up_s = {board: None if time.is_unfinished else time.ms / 1e3 for board, time in catch_ups.items()}
         times_s = healed_ns / 1e9, first_decision_s, first_operation_s, caught_up_s
         is_uncertain = any(time.is_uncertain for time in catch_ups.values())
-        recoveries.append(FaultRecovery(outage.fault, outage.kind, *times_s, is_uncertain))
+        error_ms = max((time.error_ms for time in catch_ups.values() if not is_uncertain), default=UNKNOWN_ERROR)
+        recoveries.append(FaultRecovery(outage.fault, outage.kind, *times_s, is_uncertain, round_error(error_ms)))
     return recoveries
 
 
@@ -73,7 +76,9 @@ def measure_boots(run: Run, outage: Outage) -> list[Duration]:
     records = run.fault_records[outage.fault]
     last_returns_ns = {board: at_ns for board, at_ns, _error_ms in iter_power_returns(outage, records)}
     durations = [
-        Duration((uptime.from_ns - uptime.powered_ns) / 1e6).with_error(uptime.powered_error_ms)
+        Duration((uptime.from_ns - uptime.powered_ns) / 1e6).with_error(
+            uptime.powered_error_ms + date_boot(run, uptime).error_ms
+        )
         for uptime in run.timeline.restarts_after(outage)
         if uptime.powered_ns is not None and uptime.boot.board in last_returns_ns
     ]
@@ -85,8 +90,9 @@ def measure_boots(run: Run, outage: Outage) -> list[Duration]:
 
 def measure_joins(run: Run, outage: Outage) -> list[Duration]:
     """For each board that a fault restarted, the time from its boot until it had reached its broker, if it uses one."""
-    return [
-        Duration(max(0, min(uptime.joined_ns, run.ended_ns) - uptime.from_ns) / 1e6, not uptime.has_joined)
-        for uptime in run.timeline.restarts_after(outage)
-        if uptime.joined_ns > uptime.from_ns or uptime.boot.of(CONNECTED_KINDS)
-    ]
+    durations = []
+    for uptime in run.timeline.restarts_after(outage):
+        if uptime.joined_ns > uptime.from_ns or uptime.boot.of(CONNECTED_KINDS):
+            end = Dated.first_of([date_join(run, uptime), Dated.exactly(run.ended_ns)])
+            durations.append(Duration.between(date_boot(run, uptime), end, is_unfinished=not uptime.has_joined))
+    return durations

@@ -22,8 +22,6 @@ from .clocks import CHANGE_SLACK_NS, bound_event_times, first_send_times
 from .interval_index import Span, duration_excluding_ns
 from .run import Run
 
-# Unless clients' requests bound a board's clock, the quickest event of a boot is assumed to take no longer than this.
-MAX_TRANSIT_NS, MAX_BENCH_TRANSIT_NS = 50_000_000, 150_000_000
 MIN_STEADY_EVENTS = 20  # after a clock fault; among fewer, even the quickest may have been slow
 LOST_TAIL_NS = 250_000_000  # a change this close to a board's stop may never have been sent
 
@@ -64,7 +62,7 @@ class ReportedStates:
 
 
 def read_reported_states(run: Run) -> ReportedStates:
-    transit_ns = MAX_BENCH_TRANSIT_NS if run.manifest.rung == "bench" else MAX_TRANSIT_NS
+    transit_ns = run.times.max_transit_ns
     send_times = first_send_times(run.history.operations)
     changes_by_board: dict[str, list[StateChange]] = {}
     for board, uptimes in run.timeline.uptimes.items():

@@ -15,7 +15,9 @@ from typing import Any
 from ...config.campaign.network import Network
 from ...config.faults.kinds import FOR_GOOD, OFF_WHEN_TRIGGERED, PAIR_CUT_KINDS, kinds_where
 from ...config.faults.planned import AMOUNT_PARAMETERS
+from ...history import fault_dates
 from ...history.absences import format_time_of_day, read_absences
+from ...history.fault_dates import Dated
 from ...history.manifest import Manifest
 from ...history.on_demand import EventsOnDemand
 from ...history.stored_plan import StoredPlan
@@ -39,6 +41,7 @@ from .timebase import TimeConverter, campaign_start_ns
 
 POWER_OFF_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect))
 TRIGGERED_POWER_OFF_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect == OFF_WHEN_TRIGGERED))
+FLAPPING_LINK_KINDS = frozenset(kinds_where(lambda kind: kind.is_intermittent and kind.link_effect))
 BROKER_KINDS = frozenset(kinds_where(lambda kind: kind.stops_broker))
 # Virtual boards share processors, and the lab uses the kernel's counters to record when they had to wait. Without
 # those, a time slice is starved if half the boards had a tick over STARVED_TICK_DELAY_MS late. A quiet machine stays
@@ -68,6 +71,7 @@ class RunIndex:
         self.subject = find_subject(history.plan)
         self.piece, self.past = history.piece, history.past
         self.outages: list[Outage] = _build_outages(history)
+        self._ends: dict[str, Dated] = {}  # by fault
         self.proven = frozenset(record.id for record in history.faults if record.stage is FaultStage.PROVEN)
         # Excludes faults that leaked or ended early after their proof. Only these may count as evidence.
         self.effective = self.proven - {record.id for record in history.faults if record.stage is FaultStage.UNPROVEN}
@@ -144,24 +148,48 @@ class RunIndex:
         has_fault = any(outage.kind in AMOUNT_PARAMETERS and self.is_lasting(outage.fault) for outage in self.outages)
         return has_fault or loss_percent > 0 or 2 * delay_ms >= self.setting("probe_timeout_ms")
 
-    def undone_ns(self, outage: Outage) -> int:
-        """When a fault ended; the end of the run if it never did.
+    def date_beginning(self, outage: Outage) -> Dated:
+        """When a fault began. Checks excuse the boards from `outage.from_ns` on."""
+        is_triggered = outage.kind in TRIGGERED_POWER_OFF_KINDS
+        beginning = fault_dates.date_beginning(self.fault_records[outage.fault], is_triggered=is_triggered)
+        return beginning or Dated.exactly(outage.from_ns)
+
+    def date_end(self, outage: Outage) -> Dated:
+        """When a fault ended; the end of the run if it never did. One that restarts boards ends with their boots.
 
         A fault that takes down a radio link or a bridge is recorded as healed only when messages pass again. That wait
         is part of the recovery.
         """
-        if outage.until_ns is None:
-            return self.ended_ns
+        if outage.fault not in self._ends:
+            self._ends[outage.fault] = self._find_end(outage)
+        return self._ends[outage.fault]
+
+    def _find_end(self, outage: Outage) -> Dated:
         records = self.fault_records[outage.fault]
-        if undone_ns := next((record.evidence[UNDONE_NS] for record in records if UNDONE_NS in record.evidence), None):
-            return int(undone_ns)
+        end = fault_dates.date_end(records)
+        if end is None:
+            return Dated.exactly(self.ended_ns)
         if outage.changes and (boots := self.boots_after(outage)):  # their reports may have waited for their ports
-            return min(outage.until_ns, max(self.times.happened_ns(boot.events[0]) for boot in boots))
-        # Earlier releases did not record that time.
-        if "heard_again" not in records[-1].evidence or "for_s" not in self.planned_faults.get(outage.fault, ()):
+            last_boot = Dated.last_of(self.times.date_event(boot.events[0]) for boot in boots)
+            return Dated.first_of([end, last_boot])
+        # The first releases did not record when a radio link returned, so the plan has to say it.
+        planned, evidence = self.planned_faults.get(outage.fault, {}), records[-1].evidence
+        if "heard_again" in evidence and UNDONE_NS not in evidence and "for_s" in planned:
+            planned_end_ns = outage.from_ns + int(planned["for_s"] * 1e9)
+            return Dated.exactly(min(end.at_ns, max(planned_end_ns, records[-2].at_ns)))
+        return end
+
+    def span_ns(self, outage: Outage) -> tuple[int, int]:
+        """The best observations of a fault's beginning and end, for figures and pictures."""
+        from_ns = self.date_beginning(outage).at_ns
+        return from_ns, max(from_ns, self.date_end(outage).at_ns)
+
+    def undone_ns(self, outage: Outage) -> int:
+        """When a fault had surely ended. Checks count from then, which gives the boards the benefit of the error."""
+        # The pause after the last cut of a flapping link belongs to the plan of that fault, and excuses the boards too.
+        if outage.until_ns is not None and outage.kind in FLAPPING_LINK_KINDS:
             return outage.until_ns
-        planned_end_ns = outage.from_ns + int(self.planned_faults[outage.fault]["for_s"] * 1e9)
-        return min(outage.until_ns, max(planned_end_ns, records[-2].at_ns))
+        return self.date_end(outage).latest_ns
 
     def boots_after(self, outage: Outage) -> list[Boot]:
         """The boots with which a fault's boards came back; none if the boards do not report them."""

@@ -13,7 +13,7 @@ from ...history.verdict import VerdictDocument
 from ...util.renamed_metrics import with_former_names
 from . import clocks, energy, theory
 from .confidence import round_significant
-from .distribution import Duration, Figure, duration_at_rank
+from .distribution import Duration, Figure, duration_percentile, pick_statistic
 from .figures import RunFigures
 from .run_database import RunDatabase
 from .traffic import measure_traffic
@@ -54,6 +54,7 @@ def analyse_figures(figures: RunFigures) -> dict[str, Any]:
     medians: dict[str, Any] = {name: median_json(values) for name, values in figures.samples.items()}
     if figures.spreads and "uncertain" in figures.overall["spread_ms"]:  # whole updates may be missing
         medians["spread_ms"]["uncertain"] = True
+        medians["spread_ms"].pop("error_ms", None)
     return {
         "metrics": with_former_names(medians),
         "rumours": figures.measure_rumours(),
@@ -77,7 +78,7 @@ def outline_analysis(verdict: VerdictDocument) -> dict[str, Any]:
         "events": sum(verdict["coverage"]["events"].values()),
         "metrics": {
             name: {"median": summary["p50"], "low": None, "high": None, "count": summary["count"]}
-            | Figure(0, "p50" in summary.get("more_than", ()), "uncertain" in summary, "at_most" in summary).marks
+            | pick_statistic(summary, "p50").marks
             for name, summary in with_former_names({**summaries, "spread_ms": metrics["gossip_ms_to_all"]}).items()
             if summary["count"]
         },
@@ -94,9 +95,9 @@ def outline_analysis(verdict: VerdictDocument) -> dict[str, Any]:
 
 def median_json(values: Sequence[Duration]) -> dict[str, Any] | None:
     """The median of one run's values. They depend on each other, so it has no interval: `low` and `high` are None."""
-    if not values:
+    middle = duration_percentile(values, 50)
+    if middle is None:
         return None
-    middle = duration_at_rank(sorted(values), (len(values) + 1) // 2)
     summary = {"median": round_significant(middle.ms), "low": None, "high": None, "count": len(values)}
     return {**summary, **Figure(*middle).marks}
 

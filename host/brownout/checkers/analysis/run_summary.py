@@ -9,19 +9,18 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
-from statistics import fmean
+from statistics import fmean, median_low
 from typing import Any
 
 from ...history.study_folder import FIXED_COLUMNS
 from ...util.renamed_metrics import current_metric_name, former_metric_name
 from .confidence import mean_interval, median_interval, round_significant
-from .distribution import Duration, Figure, duration_percentile
+from .distribution import Duration, Figure, bound_percentile_errors, duration_percentile
 from .figures import STALENESS_DELAYS_MS, RunFigures
+from .kind_metrics import label_kind_metric, list_kind_metrics, summarise_kinds
 from .node_traffic import node_metrics
 from .own_metrics import Measure, pick_quantiles
-from .run_database import RunDatabase
-from .traffic import measure_traffic
+from .waiting import LOG
 
 # What a study or a comparison shows first, after the metrics of the user's own check.
 MAIN_METRICS = ("spread_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
@@ -73,11 +72,14 @@ METRIC_LABELS = {
     "precommit_to_decision_ms": "from a board's second vote to its decision, ms",
 }
 _STATISTIC_PATTERN = re.compile(r"_(mean|p90|p99)(?=_ms$)")
+LowerMedians = dict[str, tuple[float, bool]]  # metric -> its value, and whether that is only a lower bound
 
 
 def metric_label(name: str) -> str | None:
     """What a metric is, and its unit; None if there is no such metric."""
     name = current_metric_name(name)
+    if name in list_kind_metrics():
+        return label_kind_metric(name)
     base_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
     operation = re.fullmatch(r"operation_(.+)_ms", base_name)
     label = f"latency of {operation[1]}, ms" if operation else METRIC_LABELS.get(base_name)
@@ -88,19 +90,13 @@ def metric_label(name: str) -> str | None:
 
 
 def metric_sort_key(name: str) -> tuple[int, str]:
-    """Sorts metrics as in METRIC_LABELS, each before its mean and tails."""
-    base_name = _STATISTIC_PATTERN.sub("", name)
+    """Sorts metrics as in METRIC_LABELS, each before its mean, its tails and its kinds of fault."""
+    base_name = list_kind_metrics()[name][0] if name in list_kind_metrics() else _STATISTIC_PATTERN.sub("", name)
     return [*METRIC_LABELS, base_name].index(base_name), name.removesuffix("_ms")
 
 
 def _has_tails(name: str) -> bool:
     return name == "spread_ms" or name.startswith("operation_")
-
-
-def summarise_run_folder(folder: Path) -> tuple[dict[str, Figure], dict[str, Measure]]:
-    """Returns (`summarise_run`, `list_distributions`)."""
-    with RunDatabase(folder) as database:
-        return summarise_run(database.figures, measure_traffic(database)), list_distributions(database.figures)
 
 
 def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dict[str, Figure]:
@@ -121,6 +117,7 @@ def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dic
     times["longest_catch_up_ms"] = duration_percentile(samples["store_catch_up_ms"], 100)
     times["longest_downtime_ms"] = duration_percentile(samples["downtime_ms"], 100)
     metrics = {name: Figure(*time) for name, time in times.items() if time} | _summarise_whole_run(figures)
+    metrics |= summarise_kinds(figures.study_fault_rows, has_log_requests=bool(figures.run.waits[LOG].requests))
     if traffic:
         is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
         metrics |= {name: _mark(traffic[name], traffic["unknown"]) for name in (*COST_METRICS, *SENT_METRICS)}
@@ -176,6 +173,23 @@ def list_distributions(figures: RunFigures) -> dict[str, Measure]:
     return distributions
 
 
+def list_lower_medians(figures: RunFigures) -> LowerMedians:
+    """The medians as earlier releases defined them, where they can differ. stored_metrics.py says what they are for."""
+    medians = {}
+    for name, values in figures.study_samples.items():
+        if values and len(values) % 2 == 0:
+            measured_ms = median_low(value.ms for value in values)
+            worst_case_ms = median_low(math.inf if value.is_unfinished else value.ms for value in values)
+            medians[name] = round_significant(measured_ms) or 0.0, worst_case_ms > measured_ms
+    return medians
+
+
+def list_own_lower_medians(values: Mapping[str, Figure], details: Mapping[str, Measure]) -> LowerMedians:
+    """The same for what `read_own_metrics` returns."""
+    sampled_names = [name for name in details if "quantiles" in details[name]]
+    return {name: (median_low(details[name]["quantiles"]), values[name].is_lower_bound) for name in sampled_names}
+
+
 def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Figure], dict[str, Measure]]:
     """The metrics of a user's check: (their values, all else about them). A taken name gets `check_` in front."""
     values: dict[str, Figure] = {}
@@ -192,8 +206,9 @@ def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Fig
 
 
 def _is_reserved_name(name: str) -> bool:
-    """The new name of a renamed metric is not reserved, because users' checks were free to take it."""
-    return former_metric_name(name) == name and bool(metric_label(name.lower()) or name.lower() in FIXED_COLUMNS)
+    """Names that came after the first release are not reserved, because users' checks were free to take them."""
+    is_later_name = former_metric_name(name) != name or name in list_kind_metrics()
+    return not is_later_name and bool(metric_label(name.lower()) or name.lower() in FIXED_COLUMNS)
 
 
 def summarise_runs(figures: Sequence[Figure]) -> dict[str, Any]:
@@ -203,7 +218,9 @@ def summarise_runs(figures: Sequence[Figure]) -> dict[str, Any]:
     assert interval is not None and worst_case is not None
     is_lower_bound = worst_case.median > interval.median
     is_upper_bound = not is_lower_bound and any(figure.is_upper_bound for figure in figures)
-    median = Figure(interval.median, is_lower_bound, any(figure.is_uncertain for figure in figures), is_upper_bound)
+    is_uncertain = any(figure.is_uncertain for figure in figures)
+    (error_ms,) = bound_percentile_errors([(figure.value, figure.error_ms) for figure in figures], [50])
+    median = Figure(interval.median, is_lower_bound, is_uncertain, is_upper_bound, error_ms)
     return {**interval.to_json(), "high": round_significant(worst_case.high), **median.marks}
 
 
@@ -213,13 +230,14 @@ def summarise_mean(figures: Sequence[Figure]) -> dict[str, Any]:
     mean, low, high = mean_interval(values)
     if min(values) >= 0 and math.isfinite(low):  # times and counts are not negative
         low = max(0.0, low)
-    _, is_lower_bound, is_uncertain, is_upper_bound = map(any, zip(*figures, strict=True))
+    _, is_lower_bound, is_uncertain, is_upper_bound, _ = map(any, zip(*figures, strict=True))
+    error_ms = fmean(figure.error_ms for figure in figures)
     return {
         "mean": round_significant(mean),
         "low": round_significant(low),
         "high": None if is_lower_bound else round_significant(high),
         "count": len(values),
-        **Figure(mean, is_lower_bound, is_uncertain, is_upper_bound and not is_lower_bound).marks,
+        **Figure(mean, is_lower_bound, is_uncertain, is_upper_bound and not is_lower_bound, error_ms).marks,
     }
 
 
@@ -228,5 +246,6 @@ def _mark(value: float | None, is_uncertain: object, is_upper_bound: bool = Fals
 
 
 def _mean_duration(durations: Sequence[Duration]) -> Duration:
-    times_ms, unfinished, uncertain, upper_bounds = zip(*durations, strict=True)
-    return Duration(fmean(times_ms), any(unfinished), any(uncertain), any(upper_bounds) and not any(unfinished))
+    times_ms, unfinished, uncertain, upper_bounds, errors_ms = zip(*durations, strict=True)
+    is_upper_bound = any(upper_bounds) and not any(unfinished)
+    return Duration(fmean(times_ms), any(unfinished), any(uncertain), is_upper_bound, fmean(errors_ms))

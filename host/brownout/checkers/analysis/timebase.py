@@ -12,13 +12,25 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
+from ...history.fault_dates import Dated
 from ...history.manifest import Manifest
 from ...history.types import BOOT_TIMES_KEY, BoardEvent, History
 from .clock_faults import find_clock_changes
-from .clocks import NS_PER_MS, estimate_boot_clock, first_send_times, group_events_by_boot, list_true_windows
+from .clocks import (
+    MAX_MIDPOINT_WIDTH_NS,
+    NS_PER_MS,
+    ClockWindow,
+    estimate_boot_clock,
+    first_send_times,
+    group_events_by_boot,
+    list_true_windows,
+)
 
 CAMPAIGN_CLOCK = "campaign"
 TIME_KEYS = ("at_s", "invoked_s", "finished_s", "healed_s")  # keys of verdict.json whose values are times
+# Unless clients' requests bound a board's clock, the quickest event of a boot is assumed to take no longer than this.
+MAX_TRANSIT_NS, MAX_BENCH_TRANSIT_NS = 50_000_000, 150_000_000
+SIMULATED_TRANSIT_NS = 5_000_000  # a simulated board sends its events after 3 ms, and its cable takes about 1 ms
 
 
 def campaign_start_ns(history: History) -> int:
@@ -48,6 +60,8 @@ class TimeConverter:
         self.clock_changes = find_clock_changes(history.faults)
         # (board, boot) -> (the board's time at which each window begins, each window's base_ns)
         self._clocks: dict[tuple[str, int], tuple[list[int], list[int]]] = {}
+        self._windows: dict[tuple[str, int], list[ClockWindow]] = {}
+        self.max_transit_ns = MAX_BENCH_TRANSIT_NS if Manifest.of(history).rung == "bench" else MAX_TRANSIT_NS
 
     def host_time_to_s(self, at_ns: float) -> float:
         """Converts a recorded time."""
@@ -67,14 +81,37 @@ class TimeConverter:
             return event.received_ns
         return at_ns if at_ns < event.received_ns else event.received_ns  # a hot path, and faster than min()
 
+    def date_event(self, event: BoardEvent) -> Dated:
+        """`happened_ns` with its bounds."""
+        at_ns = self.happened_ns(event)
+        earlier_ns, later_ns = self.bound_clock_error_ns(event.board, event.boot, at_ns)
+        return Dated(at_ns, at_ns - earlier_ns, min(at_ns + later_ns, event.received_ns))
+
+    def bound_clock_error_ns(self, board: str, boot: int, at_ns: int) -> tuple[int, int]:
+        """How much earlier, and how much later, an event of this boot may have happened that is dated to `at_ns`."""
+        windows = self._list_windows(board, boot)
+        index = bisect_right(windows, at_ns, key=lambda window: window.base_ns + window.from_ms * NS_PER_MS)
+        bound_ns = windows[max(0, index - 1)].bound_ns
+        if bound_ns is not None and bound_ns <= MAX_MIDPOINT_WIDTH_NS:
+            return bound_ns, bound_ns
+        # Such a clock is set by its quickest event, as if that had taken no time. So its events are dated late, and
+        # early only by the millisecond that a board rounds off.
+        transit_ns = SIMULATED_TRANSIT_NS if BOOT_TIMES_KEY in self._history.manifest else self.max_transit_ns
+        return min(bound_ns or transit_ns, transit_ns), NS_PER_MS
+
+    def _list_windows(self, board: str, boot: int) -> list[ClockWindow]:
+        if (board, boot) not in self._windows:
+            changes = self.clock_changes.get(board, ())
+            boot_times_ns = {} if changes else self._history.manifest.get(BOOT_TIMES_KEY, {})
+            self._windows[board, boot] = list_true_windows(boot_times_ns, board, boot) or estimate_boot_clock(
+                self._events_by_boot[board, boot], self._send_times, changes
+            )
+        return self._windows[board, boot]
+
     def _board_time_to_ns(self, board: str, boot: int, now_ms: int) -> int:
         clock = self._clocks.get((board, boot))
         if clock is None:
-            changes = self.clock_changes.get(board, ())
-            boot_times_ns = {} if changes else self._history.manifest.get(BOOT_TIMES_KEY, {})
-            windows = list_true_windows(boot_times_ns, board, boot) or estimate_boot_clock(
-                self._events_by_boot[board, boot], self._send_times, changes
-            )
+            windows = self._list_windows(board, boot)
             clock = self._clocks[board, boot] = (
                 [window.from_ms for window in windows],
                 [window.base_ns for window in windows],

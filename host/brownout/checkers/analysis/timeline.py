@@ -27,9 +27,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import groupby
 
+from ...history.fault_dates import Dated
 from ...history.types import FaultRecord, FaultStage
 from . import unplanned
-from .board_lives import NEVER_NS, Uptime, find_unreported_wait, find_uptimes, iter_running_periods
+from .board_lives import NEVER_NS, Uptime, date_join, find_unreported_wait, find_uptimes, iter_running_periods
 from .boots import Outage
 from .excuses import SPANS_BY_CAUSE, Excuse, find_fault_excuses, make_excuse
 from .interval_index import IntervalIndex, Span, duration_excluding_ns, subtract_spans
@@ -44,6 +45,7 @@ from .mishaps import (
     MishapKind,
     find_mishaps,
 )
+from .report_dates import ReportDates
 from .run_index import POWER_OFF_KINDS, RunIndex
 
 # Boards that start within this time of the first of them do so together. Otherwise a blackout, whose boards never boot
@@ -118,6 +120,20 @@ class Timeline:
         """When a fault had ended, and the boards that it restarted had booted and joined. Deadlines begin then."""
         return max([self._run.undone_ns(outage), *(uptime.joined_ns for uptime in self.restarts_after(outage))])
 
+    def date_recovery(self, outage: Outage) -> Dated:
+        """The same moment as a figure needs it: the best observation, with its bounds. A catch-up begins then."""
+        joins = [date_join(self._run, uptime) for uptime in self.restarts_after(outage)]
+        return Dated.last_of([self._run.date_end(outage), *joins])
+
+    @cached_property
+    def last_recovery(self) -> Dated:
+        """`last_recovery_ns` as a figure needs it."""
+        run = self._run
+        changes = [Dated.exactly(run.zero_ns)]
+        for outage in run.outages:
+            changes.append(run.date_beginning(outage) if run.is_lasting(outage.fault) else self.date_recovery(outage))
+        return Dated.first_of([Dated.exactly(run.healed_ns), Dated.last_of(changes)])
+
     @cached_property
     def last_recovery_ns(self) -> int:
         """When the boards had recovered from the last fault. What is never healed counts from its beginning."""
@@ -152,6 +168,11 @@ class Timeline:
         """For how long after that time a board that counts as stopped may still have run."""
         stops = self._observed_stops.iter_overlapping(at_ns, at_ns)
         return max((latest_ns - at_ns for _, latest_ns in stops), default=0) / 1e6
+
+    @cached_property
+    def report_dates(self) -> ReportDates:
+        """The bounds of the times that the boards report."""
+        return ReportDates(self._run, self.uptimes)
 
     @cached_property
     def unsure_periods_ns(self) -> list[Span]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from ...history.piece import Piece
-from .distribution import Duration
+from .distribution import UNKNOWN_ERROR, Duration
 
 MAX_RECENT_HEIGHTS = 1024  # a board that is further behind gets a snapshot, and reports none of the heights in it
 
@@ -19,8 +20,14 @@ def gather_durations(piece: Piece, name: str, durations: Iterable[Duration]) -> 
     """
     if piece.is_whole:
         return list(durations)
-    counts = piece.add_up(name, Counter(duration._replace(ms=float(f"{duration.ms:.3g}")) for duration in durations))
+    counts = piece.add_up(name, Counter(map(_round_duration, durations)))
     return list(Counter(dict(sorted(counts.items()))).elements()) if piece.is_last else []
+
+
+def _round_duration(duration: Duration) -> Duration:
+    """The error is rounded up to whole milliseconds."""
+    error_ms = duration.error_ms if duration.error_ms == UNKNOWN_ERROR else math.ceil(duration.error_ms)
+    return duration._replace(ms=float(f"{duration.ms:.3g}"), error_ms=error_ms)
 
 
 def count_heights(piece: Piece, name: str, heights: Iterable[int]) -> int:

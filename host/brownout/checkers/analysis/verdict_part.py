@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+from ...history.fault_dates import Dated
 from ...history.manifest import CrashEntry
 from ...history.types import Check
 from ...history.verdict import VerdictDocument
@@ -64,7 +65,7 @@ class VerdictPart(SubjectPart):
         """For the check `faults`: reports the faults that were applied but cannot have acted. Returns their ids."""
         return []
 
-    def measure_catch_up(self, run: Run, recovered_ns: int) -> Duration | None:
+    def measure_catch_up(self, run: Run, recovery: Dated) -> Duration | None:
         """The catch-up of a fault that ended then, if the boards do not report their state. None: it is unknown."""
         return None
 

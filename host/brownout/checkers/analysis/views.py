@@ -16,6 +16,7 @@ from typing import NamedTuple
 from brownout_node.core import schema
 
 from ...config.faults.kinds import SITES, kind_named
+from ...history.fault_dates import Dated, date_change
 from .board_lives import NEVER_NS, Uptime
 from .boots import Outage
 from .distribution import Duration
@@ -135,11 +136,20 @@ class Views:
                     if subject in stopped if has_switched else {(observer, subject), (subject, observer)} & links:
                         duration = self._time_until_right(observer, subject, after.from_ns, is_back)
                         if duration is not None:
-                            error_ms = outage.end_error_ms() if is_back else outage.start_error_ms(subject)
-                            (returns if is_back else departures).append(
-                                ViewChange(subject, duration.with_error(error_ms))
-                            )
+                            start = self._date_change(outage, subject, after.from_ns, is_back)
+                            end = self._timeline.report_dates.date(after.from_ns + round(duration.ms * 1e6))
+                            dated = Duration.between(start, end)
+                            duration = duration._replace(ms=dated.ms, error_ms=dated.error_ms)
+                            (returns if is_back else departures).append(ViewChange(subject, duration))
         return departures, returns
+
+    def _date_change(self, outage: Outage, subject: str, bound_ns: int, is_back: bool) -> Dated:
+        """The timeline has each change at the bound that favours the boards. A figure needs the observation itself."""
+        for change in outage.changes:
+            is_own = change.board == subject or not change.stops_or_starts_board
+            if is_own and change.is_taken != is_back and change.earliest_ns <= bound_ns <= change.latest_ns:
+                return date_change(change)
+        return self._timeline.report_dates.date(bound_ns)
 
     def _time_until_right(self, observer: str, subject: str, from_ns: int, is_in_reach: bool) -> Duration | None:
         """None if the view is known to have been right already. It is unfinished if the truth changed again first."""

@@ -12,6 +12,7 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from ...consistency.workloads.model import STRONG
+from ...history.fault_dates import Dated
 from ...history.types import Operation, Outcome
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from .distribution import Duration
@@ -114,6 +115,15 @@ class Waits:
         length_ns, end_ns = max(parts)
         is_never_served = not self.served_ns or self.served_ns[-1] < end_ns
         return Duration(length_ns / 1e6, is_never_served and end_ns <= until_ns)
+
+    def measure_fault_downtime(self, beginning: Dated, end: Dated) -> Duration | None:
+        """`measure_downtime` with its error. Clients time their own requests, so only the fault's dates are inexact."""
+        downtime = self.measure_downtime(beginning.at_ns, max(beginning.at_ns, end.at_ns))
+        if downtime is None:
+            return None
+        shortest = self.measure_downtime(beginning.latest_ns, max(beginning.latest_ns, end.earliest_ns))
+        longest = self.measure_downtime(beginning.earliest_ns, max(beginning.latest_ns, end.latest_ns))
+        return downtime.with_bounds(shortest.ms if shortest else 0.0, (longest or downtime).ms)
 
     def measure_downtime(self, from_ns: int, until_ns: int) -> Duration | None:
         """The longest outage that a fault of that period may have caused: from its start until service has returned.

@@ -144,7 +144,7 @@ class Lookout(PieceCutter):
                 is_all_known = outage.from_ns > run.past.horizon_ns
                 yield {
                     "type": "fault",
-                    "at_s": round(run.since_s(run.undone_ns(outage)), 3),
+                    "at_s": round(run.since_s(run.date_end(outage).at_ns), 3),
                     "fault": outage.fault,
                     "kind": outage.kind,
                     "boards": describe_affected_boards(planned, outage.applied.boards, len(run.boards)),

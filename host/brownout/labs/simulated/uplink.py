@@ -77,6 +77,7 @@ class SimUplink:
             routes.taken(board.now_ms())
             if routes.at:
                 self._schedule_route_probe()
+        board.node.now_ms = board.now_ms()  # as in shell.py
         board.node.emit(schema.CONNECTED, ("mqtt",))
         board.work()
         for packet in list(self._unacknowledged):

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.run_database import RunDatabase
-from ...history.types import FaultStage
 from ...util.atomic_write import replace_atomically
 from .table import open_frugal_database
 
@@ -92,8 +91,7 @@ def _operation_slices(database: RunDatabase) -> Iterator[dict[str, Any]]:
 
 
 def _fault_track_events(database: RunDatabase) -> Iterator[dict[str, Any]]:
-    """A track for each fault: a slice from its application to its healing, and an instant for each stage."""
-    applied_records: dict[str, Any] = {}
+    """A track for each fault: a slice from its beginning to its end, and an instant for each of its records."""
     track_by_fault: dict[str, int] = {}
     for fault in database.history.faults:
         if fault.id not in track_by_fault:
@@ -104,18 +102,9 @@ def _fault_track_events(database: RunDatabase) -> Iterator[dict[str, Any]]:
         yield _build_trace_event(
             stage_label, "i", FAULTS_PID, track_by_fault[fault.id], fault.at_ns, args, cat="host", s="t"
         )
-        if fault.stage is FaultStage.APPLIED:
-            applied_records[fault.id] = fault
-        elif fault.stage is FaultStage.HEALED and (applied_record := applied_records.pop(fault.id, None)) is not None:
-            yield _slice_event(
-                fault.kind, FAULTS_PID, track_by_fault[fault.id], applied_record.at_ns, fault.at_ns, args
-            )
-    for fault in applied_records.values():
-        yield _slice_event(
-            fault.kind,
-            FAULTS_PID,
-            track_by_fault[fault.id],
-            fault.at_ns,
-            _run_end_ns(database),
-            {"boards": list(fault.boards)},
-        )
+    for outage in database.run.outages:
+        from_ns, until_ns = database.run.span_ns(outage)
+        if outage.until_ns is None:
+            until_ns = _run_end_ns(database)
+        args = {"boards": list(outage.applied.boards), "support": outage.applied.support}
+        yield _slice_event(outage.kind, FAULTS_PID, track_by_fault[outage.fault], from_ns, until_ns, args)

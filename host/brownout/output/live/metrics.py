@@ -14,6 +14,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import generate_latest
 from prometheus_client.registry import Collector
 
+from ...checkers.analysis.distribution import does_error_matter
 from .follow import RunFollower
 from .time_series import LATENCY_BOUNDS_MS
 
@@ -102,7 +103,9 @@ def _add_run_metrics(families: dict[str, Any], follower: RunFollower, live_state
         add_sample("judging_lag_seconds", run["behind_s"])
     for name in ("outage", "catch_up"):
         figure = live_state.last_fault_figures.get(name)
-        if figure and not any(figure.get(mark) for mark in ("more_than", "uncertain", "at_most")):
+        if not figure or does_error_matter(figure["ms"], figure.get("error_ms")):
+            continue
+        if not any(figure.get(mark) for mark in ("more_than", "uncertain", "at_most")):
             add_sample("last_fault_seconds", figure["ms"] / 1000, name)
     stages = [fault["stage"] for fault in live_state.faults.values()]
     for stage in FAULT_STAGES:

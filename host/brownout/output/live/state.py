@@ -15,14 +15,17 @@ from brownout_node.core import schema
 
 from ...checkers.analysis.fault_summary import pick_headline_figures
 from ...checkers.analysis.first_violation import describe_affected_boards
+from ...checkers.analysis.run_index import TRIGGERED_POWER_OFF_KINDS
 from ...checkers.analysis.store_holdings import StoreContents, read_item
 from ...config.faults.kinds import HOST, POWERS_OFF, SITE_KINDS, kinds_where
 from ...config.faults.kinds import KINDS as FAULT_KINDS
 from ...config.faults.planned import PlannedFault, link_rules
 from ...config.rig.sites import Sites
 from ...history.events import BootArrivals
+from ...history.fault_dates import date_beginning, date_end
+from ...history.folder import parse_fault
 from ...history.stored_plan import StoredPlan
-from ...history.types import DIGEST_CHANGES_KEY, NOT_TESTED, FaultStage, check_status
+from ...history.types import DIGEST_CHANGES_KEY, NOT_TESTED, FaultRecord, FaultStage, check_status
 from ...history.verdict import CheckDocument, VerdictDocument
 from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...protocols.votes import VoteStep
@@ -103,6 +106,7 @@ class LiveState:
         self._sites: Sites | None = None
         self._routes: dict[str, str] = {}  # of the boards that have changed theirs since they booted
         self._planned_faults: dict[str, PlannedFault] = {}
+        self._open_fault_records: dict[str, list[FaultRecord]] = {}
         self._active_faults: dict[str, dict[str, Any]] = {}
         self._arrivals_by_boot: dict[tuple[str, int], BootArrivals] = {}
         self._stores: dict[str, StoreContents] = {}  # board -> its gossip store, by the events that report changes
@@ -414,7 +418,7 @@ class LiveState:
         planned = vars(self._planned_faults[fault_id]) if fault_id in self._planned_faults else {}
         entry["targets"] = describe_affected_boards(planned, line["boards"], len(self.boards))
         entry["planned_ns"] = line["planned_ns"]
-        entry["times"] = {**entry["times"], stage: at_ns}
+        entry["times"] = {**entry["times"], stage: at_ns, **self._date_fault(line)}
         self._dirty_faults.add(fault_id)
         if self.firmware is not None and stage == FaultStage.APPLIED and "planned_s" in entry:
             self.firmware.schedule_delay_s = (at_ns - self.run.get("began_ns", 0)) / 1e9 - entry["planned_s"]
@@ -431,7 +435,19 @@ class LiveState:
         self.links = self._affected_links()
         self._dirty_sections.add("links")
         if self.firmware is None or stage in (FaultStage.APPLIED, FaultStage.UNPROVEN):  # an overnight run has hundreds
-            self._add_log_line(at_ns, entry["targets"] or "rig", f"fault {stage}", f"{fault_id} {line['kind']}")
+            self._add_log_line(
+                entry["times"][stage], entry["targets"] or "rig", f"fault {stage}", f"{fault_id} {line['kind']}"
+            )
+
+    def _date_fault(self, line: Mapping[str, Any]) -> dict[str, int]:
+        """When the fault really began and ended, as far as its records up to this one say."""
+        records = self._open_fault_records.setdefault(line["id"], [])
+        records.append(parse_fault(line))
+        if line["stage"] == FaultStage.HEALED:
+            del self._open_fault_records[line["id"]]
+        beginning = date_beginning(records, is_triggered=line["kind"] in TRIGGERED_POWER_OFF_KINDS)
+        moments = {FaultStage.APPLIED: beginning, FaultStage.HEALED: date_end(records)}
+        return {str(stage): moment.at_ns for stage, moment in moments.items() if moment is not None}
 
     def _update_power_state(self, board: dict[str, Any], line: Mapping[str, Any]) -> None:
         """Updates a board's power state for one stage of a power fault."""

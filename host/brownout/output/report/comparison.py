@@ -19,7 +19,7 @@ from ...checkers.analysis.own_metrics import HIGHER
 from ...errors import UsageError
 from ...util.atomic_write import write_text
 from . import svg, templates
-from .convergence import NO_VALUE, Table, format_number, mark_figure
+from .convergence import NO_VALUE, Table, format_figure, format_number, mark_figure
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 
 GROUP_SIDES = (("before", "first"), ("after", "second"))  # (key in the document, CSS class)
@@ -51,7 +51,8 @@ def summarize_comparison(comparison: Mapping[str, Any]) -> str:
     change_summary = f"Changed: {', '.join(changes)}." if changes else "No metric changed significantly."
     if comparison["too_few"] and not changes:
         change_summary = f"{comparison['too_few'].capitalize()}."
-    return f"{summarize_verdicts(comparison)}. {change_summary}"
+    notes = "".join(f" Note: {note}." for note in comparison.get("notes", ()))
+    return f"{summarize_verdicts(comparison)}. {change_summary}{notes}"
 
 
 def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
@@ -74,7 +75,7 @@ def _format_row(row: Mapping[str, Any]) -> list[str]:
     sides = (row["before"], row["after"])
     return [
         ", ".join(filter(None, [row["metric"], row["unit"], "higher is better" * (row["better"] == HIGHER)])),
-        *(mark_figure(format_number(side["median"]), side) if side else NO_VALUE for side in sides),
+        *(format_figure(side, "median") if side else NO_VALUE for side in sides),
         format_number(row["shift"]),
         NO_VALUE if row["percent"] is None else f"{round(row['percent']):+}",
         NO_VALUE if row["low"] is None else f"{format_number(row['low'])} .. {format_number(row['high'])}",

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
+from ...checkers.analysis.distribution import does_error_matter, pick_statistic
 from ...checkers.analysis.fault_summary import MAIN_FIGURES, rank_worst_first, summarise_by_kind
 from ...checkers.analysis.figures import ALL_PHASES
 from ...checkers.analysis.holdings import Holdings
@@ -23,14 +24,14 @@ from .timelines import draw_fault_shading, run_time_scale
 
 NO_VALUE = "–"
 MARKS_NOTE = (
-    "“>” marks a case that had not finished, “≤” an upper bound, and “?” a figure that"
-    " lost events or an inexact time make uncertain."
+    "“>” marks a case that had not finished, “≤” an upper bound, “±” the error of the measurement, and “?” a figure"
+    " whose error has no bound."
 )
 # The pattern of each mark in a figure, and its meaning.
 MARK_MEANINGS = {
     r"> \d": "> had not finished",
     r"≤ \d": "≤ an upper bound",
-    r"[s%\d]\?": "? uncertain: events were lost, or a time is not exact",
+    r"[s%\d]\?": "? uncertain: events were lost, or a time is unknown",
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
@@ -82,15 +83,31 @@ def explain_marks(lines: Iterable[str]) -> str:
 
 
 def format_time(duration: Figures | None) -> str:
-    """Formats a duration of verdict.json."""
-    return NO_VALUE if duration is None else mark_figure(format_ms(duration["ms"]), duration)
+    """Formats a duration of verdict.json, with its error if that matters: `170 ± 40 ms`."""
+    if duration is None:
+        return NO_VALUE
+    text = format_ms(duration["ms"])
+    if does_error_matter(duration["ms"], duration.get("error_ms")):
+        if max(duration["ms"], duration["error_ms"]) < 999.5:
+            text = f"{duration['ms']:.0f} ± {math.ceil(duration['error_ms'])} ms"
+        else:
+            text = f"{duration['ms'] / 1000:.2f} ± {math.ceil(duration['error_ms'] / 10) / 100:.2f} s"
+    return mark_figure(text, duration)
 
 
 def format_statistic(summary: Figures, name: str) -> str:
     """Formats one statistic of a distribution, if there are enough values for it."""
     if summary["count"] < MIN_COUNTS[name]:
         return NO_VALUE
-    return mark_figure(format_ms(summary[name]), {**summary, "more_than": name in summary.get("more_than", ())})
+    return format_time({"ms": summary[name], **pick_statistic(summary, name).marks})
+
+
+def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
+    """Formats the `median` or the `mean` of several runs, without a unit."""
+    text = format_number(figure[statistic], digits)
+    if does_error_matter(figure[statistic], figure.get("error_ms")):
+        text += f" ± {math.ceil(figure['error_ms'])}"
+    return mark_figure(text, figure)
 
 
 def _format_share(share: float | None, marks: Figures) -> str:
@@ -120,7 +137,7 @@ def _format_false_suspicions(period: Figures) -> str:
 
 Columns = Mapping[str, Callable[[Figures], str]]
 FAULT_COLUMNS: Columns = {
-    "lasted": lambda row: format_ms(row["lasted_ms"]),
+    "lasted": lambda row: format_time({"ms": row["lasted_ms"], "error_ms": row.get("lasted_error_ms")}),
     "log downtime": lambda row: format_time(row["during"]["outage"]["log"]),
     "gossip downtime": lambda row: format_time(row["during"]["outage"]["gossip"]),
     "median spread": lambda row: format_statistic(row["during"]["spread_ms"], "p50"),

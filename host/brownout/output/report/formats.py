@@ -223,7 +223,7 @@ def _figure_tables(verdict: VerdictDocument, analysis: dict[str, Any]) -> list[T
     medians = [
         (
             convergence.name_figure(name),
-            convergence.mark_figure(convergence.format_ms(statistics["median"]), statistics),
+            convergence.format_time({**statistics, "ms": statistics["median"]}),
             statistics["count"],
         )
         for name, statistics in analysis["metrics"].items()

@@ -214,7 +214,8 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
         ("Started", manifest.started_utc),
         (
             "Duration",
-            run.moment(run.ended_ns) + f", last fault healed at {run.moment(run.last_heal_ns)}" * bool(run.outages),
+            run.moment(run.ended_ns)
+            + f", last fault healed at {run.moment(run.timeline.last_recovery.at_ns)}" * bool(run.outages),
         ),
         ("Time 0", _describe_time_zero(run)),
         (

@@ -27,11 +27,11 @@ MAX_LINES = len(MARKERS)
 STYLE = Markup(
     "<style>.plot text{{font:24px Helvetica,Arial,sans-serif;fill:#1d1f22}} .plot .sheet{{fill:#fff}}"
     " .plot .grid{{stroke:#ddd}} .plot .axis{{stroke:#1d1f22;stroke-width:1.5}} {}"
-    " .plot .tick{{transform:translate(-4px,4px)}}"
+    " .plot .method{{font-size:21px;opacity:.75}} .plot .tick{{transform:translate(-4px,4px)}}"
     " .plot .band{{stroke:none;fill-opacity:.18}}"
     " .plot .trace{{fill:none}} .plot .model{{fill:none;stroke-dasharray:9 8;stroke-width:2}}</style>"
 ).format(" ".join(f".plot .s{index}{{stroke:{rgb};fill:{rgb};stroke-width:3}}" for index, rgb in enumerate(COLOURS)))
-TOP, BOTTOM, RIGHT = 64.0, 470.0, CHART_WIDTH - RIGHT_MARGIN
+TOP, BOTTOM, RIGHT = 92.0, 470.0, CHART_WIDTH - RIGHT_MARGIN
 X_INSET, LETTER_WIDTH, LEGEND_ROW_HEIGHT, DODGE = 50, 13, 36, 6
 MARKERS_PER_CURVE, MAX_TICK_LENGTH, MAX_Y_TICKS = 5, 7, 14
 # An axis is logarithmic if the values of each line span this factor.
@@ -57,11 +57,15 @@ class ChartLine(NamedTuple):
     theory_name: str = "theory"
 
 
-def draw_study_chart(lines: Sequence[ChartLine], x_label: str, y_label: str) -> Markup:
+def draw_study_chart(
+    lines: Sequence[ChartLine], x_label: str, y_label: str, method: str = "", neighbours: Sequence[ChartLine] = ()
+) -> Markup:
+    """method: what a point is, for the title's second line. neighbours: other charts' lines, for the same y axis."""
     points = [point for line in lines for point in (*line.points, *line.theory)]
-    is_steep = all(0 < min(ys := [point.y for point in line.points]) * LOGARITHMIC_Y_FROM <= max(ys) for line in lines)
-    is_steep &= all(point.y > 0 for point in points)  # a formula may be 0
-    (place_x, x_ticks), y_scale = _choose_x_axis([point.x for point in points]), _choose_y_scale(points, is_steep)
+    scaled_points = [*points, *(point for line in neighbours for point in line.points)]
+    is_steep = all(map(_is_steep, (*lines, *neighbours))) and all(point.y > 0 for point in points)  # a formula may be 0
+    place_x, x_ticks = _choose_x_axis([point.x for point in points])
+    y_scale = _choose_y_scale(scaled_points, is_steep)
     x_label += LOGARITHMIC_NOTE if isinstance(place_x, AxisScale) and place_x.is_logarithmic else ""
     has_categories = any(isinstance(point.x, str) for point in points)
     parts = []
@@ -74,7 +78,12 @@ def draw_study_chart(lines: Sequence[ChartLine], x_label: str, y_label: str) -> 
             parts += [svg.polyline(piece, f"s{index} model", "theory") for piece in pieces]
         dodge = DODGE * (index - (len(lines) - 1) / 2)  # so that intervals do not hide each other
         parts += _draw_line(line, index, [place_x(point.x) + dodge for point in line.points], y_scale)
-    return _frame_chart(lines, parts, [(place_x(tick), tick) for tick in x_ticks], y_scale, x_label, y_label)
+    return _frame_chart(lines, parts, [(place_x(tick), tick) for tick in x_ticks], y_scale, x_label, y_label, method)
+
+
+def _is_steep(line: ChartLine) -> bool:
+    ys = [point.y for point in line.points]
+    return 0 < min(ys) * LOGARITHMIC_Y_FROM <= max(ys)
 
 
 def draw_curve_chart(lines: Sequence[ChartLine], x_label: str, y_label: str, *, is_cumulative: bool = False) -> Markup:
@@ -107,7 +116,7 @@ def _format_tick(value: float) -> str:
 
 def _frame_chart(
     lines: Sequence[ChartLine], drawn_lines: Sequence[Markup], x_ticks: Sequence[tuple[float, Any]], y_scale: AxisScale,
-    x_label: str, y_label: str,
+    x_label: str, y_label: str, method: str = "",
 ) -> Markup:  # fmt: skip
     """Adds the axes and the legend. x_ticks: (pixel, value)."""
     y_ticks = list(y_scale.ticks(6))
@@ -118,6 +127,9 @@ def _frame_chart(
         svg.text(24, 32, y_label),
         svg.text((LEFT_GUTTER + RIGHT) / 2, BOTTOM + 70, x_label, anchor="middle"),
     ]
+    if method:
+        parts.append(svg.text(24, 62, method, "method"))
+        y_label += f", {method}"
     free_from_x = 0.0
     for x, tick in x_ticks:
         label = tick if isinstance(tick, str) else _format_tick(tick)

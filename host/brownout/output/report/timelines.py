@@ -138,7 +138,7 @@ def draw_fault_shading(run: Run, scale: AxisScale, top: float, bottom: float) ->
     """Shades each fault, and names it in the line above `top`."""
     parts = []
     for outage in run.outages:
-        start, end = scale(outage.from_ns / 1e9), scale((outage.until_ns or run.ended_ns) / 1e9)
+        start, end = (scale(at_ns / 1e9) for at_ns in run.span_ns(outage))
         style = f"shade {fault_css_class(outage.kind)}"
         parts.append(svg.rectangle(start, top, end - start, bottom - top, style, f"{outage.fault} {outage.kind}"))
     return Markup("").join([*parts, draw_fault_names(run, scale, top - 4)])
@@ -147,8 +147,8 @@ def draw_fault_shading(run: Run, scale: AxisScale, top: float, bottom: float) ->
 def draw_fault_names(run: Run, scale: AxisScale, y: float, guilty_id: str | None = None) -> Markup:
     """Names each fault in view where it begins. Names that would overlap are left out, but never the guilty fault's."""
     parts, free_x = [], 0.0
-    for outage in sorted(_list_outages_in_view(run, scale), key=lambda outage: outage.from_ns):
-        x = scale(outage.from_ns / 1e9)
+    for outage in sorted(_list_outages_in_view(run, scale), key=run.date_beginning):
+        x = scale(run.date_beginning(outage).at_ns / 1e9)
         if x >= free_x or outage.fault == guilty_id:
             name = f"{outage.fault} {outage.kind.replace('_', ' ')}"
             parts.append(svg.text(x, y, name, "fault guilty" if outage.fault == guilty_id else "fault"))
@@ -167,6 +167,7 @@ def fault_rows(run: Run) -> list[dict[str, Any]]:
     """One row per fault: the times of its stages, the boards it affected, and the evidence that proved it."""
     records_by_fault = run.history.fault_records()
     planned_faults = run.history.planned_faults()
+    outages = {outage.fault: outage for outage in run.outages}
     rows = []
     for fault_id in sorted(set(records_by_fault) | set(planned_faults)):
         records = records_by_fault.get(fault_id, [])
@@ -174,6 +175,10 @@ def fault_rows(run: Run) -> list[dict[str, Any]]:
         stage_times_ns: dict[FaultStage, int] = {}
         for record in records:
             stage_times_ns.setdefault(record.stage, record.at_ns)
+        if fault_id in outages:  # its records were written later than it began and ended
+            stage_times_ns[FaultStage.APPLIED], end_ns = run.span_ns(outages[fault_id])
+            if FaultStage.HEALED in stage_times_ns:
+                stage_times_ns[FaultStage.HEALED] = end_ns
         planned_ns = (
             run.zero_ns + int(float(entry["at_s"]) * 1e9) if "at_s" in entry else stage_times_ns.get(FaultStage.PLANNED)
         )
@@ -336,7 +341,7 @@ def draw_lane_shading(run: Run, board: str, scale: AxisScale, y: float, row_heig
     parts = []
     for outage in _list_outages_in_view(run, scale):
         if board in outage.boards or outage.kind in BROKER_KINDS:
-            start, end = scale(outage.from_ns / 1e9), scale(_outage_end_ns(run, outage, board) / 1e9)
+            start, end = scale(run.date_beginning(outage).at_ns / 1e9), scale(_outage_end_ns(run, outage, board) / 1e9)
             title = f"{outage.fault} {outage.kind}"
             parts.append(
                 svg.rectangle(start, y + 1, end - start, row_height - 2, f"shade {fault_css_class(outage.kind)}", title)
@@ -346,7 +351,7 @@ def draw_lane_shading(run: Run, board: str, scale: AxisScale, y: float, row_heig
 
 def _outage_end_ns(run: Run, outage: Outage, board: str) -> int:
     """When the fault was over for this board."""
-    until_ns = outage.until_ns or run.ended_ns
+    until_ns = run.date_end(outage).at_ns
     if outage.kind not in POWER_OFF_KINDS or outage.kind in FLICKER_KINDS:
         return until_ns
     return run.back_ns(board, outage.from_ns, until_ns)

@@ -9,8 +9,9 @@ from typing import Any
 from ...checkers.analysis.first_violation import describe_affected_boards
 from ...config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED, POWERS_OFF
 from ...history.evidence_types import EvidenceType, evidence_type
+from ...history.fault_dates import date_beginning, date_end
 from ...history.manifest import Manifest
-from ...history.types import UNDONE_NS, FaultStage, History
+from ...history.types import FaultStage, History
 
 ROUNDING_S = 1e-6  # of the times in evidence; a limit that began with a fault's end did not begin during it
 MIN_LINGERING_S = 1.0  # a shorter fault leaves a board nothing to get over
@@ -63,18 +64,16 @@ def list_fault_spans(history: History) -> list[FaultSpan]:
         if (start := by_stage.get(FaultStage.APPLIED)) is None:
             continue
         # A trap, or a cut within a write, is applied when it is armed. Its proof says when it has fired.
-        if start.kind in KINDS and KINDS[start.kind].power_effect == OFF_WHEN_TRIGGERED:
-            if FaultStage.PROVEN not in by_stage:
-                continue
-            start = by_stage[FaultStage.PROVEN]
-        until_s = None
-        if (heal := by_stage.get(FaultStage.HEALED)) is not None:
-            until_s = (max(start.at_ns, heal.evidence.get(UNDONE_NS) or heal.at_ns) - zero_ns) / 1e9
+        is_triggered = start.kind in KINDS and KINDS[start.kind].power_effect == OFF_WHEN_TRIGGERED
+        beginning, end = date_beginning(records, is_triggered=is_triggered), date_end(records)
+        if beginning is None or (is_triggered and FaultStage.PROVEN not in by_stage):
+            continue
+        until_s = None if end is None else (max(beginning.at_ns, end.at_ns) - zero_ns) / 1e9
         board_count = len(Manifest.of(history).roster)
         targets = describe_affected_boards(planned_faults.get(fault_id, {}), start.boards, board_count)
         if kinds := planned_faults.get(fault_id, {}).get("parameters", {}).get("kinds"):
             targets = f"{' '.join(kinds)}, {targets}".removesuffix(", ")
-        spans.append(FaultSpan(fault_id, start.kind, start.boards, targets, (start.at_ns - zero_ns) / 1e9, until_s))
+        spans.append(FaultSpan(fault_id, start.kind, start.boards, targets, (beginning.at_ns - zero_ns) / 1e9, until_s))
     return sorted(spans, key=lambda span: span.from_s)
 
 

@@ -31,7 +31,7 @@ from ...util.toml_reader import TomlTable, spelling_hint
 from .theory import apply_formulas
 
 MAX_CELLS, MAX_RUNS = 1000, 100_000
-MEASURING_FOLDERS = ("checkers", "execution", "labs/simulated")
+MEASURING_FOLDERS = ("checkers", "execution", "history", "labs/simulated")
 
 
 @dataclass(frozen=True)
@@ -167,7 +167,7 @@ def require_known_metrics(spec: SweepSpec, own_names: Iterable[str] = ()) -> Non
         if name not in names and metric_label(name) is None:
             raise UsageError(
                 f"unknown metric {name!r}{spelling_hint(name, names)}; allowed: {', '.join(names)},"
-                " operation_NAME_ms, and tails such as spread_p90_ms"
+                " operation_NAME_ms, tails such as spread_p90_ms, and kinds of fault as in log_catch_up_after_cut_ms"
             )
 
 

@@ -14,7 +14,8 @@ from typing import Any
 from ...config.campaign.sweep import read_campaign_sweep
 from ...errors import UsageError
 from ...history.study_folder import STUDIES_FOLDER, ResultStore, read_study
-from ...output.report.study import describe_verdicts, draw_metric_charts, list_metric_tables, write_study_report
+from ...output.report.study import draw_metric_charts, write_study_report
+from ...output.report.study_tables import describe_verdicts, list_answer_metrics, list_metric_tables
 from ...util.seeds import parse_seeds
 from .grid import list_study_warnings, plan_study, require_known_metrics
 from .runs import execute_runs, list_missing_runs, require_rigs_ready
@@ -32,7 +33,7 @@ class StudyResult:
     def _repr_html_(self) -> str:
         """What a notebook shows: the charts and tables of the main metrics."""
         parts = [f"<p>{escape(describe_verdicts(self.summary))}</p>"]
-        for name in self.summary["main_metrics"]:
+        for name in list_answer_metrics(self.summary):
             for chart in draw_metric_charts(self.summary, name).values():
                 parts.append(f'<div style="display:inline-block;width:30em">{chart}</div>')
             for title, table in list_metric_tables(self.summary, name):

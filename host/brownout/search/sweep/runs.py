@@ -23,9 +23,17 @@ from brownout_node.core.node import Node
 from ... import checkers, runner
 from ...checkers.analysis.figures import RunFigures
 from ...checkers.analysis.run import Run
-from ...checkers.analysis.run_summary import list_distributions, read_own_metrics, summarise_run, summarise_run_folder
+from ...checkers.analysis.run_database import RunDatabase
+from ...checkers.analysis.run_summary import (
+    LowerMedians,
+    list_distributions,
+    list_lower_medians,
+    list_own_lower_medians,
+    read_own_metrics,
+    summarise_run,
+)
 from ...checkers.analysis.state_part import StatePart
-from ...checkers.analysis.traffic import MessageTally, measure_costs
+from ...checkers.analysis.traffic import MessageTally, measure_costs, measure_traffic
 from ...checkers.asked_for import collect_demands, list_missing_tests
 from ...checkers.expected_violations import CheckResults, find_expected_violations, list_surprises
 from ...config.campaign.planner import Plan
@@ -41,6 +49,7 @@ from ...history.types import History
 from ...labs.run_part import RunPart
 from ...labs.simulated.runs import simulate
 from ...labs.simulated.transcript import BoardFactories
+from ...output.report.fault_csv import list_fault_lines
 from ...protocols.programs.journal_store import STORE_ADDRESS
 from ...protocols.registry import single_board_config
 from ...util.renamed_metrics import avoid_own_names
@@ -65,6 +74,15 @@ class StudyRun(NamedTuple):
     @property
     def folder_name(self) -> str:
         return f"{self.cell.campaign.name}-{self.cell.fingerprint}-{self.seed}"
+
+
+class Measurement(NamedTuple):
+    """What Brownout itself measures of one run."""
+
+    metrics: Mapping[str, Any] = {}
+    distributions: Mapping[str, Any] = {}
+    lower_medians: LowerMedians = {}
+    faults: Sequence[Mapping[str, Any]] = ()
 
 
 def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
@@ -207,12 +225,17 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
         checks, figures = checkers.run_checks(history, index), RunFigures(index)
         is_counted = run.cell.campaign.subject.has_clients  # users' own firmware sends no messages of Brownout's
         costs = measure_costs(index, tally.received, tally.sent_by_kind) if is_counted else None
-        metrics, distributions = (
-            (summarise_run(figures, costs), list_distributions(figures)) if _has_figures(run.cell) else ({}, {})
-        )
+        measurement = _measure_run(figures, costs) if _has_figures(run.cell) else Measurement()
         verdict = str(checkers.overall_verdict(checks))
-        row = _make_row(run, verdict, list(map(vars, checks)), metrics, distributions)
+        row = _make_row(run, verdict, list(map(vars, checks)), measurement)
     return run.cell.fingerprint, row if row.is_expected or folder is None else record_run(run, folder)
+
+
+def _measure_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> Measurement:
+    faults = list_fault_lines(figures.run, figures.study_fault_rows)
+    return Measurement(
+        summarise_run(figures, traffic), list_distributions(figures), list_lower_medians(figures), faults
+    )
 
 
 def _has_figures(cell: Cell) -> bool:
@@ -260,21 +283,15 @@ def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches
         cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
         force=force, trust_switches=trust_switches,
     )  # fmt: skip
-    metrics, distributions = summarise_run_folder(result.folder) if _has_figures(cell) else ({}, {})
-    row = _make_row(
-        run, result.verdict, result.document["checks"], metrics, distributions, f"{RUNS}/{result.folder.name}"
-    )
+    measurement = Measurement()
+    if _has_figures(cell):
+        with RunDatabase(result.folder) as database:
+            measurement = _measure_run(database.figures, measure_traffic(database))
+    row = _make_row(run, result.verdict, result.document["checks"], measurement, f"{RUNS}/{result.folder.name}")
     return replace(row, slowdown=read_json_object(result.folder, MANIFEST).get(SLOWDOWN, 1.0))
 
 
-def _make_row(
-    run: StudyRun,
-    verdict: str,
-    checks: CheckResults,
-    metrics: Mapping[str, Any],
-    distributions: Mapping[str, Any],
-    folder: str = "",
-) -> RunRow:
+def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Measurement, folder: str = "") -> RunRow:
     expects = run.cell.campaign.expects
     surprises = list_surprises(expects, verdict, checks)
     findings = surprises or list_surprises((), verdict, checks)
@@ -286,7 +303,19 @@ def _make_row(
         surprises = findings = []  # the study only measures; its summary says so once
     found = f"{findings[0]['name']}: {findings[0]['detail']}" if findings else ""
     own_values, own_details = read_own_metrics(checks)
-    metrics, distributions = avoid_own_names(metrics, own_values), avoid_own_names(distributions, own_values)
-    expected, details = find_expected_violations(expects, checks), {**distributions, **own_details}
-    row = RunRow(run.seed, verdict, not surprises, found, {**metrics, **own_values}, folder, expected, details, 1.0)
-    return replace(row, demands=collect_demands(checks), missing_tests=list_missing_tests(checks))
+    own_lower_medians = list_own_lower_medians(own_values, own_details)
+    return RunRow(
+        run.seed,
+        verdict,
+        is_expected=not surprises,
+        found=found,
+        metrics=avoid_own_names(measurement.metrics, own_values) | own_values,
+        folder=folder,
+        expected=find_expected_violations(expects, checks),
+        details=avoid_own_names(measurement.distributions, own_values) | own_details,
+        slowdown=1.0,
+        demands=collect_demands(checks),
+        missing_tests=list_missing_tests(checks),
+        faults=measurement.faults,
+        lower_medians=avoid_own_names(measurement.lower_medians, own_values) | own_lower_medians,
+    )

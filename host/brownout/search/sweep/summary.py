@@ -13,6 +13,7 @@ from typing import Any
 
 from ...checkers.analysis.confidence import round_significant
 from ...checkers.analysis.distribution import Figure
+from ...checkers.analysis.kind_metrics import list_kind_metrics
 from ...checkers.analysis.run_summary import MAIN_METRICS, metric_label, metric_sort_key, summarise_mean, summarise_runs
 from ...checkers.asked_for import DemandCounts
 from ...checkers.expected_violations import merge_outcomes
@@ -22,7 +23,12 @@ from ...config.campaign.settings import format_setting_value, parse_setting_quan
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import (
     BOARDS,
+    CURVES_CSV,
+    ERRORS,
+    FAULTS_CSV,
     FIRMWARE,
+    JSON_COLUMNS,
+    LOWER_MEDIANS,
     MARK_COLUMNS,
     RIG,
     SLOWDOWN,
@@ -30,9 +36,10 @@ from ...history.study_folder import (
     TEXT_COLUMNS,
     ResultStore,
     RunRow,
-    write_curve_table,
     write_run_tables,
+    write_table,
 )
+from ...output.report.fault_csv import list_fault_columns
 from ...util.atomic_write import write_text
 from ...util.renamed_metrics import avoid_own_names, current_metric_name, with_former_names
 from .curves import combine_curves, summarise_spread
@@ -45,7 +52,7 @@ TABLES_BY_METRIC = ("metrics", "means", "over_runs", "curves", "theory")  # in t
 
 
 def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
-    """Writes runs.csv, runs.parquet, curves.csv and study.json, and returns the summary without former names."""
+    """Writes the tables of runs, faults and curves, and study.json. Returns the summary without former names."""
     demands = DemandCounts()
     for cell in study.cells:
         for row in store.read_rows(cell.fingerprint, study.seeds):
@@ -74,14 +81,10 @@ def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
         "demands": demands.to_json(),
         "cells": cells,
     }
-    columns = {key: _column_type([cell["values"][key] for cell in cells]) for key in cells[0]["values"]}
-    columns |= {"seed": "BIGINT", BOARDS: "BIGINT", "verdict": "VARCHAR"}
-    columns |= dict.fromkeys(names, "DOUBLE") | dict.fromkeys(TEXT_COLUMNS, "VARCHAR") | {SLOWDOWN: "DOUBLE"}
     document = summary_to_json(summary)
-    write_run_tables(
-        store.folder, with_former_names(columns, own_metrics), _iter_table_rows(study, store, cells, own_metrics)
-    )
-    write_curve_table(store.folder, _iter_curve_rows(document["cells"]))
+    write_run_tables(store.folder, _list_run_columns(summary), _iter_table_rows(study, store, cells, own_metrics))
+    write_table(store.folder / FAULTS_CSV, _iter_fault_rows(study, store, cells))
+    write_table(store.folder / CURVES_CSV, _iter_curve_rows(document["cells"]))
     write_text(store.folder / SUMMARY, json.dumps(document, ensure_ascii=False) + "\n")
     return summary
 
@@ -94,6 +97,16 @@ def summary_to_json(summary: Mapping[str, Any]) -> dict[str, Any]:
 
     cells = [add_former_names(cell, TABLES_BY_METRIC) for cell in summary["cells"]]
     return add_former_names(summary, ("metrics", "formulas", "labels")) | {"cells": cells}
+
+
+def _list_run_columns(summary: Mapping[str, Any]) -> dict[str, str]:
+    """Name -> SQL type. What later releases added comes last, so that the other columns keep their places."""
+    columns = {key: _column_type([cell["values"][key] for cell in summary["cells"]]) for key in summary["keys"]}
+    columns |= {"seed": "BIGINT", BOARDS: "BIGINT", "verdict": "VARCHAR"}
+    columns |= {name: "DOUBLE" for name in summary["metrics"] if name not in list_kind_metrics()}
+    columns |= dict.fromkeys(TEXT_COLUMNS, "VARCHAR") | {SLOWDOWN: "DOUBLE"}
+    columns = with_former_names(columns, summary["own_metrics"])
+    return columns | dict.fromkeys(summary["metrics"], "DOUBLE") | dict.fromkeys(JSON_COLUMNS, "VARCHAR")
 
 
 def _column_type(values: Sequence[Any]) -> str:
@@ -162,6 +175,8 @@ def _iter_table_rows(
                 **summary["values"],
                 BOARDS: summary[BOARDS],
                 SLOWDOWN: row.slowdown,
+                ERRORS: json.dumps(_list_errors_ms(row)),
+                LOWER_MEDIANS: json.dumps(row.lower_medians),
                 **_describe_run(study, cell, row),
                 **{name: figure[0] for name, figure in metrics.items()},
                 **{
@@ -169,6 +184,21 @@ def _iter_table_rows(
                     for place, column in enumerate(MARK_COLUMNS, 1)
                 },
             }
+
+
+def _list_errors_ms(row: RunRow) -> dict[str, float]:
+    """Metric -> its error, for those that have a known one."""
+    marks = {name: Figure(*figure).marks for name, figure in row.metrics.items()}
+    return {name: marks[name]["error_ms"] for name in marks if "error_ms" in marks[name]}
+
+
+def _iter_fault_rows(study: Study, store: ResultStore, summaries: Sequence[Any]) -> Iterator[list[Any]]:
+    columns = list_fault_columns(has_names=True)
+    yield [*summaries[0]["values"], "seed", *columns]
+    for cell, summary in zip(study.cells, summaries, strict=True):
+        for row in store.read_rows(cell.fingerprint, study.seeds):
+            for fault in row.faults:
+                yield [*summary["values"].values(), row.seed, *map(fault.get, columns)]
 
 
 def _iter_curve_rows(summaries: Sequence[Any]) -> Iterator[list[Any]]:

@@ -13,6 +13,7 @@ from ...checkers.analysis.state_part import StatePart, Term
 from ...checkers.analysis.timeline import Timeline
 from ...checkers.analysis.verdict_part import Demand, VerdictPart
 from ...config.faults.kinds import ROAMING
+from ...history.fault_dates import Dated
 from ...history.finding_kinds import Remedy
 from ...history.folder import TRIALS_KEY
 from ...history.manifest import CrashEntry
@@ -69,9 +70,9 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
     def list_terms(self, timeline: Timeline) -> list[Term]:
         return find_terms(timeline, self.under_test)
 
-    def measure_catch_up(self, run: Run, recovered_ns: int) -> Duration | None:
+    def measure_catch_up(self, run: Run, recovery: Dated) -> Duration | None:
         """For a state without updates, such as a shared clock, which a board still has to get after a boot."""
-        return run.store.catch_up(recovered_ns) if run.store else None
+        return run.store.measure_catch_up(recovery) if run.store else None
 
     def select_crashes(self, run: Run) -> tuple[Sequence[CrashEntry], str]:
         logged_ids = {*map(id, find_logged_tracebacks(run))}

@@ -7,6 +7,7 @@ from ...checkers.analysis.run import Run
 from ...checkers.analysis.verdict_part import Demand, VerdictPart
 from ...checkers.asked_for import LET_CLIENTS_WORK
 from ...checkers.evidence import Findings
+from ...history.fault_dates import Dated
 from ...history.manifest import CrashEntry
 from ...history.types import Check
 from ...history.verdict import VerdictDocument
@@ -43,8 +44,9 @@ class ServerVerdict(VerdictPart):
     def report_void_faults(self, run: Run, findings: Findings) -> list[str]:
         return report_void_faults(run, findings)
 
-    def measure_catch_up(self, run: Run, recovered_ns: int) -> Duration | None:
-        return measure_catch_up(run, recovered_ns)
+    def measure_catch_up(self, run: Run, recovery: Dated) -> Duration | None:
+        catch_up = measure_catch_up(run, recovery.at_ns)
+        return None if catch_up is None else catch_up.with_error(recovery.error_ms)
 
     def add_to_verdict(self, document: VerdictDocument, run: Run, checks: list[Check]) -> None:
         kinds, manifest, notes = set(document["coverage"]["faults"]), run.history.manifest, []

@@ -20,8 +20,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 
-def test_percentiles_are_measured_values() -> None:
-    assert [percentile([1, 2, 3, 4], percent) for percent in (1, 25, 50, 75, 99, 100)] == [1, 1, 2, 3, 4, 4]
+def test_only_the_median_lies_between_measured_values() -> None:
+    assert [percentile([1, 2, 3, 4], percent) for percent in (1, 25, 50, 75, 99, 100)] == [1, 1, 2.5, 3, 4, 4]
     assert summarise_distribution([]) == {"count": 0}
     assert summarise_distribution([5.0]) == {"count": 1, "min": 5.0, "p50": 5.0, "p90": 5.0, "p99": 5.0, "max": 5.0}
 
@@ -64,7 +64,7 @@ def test_unfinished_spread_is_a_lower_bound() -> None:
     assert [time.ms for time in first[1:]] == pytest.approx([11.0, 1001.0, 1001.0], abs=1)
     assert second.all.is_unfinished and second.all.ms > 2000 and not second.half.is_unfinished
     summary = compute_metrics(builder.history())["gossip_ms_to_all"]
-    assert (summary["count"], summary["unfinished"], summary["more_than"]) == (2, 1, ["p90", "p99", "max"])
+    assert (summary["count"], summary["unfinished"], summary["more_than"]) == (2, 1, ["p50", "p90", "p99", "max"])
 
 
 def test_operation_latency_uses_client_times() -> None:

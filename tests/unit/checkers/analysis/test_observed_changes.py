@@ -30,17 +30,18 @@ def measure_with_slow_switch(history, width_ms, early_ms=0):
     return measure_run(replace(history, faults=faults))
 
 
-@pytest.mark.parametrize(("width_ms", "is_marked"), [(0, False), (15, False), (700, True)])
-def test_late_switch_does_not_move_figures(history, width_ms, is_marked):
+@pytest.mark.parametrize("width_ms", [0, 15, 700])
+def test_late_switch_does_not_move_figures(history, width_ms):
     exact, figures = measure_run(history), measure_with_slow_switch(history, width_ms)
     (exact_suspicion,), (suspicion,) = exact.first_suspicions(), figures.first_suspicions()
-    assert (suspicion.ms, suspicion.is_uncertain) == (exact_suspicion.ms, is_marked)
+    assert (suspicion.ms, suspicion.is_uncertain) == (exact_suspicion.ms, False)
+    assert suspicion.error_ms == pytest.approx(width_ms + 1)  # a board counts whole milliseconds
     assert figures.overall["false_suspicions"]["count"] == exact.overall["false_suspicions"]["count"] == 0
     (exact_failover,), (failover,) = exact.failovers, figures.failovers
-    assert (failover.takeover.ms, failover.takeover.is_uncertain) == (exact_failover.takeover.ms, is_marked)
+    assert (failover.takeover.ms, failover.takeover.is_uncertain) == (exact_failover.takeover.ms, False)
     assert failover.commit_ms == exact_failover.commit_ms
-    assert failover.commit_error_ms >= failover.takeover_error_ms == width_ms
-    assert figures.fault_rows(())[0]["dated_within_ms"] == {"fault": width_ms, "heal": 0}
+    assert failover.commit_error_ms >= failover.takeover_error_ms == width_ms + exact_failover.takeover_error_ms
+    assert figures.fault_rows(())[0]["dated_within_ms"] == {"fault": width_ms, "heal": 1}
 
 
 def test_events_that_arrive_after_a_cut_was_dated_do_not_hide_the_cut(history):

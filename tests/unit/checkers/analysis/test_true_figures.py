@@ -18,7 +18,7 @@ from collections import Counter, defaultdict
 from itertools import compress
 from pathlib import Path
 from random import Random
-from statistics import fmean, median, median_low
+from statistics import fmean, median
 
 import pytest
 from brownout import load_campaign
@@ -241,7 +241,7 @@ def test_updates_after_a_total_wipe_take_time_to_spread():
     assert [path for path, result in judge_figures(observation, figures).items() if result[0] == "wrong"] == []
     run = figures.run
     durations_ms = [duration.ms for update, *_, duration in run.store.spreads if update.at_ns > run.last_heal_ns]
-    assert len(durations_ms) == sum(event.received_ns > run.last_heal_ns for event in run.of("written")) > 50
+    assert len(durations_ms) == sum(run.times.happened_ns(event) > run.last_heal_ns for event in run.of("written")) > 50
     assert min(durations_ms) > 0
 
 
@@ -291,6 +291,7 @@ TESTED_ELSEWHERE = {
     r"analysis\.(clocks|events)": "test_analysis_clocks.py",
     r"analysis\.(traffic|metrics\.(redundancy|bytes_per_decision))": "test_traffic.py",
     r"(analysis|metrics)\.faults\.dated_within_ms": "test_observed_changes.py",
+    r".*errors?_ms": "test_figure_errors.py",
     r"analysis\.energy": "test_energy.py",
     r"analysis\.(detection\.expected_|rumours\.curve\.expected)": "test_theory.py",
     r"analysis\.divergence": "test_true_figures.py",
@@ -341,7 +342,7 @@ def test_row_of_a_study_matches_the_real_state(seed):
         **{f"{name}_per_minute": overall[name]["per_minute"] for name in ("false_suspicions", "false_deaths")},
         "spread_mean_ms": fmean(time.ms for time in spreads),
         "first_suspicion_mean_ms": fmean(time.ms for time in truth.first_suspicions()),
-        "fault_spread_ms": median_low(time.ms for time in compress(spreads, is_during_fault)),
+        "fault_spread_ms": median(time.ms for time in compress(spreads, is_during_fault)),
         "longest_catch_up_ms": max(times["store_catch_up_ms"].ms for times in fault_times),
         "longest_downtime_ms": max(times["downtime_ms"].ms for times in fault_times),
         "longest_spread_ms": overall["spread_ms"]["max"],
@@ -350,6 +351,9 @@ def test_row_of_a_study_matches_the_real_state(seed):
         "longest_divergence_ms": overall["divergence"]["longest"]["ms"],
         "residue": figures["analysis"]["rumours"]["residue"],
     }
+    for fault, times in zip(truth.faults, fault_times, strict=True):
+        expected[f"store_catch_up_after_{fault['kind']}_ms"] = times["store_catch_up_ms"].ms
+        expected[f"downtime_during_{fault['kind']}_ms"] = times["downtime_ms"].ms
     assert row.keys() == expected.keys()
     for name, true in expected.items():
         assert is_close("per_minute" if name.endswith("per_minute") else name, row[name].value, true), (name, true)

@@ -4,7 +4,7 @@ import json
 import queue
 import shutil
 from dataclasses import replace
-from statistics import median_low
+from statistics import median
 
 import pytest
 from brownout import read_campaign, run
@@ -108,7 +108,7 @@ def test_trend_has_each_periods_median_and_heap(long_run):
     for row in trend:
         period_ns = range(began_ns + int(row["from_s"] * 1e9), began_ns + int(row["until_s"] * 1e9))
         spreads_ms = [spread.all.ms for spread in figures.spreads if spread.update.at_ns in period_ns]
-        assert row["spread"]["ms"] == pytest.approx(median_low(spreads_ms), abs=0.001)
+        assert row["spread"]["ms"] == pytest.approx(median(spreads_ms), abs=0.001)
         first = next(event for event in leaking if event.kind == "metrics" and event.received_ns in period_ns)
         assert row["heap_free_bytes"] == {"b1": first.fields["heap_free"]}
 

@@ -71,9 +71,9 @@ def test_figures_are_true_within_the_stated_error(seed, period_s):
     error_s = period_s + 0.002
     assert [duration.ms / 1000 for duration in measured] == pytest.approx(spreads_s + catch_ups_s, abs=error_s)
     assert check["metrics"]["longest_difference"]["ms"] / 1000 == pytest.approx(difference_s, abs=error_s)
-    for duration in measured:  # one that the error could move by a fifth is marked
+    for duration in measured:
         assert not duration.is_unfinished
-        assert duration.is_uncertain == (period_s * 1000 >= max(20, duration.ms / 5))
+        assert duration.to_json()["error_ms"] == period_s * 1000
 
 
 def test_newer_value_that_gives_way_counts_as_dealt_with():

@@ -21,6 +21,7 @@ from ....checkers.analysis.holdings import Holdings, Update
 from ....checkers.analysis.run import Run
 from ....checkers.analysis.run_index import RunIndex
 from ....checkers.analysis.timeline import Timeline
+from ....history.fault_dates import Dated
 from .company import Company
 from .differences import find_differences
 from .shown_states import Report, ShownStates
@@ -54,6 +55,11 @@ class ShownStateMeter(SpreadMeter):
             for event in run.by_kind.get(POWER, ())
             if event.fields["there"] and (event.board, event.boot + 1) in boots_ns
         ]
+
+    def measure_catch_up(self, start: Dated, board: str | None = None) -> Duration:
+        """The error is that of the start, plus the time between two reports of a board."""
+        duration = self.catch_up(start.at_ns, board)
+        return duration.with_error(duration.error_ms + start.error_ms)
 
     def catch_up(self, healed_ns: int, board: str | None = None) -> Duration:
         """As for Brownout's firmware, it counts from when the boards whose power has returned have booted."""

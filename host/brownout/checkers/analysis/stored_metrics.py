@@ -1,0 +1,134 @@
+"""Reads the metrics of stored runs for `compare`, so that all of them follow one definition. Must not judge.
+
+Earlier releases differ in two ways. Their median of an even number of values was the lower of the two in the middle.
+And they ended a fault at its record `healed`, which on boards, and for a flapping link, came after its true end.
+A run that has its folder is measured again. A simulated run of a study has none, so the other runs are brought to its
+median, which every study stores beside the usual one. What still cannot be compared is left out.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from ...history.folder import MANIFEST, VERDICT, read_json_object
+from ...history.study_folder import ERRORS, LOWER_MEDIANS, MARK_COLUMNS
+from ...util.renamed_metrics import avoid_own_names, current_metric_name
+from .distribution import UNKNOWN_ERROR, Figure
+from .kind_metrics import list_kind_metrics
+from .long_run_summary import summarise_long_run
+from .own_metrics import SAMPLE_COUNT
+from .run_database import RunDatabase
+from .run_index import FLAPPING_LINK_KINDS
+from .run_summary import (
+    LowerMedians,
+    list_lower_medians,
+    list_own_lower_medians,
+    metric_label,
+    read_own_metrics,
+    summarise_run,
+)
+from .traffic import measure_traffic
+
+# The metrics that count from the beginning or the end of a fault.
+DATED_METRICS = frozenset(
+    (
+        *("store_catch_up_ms", "log_catch_up_ms", "own_catch_up_ms", "longest_catch_up_ms", "fault_spread_ms"),
+        *("downtime_ms", "log_downtime_ms", "gossip_downtime_ms", "longest_downtime_ms"),
+    )
+)
+LOWER_MEDIAN_NOTE = (
+    "some runs were measured by an earlier release, and their medians cannot be computed again. So all groups use its"
+    " median of a run, the lower of two middle values; repeat those runs to get the usual one"
+)
+NO_KINDS_NOTE = "kinds of fault cannot be compared, since the runs of the earlier release do not tell them apart"
+LATE_DATES_NOTE = (
+    "catch-up and downtime cannot be compared: an earlier release dated the faults of some runs too late, and those"
+    " runs cannot be measured again"
+)
+
+
+@dataclass
+class StoredMetrics:
+    """The metrics of one run, and what is known about their definition."""
+
+    figures: dict[str, Figure]
+    lower_medians: LowerMedians = field(default_factory=dict)  # of those whose usual median differs from it
+    earlier_names: set[str] = field(default_factory=set)  # those that have the earlier median
+    has_kinds: bool = True  # whether it has the metrics of each kind of fault
+    is_dated_late: bool = False
+    own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
+
+
+def read_run_metrics(folder: Path) -> StoredMetrics:
+    """Measures a run from its folder. Only its verdict has the metrics of a user's check, and those of a long run."""
+    verdict = read_json_object(folder, VERDICT) if (folder / VERDICT).exists() else {}
+    own_values, own_details = read_own_metrics(verdict.get("checks", ()))
+    if values := summarise_long_run(folder):
+        metrics = StoredMetrics(values)
+        metrics.is_dated_late = any("lasted_error_ms" not in row for row in verdict["metrics"]["faults"])
+    else:
+        with RunDatabase(folder) as database:
+            values = summarise_run(database.figures, measure_traffic(database))
+            metrics = StoredMetrics(values, list_lower_medians(database.figures))
+    metrics.figures = avoid_own_names(metrics.figures, own_values) | own_values
+    metrics.lower_medians = avoid_own_names(metrics.lower_medians, own_values)
+    metrics.lower_medians |= list_own_lower_medians(own_values, own_details)
+    metrics.own_details = own_details
+    for name, details in own_details.items():
+        if "quantiles" in details and SAMPLE_COUNT not in details:
+            metrics.earlier_names.add(name)
+    return metrics
+
+
+def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Container[str]) -> StoredMetrics:
+    """The metrics of one row of a study's table of runs."""
+    marked_names = [(row.get(column) or "").split() for column in MARK_COLUMNS]
+    errors_ms = json.loads(row.get(ERRORS) or "{}")
+    figures = {}
+    for column, value in row.items():
+        if value is not None and (column in own_names or metric_label(column)):
+            name = current_metric_name(column, own_names)
+            is_lower_bound, is_uncertain, is_upper_bound = (column in names for names in marked_names)
+            error_ms = errors_ms.get(name, UNKNOWN_ERROR)
+            figures[name] = Figure(value, is_lower_bound, is_uncertain, is_upper_bound, error_ms)
+    if LOWER_MEDIANS in row or not figures:
+        return StoredMetrics(figures, json.loads(row.get(LOWER_MEDIANS) or "{}"))
+
+    # An earlier release wrote this row.
+    if row["folder"] and (study_folder / row["folder"] / MANIFEST).exists():
+        return read_run_metrics(study_folder / row["folder"])
+    # A simulated run gets a folder only if it is not valid, so a valid one that has lost its folder ran on boards.
+    ran_on_boards = bool(row["folder"]) and row["verdict"] == "valid"
+    return StoredMetrics(figures, earlier_names=set(figures), has_kinds=False, is_dated_late=ran_on_boards)
+
+
+def align_definitions(runs: Sequence[StoredMetrics], own_names: Container[str]) -> list[str]:
+    """Changes the figures of these runs so that each metric has one definition. Returns what the user should know."""
+    notes = []
+    earlier_names = {name for run in runs for name in run.earlier_names}
+    if earlier_names:
+        notes.append(LOWER_MEDIAN_NOTE)
+    for run in runs:
+        for name in earlier_names & run.lower_medians.keys():
+            value, is_lower_bound = run.lower_medians[name]
+            run.figures[name] = run.figures[name]._replace(value=value, is_lower_bound=is_lower_bound)
+
+    names = {name for run in runs for name in run.figures if name not in own_names}
+    kind_names = names & list_kind_metrics().keys()
+    lacks_kinds = not all(run.has_kinds for run in runs)
+    has_flaps = any(list_kind_metrics()[name][1] in FLAPPING_LINK_KINDS for name in kind_names)
+    has_mixed_dates = len({run.is_dated_late for run in runs}) > 1 or (lacks_kinds and has_flaps)
+    left_out: set[str] = set()
+    if has_mixed_dates and names & DATED_METRICS:
+        left_out = kind_names | (names & DATED_METRICS)
+        notes.append(LATE_DATES_NOTE)
+    elif lacks_kinds and kind_names:
+        left_out = kind_names
+        notes.append(NO_KINDS_NOTE)
+    for run in runs:
+        run.figures = {name: figure for name, figure in run.figures.items() if name not in left_out}
+    return notes

@@ -1,0 +1,156 @@
+"""A study tells kinds of fault apart, its figures follow from its CSV files, and `compare` keeps definitions apart."""
+
+import csv
+import json
+import re
+import shutil
+import tarfile
+from collections import defaultdict
+from pathlib import Path
+from statistics import fmean, median
+
+import pytest
+from brownout import run_study
+from brownout.checkers.analysis.distribution import Figure
+from brownout.checkers.analysis.stored_metrics import (
+    LATE_DATES_NOTE,
+    LOWER_MEDIAN_NOTE,
+    NO_KINDS_NOTE,
+    StoredMetrics,
+    align_definitions,
+    read_row_metrics,
+    read_run_metrics,
+)
+from brownout.cli import main
+
+pytestmark = pytest.mark.xdist_group("study of faults")
+RELEASED = Path(__file__).parents[2] / "released" / "data" / "5567d7b"
+CAMPAIGN = """
+fault = [
+    { kind = "split", shape = "majority-minority", at_s = 0.5, for_s = 1 },
+    { kind = "cut", at_s = 2.5, for_s = 1 },
+    { kind = "split", shape = "majority-minority", at_s = 4.5, for_s = 1 },
+    { kind = "cut", at_s = 6.5, for_s = 1 },
+]
+campaign = { name = "heal", duration_s = 8, voters = 3 }
+workload = { operations_per_s = 3, rumours_per_s = 3 }
+"""
+GRID = {"timing.gossip_fanout": [1, 2], "network.loss_percent": [0, 20]}
+
+
+@pytest.fixture(scope="module")
+def study(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("study")
+    (folder / "heal.toml").write_text(CAMPAIGN)
+    return run_study(folder / "heal.toml", GRID, seeds="1-2", out=folder / "study", jobs=1)
+
+
+def read_csv(path):
+    with path.open() as file:
+        return list(csv.DictReader(file))
+
+
+def cell_of(row):
+    return tuple(int(row[key]) for key in GRID)
+
+
+def test_figures_follow_from_the_csv_files(study):
+    samples = defaultdict(list)
+    for fault in read_csv(study.folder / "faults.csv"):
+        for column, names in {
+            "store_catch_up_ms": ("store_catch_up_ms", "store_catch_up_after_{kind}_ms"),
+            "log_catch_up_ms": ("log_catch_up_ms", "log_catch_up_after_{kind}_ms"),
+            "log_downtime_ms": ("log_downtime_ms", "downtime_ms", "downtime_during_{kind}_ms"),
+            "gossip_downtime_ms": ("gossip_downtime_ms",),
+        }.items():
+            for name in names if fault[column] else ():
+                samples[cell_of(fault), fault["seed"], name.format(**fault)].append(float(fault[column]))
+    runs = {(cell_of(run), run["seed"]): run for run in read_csv(study.folder / "runs.csv")}
+    assert len(samples) == 8 * 11
+    for (cell, seed, name), values in samples.items():
+        assert float(runs[cell, seed][name]) == pytest.approx(median(values), rel=1e-3, abs=1e-3), name
+    for cell in study.summary["cells"]:
+        own_runs = [run for run in runs.values() if cell_of(run) == cell_of(cell["values"])]
+        for name, figure in cell["metrics"].items():
+            values = [float(run[name]) for run in own_runs if run[name]]
+            assert figure["median"] == pytest.approx(median(values), rel=1e-3), name
+            assert cell["means"][name]["mean"] == pytest.approx(fmean(values), rel=1e-3), name
+
+
+def test_rows_of_faults_are_those_of_the_run(study, tmp_path):
+    campaign = study.folder.parent / "heal.toml"
+    settings = ["--set", "timing.gossip_fanout=1", "--set", "network.loss_percent=0"]
+    assert main(["run", str(campaign), *settings, "--rig", "sim", "--seed", "1", "--out", str(tmp_path)]) == 0
+    own_rows = read_csv(next(tmp_path.glob("*/faults.csv")))
+    assert len(own_rows) == 4 and all(row["store_catch_up_error_ms"] for row in own_rows)
+    assert [{name: row[name] for name in own_rows[0]} for row in read_csv(study.folder / "faults.csv")[:4]] == own_rows
+
+
+def test_different_charts_have_different_titles(study):
+    charts = {path.read_text() for path in (study.folder / "charts").glob("*.svg")}
+    titles = [re.search('aria-label="(.*?)"', chart)[1] for chart in charts]
+    assert len(set(titles)) == len(titles) > 40
+    assert ">20 % loss<" in (study.folder / "charts" / "store_catch_up_after_split_ms.svg").read_text()
+
+
+def test_page_and_terminal_answer_by_kind_in_one_table(study, capsys):
+    unfolded = (study.folder / "report.html").read_text().partition("<details")[0]
+    assert unfolded.count("<table") == 1
+    assert "catch-up of the store after a partition" in unfolded and "downtime during a power cut" in unfolded
+    settings = [f"--set={key}={','.join(map(str, values))}" for key, values in GRID.items()]
+    main(["sweep", str(study.folder.parent / "heal.toml"), *settings, "--seeds", "1-2", "--out", str(study.folder)])
+    table, _rest = capsys.readouterr().out.split("\n\n")
+    assert [line.split()[0] for line in table.splitlines()[1:]] == [
+        "fault",
+        *["whole"] * 4,
+        *["cut"] * 4,
+        *["split"] * 4,
+    ]
+
+
+@pytest.mark.rest
+def test_compare_notices_one_slower_kind(tmp_path, capsys):
+    """The blackout is one fault of five, so the median over all faults hardly moves."""
+    blackout = '    { kind = "blackout", at_s = 8.5, for_s = 1 },\n]'
+    (tmp_path / "c.toml").write_text(CAMPAIGN.replace("]", blackout).replace("duration_s = 8", "duration_s = 13"))
+    for name, length_s in (("before", 1), ("after", 3)):
+        run_study(tmp_path / "c.toml", {"fault.blackout.for_s": length_s}, seeds="1-9", out=tmp_path / name, jobs=1)
+    assert main(["compare", str(tmp_path / "before"), str(tmp_path / "after"), "--fail-above=20%", "--json"]) == 1
+    regressions = json.loads(capsys.readouterr().out)["regressions"]
+    assert [name for name in regressions if name.startswith("downtime_during")] == ["downtime_during_blackout_ms"]
+    assert "fault_unavailable_ms" not in regressions
+
+
+def unpack(archive, folder):
+    with tarfile.open(archive) as tar:
+        tar.extractall(folder)
+    return next(folder.iterdir())
+
+
+@pytest.mark.rest
+def test_unchanged_firmware_passes_against_a_released_baseline(tmp_path, capsys):
+    baseline = unpack(RELEASED / "study-with-faults" / "study.tar.gz", tmp_path / "baseline")
+    summary = json.loads((baseline / "study.json").read_text())
+    grid = {key: sorted({cell["values"][key] for cell in summary["cells"]}) for key in summary["keys"]}
+    # A continued study does its runs again, instead of adding to those of the earlier release.
+    continued = shutil.copytree(baseline, tmp_path / "continued")
+    seeds = "{}-{}".format(*summary["seeds"])
+    study = run_study(RELEASED / "study-with-faults" / "heal.toml", grid, seeds=seeds, out=continued, jobs=1)
+    assert all(row["store_catch_up_after_cut_ms"] is not None for row in study.rows)
+    for folders in ((baseline, continued), (continued, baseline)):
+        assert main(["compare", *map(str, folders), "--fail-above", "10%", "--json"]) == 0
+        document = json.loads(capsys.readouterr().out)
+        assert document["notes"] == [LOWER_MEDIAN_NOTE, NO_KINDS_NOTE]
+        assert {row["shift"] for row in document["metrics"] if row["name"] in ("downtime_ms", "spread_ms")} == {0}
+
+
+def test_earlier_run_on_boards_is_measured_again_or_left_out(tmp_path):
+    run = unpack(RELEASED / "run-demo-1.tar.gz", tmp_path)
+    row = {"heal_to_agreement_ms": 0.0, "spread_p90_ms": 5.0, "verdict": "valid", "folder": run.name}
+    assert read_row_metrics(tmp_path, row, ()).figures == read_run_metrics(run).figures
+
+    shutil.rmtree(run)
+    current = StoredMetrics({"store_catch_up_ms": Figure(250.0), "spread_p90_ms": Figure(5.0)})
+    runs = [read_row_metrics(tmp_path, row, ()), current]
+    assert LATE_DATES_NOTE in align_definitions(runs, ())
+    assert [list(run.figures) for run in runs] == [["spread_p90_ms"]] * 2
