@@ -101,6 +101,14 @@ def test_fault_does_not_overtake_an_earlier_step(tmp_path):
     assert history.manifest["began_ns"] + 4e9 < input_ns < min(one.at_ns for one in history.faults if one.id == "f02")
 
 
+def test_cut_inside_another_does_not_hold_up_the_script(tmp_path):
+    faults = CUT + ', { kind = "cycle", select = ["b1"], at_s = 1.5, for_s = 2.5 }'
+    history = simulate_campaign(write_campaign(tmp_path, faults, [3])).history
+    (input_ns,) = [event.received_ns for event in history.events if event.kind == "input"]
+    second_ns = {record.stage: record.at_ns for record in history.faults if record.id == "f02"}
+    assert second_ns[FaultStage.APPLIED] < input_ns < second_ns[FaultStage.HEALED] < second_ns[FaultStage.APPLIED] + 4e9
+
+
 @pytest.mark.broad
 def test_input_that_missed_its_fault_is_named(tmp_path):
     faults = CUT + ', { kind = "link_flap", select = ["b2"], at_s = 1.5, for_s = 1.5 }'

@@ -13,11 +13,14 @@ from ....config.campaign.planner import Plan
 from ....config.campaign.slow_boots import planned_end_s
 from ....config.faults.kinds import KINDS, POWERS_OFF
 from ....config.faults.planned import PlannedFault
-from ....execution.script.injector import POLL_S, ScriptInjector
+from ....execution.script.injector import POLL_S, ScriptInjector, describe_fault
 from ....execution.script.moments import Moment, list_moments
 from ....history.types import FaultRecord
 from .injector import RecoveryAwareInjector
 from .inputs import InputGiver, iter_due_inputs
+
+# A fault lasts at most this much longer for a step inside it, since that may be waiting for the fault's own end.
+MAX_EXTENSION_S = 60.0
 
 
 def has_script(plan: Plan) -> bool:
@@ -72,17 +75,24 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
 
     def _give_requests(self, moment: Moment) -> None:
         for index in moment.requests:
-            due = self._inputs[index]
-            self.giver.give(due)
-            if not self._entries[due.index_in_campaign].each_fault:
-                self._note_outlasted_faults(f"the input at {moment.at_s:g} s")
+            self.giver.give(self._inputs[index])
+        if self._has_timed_input(moment):
+            self._note_outlasted_faults(f"the input at {moment.at_s:g} s")
+
+    def _has_timed_input(self, moment: Moment) -> bool:
+        """Only such an input can come late. The campaign gives one with `each_fault` no exact place."""
+        return any(not self._entries[self._inputs[index].index_in_campaign].each_fault for index in moment.requests)
 
     def _is_over(self, fault: PlannedFault) -> bool:
         """A restart ends only with its boards' boots, but an input may be meant for a board that is still starting."""
         if fault.id in self._ended or not fault.for_s:
             return True
         is_cut = KINDS[fault.kind].power_effect == POWERS_OFF and bool(fault.boards)
-        return is_cut and not self._is_still_off(fault)
+        if not is_cut:
+            return False
+        # Its boards stay off if another fault holds them too.
+        has_let_go = not self.power_holds.boards_held_by(fault.id)
+        return not self._is_still_off(fault) or (has_let_go and any(map(self.power_holds.holders, fault.boards)))
 
     def _are_boards_up(self) -> bool:
         return self.recovery.are_boards_up()
@@ -101,7 +111,12 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
         """Boards may not get ready while another fault lasts. That one ends on time, unless a step belongs in it."""
         for fault in list(self._unfinished.values()):
             turn, end_s = self._end_turns.get(fault.id), planned_end_s(fault)
-            if turn is not None and not turn.is_set() and end_s <= at_s + waited_s:
-                inner_moments = (moment for moment in self._moments if at_s - POLL_S <= moment.at_s < end_s)
-                if not any(moment.requests or moment.waits for moment in inner_moments):
-                    turn.set()
+            if turn is None or turn.is_set() or end_s > at_s + waited_s:
+                continue
+            inner_moments = [moment for moment in self._moments if at_s - POLL_S <= moment.at_s < end_s]
+            has_inner_steps = any(moment.requests or moment.waits for moment in inner_moments)
+            if has_inner_steps and at_s + waited_s < end_s + MAX_EXTENSION_S:
+                continue
+            turn.set()
+            for moment in filter(self._has_timed_input, inner_moments):
+                self._note_late(f"the input at {moment.at_s:g} s", f"{describe_fault(fault)} was over by then")
