@@ -10,6 +10,7 @@ from pathlib import Path
 import mutants
 import pytest
 from brownout.history.folder import load_history
+from brownout.output.story import read_story
 from proofs import require_proof
 from terminal_screen import closing_lines, run_known_bug
 from true_stories import require_true_story
@@ -35,7 +36,7 @@ def test_known_bug_explains_itself_on_one_screen(name: str, tmp_path: Path) -> N
     assert len(lines) < 24 and max(map(len, lines)) <= 80, text
     assert lines[0] == story.title.capitalize() and lines[1].startswith(f"{verdict['first']['check']}: "), text
     assert not RAW_CODE_PATTERN.search(text), text
-    assert len(set(lines)) == len(lines), text
+    assert len(set(lines)) == len(lines) or read_story(verdict, folder).is_shrunk, text  # a step may come twice
     entries = re.split(r"\n(?! {9,}\S)", text)
     assert sum(line.startswith(">") for line in lines) <= 1, text
     for label, command in (("smaller", "shrink"), ("replay", "replay")):

@@ -288,8 +288,12 @@ MISPLACED_LABELS = """(() => {
 def test_picture_of_the_bug_opens_the_report(
     browser: Browser, tmp_path: Path, bug: str, labels: tuple[str, ...]
 ) -> None:
+    """This is the picture of the check's evidence, as a run on boards has it."""
     run_known_bug(bug, tmp_path)
-    browser.open((max((tmp_path / "runs").iterdir()) / "report.html").as_uri())
+    folder = max((tmp_path / "runs").iterdir())
+    (folder / "causes.json").unlink(missing_ok=True)
+    run_with_firmware(None, "report", str(folder), folder=tmp_path)
+    browser.open((folder / "report.html").as_uri())
     for width, bottom in ((1240, 800), (390, 900)):
         browser.send_command(
             "Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1, mobile=False

@@ -100,9 +100,13 @@ def run_checks(history: History, run: Run | None = None) -> list[Check]:
     return require_tests(run, checks) if run.piece.is_whole else checks
 
 
-@disable_gc()
 def is_check_violated(history: History, name: str) -> bool:
-    """Whether `run_checks` would find that check invalid. It skips the others, which can cost more than the run."""
+    return find_violated_check(history, name) is not None
+
+
+@disable_gc()
+def find_violated_check(history: History, name: str) -> Check | None:
+    """That check, if `run_checks` would find it invalid. It skips the others, which can cost more than the run."""
     run = Run(history)
 
     def run_candidates(run: Run) -> list[Check]:
@@ -114,7 +118,7 @@ def is_check_violated(history: History, name: str) -> bool:
     checks = [] if run.never_began else list(map(review, run_excusing_surroundings(run, run_candidates)))
     if all(check.name != name for check in checks):  # its row may have another name
         checks = run_checks(history)
-    return any(check.name == name and check.verdict is Verdict.INVALID for check in checks)
+    return next((check for check in checks if check.name == name and check.verdict is Verdict.INVALID), None)
 
 
 def _add_remedy(run: Run, check: Check) -> Check:
@@ -132,6 +136,8 @@ def require_tests(run: Run, checks: list[Check]) -> list[Check]:
     """Keeps a whole run from being `valid` unless all that its campaign asks for was tested, and anything at all."""
     if overall_verdict(checks) is Verdict.INVALID or not run.finished:
         checks = drop_doubts_beside_violation(checks)
+    elif run.led_until_ns:  # its steps are what it tests, and they may be too few for some of the checks
+        return [_fit_remedy(run, check) for check in checks]
     else:
         required = require_what_was_asked_for(run, checks)
         # A study that only measures has nothing that its faults could have tested.

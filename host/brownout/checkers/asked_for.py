@@ -63,7 +63,8 @@ DEMANDS = (
            "give the protocol an `observe` whose values fit into a report, or use --rig sim"),
     # The next two checks know best why they could not test, and are then unknown by themselves.
     Demand(("checks.file",), "`eventually`", "eventually", lambda _run: True, "let the faults end"),
-    Demand(("wait", "chance"), "the script's order", "order", lambda _run: True, "shrink the failure for this rig"),
+    Demand(("wait", "chance", "step"), "the script's order", "order", lambda _run: True,
+           "shrink the failure for this rig"),
     Demand(("checks.file",), "check(run)", OWN_CHECK, _has_own_check, "give the campaign what that check needs",
            lambda _run, check: "" if check.tested or check.measures else check.detail, is_excused=_has_other_rules),
     Demand(("workload.model", "workload.consistency"), "`model`", MODEL_CHECK, lambda run: run.plan.workload.model,

@@ -93,6 +93,8 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
     operations_after_heal = piece.add_up(name, operations_after_heal, _keep_earliest)
     if not piece.is_last or not (cluster_operations or tried_count):
         return
+    if not operations_after_heal and run.led_until_ns:
+        return  # no progress is due during steps, and no client has asked since
     if not operations_after_heal and since_ns > run.last_heal_ns and run.outages:
         return  # the load ended with the campaign, and has shown progress since the heal
     if not operations_after_heal and not run.outages and since_ns > run.zero_ns:

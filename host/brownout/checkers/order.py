@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..history.finding_kinds import Remedy
-from ..history.manifest import WaitRecord
+from ..history.manifest import StepsRecord, WaitRecord
 from ..history.types import Check, Verdict
 from ..util.plurals import format_count, join_names
 from .analysis.run import Run
@@ -30,6 +30,8 @@ def check(run: Run) -> Check:
             f"{NOT_REACHED}: in the simulator, the same code and campaign fail {join_names(names)}",
             remedy=Remedy.NOT_MENDED,
         )
+    if run.manifest.steps is not None:
+        return findings.check(_describe_steps(run, run.manifest.steps, findings))
     if script is None or not run.piece.is_last:
         return findings.check("no step came late")
     for entry in script["late"]:
@@ -44,6 +46,23 @@ def check(run: Run) -> Check:
         if not run.limits.allow_idle_faults:
             findings.open(detail, remedy=Remedy.LONGER_WAIT)
     return findings.check(detail)
+
+
+def _describe_steps(run: Run, record: StepsRecord, findings: Findings) -> str:
+    steps, skipped = run.history.plan["steps"], record["skipped"]
+    if record["released_ns"] is None:
+        return "the run ended before the boards ran freely"
+    findings.metrics |= {"skipped_steps": len(skipped), "clocks_held_s": record["held_s"]}
+    detail = f"the boards followed {format_count(len(steps), 'step')}"
+    if skipped:
+        step = steps[skipped[0]]
+        reason = (
+            f"{step['board']} got no {step['gets']} from {step['sender']}" if "gets" in step else "it was impossible"
+        )
+        detail = f"the boards left the steps at number {skipped[0] + 1} of {len(steps)}: {reason}"
+        if not run.limits.allow_idle_faults:
+            findings.open(detail, remedy="correct that step, or set allow_idle_faults in [checks]")
+    return f"{detail}; their protocols' clocks were held for {record['held_s']:.1f} s"
 
 
 def drop_doubts_beside_violation(checks: Sequence[Check]) -> list[Check]:

@@ -124,7 +124,7 @@ def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
 
     headline = layout.wrap("", story.title.capitalize(), "bold red", 1) if story.title else []
     headline += layout.wrap("", f"{story.check}: {story.headline}", "bold", MAX_HEADLINE_LINES)
-    headline += layout.wrap("", story.enough_faults, "yellow", MAX_OMISSION_LINES) if story.enough_faults else []
+    headline += layout.wrap("", story.heading, "yellow", MAX_OMISSION_LINES) if story.heading else []
     # Before a step is left out, the lesser ones on the way to the offence are cut to one line.
     ranked = [story.steps[index] for index in rank_steps(story.steps)]
     leading = [step for step in ranked if step.distance and step.cause][:MAX_FULL_STEPS]

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from dataclasses import asdict
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -16,6 +17,7 @@ from ..errors import UsageError, require_writable_file
 from ..util.atomic_write import write_text
 from ..util.earlier_files import write_and_keep_earlier
 from ..util.plurals import format_count
+from ..util.processor_time import read_processor_s
 from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import prepare_to_execute, recorded_firmware_source
 from .printing import print_result, rich_console
@@ -24,10 +26,11 @@ from .progress import LiveProgress
 if TYPE_CHECKING:
     from ..config.campaign.file import Campaign
     from ..config.rig.file import Rig
+    from ..history.verdict import CheckDocument
     from ..search.explicit import FailedRun
     from ..search.shrink import ShrinkResult
 
-    RunOnRig = Callable[[Campaign, int], list[str]]  # takes a seed, and returns the violated checks
+    RunOnRig = Callable[[Campaign, int], list[CheckDocument]]  # takes a seed
 
 DEFAULT_TIME_LIMIT = "5m"
 
@@ -95,9 +98,9 @@ def shrink(
     Of a long run, on any rig, it first tries the minute before the violation, and wider stretches only if that minute
     does not fail by itself.
 
-    With --rig, the result is meant to fail on that rig. It names messages and their order instead of instants, and is
-    tried in the simulator with the rig's times. What the simulator cannot show, such as a defect of a board or a
-    server, is reduced by runs on the rig itself.
+    With --rig, the result is meant to fail on that rig. It lists the few requests, messages, waits and power cuts that
+    break the rule, and the host leads the boards through them. What the simulator cannot show, such as a defect of a
+    board or a server, is reduced by runs on the rig itself.
 
     On success the exit code is 1 (invalid), because the reduced campaign still fails the check. It is 2 if the
     failure cannot be reproduced.
@@ -116,16 +119,18 @@ def shrink(
     recorded_run = read_failed_run(run)
     require_writable_file(file)
     _reject_source_conflicts(file.parent, recorded_run.plan_json.get("sources", {}))
-    run_on_rig = partial(_list_violated_checks, rig=rig, folder=folder, firmware=firmware)
+    run_on_rig = partial(_run_once, rig=rig, folder=folder, firmware=firmware)
     job = _ShrinkJob(recorded_run, file, target)
     try:
+        started_s = read_processor_s()
         result = job.run(check, time_limit_s, run_on_rig)
-        violation_flags = _verify_violation_on_rig(file, result.check, verify, rig_name, run_on_rig)
+        result = replace(result, processor_seconds=read_processor_s() - started_s)
+        verified = _verify_on_rig(file, result.check, recorded_run.violated_checks, verify, rig_name, run_on_rig)
     except KeyboardInterrupt as interrupt:  # a run on the rig says whether that is healed
         notes = [f"the smallest so far is kept in {file}" if job.is_written and file.exists() else "", str(interrupt)]
         raise KeyboardInterrupt("\n".join(filter(None, notes))) from None
-    document = _shrink_result_to_json(result, file, rig_name, violation_flags)
-    print_result(as_json, document, lambda: _print_shrink_result(result, run, file, rig_name, violation_flags))
+    document = _shrink_result_to_json(result, file, rig_name, verified)
+    print_result(as_json, document, lambda: _print_shrink_result(result, run, file, rig_name, verified))
     return 1
 
 
@@ -170,7 +175,7 @@ class _ShrinkJob:
                 deadline_s=deadline_s,
                 on_smallest=partial(self._save, check=check),
                 on_simulation=partial(show_count, f"run on {target.name}", f"runs on {target.name}"),
-                run_campaign=lambda campaign: run_on_rig(campaign, seed),
+                run_campaign=lambda campaign: _list_violated(run_on_rig(campaign, seed)),
             )
             return shrink_on_rig(recorded_run, oracle, self._on_step)
 
@@ -190,7 +195,7 @@ class _ShrinkJob:
         )
         write = write_text if self.is_written else write_and_keep_earlier
         self.is_written = True  # set first, because an interrupt may arrive right after the write
-        write(self._file, format_campaign(campaign, comment, is_compact=self._target is not None))
+        write(self._file, format_campaign(campaign, comment, is_compact=bool(self._target or campaign.steps)))
 
 
 def _reject_source_conflicts(folder: Path, sources: dict[str, str]) -> None:
@@ -208,47 +213,75 @@ def _reject_source_conflicts(folder: Path, sources: dict[str, str]) -> None:
 
 def _format_campaign_size(size: dict[str, int]) -> str:
     """A random load lists no operations, so their number is left out rather than called 0."""
-    counts = {plural: count for plural, count in size.items() if count or plural == "faults"}
+    counts = {plural: count for plural, count in size.items() if count or (plural == "faults" and "steps" not in size)}
     return ", ".join(format_count(count, plural.removesuffix("s")) for plural, count in counts.items())
 
 
-def _list_violated_checks(campaign: Campaign, seed: int, *, rig: Rig, folder: Path, firmware: Path | None) -> list[str]:
-    """Runs the campaign once."""
+def _run_once(campaign: Campaign, seed: int, *, rig: Rig, folder: Path, firmware: Path | None) -> list[CheckDocument]:
     from .. import runner as runner
 
-    checks = runner.run(campaign, rig, seed, folder, firmware=firmware).document["checks"]
+    return runner.run(campaign, rig, seed, folder, firmware=firmware).document["checks"]
+
+
+def _list_violated(checks: Sequence[CheckDocument]) -> list[str]:
     return [entry["name"] for entry in checks if entry["verdict"] == "invalid"]
 
 
-def _verify_violation_on_rig(file: Path, check: str, run_count: int, rig_name: str, run_on_rig: RunOnRig) -> list[bool]:
-    """Runs the campaign `run_count` times on a rig. Returns, for each run, whether it violated the check."""
+class Verification(NamedTuple):
+    """What the runs of --verify have shown. other_checks: of those that did not violate the result's check."""
+
+    runs: int
+    violated: int
+    other_checks: dict[str, int]  # another check that the original run has failed -> how many of them failed it
+    doubt: str  # why the last of them has not shown the failure, if one of its checks says so
+
+
+def _verify_on_rig(
+    file: Path, check: str, original_checks: Sequence[str], run_count: int, rig_name: str, run_on_rig: RunOnRig
+) -> Verification:
     from .. import load_campaign
 
-    campaign, violation_flags = load_campaign(str(file)), []
+    campaign, violated_count, other_checks, doubt = load_campaign(str(file)), 0, Counter[str](), ""
     with LiveProgress() as progress:
         for seed in range(1, run_count + 1):
             progress(f"verify on {rig_name}", seed - 1, run_count)
-            violation_flags.append(check in run_on_rig(campaign, seed))
+            checks = run_on_rig(campaign, seed)
+            if check in (violated := _list_violated(checks)):
+                violated_count += 1
+            else:
+                other_checks.update(name for name in violated if name in original_checks)
+                doubt = _explain_miss(checks, check)
             progress(f"verify on {rig_name}", seed, run_count)
-    return violation_flags
+    return Verification(run_count, violated_count, dict(other_checks), doubt)
 
 
-def _shrink_result_to_json(result: ShrinkResult, file: Path, rig: str, violation_flags: list[bool]) -> dict[str, Any]:
-    document = {key: value for key, value in asdict(result).items() if key != "campaign"}
+def _explain_miss(checks: Sequence[CheckDocument], name: str) -> str:
+    """What that check has said instead, and whether the boards left their steps."""
+    skips = [check["metrics"].get("skipped_steps") for check in checks if check["name"] == "order"]
+    reasons = [f"the boards could not take {format_count(count, 'step')}" for count in skips if count]
+    reasons += [f"{name} said: {check['detail']}" for check in checks if check["name"] == name]
+    return "; ".join(reasons)
+
+
+def _shrink_result_to_json(result: ShrinkResult, file: Path, rig: str, verified: Verification) -> dict[str, Any]:
+    document = {key: value for key, value in vars(result).items() if key != "campaign"}
     document["file"] = str(file)
-    if violation_flags:
-        document["verified"] = {"rig": rig, "runs": len(violation_flags), "violated": sum(violation_flags)}
+    if verified.runs:
+        document["verified"] = {"rig": rig, "runs": verified.runs, "violated": verified.violated}
+    if verified.violated < verified.runs:
+        document["verified"] |= {"other_checks": verified.other_checks, "doubt": verified.doubt}
     return document
 
 
-def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, violation_flags: list[bool]) -> None:
+def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, verified: Verification) -> None:
     from ..execution.recording import rerun_command
 
     console = rich_console()
     window = "" if result.window_s is None else ", from {:.0f} s to {:.0f} s of the run".format(*result.window_s)
     console.print(f"from      {_format_campaign_size(result.before)}{window}")
-    console.print(f"to        {_format_campaign_size(result.after)}, {result.campaign.duration_s:g} s ({result.ended})")
-    first_line, *further_lines = _describe_failure_rates(result, rig, violation_flags)
+    duration = "" if result.campaign.steps else f", {result.campaign.duration_s:g} s"
+    console.print(f"to        {_format_campaign_size(result.after)}{duration} ({result.ended})")
+    first_line, *further_lines = _describe_failure_rates(result, rig, verified)
     console.print(f"violates  {result.check}, {first_line}")
     for line in further_lines:
         console.print(f"          {line}")
@@ -259,7 +292,7 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     console.print(f"run it    {rerun_command.command_for_campaign(file, run, rig if fails_on_rig else 'sim')}")
 
 
-def _describe_failure_rates(result: ShrinkResult, rig: str, violation_flags: list[bool]) -> Iterator[str]:
+def _describe_failure_rates(result: ShrinkResult, rig: str, verified: Verification) -> Iterator[str]:
     if counts := result.runs_on_rig:
         yield f"in {counts['violated']} of its {format_count(counts['runs'], 'run')} on {rig} while it was shrunk"
     else:
@@ -270,5 +303,11 @@ def _describe_failure_rates(result: ShrinkResult, rig: str, violation_flags: lis
         yield f"it is not reliable on {rig}, since it needs {result.needs}"
     elif result.campaign.chance:
         yield "its [chance] fixes the timing, so it holds only in the simulator; --rig RIG restates it for boards"
-    if violation_flags:
-        yield f"fails in {sum(violation_flags)} of {format_count(len(violation_flags), 'run')} on {rig}"
+    elif result.campaign.steps:
+        yield "the host leads the boards through its steps, and holds their protocols' clocks between those"
+    if verified.runs:
+        yield f"fails in {verified.violated} of {format_count(verified.runs, 'run')} on {rig}"
+    for name, count in verified.other_checks.items():
+        yield f"{count} of the others failed {name}, as the original run did"
+    if verified.doubt:
+        yield f"in the last run without that failure, {verified.doubt}"

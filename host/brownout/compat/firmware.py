@@ -16,6 +16,7 @@ from typing import Any
 EVENT_LOOP_MODULES = (
     "brownout_node.replica",
     "brownout_node.traps",
+    "brownout_node.follower",
     "brownout_node.hooks",
     "brownout_node.observations",
 )

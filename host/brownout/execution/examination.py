@@ -53,7 +53,7 @@ def describe_cluster(plan: Plan) -> Cluster:
         settings,
         {protocol.name: option_values(protocol.name, plan.options) for protocol in built_in},
         bool(own_protocols),
-        bool(workload.get("odd")) or any(entry.get("again") for entry in workload.get("operations", ())),
+        bool(workload.get("odd") or plan.steps) or any(entry.get("again") for entry in workload.get("operations", ())),
     )
 
 

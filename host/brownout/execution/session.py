@@ -48,6 +48,8 @@ from .faults.injector import FaultInjector
 from .resumption import Resumption
 from .script.client_script import ClientScriptInjector
 from .start_and_end import StartAndEnd, StepObserver
+from .steps.clients import LedWorkload, make_led_class
+from .steps.injector import StepInjector
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
 
 POST_HEAL_LOAD_S = 2.5  # how long the load goes on after the last heal
@@ -225,7 +227,10 @@ class RunSession(BaseSession):
         self.progress(EXAMINING, 1, 1)
 
     def create_workload(self) -> Workload:
-        return ClientsPart.of(self.plan.subject).choose_clients()(
+        clients = ClientsPart.of(self.plan.subject).choose_clients()
+        if self.plan.steps:
+            clients = make_led_class(clients)
+        return clients(
             WorkloadPlan.from_json(self.plan.workload),
             self.rig.bed,
             cluster_id_for_seed(self.plan.seed),
@@ -256,9 +261,11 @@ class RunSession(BaseSession):
     @property
     def runs_step_by_step(self) -> bool:
         has_script = bool(self.plan.workload.get("operations") and self.plan.faults)
-        return bool(self.plan.waits) or (has_script and self.has_slow_steps)
+        return bool(self.plan.waits or self.plan.steps) or (has_script and self.has_slow_steps)
 
     def create_injector(self, workload: Workload, start_ns: int) -> FaultInjector:
+        if isinstance(workload, LedWorkload):
+            return self.create_step_injector(workload, start_ns)
         if not self.runs_step_by_step:
             return super().create_injector(workload, start_ns)
         plan, record_fault = self.plan, self.record.append_fault
@@ -275,6 +282,13 @@ class RunSession(BaseSession):
             operation.invoked_ns += waited_ns
             if operation.planned_ns is not None:
                 operation.planned_ns += waited_ns
+
+    def create_step_injector(self, workload: LedWorkload, start_ns: int) -> StepInjector:
+        cluster = cluster_id_for_seed(self.plan.seed)
+        injector = StepInjector(self.testbed, self.plan, self.record.append_fault, start_ns, cluster, workload)
+        injector.on_step = lambda index: self.progress("steps", index, len(self.plan.steps))
+        self.manifest["steps"] = injector.steps_record
+        return injector
 
     def _on_operation_complete(self, operation: Operation) -> None:
         is_progress = not operation.purpose and (

@@ -29,8 +29,31 @@ class CauseStep(PartedStep):
     fault: str  # the id of the fault that made this boot or this copy; empty if none did
 
 
+class ToldStep(TypedDict):
+    """One of the few steps to which a failure was shrunk. Times are seconds of those steps, and not of the run."""
+
+    boards: list[str]
+    at_s: float
+    action: str  # such as `gets vote(term 1)`
+    label: str  # the same in a word or two
+    effects: str  # on the board's values, and its events and answers
+    sources: list[str]  # the boards that sent such a message
+    sent_s: float | None  # when the first of them did
+    is_fault: bool  # a loss of power, a boot, a copy or a late message
+
+
+class ShrunkSteps(TypedDict):
+    steps: list[ToldStep]
+    ended_s: float
+    ending: str  # what follows the steps; empty if the violation comes during them
+    proof: list[dict[str, Any]]  # the check's evidence from that ending
+    sentence: str  # the check's words for this violation
+
+
 class FurtherCauses(TypedDict, total=False):
+    shrunk: ShrunkSteps  # with it, the lists and values of Causes are empty
     is_traced: bool  # False if all comes from the observations that boards have reported, which show only restarts
+    # Only earlier releases wrote the following.
     enough: list[str]  # the ids of faults with which alone a simulation broke the same rule
     exposing: list[str]  # the ids of the faults that last kept messages from the boards of `path`, the closest first
     losses: dict[str, str]  # by the id of a fault: what it kept from a board

@@ -91,6 +91,12 @@ class ScriptRecord(TypedDict):
     waits: list[WaitRecord]
 
 
+class StepsRecord(TypedDict):
+    skipped: list[int]  # the indexes of the steps that were not possible, as when their message was never sent
+    held_s: float  # for how long the protocols' clocks stood still, in all
+    released_ns: int | None  # when the boards began to run freely; None if the run ended before that
+
+
 class MessageStorm(TypedDict):
     board: str
     from_ns: int
@@ -135,6 +141,7 @@ class Manifest:
     waited_s: float = 0.0  # how long the campaign's clock stood still while faults waited for real boards
     fails_in_simulator: Sequence[str] = ()  # for a shrunk campaign on boards: the checks that its code fails there
     script: ScriptRecord | None = None  # only if its steps were carried out one by one
+    steps: StepsRecord | None = None  # only if the host led the boards through [[step]] tables
     finished: bool = False  # if not, it was stopped or is still going, and the boards may not have settled
     reason: str | None = None  # why it was stopped
     examination: Entries = field(default_factory=dict)  # what the closing examination asked of which cluster, and when

@@ -16,6 +16,9 @@ from .types import BoardEvent
 # These repeat the firmware's, since the simulator may have that of an earlier release on its path.
 WITH_MASKS, LAST_MASK_BIT, ALL_NAMES = 2, 29, 0x3FFFFFFF
 SETTLED_NS = 1_500_000_000  # if no board has reported a change for so long, their last reports held at one instant
+# Unless clients' requests bound a board's clock, the quickest event of a boot is assumed to take no longer than this.
+MAX_TRANSIT_NS, MAX_BENCH_TRANSIT_NS = 50_000_000, 150_000_000
+LOST_TAIL_NS = 250_000_000  # a change this close to a board's stop may never have been sent
 
 
 class LeftOutError(Exception):

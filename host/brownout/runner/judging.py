@@ -93,12 +93,11 @@ def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None
     from ..checkers.analysis.reported_causes import find_reported_causes
     from ..checkers.streaming.stored import is_long_run
     from ..history.folder import load_history
-    from ..labs.simulated.causes import find_causes
+    from ..search.steps.causes import find_causes
 
-    causes = None
-    if rig.rung == "sim":
-        causes = find_causes(plan, rig, noise, verdict, read_json_object(folder, MANIFEST))
-    elif plan.observed_protocols and not is_long_run(folder):  # the events of a long run may not fit in memory
+    causes = find_causes(plan, rig, noise, verdict, read_json_object(folder, MANIFEST))
+    has_reports = rig.rung != "sim" and plan.observed_protocols
+    if causes is None and has_reports and not is_long_run(folder):  # the events of a long run may not fit in memory
         causes = find_reported_causes(load_history(folder), verdict)
     if causes is not None:
         (folder / CAUSES_FILE).write_text(json.dumps(causes), encoding="utf-8")

@@ -117,7 +117,7 @@ def require_resumable(planned: PlannedRun, resumption: Resumption) -> None:
         )
     if resumption.operation_count < checkpoint.operation_count:
         raise CannotResumeError(f"{OPERATIONS} has lost requests that the disk had confirmed")
-    if plan.waits or plan.workload.get("operations"):
+    if plan.waits or plan.steps or plan.workload.get("operations"):
         raise CannotResumeError("its steps are a script, which a restart of the boards would upset")
     for fault in plan.faults:
         if fault.id in resumption.faults and FOR_GOOD in fault.parameters:

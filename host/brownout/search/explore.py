@@ -154,7 +154,7 @@ def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
 
     A user's code gets the adversary in most seeds. The others keep the campaign's own kinds of fault, and odd clients.
     """
-    campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={})
+    campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={}, steps=())
     load_code_of(campaign)
     if campaign.under_test is not None:
         boards = [board.name for board in choose_boards(rig, campaign.name, campaign.voters, 0, 0)]

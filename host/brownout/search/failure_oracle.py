@@ -180,9 +180,12 @@ class FailureOracle:
             self.required_failures = required_count
             self._verdict_cache.clear()
 
-    def _fails_with_seed(self, campaign: Campaign, seed: int, rig: Rig) -> bool:
+    def count_simulation(self) -> None:
         self.simulation_count += 1
         self.on_simulation(self.simulation_count)
+
+    def _fails_with_seed(self, campaign: Campaign, seed: int, rig: Rig) -> bool:
+        self.count_simulation()
         try:
             simulated = simulate(
                 plan(campaign, rig, seed),

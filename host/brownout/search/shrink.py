@@ -6,8 +6,10 @@ campaign is tried with several seeds and on slower boards too, so that the failu
 chance. A long run is first cut down to the minute before its violation (windows.py).
 
 If a simulated run fails only with its exact timing, its record is shrunk instead, with its seed fixed
-(record_shrinker.py). So every simulated failure shrinks, and the result always fails. reproduce/ carries it over to
-other rigs. Must not write files.
+(record_shrinker.py). So every simulated failure shrinks, and the result always fails.
+
+For another rig, the boards' inputs are shrunk instead (steps/). What those cannot say is shrunk as above, and
+reproduce/ carries it over. Must not write files.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
 from ..labs.simulated import require_sim_spec
 from ..labs.simulated.counterpart import has_counterpart
+from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
 from ..util.plurals import format_count
 from .explicit import (
@@ -45,11 +48,13 @@ from .reproduce.own_firmware import aim_outages_at_rig
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
+from .steps.for_rig import can_run_on, shrink_to_steps
 from .windows import Window, cut_window, iter_beginnings, iter_windows
 
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
 FIXED_SEED_COUNT = 10  # how many seeds are tried for [chance]
 OUTAGE_SEED_COUNT = 2
+SAVED_SHARE = 0.9  # thousands of steps are slow to write, so a list is saved only once it has shrunk to this share
 TIME_SHARE_BEFORE_AIMING = 0.3  # of the time limit, if the result is then restated for a rig
 OUTAGE_TIME_SHARE = 0.8  # the same for users' own firmware, which needs only a few tries for that
 TRIAL_BOOTS = "the simulator's look at what a board would forget; no check has noticed that after a real restart"
@@ -75,6 +80,7 @@ class ShrinkResult:
     rate_on_model: float | None = None  # how often it fails with that rig's times, in the simulator
     needs: str = ""  # what the failure needs and that rig lacks, if it is not reliable there
     runs_on_rig: dict[str, int] | None = None  # if it was shrunk on the rig itself: its `runs`, and how many `violated`
+    processor_seconds: float = 0.0  # the command fills it in
 
 
 class NotReproducedError(UsageError):
@@ -117,9 +123,17 @@ def shrink_run(
     )
     is_invisible = rests_on_trial_boots(run.history, check_name)
     is_aimed = target is not None and not is_invisible
+    deadline_s = oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
+
+    def try_steps(failing_plan: Plan, noise: NetworkNoise | None) -> ShrinkResult | None:
+        result = _shrink_steps(failing_plan, noise, oracle, target or rig, progress, on_smallest)
+        return result and replace(result, rig=target.name if target else "", seconds=time.monotonic() - started_s)
+
+    if (is_aimed or run_plan.steps) and (in_steps := try_steps(run_plan, run.noise)):
+        return in_steps
     share_before_aiming = TIME_SHARE_BEFORE_AIMING if run_plan.under_test is None else OUTAGE_TIME_SHARE
     time_share = share_before_aiming if is_aimed else 1.0
-    oracle.deadline_s = None if time_limit_s is None else started_s + time_share * time_limit_s
+    oracle.deadline_s = None if deadline_s is None else deadline_s - (1 - time_share) * (deadline_s - time.monotonic())
     campaign, window = _shrink_in_simulator(run, run_plan, oracle, progress, is_aimed=is_aimed)
     end_reason = "time limit" if oracle.is_out_of_time else "smallest"
     smallest = _settle_chance(oracle, oracle.smallest or campaign)
@@ -128,7 +142,10 @@ def shrink_run(
     before = _measure_size(oracle, campaign, run_plan.seed)
     result = ShrinkResult(smallest, check_name, 1.0, 0, 0.0, before, {}, end_reason, window)
     if target is not None and is_aimed:
-        oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
+        oracle.deadline_s = deadline_s
+        # The run may have been too long to record, or have had faults that steps cannot say and that are gone now.
+        if in_steps := try_steps(plan(smallest, rig, run_plan.seed), None):
+            return replace(in_steps, before=before, window_s=window)
         result = _aim_result(result, oracle, target, progress)
         result = replace(result, campaign=name_boards_for_rig(result.campaign, target))
         on_smallest(result.campaign, check_name)
@@ -139,16 +156,51 @@ def shrink_run(
 
 
 def _sort_checks_for_boards(run: FailedRun) -> tuple[str, ...]:
-    """The earliest violation needs the shortest script, but two checks come last.
+    """The earliest violation is the one that the run has named, and needs the fewest steps."""
 
-    A stall during faults has to outlast a limit that grows with slower boards. And boards report only some states.
-    """
-
-    def rank(name: str) -> tuple[bool, bool, float]:
+    def find_time_s(name: str) -> float:
         at_s = run.violation_times_s.get(name)
-        return name == "invariants", name == "majority", math.inf if at_s is None else at_s
+        return math.inf if at_s is None else at_s
 
-    return tuple(sorted(run.violated_checks, key=rank))
+    return tuple(sorted(run.violated_checks, key=find_time_s))
+
+
+def _shrink_steps(
+    run_plan: Plan,
+    noise: NetworkNoise | None,
+    oracle: FailureOracle,
+    target: Rig,
+    progress: Callable[[str, dict[str, int]], None],
+    on_smallest: Callable[[Campaign, str], None],
+) -> ShrinkResult | None:
+    """None if no list of steps shows the failure, or the target lacks a fault for it."""
+    sizes: list[dict[str, int]] = []
+    saved_count = math.inf
+
+    def on_smaller(campaign: Campaign) -> None:
+        nonlocal saved_count
+        sizes.append(campaign_size(campaign))
+        progress("steps", sizes[-1])
+        if len(campaign.steps) <= SAVED_SHARE * saved_count:
+            saved_count = len(campaign.steps)
+            on_smallest(name_boards_for_rig(campaign, target), oracle.check)
+
+    campaign = shrink_to_steps(run_plan, noise, oracle, on_smaller)
+    if campaign is None or not can_run_on(campaign, target):
+        return None
+    campaign = name_boards_for_rig(campaign, target)
+    on_smallest(campaign, oracle.check)
+    operations = run_plan.workload.get("operations", ())
+    return ShrinkResult(
+        campaign=campaign,
+        check=oracle.check,
+        rate=1.0,
+        tries=oracle.simulation_count,
+        seconds=0.0,
+        before={**sizes[0], "faults": len(run_plan.faults), "operations": len(operations)},
+        after=campaign_size(campaign),
+        ended="time limit" if oracle.is_out_of_time else "smallest",
+    )
 
 
 def _shrink_in_simulator(

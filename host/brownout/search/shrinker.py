@@ -36,6 +36,7 @@ SHORT_LIMIT_S = 1.0
 def campaign_size(campaign: Campaign) -> dict[str, int]:
     size = {"boards": campaign.boards, "faults": len(campaign.faults), "operations": len(campaign.workload.operations)}
     size |= {"inputs": len(campaign.under_test.inputs)} if campaign.under_test else {}
+    size |= {"steps": len(campaign.steps)} if campaign.steps else {}
     return size | ({"waits": len(campaign.waits)} if campaign.waits else {})
 
 

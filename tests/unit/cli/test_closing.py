@@ -51,11 +51,11 @@ def failed_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_own_check_gets_story_and_picture(failed_run: Path) -> None:
     output = run_brownout("check", folder=failed_run, code=1).stdout
-    story = r"right after the power of b2 returned \(f01 cut\)\n.* b2  decided A .*\n.* lost power .*\n> .* b2  booted"
+    story = r"right after the power of b2 returned \(f01 cut\)\n(.*\n)*.* b2 .*decided A (.*\n)+> .* b2 "
     assert re.search(story, output), output
     (page,) = failed_run.glob("runs/*/report.html")
     picture = re.search(r'<svg class="picture".*?</svg>', page.read_text())[0]
-    assert "f01 cut: b2" in picture and "decided A" in picture and picture.count('r="7" class="offence"') == 1
+    assert "breaks the rule" in picture and picture.count('r="7" class="offence"') == 1
     assert "<h1>up" not in page.read_text()
 
 

@@ -142,9 +142,14 @@ def test_proxy_of_a_bench_learns_the_messages_that_a_rule_names(tmp_path):
 def test_result_uses_only_the_faults_of_the_rig(tmp_path):
     check, exact = read_exact_failure(tmp_path, "decision-not-logged")
     rig = replace(VIRTUAL_RIG, support={**VIRTUAL_RIG.support, "reset": Support.ABSENT})
-    assert "cycle" in shrink_run(record_failure(exact, check), SIM_RIG, target=rig).campaign.kinds
+    result = shrink_run(record_failure(exact, check), SIM_RIG, target=rig)
+    assert not result.needs and plan(result.campaign, rig, 1).steps
 
-    rig = replace(rig, support={**rig.support, "cycle": Support.ABSENT})
+    rig = replace(VIRTUAL_RIG, support={**VIRTUAL_RIG.support, "cut": Support.ABSENT})
+    result = shrink_run(record_failure(exact, check), SIM_RIG, target=rig)
+    assert not result.needs and result.campaign.faults and not result.campaign.steps
+
+    rig = replace(rig, support={**rig.support, "reset": Support.ABSENT, "cycle": Support.ABSENT})
     result = shrink_run(record_failure(exact, check), SIM_RIG, target=rig)
     assert result.needs.startswith("faults that this rig lacks") and result.campaign.chance
 

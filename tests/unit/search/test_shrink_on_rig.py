@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 from brownout import load_campaign, plan
+from brownout.cli.shrink import _verify_on_rig
 from brownout.config.campaign.file import FaultSpec
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import RigError
@@ -88,3 +89,15 @@ def test_kept_faults_keep_their_time_to_recover(seed):
     campaign = parse_campaign_text(format_campaign(keep_faults_in_less_time(NIGHT, faults), is_compact=True))
     assert [fault.at_s for fault in plan(campaign, SIM_RIG, 1).faults] == [2, 5, 8, 11]
     assert campaign.duration_s <= 18
+
+
+def test_verification_counts_the_other_checks_of_the_original_run():
+    def run_on_rig(_campaign, seed):
+        failed = {1: ["answers", "majority"], 2: ["majority"], 3: ["crashes"]}[seed]
+        return [
+            {"name": name, "verdict": "invalid" if name in failed else "valid", "detail": "its words", "metrics": {}}
+            for name in ("answers", "majority", "crashes")
+        ]
+
+    verified = _verify_on_rig("demo", "answers", ("majority", "answers"), 3, "virtual", run_on_rig)
+    assert verified == (3, 1, {"majority": 1}, "answers said: its words")

@@ -11,6 +11,14 @@ from brownout.search.swarm import draw_swarm_run
 from sim_runner import SIM_RIG, find_check, run_on_sim
 
 ANSWERS_TOO_SOON = "self._hand_out(min(", "self._hand_out(max("
+REPAIR = """\
+    def _repair(self):
+        backups = [board for board in self.replicas if board != self.node.board]
+        behind = [board for board in backups if self.copied.get(board) != self.number]
+        for board in backups:
+            if board not in behind[1:]:
+                self.node.send(board, COPY, (self.epoch, self.number, self.safe))
+"""
 ONE_LOST_REQUEST = """
 operation = [{ at_s = 1.0, client = 2, operation = "draw", key = "k3", boards = ["b2"] }]
 fault = [{ kind = "isolate", select = ["b2"], at_s = 0.1, for_s = 0.89 }]
@@ -49,3 +57,15 @@ def test_silence_of_the_clients_is_not_charged_to_the_boards(tmp_path):
     result = run_on_sim(brownout.read_campaign(tmp_path / "lost.toml"))
     assert result.history.operations[0].outcome == "info"
     assert result.verdict == "valid"
+
+
+@pytest.mark.rest
+def test_search_leaves_its_last_cut_in_place(tmp_path):
+    """The faulty primary repairs only the first backup that lags, even if that one is away."""
+    change = "self._copy()\n            if not", "self._repair()\n            if not"
+    campaign = copy_campaign(tmp_path, change)
+    source = campaign.sources["ticket.py"].replace("    def _announce(self):", REPAIR + "\n    def _announce(self):")
+    faulty = replace(campaign, sources={**campaign.sources, "ticket.py": source})
+    (find,) = explore_seeds(faulty, range(3, 100, 3), SIM_RIG, jobs=1).violations
+    assert find.violated == ("eventually",)
+    assert explore_seeds(copy_campaign(tmp_path), [find.seed], SIM_RIG, jobs=1).verdict == "valid"

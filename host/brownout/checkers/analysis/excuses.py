@@ -82,10 +82,10 @@ def find_fault_excuses(run: RunIndex) -> Iterator[Excuse]:
 def find_noise_end_ns(
     run: RunIndex, keys: Sequence[str] = ("loss_percent", "late_percent", "lasting", "unheard_percent")
 ) -> int:
-    """When the simulated network's random losses and delays were over; 0 if it had none."""
+    """When the simulated network's random losses and delays were over, or those of steps; 0 if there were none."""
     noise = run.manifest.weather
     if not any(noise.get(key) for key in keys):
-        return 0
+        return run.led_until_ns
     late_s = noise["late_ms"] / 1e3 if noise.get("late_percent") else 0.0
     return NEVER_NS if noise["until_s"] is None else int((noise["until_s"] + late_s) * 1e9)
 

@@ -58,6 +58,9 @@ def find_link_faults(
     faults = [fault for outage in run.outages for fault in _iter_link_faults(run, outage, uptimes)]
     faults += _iter_joining_periods(run, uptimes)
     faults += (_find_mishap_links(run, mishap, list(uptimes)) for mishap in mishaps)
+    if run.led_until_ns:
+        everybody = (*uptimes, HOST)
+        faults.append(LinkFault("", DOUBTFUL, _expand_cuts([(everybody, everybody)], everybody), 0, run.led_until_ns))
     return [fault for fault in faults if fault.links]
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ...history.observation_reports import ALL_NAMES, ReportedObservation
+from ...history.observation_reports import LOST_TAIL_NS as LOST_TAIL_NS
 from ...protocols.hooks import OBSERVED_EVENT
 from .board_lives import NEVER_NS, Uptime
 from .boots import Boot
@@ -23,7 +24,6 @@ from .interval_index import Span, duration_excluding_ns
 from .run import Run
 
 MIN_STEADY_EVENTS = 20  # after a clock fault; among fewer, even the quickest may have been slow
-LOST_TAIL_NS = 250_000_000  # a change this close to a board's stop may never have been sent
 
 
 @dataclass(frozen=True)

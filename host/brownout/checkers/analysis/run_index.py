@@ -77,6 +77,8 @@ class RunIndex:
         self.effective = self.proven - {record.id for record in history.faults if record.stage is FaultStage.UNPROVEN}
         self.zero_ns = campaign_start_ns(history)
         self.healed_ns, self.ended_ns = _heal_and_end_times(history)
+        # Until then, the host decided what the boards received and when their time passed. 0 if it never did.
+        self.led_until_ns = (self.manifest.steps["released_ns"] or self.ended_ns) if self.manifest.steps else 0
         self.absences = read_absences(history.manifest)
         # The boards that are dead or cut off for good, by a fault or by a mishap.
         self.lost_boards = frozenset(self.manifest.lost_boards).union(

@@ -141,7 +141,7 @@ class Timeline:
         changes_ns = [
             outage.from_ns if run.is_lasting(outage.fault) else self.recovered_ns(outage) for outage in run.outages
         ]
-        return min(run.healed_ns, max(changes_ns, default=run.zero_ns))
+        return min(run.healed_ns, max(run.led_until_ns, max(changes_ns, default=run.zero_ns)))
 
     @cached_property
     def running_sets(self) -> list[tuple[int, frozenset[str]]]:

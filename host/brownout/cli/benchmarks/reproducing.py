@@ -7,15 +7,18 @@ its shrunk campaign fails in three runs of three, and is valid without the bug.
 from __future__ import annotations
 
 import json
+import math
 import shutil
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from random import Random
+from statistics import median
 from typing import Any, NamedTuple
 
+from ...output.story.causes import read_causes
 from ...subjects.protocols.published_bugs import CAMPAIGN_FILE, list_published_bugs, write_protocol
 from ...util import resources
 from .measurements import Measurement
@@ -24,7 +27,7 @@ from .workbench import Workbench
 KNOWN_BUG_COUNT, SAMPLE_SEED = 12, 1
 SEARCH_LIMIT, SHRINK_LIMIT = "60s", "5m"
 RUN_COUNT = 3
-TARGET_PERCENT = 75.0
+TARGET_PERCENT, TARGET_SHRINK_S, TARGET_STORY_STEPS = 90.0, 10.0, 15
 MENDED_FOLDER, FIRMWARE_FOLDER, SHRUNK_FILE = "mended", "faulty", "minimal.toml"
 
 
@@ -36,12 +39,19 @@ class PlantedBug(NamedTuple):
 
 
 def measure(workbench: Workbench) -> list[Measurement]:
-    miss_by_bug = {}
+    miss_by_bug, shrink_times_s, story_lengths = {}, [], []
     for bug in plant_bugs(workbench.folder / "reproduce"):
         workbench.progress(f"reproducing {bug.folder.name}", 0, 1)
         if find_bug(bug):
-            miss_by_bug[bug.folder.name] = reproduce_bug(bug, "virtual", SHRINK_LIMIT)
-    return [summarise_reproductions(miss_by_bug)]
+            story_lengths.append(_count_story_steps(bug))
+            shrunk = shrink_bug(bug, "virtual", SHRINK_LIMIT)
+            shrink_times_s.append(shrunk.get("processor_seconds", math.inf))
+            miss_by_bug[bug.folder.name] = explain_miss(bug, "virtual", shrunk)
+    return [
+        summarise_reproductions(miss_by_bug),
+        summarise_median("median CPU time to shrink one of them", shrink_times_s, "s", TARGET_SHRINK_S),
+        summarise_median("median length of their stories", story_lengths, "steps", TARGET_STORY_STEPS),
+    ]
 
 
 def plant_bugs(parent: Path) -> Iterator[PlantedBug]:
@@ -73,10 +83,19 @@ def find_bug(bug: PlantedBug) -> bool:
     return True
 
 
-def reproduce_bug(bug: PlantedBug, rig: str, time_limit: str) -> str:
-    """Returns why it was missed; nothing if it was reproduced."""
+def _count_story_steps(bug: PlantedBug) -> float:
+    """Of the run that `find_bug` has saved. Infinite if that was not shrunk to steps."""
+    causes = read_causes(max(bug.folder.glob("runs/*-*"), default=None))
+    return len(causes["shrunk"]["steps"]) if causes and "shrunk" in causes else math.inf
+
+
+def shrink_bug(bug: PlantedBug, rig: str, time_limit: str) -> dict[str, Any]:
     options = ("--rig", rig, "--verify", str(RUN_COUNT), "--time-limit", time_limit, "--runs", "on-rig")
-    shrunk = _run_command(bug.folder, "shrink", *options)
+    return _run_command(bug.folder, "shrink", *options)
+
+
+def explain_miss(bug: PlantedBug, rig: str, shrunk: Mapping[str, Any]) -> str:
+    """Runs the mended code too. Returns why the bug was missed; nothing if it was reproduced."""
     if "verified" not in shrunk:
         return "it could not be shrunk and run"
     if shrunk["needs"]:
@@ -108,3 +127,9 @@ def summarise_reproductions(miss_by_bug: Mapping[str, str]) -> Measurement:
         samples=len(miss_by_bug),
         note=f"{reproduced_count} of {len(miss_by_bug)}" + (f"; missed: {', '.join(misses)}" if misses else ""),
     )
+
+
+def summarise_median(what: str, values: Sequence[float], unit: str, target: float) -> Measurement:
+    """An infinite value stands for a bug that has none. It counts as the worst."""
+    middle = median(values) if values else math.inf
+    return Measurement.from_values(what, None if math.isinf(middle) else middle, unit, target, samples=len(values))

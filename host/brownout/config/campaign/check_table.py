@@ -86,7 +86,7 @@ def _has_own_states(facts: RunFacts) -> object:
 
 
 def _has_script(facts: RunFacts) -> object:
-    return facts.manifest.get("script") or facts.manifest.get("fails_in_simulator") or facts.plan.get("needs_chance")
+    return any(map(facts.manifest.get, ("script", "steps", "fails_in_simulator"))) or facts.plan.get("needs_chance")
 
 
 def _has_workload_key(name: str) -> Callable[[RunFacts], object]:

@@ -21,7 +21,7 @@ from ...on_gateway.links.rule import LinkRule
 from ...protocols.check_file import CHECK, list_check_parts, wants_observations
 from ...protocols.check_module import locate_check_file
 from ...protocols.hooks import OBSERVE_KEY
-from ...protocols.programs.command import Program
+from ...protocols.programs.command import LINES, Program
 from ...protocols.registry import (
     PROTOCOLS,
     filter_protocols,
@@ -43,6 +43,7 @@ from ..rig.sites import Sites, validate_site_boards
 from .fault_draws import NEMESIS, draw_faults, draw_nemesis_specs
 from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
 from .fit import fit_campaign_to_rig
+from .led_steps import STEPS_OPTION, Step, list_fault_kinds
 from .network import Network, abbreviate_boards
 from .plan_part import PlanPart
 from .topology_support import connect_boards
@@ -63,6 +64,8 @@ COPIED_FIELDS = (
     "subject_tables",
     "network",
     "sim",
+    "steps",
+    "explore_without",
 )
 NONE_DRAWN = ("the random faults (this seed has drawn none within `duration_s`)",)
 MIN_DRIFT_MS = 50  # a smaller drift is hard to tell from the errors of reading a clock
@@ -98,6 +101,8 @@ class Plan:
     needs_chance: bool = False  # the campaign has [chance], and this rig cannot follow it
     rig_sim: Mapping[str, Any] = field(default_factory=dict)  # the rig's own times, which the checks allow for too
     checker_path: str = ""  # the `__file__` of the user's check, if it needs one
+    steps: tuple[Step, ...] = ()
+    explore_without: tuple[str, ...] = ()  # the kinds of fault that the protocol does not claim to survive
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -115,6 +120,8 @@ class Plan:
         options = {**self.options, **extra_options}
         if self.rung != "sim" and self.observed_protocols:  # the simulator looks into its boards by itself
             options[OBSERVE_KEY] = dict.fromkeys(self.observed_protocols, WITH_MASKS)
+        if self.steps:
+            options[STEPS_OPTION] = {}
         return {**self.timing, **protocol_config_entries(self.protocols, options)}
 
     @property
@@ -127,7 +134,7 @@ class Plan:
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
         optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
-        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim", "checker_path"])
+        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "explore_without"])
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -145,6 +152,10 @@ class Plan:
             document["noise"] = _to_sorted_json(self.noise)
         if self.waits:
             document["waits"] = _to_sorted_json([wait.to_table() for wait in self.waits])
+        if self.steps:
+            document["steps"] = [step.to_table() for step in self.steps]
+        if self.explore_without:
+            document["explore_without"] = list(self.explore_without)
         if self.needs_chance:
             document["needs_chance"] = True
         if self.left_out:
@@ -253,7 +264,10 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
         raise UsageError(
             f"{campaign.source}: a [[wait]] for a message needs the fault hold, which rig {rig.name!r} cannot do here"
         )
-    unsupported_kinds = [kind for kind in campaign.kinds if support[kind] is Support.ABSENT]
+    if campaign.steps and (obstacle := _find_obstacle_to_steps(campaign)):
+        raise UsageError(f"{campaign.source}: [[step]] cannot be combined with {obstacle}")
+    needed_kinds = sorted(list_fault_kinds(campaign.steps).union(campaign.kinds))
+    unsupported_kinds = [kind for kind in needed_kinds if support[kind] is Support.ABSENT]
     if not unsupported_kinds:
         return
     kinds_by_equipment: dict[str, list[str]] = {}
@@ -271,6 +285,20 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
         f"{rig.source}: campaign {campaign.name!r} needs the faults {', '.join(unsupported_kinds)}, "
         f"which rig {rig.name!r} cannot do; {missing_text}{alternatives_text}"
     )
+
+
+def can_follow_steps(source: Campaign | Plan) -> bool:
+    """Whether the boards run Brownout's node, which gets its time and its messages as inputs."""
+    return source.subject.runs_in_this_process or (source.program is not None and source.program.speaks == LINES)
+
+
+def _find_obstacle_to_steps(campaign: Campaign) -> str:
+    if not can_follow_steps(campaign):
+        return "boards that keep their own time"
+    if campaign.waits:
+        return "[[wait]]"
+    # A board notes in its journal that the steps are over.
+    return next((f"the fault {kind}" for kind in campaign.kinds if kind in kinds.JOURNAL_LOSS_KINDS), "")
 
 
 def campaigns_that_fit(rig: Rig) -> list[str]:
@@ -341,6 +369,7 @@ class FaultPlanner:
         operations, waits = enumerate(self.campaign.workload.operations), enumerate(self.campaign.waits)
         names_by_place = {f"operation[{number}].boards": (*entry.boards, *entry.again) for number, entry in operations}
         names_by_place |= {f"wait[{number}]": (*wait.senders, *wait.receivers) for number, wait in waits}
+        names_by_place |= {f"step[{number}]": step.boards for number, step in enumerate(self.campaign.steps)}
         for place, names in names_by_place.items():
             for name in names:
                 if name not in self.board_names:

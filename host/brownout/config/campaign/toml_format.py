@@ -83,6 +83,7 @@ def _list_step_tables(campaign: Campaign, is_compact: bool) -> dict[str, list[di
         ]
     always = () if is_compact else ("client",)
     return {
+        "step": [step.to_table() for step in campaign.steps],
         "operation": [OPERATION_KEYS.values_of(entry, *always) for entry in campaign.workload.operations],
         "fault": faults,
         "wait": [wait.to_table() for wait in campaign.waits],

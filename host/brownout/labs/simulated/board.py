@@ -16,10 +16,12 @@ from brownout_node.core import schema
 from brownout_node.core.errors import JournalError
 from brownout_node.core.node import Node
 from brownout_node.degraded import Degraded
+from brownout_node.follower import Follower, follow
 from brownout_node.replica import TELEMETRY_DELAY_MS, UNSTEADY_MS, Replica
 from brownout_node.storage.journal import Journal, format_genesis
 from brownout_node.transport.serial import read_events
 
+from ...config.campaign.led_steps import STEPS_OPTION
 from ...hardware.flashing import next_release
 from ...history.types import Crash
 from ...protocols.own_modules import copy_config, own_modules
@@ -111,6 +113,7 @@ class SimBoard(PoweredBoard, Replica):
     engine: SimEngine
     hooks: Any = None  # the node's start and timers, if a protocol uses them
     observer: Observer | None = None
+    follower: Follower | None = None  # if the host leads this boot through a campaign's steps
     _timer_call_ns: int | None = None  # when the earliest call of `_on_timer` is scheduled
 
     has_addressed_peer = False  # in any of its boots
@@ -247,6 +250,8 @@ class SimBoard(PoweredBoard, Replica):
         self.is_paused = False
         self._waiting_messages = []
         self.node = self.hooks = self._timer_call_ns = None
+        if self.follower is not None:
+            del self.follower, self.work, self.upkeep, self._send  # it has replaced these methods for its boot
         if self.observer is not None:
             self.observer.drop(self.name)
         self.uplink.on_power_lost()
@@ -286,6 +291,8 @@ class SimBoard(PoweredBoard, Replica):
             return
         self._note_boot_time(str(node.boot))
         self.begin(node, self._unreadable_ms)
+        if STEPS_OPTION in getattr(config, "options", ()):
+            self.follower = follow(self)
         self.telemetry = SimTelemetryRing(self, self.uplink.publish if self.mesh == "mqtt" else None, True)
         self.work()
         self.engine.call_at(self.engine.now_ns + self._tick_ns, self._on_tick, generation)
@@ -429,7 +436,8 @@ class SimBoard(PoweredBoard, Replica):
         heappush(engine.heap, (engine.now_ns + self._tick_ns, order, self._on_tick, (generation,)))
         if self.is_paused:
             return
-        self.work(tick=True)
+        if self.follower is None or self.follower.released_ms is not None:  # otherwise the host gives it its ticks
+            self.work(tick=True)
         if generation == self.generation and self._try_firmware_call(self.upkeep) and self.telemetry.has_pending_events:
             self.telemetry.flush(self.now_ms())
 
@@ -462,6 +470,16 @@ class SimBoard(PoweredBoard, Replica):
         else:
             self._is_step_scheduled = True
             self.engine.call_at(self._busy_until_ns, self._run_deferred_step, self.generation)
+
+    @property
+    def is_computing(self) -> bool:
+        """Whether its last input may still have effects. Only a program in real time takes that long."""
+        return False
+
+    def obey(self, order: tuple[int, int, int, bytes]) -> None:
+        """Carries out an order of the host, while that leads it."""
+        assert self.follower is not None
+        self._try_firmware_call(self.follower.obey, *order)
 
     def _run_deferred_step(self, generation: int) -> None:
         if generation == self.generation:

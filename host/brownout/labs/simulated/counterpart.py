@@ -22,7 +22,8 @@ MAX_DURATION_S = 300.0  # a longer campaign would take too long to simulate
 
 def has_counterpart(campaign: Campaign, rung: str) -> bool:
     """Whether a run of this campaign on that kind of rig is simulated first."""
-    can_simulate = campaign.subject.runs_in_this_process and campaign.duration_s <= MAX_DURATION_S
+    is_repeatable = campaign.subject.runs_in_this_process or bool(campaign.steps)
+    can_simulate = is_repeatable and campaign.duration_s <= MAX_DURATION_S
     return can_simulate and campaign.checks.allow_idle_faults and rung in ("virtual", "bench")
 
 
@@ -31,10 +32,11 @@ def list_simulated_violations(campaign: Campaign, run_plan: Plan, firmware: Path
     if not has_counterpart(campaign, run_plan.rung):
         return []
     campaign = replace(campaign, names=campaign.names or tuple(board.name for board in run_plan.boards))
+    seed = 1 if campaign.steps else run_plan.seed  # `shrink` has seen each list of steps fail with that one
     if firmware is None or is_imported(firmware):
         rig = load_rig("sim")
         try:
-            checks = simulate(plan(campaign, rig, run_plan.seed), rig, traced=False).checks
+            checks = simulate(plan(campaign, rig, seed), rig, traced=False).checks
         except (RigError, UsageError):
             return []
     else:
@@ -43,7 +45,7 @@ def list_simulated_violations(campaign: Campaign, run_plan: Plan, firmware: Path
             for name, text in {**campaign.sources, "campaign.toml": format_campaign(campaign)}.items():
                 Path(folder, name).write_text(text, encoding="utf-8")
             command = [sys.executable, "-m", "brownout", "run", str(Path(folder, "campaign.toml")), "--rig", "sim"]
-            command += ["--seed", str(run_plan.seed), "--firmware", str(firmware), "--out", folder, "--json"]
+            command += ["--seed", str(seed), "--firmware", str(firmware), "--out", folder, "--json"]
             output = subprocess.run(command, capture_output=True, check=False).stdout
         checks = json.loads(output or "{}").get("checks", [])
     return [check["name"] for check in checks if check["verdict"] == "invalid"]

@@ -153,8 +153,6 @@ class SimNetwork:
         self.arrival_listener: Callable[[str, str, bytes, Callable[[bytes], None]], None] | None = None
         # Called with (source, target, data, deliver) for each message that is sent. Returns what delivers it instead.
         self.trace_delivery: Callable[[str, str, bytes, Callable[[bytes], None]], Callable[[bytes], None]] | None = None
-        # Called with each message that is dropped or held back, and the ids of the rules that did it; none for noise.
-        self.loss_listener: Callable[[Packet, Collection[str]], None] | None = None
         self.sent_count = 0
         self.lost_count = 0
         self.records_affected_messages = True  # False if `affected_messages` is not needed
@@ -258,8 +256,6 @@ class SimNetwork:
         )
         if is_burst_loss or random_fraction() * 100 < noise.loss_percent:
             self._record_affected_message("drop", packet, nth)
-            if self.loss_listener is not None:
-                self.loss_listener(packet, ())
             self.lost_count += 1
             return True
         if random_fraction() * 100 < noise.duplicate_percent:
@@ -338,8 +334,6 @@ class SimNetwork:
         if verdict.keeping_rules:
             engine = self.engine
             self.rules.keep_copies(verdict, lambda: engine.call_at(engine.now_ns, packet.deliver, packet.data))
-        if self.loss_listener is not None and (rule_ids := verdict.dropping_rules or verdict.holding_rules):
-            self.loss_listener(packet, rule_ids)
         if verdict.drop:
             self.lost_count += 1
         elif verdict.holding_rules:

@@ -100,6 +100,8 @@ def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | N
         return None
     has_many_faults = story.has_all_faults or any(step.is_aside for step in story.steps)
     steps = select_steps(story.steps, picture.MAX_CAUSAL_STEPS if has_many_faults else picture.MAX_STEPS)
+    if story.is_shrunk:  # each of them is needed
+        steps = list(story.steps)
     place = "left out" if story.has_all_faults else "in the evidence"
     legend = [f"{format_count(len(story.steps) - len(steps), 'more step is', 'more steps are')} {place}"] * (
         len(steps) < len(story.steps)

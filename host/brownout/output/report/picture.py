@@ -117,7 +117,7 @@ class StoryPicture:
         arrows = [(earlier, from_y, name) for earlier, from_y in sources if (name := _name_message(earlier, step))]
         kind = "message"
         if (
-            step.is_offence and step.at_s is not None and not arrows
+            step.is_offence and step.at_s is not None and not (arrows or self._story.is_shrunk)
         ):  # then it is at odds with an earlier step, which the arrow points out
             earlier_events = [
                 (one, from_y)

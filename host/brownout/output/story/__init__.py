@@ -15,7 +15,7 @@ from typing import Any
 
 from ...checkers.analysis.first_violation import rank_violation
 from ...history import stored_sentences
-from ...history.causes import Causes
+from ...history.causes import Causes, ShrunkSteps
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind
 from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
@@ -24,6 +24,7 @@ from ...history.verdict import FindingFields, VerdictDocument
 from .causes import add_path, describe_enough_faults, read_causes, tell_fault
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
+from .shrunk import build_shrunk_steps
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
 from .words import ShortNames
 
@@ -61,7 +62,9 @@ class Story:
     rules_out_loss: bool = False  # a check that would have seen lost data has seen none
     finding: FindingFields = field(default_factory=FindingFields)
     has_all_faults: bool = False  # its steps have every fault that led to the violation
-    enough_faults: str = ""  # a sentence on those with which alone the rule is broken; empty if that is not known
+    heading: str = ""  # a sentence before the steps, on what is enough to break the rule; empty if that is not known
+    is_shrunk: bool = False  # its steps, and their times, are those of a shorter run that breaks the same rule
+    run_offence: Step | None = None  # then this is the offending step of the run itself
 
     @property
     def title(self) -> str:
@@ -107,9 +110,12 @@ def tell_story(verdict: VerdictDocument, history: History, folder: Path | None =
     causes = read_causes(folder)
     if causes is not None and (causes["check"], causes["at_s"]) != (story.check, story.at_s):
         causes = None  # the run has been judged again since, with another result
-    story = _add_faults(story, history, causes)
-    if causes is not None:
-        story = replace(story, steps=add_path(story.steps, causes))
+    if causes is not None and "shrunk" in causes:
+        story = _tell_shrunk_steps(story, history, causes["shrunk"])
+    else:
+        story = _add_faults(story, history, causes)
+        if causes is not None:
+            story = replace(story, steps=add_path(story.steps, causes))
 
     return replace(
         _prepare_for_reading(story, history),
@@ -147,6 +153,20 @@ def _tell_proof(check: Mapping[str, Any], summary: Mapping[str, Any], history: H
     )
 
 
+def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> Story:
+    """The sentence is that of the run, and the steps are the fewest that were found to break the same rule."""
+    offence = next((step for step in story.steps if step.is_offence and step.at_s is not None), None)
+    if history.plan.get("steps"):
+        story, heading = replace(story, when=""), "the campaign's steps, as simulated boards take them"
+    else:
+        # Among many faults, the last one before the violation says little.
+        has_few_faults = len(list_fault_spans(history)) <= MAX_SMALL_CAMPAIGN_FAULTS
+        story = _add_faults(story, history, None) if has_few_faults else replace(story, when="")
+        heading = "these steps alone break the same rule; no other message arrives"
+    steps = build_shrunk_steps(shrunk, story.board, history.board_names())
+    return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)
+
+
 def _add_faults(story: Story, history: History, causes: Causes | None) -> Story:
     """Adds the faults that a trace has found, or else those that are near. A small campaign shows its others too."""
     spans = list_cited_spans(story.proof) if TRIALS_KEY in history.manifest else list_fault_spans(history)
@@ -177,7 +197,7 @@ def _add_traced_faults(story: Story, spans: Sequence[FaultSpan], causes: Causes)
     if story.fault is not None and causing != [story.fault]:
         story = replace(story, fault=None, when="")
     steps = [*story.steps, *(tell_fault(span, causes, story.board, at_s, story.clock) for span in causing)]
-    return replace(story, steps=steps, has_all_faults=True, enough_faults=describe_enough_faults(spans, causes))
+    return replace(story, steps=steps, has_all_faults=True, heading=describe_enough_faults(spans, causes))
 
 
 def _add_nearby_faults(story: Story, spans: Sequence[FaultSpan], causes: Causes | None, at_s: float) -> Story:
@@ -194,7 +214,8 @@ def _add_nearby_faults(story: Story, spans: Sequence[FaultSpan], causes: Causes 
 
 def _prepare_for_reading(story: Story, history: History) -> Story:
     """Puts the steps in order, and writes hashes as letters and the moments of a long run as times of day."""
-    steps, sentence, clock = order_steps(story.steps), story.sentence, story.clock
+    steps = list(story.steps) if story.is_shrunk else order_steps(story.steps)
+    sentence, clock = story.sentence, story.clock
     names = ShortNames([sentence, *(step.text for step in steps)], history.board_names())
     if clock.zero_unix_s is not None:
         sentence = MOMENT_PATTERN.sub(lambda match: f"{match[1]} {clock.format(float(match[2]), 1)}", sentence)

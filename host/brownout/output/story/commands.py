@@ -32,7 +32,7 @@ def advise_on_violation(story: Story) -> str:
     """Empty unless the finding, or its kind, says where to look."""
     if story.finding.get("cause"):
         return ""  # its sentence ends with the remedy
-    if story.has_all_faults and story.kind is not FindingKind.LOST:
+    if (story.has_all_faults or story.is_shrunk) and story.kind is not FindingKind.LOST:
         return story.finding.get("remedy", "")  # the traced steps say more, and may lead to another board
     advice = ADVICE_BY_KIND.get(story.kind, "") if story.kind else ""
     return story.finding.get("remedy") or advice.format(board=story.board or "the board")
@@ -71,6 +71,7 @@ def _select_replay_stop(story: Story) -> list[str]:
     """The options that stop the offending board right after its offence."""
     if not story.board or story.at_s is None:
         return []
-    at_s = next((step.last_s for step in story.steps if step.is_offence and step.at_s is not None), story.at_s)
+    steps = filter(None, [story.run_offence]) if story.is_shrunk else story.steps
+    at_s = next((step.last_s for step in steps if step.is_offence and step.at_s is not None), story.at_s)
     until = f"{math.ceil(round(at_s * 1000, 3)) / 1000:z.3f}".rstrip("0").rstrip(".")
     return ["--board", story.board, "--until", f"{until}s"]

@@ -39,7 +39,7 @@ class Attack:
         self._rig, self._seed = rig, seed
         self._random = Random(f"adversary {campaign.name}:{seed}")
         self.tactics = draw_tactics(self._random)
-        self.setting = draw_setting(campaign, self.tactics, self._random)
+        self.setting = draw_setting(campaign, self.tactics, self._random, seed)
         self.campaign = self.setting.campaign  # after `run`, this is the record: the same run for the same seed
         self._moves: Moves | None = None  # it and the adversary exist once the boards are up
         self._adversary: Adversary | None = None

@@ -14,7 +14,7 @@ from ...config.campaign.file import FaultSpec
 from .cues import Action
 from .moves import Moves, make_fault
 from .past import Past
-from .setting import CLIENT_COUNT, Setting
+from .setting import CLIENT_COUNT, LAST_CUT_TIMEOUTS, Setting
 from .tactics import Means
 
 CUT_TIMEOUTS = 2.0, 15.0  # the range of a cut's length, unless the next strike ends it
@@ -145,6 +145,29 @@ class Blows:
         moves.heal()
         moves.cut(make_fault("split", groups=(self._cut_off, majority)), self._setting.siege_ms)
         return majority
+
+    def make_last_cut(self) -> None:
+        """Cuts off the boards of the last strike until the end, or another board, and heals all else."""
+        moves = self._moves
+        if not (moves.active_cuts and self._cut_off) or self._random.random() < 0.75:
+            self._cut_off = (self._random.choice(moves.boards),)
+        others = tuple(board for board in moves.boards if board not in self._cut_off)
+        moves.heal()
+        moves.cut(make_fault("split", groups=(self._cut_off, others)), self._setting.last_cut_ms)
+
+    def make_last_request(self, busiest: str | None) -> None:
+        """Boards beside the last cut miss what this request leads to, and no later one tells them so."""
+        random, setting = self._random, self._setting
+        others = [board for board in self._moves.boards if board not in self._cut_off]
+        asked = busiest if busiest in others and random.random() < 0.75 else random.choice(others)
+        others.remove(asked)
+        if others:
+            laggards = tuple(sorted(random.sample(others, random.randint(1, len(others)))))
+            ahead = tuple(sorted({asked, *others} - {*laggards}))
+            for_ms = round(random.choice((0.2, 0.5, LAST_CUT_TIMEOUTS)) * setting.timeout_ms)
+            self._moves.cut(make_fault("split", groups=(laggards, ahead)), for_ms)
+        if setting.mix.names:
+            self._send_request(asked, random.choice(self._writes or setting.mix.names), 0)
 
     # Requests.
 

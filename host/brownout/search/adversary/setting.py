@@ -13,6 +13,7 @@ from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.planner import progress_needs
 from ...config.campaign.workload import PlannedOperation, WorkloadPlan
 from ...config.faults.kinds import LINK_KINDS, POWER_FAULTS
+from ...protocols.check_file import EVENTUALLY, list_check_parts
 from ...protocols.registry import HUB, MAJORITY, PROTOCOLS, filter_protocols
 from .. import custom_protocols, rare_conditions
 from ..assumptions import list_excluded_kinds
@@ -42,6 +43,8 @@ QUICK_BOARDS = {"latency_ms": (0.501, 0.501), "boot_ms": 5.0, "connect_ms": 10.2
 MAX_SIEGE_S = 20.0  # a longer one would cost as much as many seeds
 SIEGE_MARGIN_S = 2.0
 MAX_LONG_CUT_S = 8.0
+LAST_CUT_PERIOD = 3  # in seeds
+LAST_CUT_TIMEOUTS = 2  # the boards beside the last cut are disturbed for at most so long
 # A means is forbidden if the campaign excludes one of these. A late copy also overtakes, as a held message does.
 KINDS_BY_MEANS = {
     Means.RESTARTS: ("reset", "cut"),
@@ -72,14 +75,18 @@ class Setting:
     mix: RequestMix
     clock_faults: Sequence[FaultSpec]
     excluded_kinds: frozenset[str]
+    last_cut_ms: int  # the longest time for which the attack's last cut stays in place; 0 if it heals all instead
+    silence_ms: int  # the last part of that, in which the clients are silent
 
     @property
     def strikes_at_cues(self) -> bool:
         return self.means.isdisjoint((Means.CHASES, Means.PATIENCE))
 
 
-def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Setting:
-    drawn = _with_few_boards(campaign, random)
+def draw_setting(campaign: Campaign, tactics: Tactics, random: Random, seed: int) -> Setting:
+    has_last_cut = seed % LAST_CUT_PERIOD == 0 and _can_judge_last_cut(campaign)
+    # Little can go wrong among the two boards that such a cut would leave of three.
+    drawn = _with_few_boards(campaign, (max(BOARD_COUNTS),) if has_last_cut else BOARD_COUNTS, random)
     drawn, timeout_ms = _with_short_times(drawn, Means.LOW_LIMITS in tactics.means, random)
 
     delay_ms = campaign.network.worst_conditions[0] if campaign.network else 0.0
@@ -89,10 +96,14 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
     length_s = campaign.duration_s if campaign.workload.operations else length_s
     siege_s = min(drawn.checks.progress_within_s, MAX_SIEGE_S) + SIEGE_MARGIN_S
     longest_cut_s = min(campaign.duration_s, MAX_LONG_CUT_S)
+    silence_s = last_cut_s = 0.0
+    if has_last_cut:
+        silence_s = drawn.checks.converge_within_s + SIEGE_MARGIN_S + LAST_CUT_TIMEOUTS * timeout_ms / 1e3
+        last_cut_s = silence_s + min(MAX_SIEGE_S, drawn.workload.operation_timeout_s)
     mix = RequestMix(campaign, random)
     drawn = replace(
         drawn,
-        duration_s=length_s + 2 * siege_s + 2 * longest_cut_s,
+        duration_s=length_s + 2 * siege_s + 2 * longest_cut_s + last_cut_s,
         faults=(),
         waits=(),
         nemesis=None,
@@ -122,14 +133,24 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random) -> Settin
         transit_ms=transit_ms,
         clock_faults=draw_clock_faults(campaign, [f"b{n}" for n in range(1, drawn.boards + 1)], length_s, random),
         excluded_kinds=list_excluded_kinds(campaign),
+        last_cut_ms=round(1000 * last_cut_s),
+        silence_ms=round(1000 * silence_s),
     )
 
 
-def _with_few_boards(campaign: Campaign, random: Random) -> Campaign:
+def _can_judge_last_cut(campaign: Campaign) -> bool:
+    """Whether a rule says what the boards beside a lasting cut have to reach, and soon enough for a search."""
+    has_rule = EVENTUALLY in list_check_parts(campaign.checker, campaign.sources)
+    return (
+        has_rule and campaign.checks.converge_within_s <= MAX_SIEGE_S and "split" not in list_excluded_kinds(campaign)
+    )
+
+
+def _with_few_boards(campaign: Campaign, counts: Sequence[int], random: Random) -> Campaign:
     if names_boards(campaign):
         return replace(campaign, serial_only=0)
     min_count = max(min(BOARD_COUNTS), fewest_voters(campaign))
-    board_count = min(campaign.boards, max(min_count, random.choice(BOARD_COUNTS)))
+    board_count = min(campaign.boards, max(min_count, random.choice(counts)))
     has_learner = campaign.learners > 0 and board_count > min_count and random.random() < 0.5
     voter_count = min(campaign.voters, board_count - has_learner)
     names = [f"b{number}" for number in range(1, board_count + 1)]

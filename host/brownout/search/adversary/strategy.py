@@ -89,9 +89,28 @@ class Adversary:
         moves.call_at(self._end_ms, self._end_if_due)
 
     def _end_if_due(self) -> None:
-        if not self._is_waiting and self._moves.next_ms > self._end_ms:
-            self._moves.heal()
-            self.is_over = True
+        if self._is_waiting or self._moves.next_ms <= self._end_ms:
+            return
+        if self._setting.last_cut_ms:
+            self._wait()
+            self._blows.make_last_cut()
+            latest_ms = self._moves.next_ms + self._setting.last_cut_ms - self._setting.silence_ms
+            self._call_after(POLL_TIMEOUTS, self._begin_silence, latest_ms)
+        else:
+            self._end()
+
+    def _begin_silence(self, latest_ms: int) -> None:
+        """It waits for the earlier requests to end, since their clients would repeat them."""
+        moves = self._moves
+        if moves.next_ms < latest_ms and not all(pending.has_ended for _entry, pending in moves.started_requests):
+            self._call_after(POLL_TIMEOUTS, self._begin_silence, latest_ms)
+            return
+        self._blows.make_last_request(self._busiest)
+        moves.call_at(moves.next_ms + self._setting.silence_ms, self._end)
+
+    def _end(self) -> None:
+        self._moves.heal()
+        self.is_over = True
 
     def _call_after(self, timeouts: float, function: Callable[..., None], *arguments: Any) -> None:
         """Calls the function later, unless the adversary has struck again or finished by then."""

@@ -62,6 +62,10 @@ class AsyncProgram:
         )
         return []
 
+    @property
+    def is_computing(self) -> bool:
+        return self._answer_count < self._request_count
+
     def _on_line(self, line: bytes) -> None:
         if line.strip() == DONE:
             self._answer_count += 1
@@ -127,6 +131,10 @@ class JsonLinesBoard(SimBoard):
         assign_process_to_board(self._program.numeric_id, self.number, self._running_program)
         super()._run_boot(generation, cause)
 
+    @property
+    def is_computing(self) -> bool:
+        return self._running_program is not None and self._running_program.is_computing
+
     def wipe(self) -> None:
         super().wipe()
         self._disk.wipe()
@@ -140,7 +148,7 @@ class JsonLinesBoard(SimBoard):
         """Carries out one effect of the program, as one step."""
         if generation != self.generation or self.halted or not isinstance(self.node, Node):
             return  # a board that is off, halted or degraded does nothing
-        self.node.now_ms = self.now_ms()
+        self.node.now_ms = self.follower.protocol_ms(self.now_ms()) if self.follower else self.now_ms()
         replica = next(protocol for protocol in self.node.protocols if isinstance(protocol, ProgramReplica))
         try:
             replica.apply_effect(effect)

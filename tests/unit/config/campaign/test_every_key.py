@@ -33,6 +33,7 @@ VIRTUAL_RIG = load_rig("virtual")
 HEAD = '[campaign]\nname = "c"\nduration_s = 30\n'
 SITES = '[sites]\nboards = { a = ["b1"], b = ["b2"], c = ["b3"] }\n'
 PROGRAM = '[program]\nrun = ["sh"]\n'
+STEP = '[[step]]\nboard = "b1"\n'
 OUTAGE = '[under_test]\nworks = { line = "ok" }\ncertificate = "a.csv"\nkey = "a.csv"\n'
 TABLES = list_campaign_tables() | {"under_test.ask": REQUEST_KEYS, "under_test.boards.b1": OVERRIDE_KEYS}
 # What a campaign must have before it can have a table, or a key.
@@ -41,6 +42,16 @@ CONTEXTS = {
     "operation": '[[operation]]\nat_s = 1\noperation = "cas"\nkey = "k"',
     "wait": '[[wait]]\nat_s = 1\nmessage = "prevote"',
     "wait.until": '[[wait]]\nat_s = 1\nuntil = "up"',
+    "step": '[[step]]\nboard = "b1"\ngets = "prevote"\nsender = "b3"',
+    "step.wait_ms": "[[step]]\nwait_ms = 1",
+    **{
+        f"step.{name}": STEP + 'request = "cas"\nkey = "k"'
+        for name in ("request", "key", "value", "expected", "client")
+    },
+    **{f"step.{name}": STEP + 'power = "off in a write"' for name in ("power", "write", "byte")},
+    **{f"step.{name}": STEP + "drift_ppm = 1" for name in ("drift_ppm", "ahead_ms")},
+    "step.starts": STEP + "starts = true",
+    "step.late_ms": STEP + "late_ms = 1",
     "nemesis": '[nemesis]\nkinds = ["cut"]\nevery_s = [3, 4]\nfor_s = [3, 4]',
     "under_test": OUTAGE,
     "under_test.ask": OUTAGE + 'ask = { every_s = 1, text = "t", topic = "t" }',
@@ -71,7 +82,7 @@ FILES = {
 VALUES = (
     *(True, False, "a", "b", "b.csv", "mine.py", "..", "put", "counter", "strong", "ring", "192.0.2.1", "minority"),
     *("(?P<key>a)(?P<value>b)(?P<reason>c)", ["b2"], ["b3"], ["w", "x"], ["a", "b"], ["b", "c"], ["gossip"]),
-    *(["proposal"], "proposal", "24:0a:c4:00:00:01"),
+    *(["proposal"], "proposal", "24:0a:c4:00:00:01", "b2"),
     *(["reset"], ["cat"], [["b1"], ["b2"]], [["b1"], ["b3"]], {"put": 1}, {"b1": 1}, {"k": [1, 2]}, {"line": "x"}),
     *({"a": ["b2"], "b": ["b1"]}, {"every_s": 1, "text": "t"}, {"b1": {"client_id": "x"}}, {"broker restart": "x"}),
     *({"line": "(?P<value>x)"}, {"b2": ["b1"]}, [{"at_s": 1, "text": "t"}]),

@@ -9,12 +9,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from brownout import Campaign, plan, read_campaign, run, simulate
+from brownout import Campaign, load_rig, plan, read_campaign, run, simulate
+from brownout.checkers import load_verdict
 from brownout.cli import main
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.workload import PlannedOperation
 from brownout.labs.simulated.network import NetworkNoise
+from brownout.output.story import read_story
 from brownout.search.explicit import FailedRun, make_explicit_campaign
 from brownout.search.reductions import replace_faults_with_repeats
 from brownout.util.resources import sample_node_programs
@@ -115,3 +117,17 @@ def test_explicit_campaign_lists_resent_requests(tmp_path: Path) -> None:
     resends = [entry.again for entry in operations if entry.again]
     assert any(len(boards) > 1 for boards in resends), "asked of several boards at once"
     assert any(after_s > 0.1 for boards in resends for after_s in boards.values()), "sent once more, long afterwards"
+
+
+@pytest.mark.system
+def test_program_is_told_in_steps_and_follows_them_in_real_time(
+    tmp_path: Path, lost_write_run: tuple[Campaign, Path]
+) -> None:
+    folder, shrunk_path = lost_write_run[1], tmp_path / "small.toml"
+    story = read_story(load_verdict(folder), folder)
+    assert story.is_shrunk and any(step.label == "restarts" for step in story.steps)
+    assert main(["shrink", str(folder), "--rig", "virtual", "--out", str(shrunk_path)]) == 1
+    campaign, rig = read_campaign(shrunk_path), load_rig("virtual")
+    assert campaign.steps and run(campaign, rig, 1, tmp_path / "faulty").verdict == "invalid"
+    (tmp_path / "registers.py").write_text(sample_node_programs()["registers.py"].read_text(encoding="utf-8"))
+    assert main(["run", str(shrunk_path), "--rig", "virtual", "--out", str(tmp_path / "mended")]) == 0

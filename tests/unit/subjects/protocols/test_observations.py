@@ -119,7 +119,7 @@ def test_before_reaches_across_a_reboot_but_not_a_wipe(tmp_path):
 def test_violation_is_told_replayed_and_shrunk(tmp_path):
     write_campaign(tmp_path, "def always(boards):\n    assert boards.get('b1', {'beats': 0})['beats'] < 2\n")
     story = run_brownout("run", "beats.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=1).stdout
-    assert "check_beats.py:2" in story and "on the timer 'beat': beats 1 → 2" in story
+    assert "check_beats.py:2" in story and "runs its timer 'beat': beats 0 → " in story
     assert run_brownout_json(tmp_path, "replay")["replay"] == "faithful"
     assert run_brownout_json(tmp_path, "shrink")["check"] == "invariants"
     run_brownout("run", "minimal.toml", "--rig", "sim", folder=tmp_path, code=1)

@@ -1,0 +1,120 @@
+"""The [[step]] tables of a campaign: the inputs through which the host leads the boards before they run freely."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from ...consistency import workloads
+from ...protocols.programs.protocol import PROGRAM
+from ...protocols.registry import MESSAGE_IDS
+from ...util.toml_keys import (
+    BOOLEAN,
+    CAMPAIGN_FILE,
+    TEXT,
+    TableKeys,
+    declare,
+    integer_in,
+    keys_of,
+    number_in,
+    one_of,
+)
+from ...util.toml_reader import TomlTable
+from .workload import OPERATION_KEYS
+
+STEPS_OPTION = "brownout_steps"  # in the `options` of config.json; it makes boards wait for the host's orders
+OFF, TORN, WIPED, ON = "off", "off in a write", "off and wiped", "on"
+FAULT_KIND_BY_POWER = {OFF: "cut", TORN: "cut_mid_write", WIPED: "wipe"}
+MAX_WAIT_MS = 3_600_000
+# The key that says what a step does -> the further keys that it must have, and those that it may have.
+KEYS_BY_ACTION = {
+    "wait_ms": ((), ()),
+    "gets": (("board", "sender"), ("older", "again")),
+    "request": (("board", "key"), ("value", "expected", "client", "again")),
+    "power": (("board",), ("write", "byte")),
+    "starts": (("board",), ()),
+    "late_ms": (("board",), ()),
+    "drift_ppm": (("board",), ("ahead_ms",)),
+}
+_VALUE = OPERATION_KEYS.keys["value"].type
+
+
+@dataclass(frozen=True)
+class Step:
+    """One [[step]]. Its last fields are in no file: they let a delivery find its message in a changed list."""
+
+    # fmt: off
+    wait_ms: float | None = declare(number_in(0, MAX_WAIT_MS),
+        "so much time passes on all boards. Each tick and timer that is due before its end fires", None)
+    board: str | None = declare(TEXT, "the board that takes the step", None)
+    gets: str | None = declare(TEXT,
+        "it receives the newest message of this type that `sender` has sent to it, and that it has not had yet. Without"
+        " such a message, the step is skipped", None)
+    sender: str | None = declare(TEXT, "the board that sent the message", None)
+    older: int = declare(integer_in(0, 1_000_000), "so many newer messages of that type are passed over", 0)
+    request: str | None = declare(TEXT, "a client asks it for this operation", None)
+    key: str | None = declare(OPERATION_KEYS.keys["key"].type, "the request's key", None)
+    value: str | None = declare(_VALUE, "the request's value; by default null", None)
+    expected: str | None = declare(_VALUE, "what a conditional write expects; by default null", None)
+    client: int = declare(integer_in(1000, 900_000),
+        "the client's id. If it still waits for an answer, a new client takes its place", 1000)
+    again: bool = declare(BOOLEAN, "the message or the request may be a copy of one that has arrived before", False)
+    power: str | None = declare(one_of((OFF, TORN, WIPED, ON)),
+        "its power is cut, or comes back. `off in a write` lets later steps go on until that write", None)
+    write: int = declare(integer_in(1, 100_000), "which flash write or erase from now on is interrupted", 1)
+    byte: int = declare(integer_in(0, 4096), "how far that write gets", 0)
+    starts: bool | None = declare(BOOLEAN, "it learns that the campaign has begun, and calls `on_start`", None)
+    late_ms: float | None = declare(number_in(0, MAX_WAIT_MS),
+        "it has booted so much later than the first board; only before the first wait", None)
+    drift_ppm: int | None = declare(integer_in(-1_000_000, 10_000_000),
+        "from now until the last step, its clock gains so many millionths", None)
+    ahead_ms: int = declare(integer_in(-(2**30), 2**30), "beside that drift, its clock is so far ahead", 0)
+    # fmt: on
+    label: int = field(default=-1, compare=False, repr=False)
+    sent_in: int | None = field(default=None, compare=False, repr=False)  # the label of the step that sent the message
+    content: object = field(default=None, compare=False, repr=False)  # the message's fields
+
+    def to_table(self) -> dict[str, Any]:
+        """The keys that differ from their defaults, for TOML and for plan.json."""
+        return STEP_KEYS.values_of(self)
+
+    @property
+    def boards(self) -> tuple[str, ...]:
+        return tuple(name for name in (self.board, self.sender) if name is not None)
+
+    def rename_boards(self, new_names: Mapping[str, str]) -> Step:
+        board = new_names.get(self.board or "", self.board)
+        return replace(self, board=board, sender=new_names.get(self.sender or "", self.sender))
+
+
+STEP_KEYS = TableKeys(CAMPAIGN_FILE, "[[step]]",
+    "One input through which the host [leads the boards](rules.md#steps) before the rest of the campaign begins."
+    " `shrink --rig` writes these. Each has one of `wait_ms`, `gets`, `request`, `power`, `starts`, `late_ms` and"
+    " `drift_ppm`.", keys_of(Step))  # fmt: skip
+
+
+def read_steps(document: TomlTable, model: str | None, protocols: tuple[str, ...]) -> tuple[Step, ...]:
+    return tuple(_read_step(table, model, protocols) for table in document.get_table_array("step"))
+
+
+def _read_step(table: TomlTable, model: str | None, protocols: tuple[str, ...]) -> Step:
+    table.reject_unknown_keys(*STEP_KEYS)
+    actions = [name for name in KEYS_BY_ACTION if name in table]
+    if len(actions) != 1:
+        place = actions[-1] if actions else "gets"
+        raise table.make_error(place, "a step does exactly one thing", f"one of {', '.join(KEYS_BY_ACTION)}")
+    needed, optional = KEYS_BY_ACTION[actions[0]]
+    table.reject_unknown_keys(*actions, *needed, *optional)
+    for name in needed:
+        table.get_text(name)
+    if "request" in table:
+        table.get_choice("request", workloads.client_operations(model, protocols))
+    if "gets" in table and PROGRAM not in protocols:  # a program does not declare its types of message
+        table.get_choice("gets", tuple(MESSAGE_IDS))
+    return Step(**STEP_KEYS.read(table))
+
+
+def list_fault_kinds(steps: Sequence[Step]) -> set[str]:
+    """The kinds of fault that a rig needs for these steps."""
+    return {FAULT_KIND_BY_POWER[step.power] for step in steps if step.power in FAULT_KIND_BY_POWER}

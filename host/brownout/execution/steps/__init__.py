@@ -1,0 +1,8 @@
+"""Leads boards through a campaign's steps, in the same way on every rig.
+
+injector.py  the steps' place in a run: their power cuts, the release of the boards, and then the campaign's faults
+leader.py    carries out each step, and keeps the boards' time
+post.py      holds the messages that boards have sent
+orders.py    talks to the firmware's follower.py
+clients.py   makes the steps' requests
+"""

@@ -1,0 +1,97 @@
+"""Holds the messages that led boards have sent, and finds the one that a step names. Must not deliver anything."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from dataclasses import dataclass, replace
+
+from brownout_node.core import codec, schema
+from brownout_node.core.errors import MessageError
+
+from ...config.campaign.led_steps import Step
+from ...config.campaign.planner import Plan
+from ...protocols.programs.bodies import find_type_pattern
+from ...protocols.programs.protocol import PROGRAM_KIND
+from ...protocols.registry import MESSAGES
+
+
+@dataclass(eq=False, slots=True)
+class Letter:
+    """One message on one link. sent_in: the label of the step in which it was sent."""
+
+    sender: str
+    receiver: str
+    kind: str
+    content: object
+    data: bytes
+    sent_in: int
+    sent_ns: int
+    delivered_ns: int | None = None
+    place: int = 0  # how many deliveries came before its own
+    is_lost: bool = False  # its receiver has been without power since it was sent
+
+
+class Post:
+    """`letters` has all messages between boards, in the order in which they were sent."""
+
+    def __init__(self, plan: Plan) -> None:
+        self.letters: list[Letter] = []
+        self._network, self._has_program = plan.network, plan.program is not None
+        self._addressed = {board.board: [board.name] for board in plan.boards}
+        self._addressed[schema.ALL] = [board.name for board in plan.boards]
+        self._addressed[schema.VOTERS] = [board.name for board in plan.boards if board.weight]
+        self._by_link_and_kind: dict[tuple[str | None, ...], list[Letter]] = defaultdict(list)
+
+    def add(self, sender: str, address: int, data: bytes, sent_in: int, sent_ns: int) -> list[Letter]:
+        """Takes a message from a board. Returns a letter for each receiver."""
+        kind, content = self._read(data)
+        letters = []
+        for receiver in self._addressed.get(address, ()):
+            if receiver != sender and (self._network is None or self._network.has_link(sender, receiver)):
+                letter = Letter(sender, receiver, kind, content, data, sent_in, sent_ns)
+                self._by_link_and_kind[sender, receiver, kind].append(letter)
+                letters.append(letter)
+        self.letters += letters
+        return letters
+
+    def _read(self, data: bytes) -> tuple[str, object]:
+        """A message's type and its fields. A program says the type in the body, if at all."""
+        try:
+            *_header, kind, fields = codec.decode_message(data)
+        except MessageError:
+            return "", data
+        if not (self._has_program and kind == PROGRAM_KIND):
+            return MESSAGES[kind][1], fields
+        pattern = json.loads(find_type_pattern(data) or '["message"]')
+        (name,) = pattern.values() if isinstance(pattern, dict) else pattern
+        return name, fields[-1]
+
+    def find(self, step: Step) -> Letter | None:
+        """The message that this delivery means. If that was not sent in this run, it is the one most like it."""
+        candidates = self._list_candidates(step)
+
+        def rank(older: int) -> tuple[bool, bool, int]:
+            letter = candidates[older]
+            return letter.sent_in != step.sent_in, letter.content != step.content, abs(older - step.older)
+
+        return candidates[min(range(len(candidates)), key=rank)] if candidates else None
+
+    def name(self, letter: Letter, label: int) -> Step:
+        """The step that would deliver just this message now."""
+        is_copy = letter.delivered_ns is not None
+        step = Step(board=letter.receiver, gets=letter.kind, sender=letter.sender, again=is_copy)
+        older = self._list_candidates(step).index(letter)
+        return replace(step, older=older, label=label, sent_in=letter.sent_in, content=letter.content)
+
+    def _list_candidates(self, step: Step) -> list[Letter]:
+        """The newest first."""
+        letters = self._by_link_and_kind[step.sender, step.board, step.gets]
+        return [letter for letter in reversed(letters) if step.again or letter.delivered_ns is None]
+
+    def lose_letters_to(self, board: str) -> None:
+        for letter in self.letters:
+            letter.is_lost |= letter.receiver == board and letter.delivered_ns is None
+
+    def list_under_way(self) -> list[Letter]:
+        return [letter for letter in self.letters if letter.delivered_ns is None and not letter.is_lost]

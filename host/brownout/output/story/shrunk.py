@@ -1,0 +1,55 @@
+"""Turns the few steps to which a failure was shrunk (history/causes.py) into those of its story. Must not judge."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from ...history.causes import CauseStep, ShrunkSteps, ToldStep
+from ...util.plurals import join_names
+from .steps import Role, Step, build_step
+
+AFTER_S = 1e-5  # puts a line after another of the same time
+
+
+def build_shrunk_steps(shrunk: ShrunkSteps, board: str, board_names: Mapping[int, str]) -> list[Step]:
+    """The steps, what the check cites of the time after them, and the violation. board: the offending one."""
+    told = shrunk["steps"]
+    steps = [_build_told_step(step, len(told) - index) for index, step in enumerate(told)]
+    ended_s = max([shrunk["ended_s"], *(step.last_s for step in steps)]) + AFTER_S
+    if shrunk["ending"]:
+        steps.append(Step(Role.EVENT, ended_s, (), shrunk["ending"], "the boards run freely"))
+        steps += [replace(build_step(entry, board_names), distance=1) for entry in shrunk["proof"]]
+    at_s = max((step.last_s for step in steps), default=0.0) + AFTER_S
+    boards = (board,) if board else ()
+    return [*steps, Step(Role.EVENT, at_s, boards, shrunk["sentence"], "breaks the rule", is_offence=True)]
+
+
+def _build_told_step(told: ToldStep, distance: int) -> Step:
+    """On a crowded screen, the steps that change nothing are left out first, and faults last."""
+    cause = CauseStep(
+        board=told["boards"][0],
+        at_s=told["at_s"],
+        trigger=told["label"],
+        fields="",
+        source=next(iter(told["sources"]), ""),
+        sent_s=told["sent_s"],
+        is_copy=False,
+        changes=told["effects"],
+        is_setback=False,
+        fault="",
+    )
+    effects = f": {told['effects']}" if told["effects"] else ""
+    source = f" from {join_names(told['sources'])}" if told["sources"] else ""
+    each = "each " if len(told["boards"]) > 1 else ""
+    return Step(
+        Role.EVENT,
+        told["at_s"],
+        tuple(told["boards"]),
+        each + told["action"] + source + effects,
+        told["label"],
+        cause=cause,
+        distance=0 if told["is_fault"] else distance,
+        is_on_path=bool(effects),
+        brief=told["label"] + source + effects,
+    )

@@ -1,0 +1,12 @@
+"""Shrinks a simulated failure to the few inputs that cause it, after the idea of DEMi (Scott and others, NSDI 2016).
+
+    recording.py  simulates the run again, and notes what each board received
+    endings.py    makes campaigns of those steps, with what has to follow them
+    trials.py     leads simulated boards through a list of steps, and says whether they break the same rule
+    shrinker.py   leaves steps out for as long as they do
+    watch.py      sees what each step does to its board
+    narration.py  tells the steps that are left
+    causes.py     does all that for the story of a run, and for_rig.py for `shrink --rig`
+
+execution/steps leads the boards, here as on any rig.
+"""

@@ -1,0 +1,102 @@
+"""Finds the few steps that break the rule which a run broke first, for its story. Must not judge, print or write."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import redirect_stdout, suppress
+from dataclasses import replace
+from io import StringIO
+from typing import Any
+
+from ...checkers import check_to_json, find_violated_check
+from ...checkers.analysis.timebase import TIME_KEYS, TimeConverter
+from ...config.campaign.planner import Plan, can_follow_steps
+from ...config.rig.file import Rig, load_rig
+from ...history.causes import Causes, ShrunkSteps, find_first_check
+from ...history.evidence_types import EvidenceType, evidence_time_s, evidence_type
+from ...history.verdict import VerdictDocument
+from ...labs.simulated.network import NetworkNoise
+from .endings import Draft, iter_drafts
+from .narration import Narrator
+from .recording import Recording
+from .shrinker import shrink_steps
+from .trials import BrokenRule, Failure, StepTrials
+
+# Work is counted in calls of the simulator, so that every machine tells the same story. A second has about 15,000.
+MAX_RECORDED_CALLS = 60_000  # a longer run is not simulated again
+MAX_TRIAL_CALLS = 250_000  # for all trials together
+MAX_TOLD_STEPS = 60  # more would say less than the check's own proof does
+
+
+def find_causes(
+    plan: Plan, rig: Rig, noise: NetworkNoise | None, verdict: VerdictDocument, manifest: Mapping[str, Any]
+) -> Causes | None:
+    """None unless the run was simulated or had steps, and few steps are found that break the same rule."""
+    first = find_first_check(verdict)
+    is_short = rig.rung == "sim" and 0 < manifest.get("sim_counts", {}).get("calls", 0) <= MAX_RECORDED_CALLS
+    has_hang = any(crash.get("is_hang") for crash in manifest.get("crashes", ()))
+    if first is None or has_hang or "storm" in manifest or not (can_follow_steps(plan) and (is_short or plan.steps)):
+        return None
+    shrunk = None
+    # The user's code may print, and may fail in any way on a shorter run. The run must still get its report.
+    with redirect_stdout(StringIO()), suppress(Exception):
+        shrunk = _find_steps(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"])
+    if shrunk is None:
+        return None
+    at_s = first["first"]["at_s"]
+    return Causes(
+        check=first["name"], at_s=at_s, faults=[], effects=[], offence=None, path=[], values={}, shrunk=shrunk
+    )
+
+
+def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str) -> ShrunkSteps | None:
+    recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise)
+    if (check := find_violated_check(recording.run.history, check_name)) is None:
+        return None
+    trials = StepTrials(rig, BrokenRule.of(check), MAX_TRIAL_CALLS)
+    drafts = iter_drafts(recording, check)
+    if plan.steps:  # the story is that of the campaign's own steps
+        return next(filter(None, (tell_steps(draft, trials) for draft in drafts)), None)
+    draft = shrink_steps(drafts, trials)
+    return None if draft is None else tell_steps(draft, trials)
+
+
+def tell_steps(draft: Draft, trials: StepTrials) -> ShrunkSteps | None:
+    """None if they keep the rule, or are none or too many."""
+    narrator = Narrator(draft.campaign)
+    failure = trials.run(draft.campaign, has_ending=draft.needs_ending, on_injector=narrator.attach)
+    if failure is None:
+        return None
+    document = TimeConverter(failure.history).convert_times(check_to_json(failure.check))
+    proof = document.get("first", {}).get("proof", [])
+    events = [entry for entry in proof if evidence_type(entry) is EvidenceType.EVENT]
+    steps = narrator.tell(failure.history, {(one["board"], one.get("boot"), one.get("sequence")) for one in events})
+    if not 0 < len(steps) <= MAX_TOLD_STEPS:
+        return None
+    return ShrunkSteps(
+        steps=steps,
+        ended_s=failure.leader.now_ns / 1e9,
+        ending=_describe_ending(draft) if draft.needs_ending else "",
+        proof=_list_proof_in_ending(proof, failure) if draft.needs_ending else [],
+        sentence=trials.rule.find_in(failure.check) or "",
+    )
+
+
+def _describe_ending(draft: Draft) -> str:
+    faults = []
+    for fault in draft.campaign.faults:
+        groups = fault.groups or ([fault.select] if isinstance(fault.select, tuple) else [])
+        faults.append(f"{fault.kind} {' | '.join(map(' '.join, groups))}".strip())
+    clients = "" if draft.campaign.workload.has_load else ", and the clients are silent"
+    return "the boards run freely" + (f" under {', '.join(faults)}" if faults else "") + clients
+
+
+def _list_proof_in_ending(proof: list[dict[str, Any]], failure: Failure) -> list[dict[str, Any]]:
+    """What the check cites from after the steps, with times that leave out how long the clocks were held."""
+    held_s, entries = failure.history.manifest["steps"]["held_s"], []
+    for entry in proof:
+        times = {key: entry[key] - held_s for key in TIME_KEYS if isinstance(entry.get(key), int | float)}
+        is_later = times and evidence_time_s(entry | times) > failure.leader.now_ns / 1e9
+        if is_later and evidence_type(entry) is not EvidenceType.FAULT:
+            entries.append(entry | times)
+    return entries

@@ -1,0 +1,93 @@
+"""Makes campaigns of a recording's steps, each with another ending, in which the boards run freely. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import NamedTuple
+
+from ...checkers.analysis.timebase import TimeConverter
+from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.ineffective import list_unread_settings
+from ...config.campaign.workload import WorkloadPlan
+from ...config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS
+from ...execution.steps.injector import FAULT_DELAY_S
+from ...history.evidence_types import EvidenceType, evidence_type
+from ...history.types import Check
+from ...labs.simulated.network import NetworkNoise
+from ..explicit import FailedRun, make_planned_campaign
+from .recording import Recording
+
+ENDING_S = 0.5  # the run then goes on by itself for as long as its checks need
+OPERATIONS_PER_S = 5.0
+MARGIN_S = 2.0  # a lasting fault outlasts the deadline by so much
+SLACK_NS = 20_000_000  # the time of a violation may be a little before the step that shows it
+
+
+class Draft(NamedTuple):
+    """needs_ending: False if the violation is to come during the steps, so that trials can stop after those."""
+
+    campaign: Campaign
+    needs_ending: bool
+
+
+def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
+    """The cheapest to shrink comes first. Clients go on after the steps, unless that hides the failure."""
+    history, run_plan = recording.run.history, recording.plan
+    planned = make_planned_campaign(FailedRun(dict(history.plan), NetworkNoise(), history, ()), run_plan)
+    unread_names = set(list_unread_settings(planned)) - {"seed"}  # the search sets those too
+    timing = {name: value for name, value in planned.timing.items() if name not in unread_names}
+    planned = replace(planned, timing={"seed": run_plan.seed, **timing})  # boards keep their random numbers
+    if run_plan.steps:  # it is a list of steps already
+        steps = tuple(replace(step, label=label) for label, step in enumerate(planned.steps))
+        yield from (Draft(replace(planned, steps=steps), needs_ending) for needs_ending in (False, True))
+        return
+    bare = replace(planned, duration_s=ENDING_S, faults=(), waits=(), sim={})
+    endings = [replace(bare, workload=workload) for workload in _list_workloads(planned.workload)]
+
+    began_ns, ended_ns = history.manifest["began_ns"], history.manifest["ended_ns"]
+    first = TimeConverter(history).convert_times(check.first or {})
+    violation_ns = began_ns + round(first["at_s"] * 1e9) + SLACK_NS if "at_s" in first else ended_ns
+    deadlines = [entry for entry in first.get("proof", ()) if evidence_type(entry) is EvidenceType.DEADLINE]
+
+    def iter_until(until_ns: int, *, needs_ending: bool, **changes: object) -> Iterator[Draft]:
+        steps = tuple(recording.list_steps(until_ns))
+        for ending in endings:
+            yield Draft(replace(ending, steps=steps, **changes), needs_ending)  # type: ignore[arg-type]
+
+    if not deadlines:
+        yield from iter_until(violation_ns, needs_ending=False)
+    else:
+        # The steps go until the time limit began. The faults that lasted through it may have to stay.
+        limit_s = deadlines[0]["limit_s"]
+        since_ns = violation_ns - round(limit_s * 1e9)
+        yield from iter_until(since_ns, needs_ending=True)
+        for_s = round(FAULT_DELAY_S + limit_s + MARGIN_S, 1)
+        lasting = [fault for fault in planned.faults if _lasts_through(fault, first["at_s"] - limit_s / 2)]
+        faults = tuple(replace(fault, at_s=0.0, for_s=for_s, when=None) for fault in lasting)
+        yield from iter_until(since_ns, needs_ending=True, faults=faults, duration_s=for_s)
+    healed_ns = history.manifest.get("healed_ns", ended_ns)
+    for until_ns in sorted({min(healed_ns, violation_ns), violation_ns, ended_ns}):
+        yield from iter_until(until_ns, needs_ending=True)
+
+
+def _list_workloads(original: WorkloadPlan) -> list[WorkloadPlan]:
+    """A light load like the run's, if that had any, and none."""
+    silent = WorkloadPlan(
+        operations_per_s=0.0,
+        rumours_per_s=0.0,
+        keys=original.keys,
+        mix=original.mix,
+        model=original.model,
+        consistency=original.consistency,
+        is_brief=original.is_brief,
+        operation_timeout_s=original.operation_timeout_s,
+    )
+    if not (original.has_load and original.mix):
+        return [silent]
+    return [replace(silent, operations_per_s=OPERATIONS_PER_S), silent]
+
+
+def _lasts_through(fault: FaultSpec, at_s: float) -> bool:
+    is_in_place = fault.at_s <= at_s and (FOR_GOOD in fault.parameters or at_s <= fault.at_s + fault.for_s)
+    return is_in_place and fault.kind not in JOURNAL_LOSS_KINDS

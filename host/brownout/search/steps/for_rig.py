@@ -1,0 +1,56 @@
+"""Shrinks a failed run to a campaign of steps that boards can follow. Must not touch the rig, or write files."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from ...checkers import find_violated_check
+from ...config.campaign.file import Campaign
+from ...config.campaign.led_steps import list_fault_kinds
+from ...config.campaign.plan_part import PlanPart
+from ...config.campaign.planner import Plan, can_follow_steps
+from ...config.rig.file import Rig
+from ...contracts import Support
+from ...errors import RigError, UsageError
+from ...labs.simulated.network import NetworkNoise
+from ...util import resources
+from ..failure_oracle import FailureOracle, ShrinkTimeLimitError
+from .endings import iter_drafts
+from .recording import Recording
+from .shrinker import shrink_steps
+from .trials import BrokenRule, StepTrials
+
+MAX_RECORDED_S = 90.0  # a longer run is first cut down by its faults and requests
+
+
+def shrink_to_steps(
+    plan: Plan, noise: NetworkNoise | None, oracle: FailureOracle, on_smaller: Callable[[Campaign], None]
+) -> Campaign | None:
+    """None if the plan does not fail in the simulator, or needs more than steps can say, such as a weak supply.
+
+    oracle: has the check, the simulator and the time limit, and counts the trials.
+    """
+    # A run brings its own firmware, which may be that of an earlier release.
+    has_follower = (resources.firmware_package_directory() / "follower.py").exists()
+    if not (has_follower and can_follow_steps(plan)) or plan.duration_s >= MAX_RECORDED_S:
+        return None
+    rig = oracle.rig
+    try:
+        recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise, oracle.abort_at_time_limit)
+    except (RigError, UsageError, ShrinkTimeLimitError):
+        return None
+    if (check := find_violated_check(recording.run.history, oracle.check)) is None:
+        return None
+    trials = StepTrials(
+        rig, BrokenRule.of(check), is_out_of_time=lambda: oracle.is_out_of_time, on_trial=oracle.count_simulation
+    )
+    draft = shrink_steps(iter_drafts(recording, check), trials, on_smaller)
+    return None if draft is None else draft.campaign
+
+
+def can_run_on(campaign: Campaign, rig: Rig) -> bool:
+    """Whether the rig has all the kinds of fault that the campaign and its steps need."""
+    support = PlanPart.of(campaign.subject).fault_support(rig)
+    kinds = list_fault_kinds(campaign.steps).union(campaign.kinds)
+    return all(support[kind] is not Support.ABSENT for kind in kinds)

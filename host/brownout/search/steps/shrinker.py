@@ -1,0 +1,252 @@
+"""Leaves steps out of a campaign, and makes its waits shorter, for as long as it breaks the same rule."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from dataclasses import replace
+from itertools import groupby
+
+from ...config.campaign.file import Campaign
+from ...config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
+from ...util.ddmin import minimal_failing_subset
+from .endings import Draft
+from .trials import StepTrials
+from .watch import StepWatch
+
+# Once boards run freely, the seed decides their timing. A failure that comes only then must not depend on it.
+ENDING_SEEDS = (1, 2, 3, 4, 5)
+NO_STEP = Step(wait_ms=0.0)  # a campaign without steps would not be led
+SHORT_WAIT_MS = 5.0
+FEW_STEPS = 20  # with no more than these, the shortcuts for long lists are not worth their trials
+LAST_INPUT_COUNT = 3  # a power cut is tried after earlier inputs of the same sorts as so many of the last before it
+MAX_SOONER_CUTS = 15
+WATCHED_SHARE = 0.85  # a list is watched for idle steps again once it has shrunk to this share
+
+
+def shrink_steps(
+    drafts: Iterable[Draft], trials: StepTrials, on_smaller: Callable[[Campaign], None] = lambda _campaign: None
+) -> Draft | None:
+    """Shrinks the first draft that breaks the rule. None if none does."""
+    for draft in drafts:
+        # One seed is nearly always enough to shrink with. If the result fails only with that, all have their say.
+        for seeds in (ENDING_SEEDS[:1], ENDING_SEEDS) if draft.needs_ending else (ENDING_SEEDS[:1],):
+            shrinker = StepShrinker(draft, trials, seeds, on_smaller)
+            if not shrinker.try_campaign(draft.campaign):
+                break
+            shrinker.run()
+            # A check may also object to a run that stops after its steps only because it stops there.
+            last_seeds = ENDING_SEEDS[len(seeds) :] if draft.needs_ending else seeds
+            is_best_in_time = draft.needs_ending and trials.is_exhausted
+            if is_best_in_time or all(trials.run(shrinker.campaign, seed) for seed in last_seeds):
+                return draft._replace(campaign=shrinker.campaign)
+        if trials.is_exhausted:
+            break
+    return None
+
+
+class StepShrinker:
+    """`campaign` is the smallest so far."""
+
+    def __init__(
+        self, draft: Draft, trials: StepTrials, seeds: Sequence[int], on_smaller: Callable[[Campaign], None]
+    ) -> None:
+        self.campaign, self._needs_ending = draft
+        self._trials, self._seeds, self._on_smaller = trials, seeds, on_smaller
+        self._watched_count = len(draft.campaign.steps)
+        self._passing: set[int] = set()  # hashes of the campaigns that have kept the rule
+
+    @property
+    def _steps(self) -> tuple[Step, ...]:
+        return self.campaign.steps
+
+    def run(self) -> None:
+        self._remove_beginning()
+        self._remove_idle_steps()
+        self._cut_power_sooner()
+        self._remove_short_waits()
+        self._remove_boards()
+        self._remove_sorts()
+        size = math.inf
+        while len(self._steps) < size and not self._trials.is_exhausted:
+            if len(self._steps) > FEW_STEPS:
+                # Requests and power cuts are few, and most other steps only follow from them.
+                self._remove_steps(lambda step: step.request is not None or step.power not in (None, ON))
+            self._remove_steps(lambda _step: True)
+            self._join_waits()
+            size = len(self._steps)
+            self._remove_boards()
+            self._move_waits()
+        self._shorten_waits()
+        self._simplify_steps()
+        for fault in self.campaign.faults:
+            others = tuple(other for other in self.campaign.faults if other is not fault)
+            self.try_campaign(replace(self.campaign, faults=others))
+
+    def try_campaign(self, campaign: Campaign) -> bool:
+        """Makes it the smallest if it breaks the rule, without the steps that turned out to be impossible."""
+        key = hash((campaign.steps, campaign.boards, repr(campaign.faults)))
+        if key in self._passing or self._trials.is_exhausted:
+            return False
+        for seed in self._seeds:
+            if (failure := self._trials.run(campaign, seed, has_ending=self._needs_ending)) is None:
+                self._passing.add(key)
+                return False
+        assert failure is not None
+        self.campaign = replace(campaign, steps=tuple(failure.leader.taken) or (NO_STEP,))
+        self._on_smaller(self.campaign)
+        return True
+
+    def _try_steps(self, steps: Iterable[Step]) -> bool:
+        candidate = tuple(steps) or (NO_STEP,)
+        return candidate == self._steps or self.try_campaign(replace(self.campaign, steps=candidate))
+
+    def _try_in_place_of(self, old: Step, new: Step) -> bool:
+        return self._try_steps(new if step.label == old.label else step for step in self._steps)
+
+    # Fewer steps.
+
+    def _remove_beginning(self) -> None:
+        """Many failures need only what came just before them. Short lists are quick to try."""
+        steps, count = self._steps, 8
+        while count < len(steps) and not self._try_steps(steps[-count:]):
+            count = count * 2
+
+    def _cut_power_sooner(self) -> None:
+        """What a board forgets late in a run, it often forgets just as well the first time that it gets that far."""
+        steps = self._steps
+        own = [index for index, step in enumerate(steps) if step.board == self._trials.rule.board]
+        cut = max((index for index in own if steps[index].power not in (None, ON)), default=0)
+        inputs = [index for index in own if index < cut and (steps[index].gets or steps[index].request)]
+        last_sorts = {(steps[index].gets, steps[index].request) for index in inputs[-LAST_INPUT_COUNT:]}
+        places = [index for index in inputs if (steps[index].gets, steps[index].request) in last_sorts]
+        for place in places[:MAX_SOONER_CUTS]:
+            if cut - place < FEW_STEPS or self._try_steps(steps[: place + 1] + steps[cut:]):
+                return
+
+    def _remove_sorts(self) -> None:
+        """Most failures need few types of message, few keys and few boards. One trial rules out each of the others."""
+        sorters: Sequence[Callable[[Step], Hashable]] = (
+            lambda step: step.again,
+            lambda step: step.gets or step.request,
+            lambda step: step.key,
+            lambda step: step.board,
+            lambda step: step.power and step.board,
+            lambda step: step.late_ms is not None or step.drift_ppm is not None,
+        )
+        for find_sort in sorters:
+            for sort, _count in Counter(filter(None, map(find_sort, self._steps))).most_common():
+                if len(self._steps) > FEW_STEPS:
+                    self._try_steps(step for step in self._steps if find_sort(step) != sort)
+                    self._join_waits()
+        self._remove_idle_steps()
+
+    def _remove_idle_steps(self) -> None:
+        """Most deliveries change nothing. They go all at once, or else type by type."""
+        if len(self._steps) > FEW_STEPS and not self._trials.is_exhausted:
+            watch = StepWatch(self.campaign)
+            self._trials.run(self.campaign, has_ending=False, on_injector=watch.attach)
+            idle = watch.list_idle_labels()
+            if not self._try_steps(step for step in self._steps if step.label not in idle):
+                for kind in dict.fromkeys(step.gets for step in self._steps if step.label in idle):
+                    self._try_steps(step for step in self._steps if step.label not in idle or step.gets != kind)
+        self._join_waits()
+        self._watched_count = len(self._steps)
+
+    def _remove_steps(self, may_remove: Callable[[Step], bool]) -> None:
+        def fails(labels: list[int]) -> bool:
+            kept = set(labels)
+            if not self._try_steps(step for step in self._steps if step.label in kept or not may_remove(step)):
+                return False
+            if len(self._steps) < WATCHED_SHARE * self._watched_count:
+                self._remove_idle_steps()
+            return True
+
+        # The last come first, since an earlier step can go only once the steps that needed it have gone.
+        labels = [step.label for step in reversed(self._steps) if may_remove(step)]
+        minimal_failing_subset(labels, fails, lambda: self._trials.is_exhausted)
+
+    def _remove_boards(self) -> None:
+        """The last board goes, and with it perhaps the steps that only a larger quorum needed."""
+        while (campaign := self.campaign).boards > 3 and not (campaign.network or campaign.sites or campaign.faults):
+            steps = tuple(step for step in self._steps if f"b{campaign.boards}" not in step.boards) or (NO_STEP,)
+            voters, learners = min(campaign.voters, campaign.boards - 1), max(0, campaign.learners - 1)
+            if not self.try_campaign(replace(campaign, steps=steps, voters=voters, learners=learners, serial_only=0)):
+                return
+
+    # Fewer and shorter waits.
+
+    def _join_waits(self) -> None:
+        """Makes one wait of those that follow each other. The boards do just the same."""
+        steps: list[Step] = []
+        new_labels: dict[int | None, int] = {}
+        for is_wait, group in groupby(self._steps, key=lambda step: step.wait_ms is not None):
+            if is_wait:
+                waits = list(group)
+                new_labels |= {wait.label: waits[0].label for wait in waits}
+                steps.append(_add_waits(*waits))
+            else:
+                steps += [replace(step, sent_in=new_labels.get(step.sent_in, step.sent_in)) for step in group]
+        self.campaign = replace(self.campaign, steps=tuple(steps))
+
+    def _remove_short_waits(self) -> None:
+        """The time that messages took seldom matters. It is added to the next longer wait."""
+        sending_labels = {step.sent_in for step in self._steps}
+        steps, saved_ms = [], 0.0
+        for step in self._steps:
+            if step.wait_ms is None:
+                steps.append(step)
+            elif step.wait_ms < SHORT_WAIT_MS and step.label not in sending_labels:
+                saved_ms += step.wait_ms
+            else:
+                steps.append(_add_waits(step, Step(wait_ms=saved_ms)))
+                saved_ms = 0.0
+        self._try_steps(steps)
+
+    def _list_waits(self) -> list[Step]:
+        return [step for step in self._steps if step.wait_ms is not None]
+
+    def _move_waits(self) -> None:
+        """The time of a wait may be needed, but just as well as a part of the wait before it, or after it."""
+        index = 0
+        while len(pair := self._list_waits()[index : index + 2]) == 2:
+            for kept, moved in (pair, pair[::-1]):
+                longer = _add_waits(kept, moved)
+                if self._try_steps(longer if step is kept else step for step in self._steps if step is not moved):
+                    break
+            else:
+                index += 1
+
+    def _shorten_waits(self) -> None:
+        for wait in self._list_waits():
+            wait_ms = wait.wait_ms or 0.0
+            while wait_ms > SHORT_WAIT_MS and self._try_in_place_of(wait, replace(wait, wait_ms=wait_ms // 2)):
+                wait_ms //= 2
+
+    # Plainer steps.
+
+    def _simplify_steps(self) -> None:
+        for step in self._steps:
+            for plainer in _list_plainer_steps(step):
+                if self._try_in_place_of(step, plainer):
+                    break
+
+
+def _add_waits(*waits: Step) -> Step:
+    return replace(waits[0], wait_ms=round(sum(wait.wait_ms or 0.0 for wait in waits), 6))
+
+
+def _list_plainer_steps(step: Step) -> list[Step]:
+    """The plainest first."""
+    if step.wait_ms is not None:
+        return [replace(step, wait_ms=time_ms) for time_ms in _list_rounder_times(step.wait_ms)]
+    if step.late_ms is not None:
+        return [replace(step, late_ms=time_ms) for time_ms in _list_rounder_times(step.late_ms)]
+    if step.power in (TORN, WIPED):
+        return [Step(board=step.board, power=OFF, label=step.label)]
+    return [replace(step, older=0, sent_in=None, content=None)] if step.older else []
+
+
+def _list_rounder_times(time_ms: float) -> list[float]:
+    return [10 * math.ceil(time_ms / 10), math.ceil(time_ms), math.floor(time_ms)]

@@ -1,0 +1,160 @@
+"""Leads simulated boards through a campaign's steps, and says whether they break the rule that a run has broken."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from ...checkers import find_violated_check
+from ...checkers.evidence import summarise_check
+from ...config.campaign.check_table import LEADING_ROWS, TRAILING_ROWS
+from ...config.campaign.file import Campaign
+from ...config.campaign.planner import plan
+from ...config.rig.file import Rig
+from ...errors import RigError, UsageError
+from ...execution.base_session import RunStoppedError
+from ...execution.session import RunSession
+from ...execution.steps.clients import LedWorkload
+from ...execution.steps.injector import StepInjector
+from ...execution.steps.leader import NS_PER_MS, Leader
+from ...history.finding_kinds import FindingKind
+from ...history.types import Check, History
+from ...labs.simulated.runs import simulate
+from ..assumptions import DELAYS
+from ..custom_protocols import link_delay_ms
+
+SETUP_CALLS = 300  # what it costs to start and check a run, in calls of the simulator
+USUAL_TRANSIT_MS = 60.0  # a message that takes longer counts as delayed; a board may erase its flash for nearly as long
+BUILT_IN_CHECKS = frozenset(row.name for row in (*LEADING_ROWS, *TRAILING_ROWS)) - {"crashes"}
+# What differs between two violations of one rule: texts in quotes, lists, and words that have a digit.
+PARTICULARS = re.compile(r"'[^']*'|\[.*\]|\{.*\}|\w*\d\w*|None|s\b|\W")
+
+
+class BrokenRule(NamedTuple):
+    """What stays the same while a failure is shrunk."""
+
+    check: str
+    kind: str
+    rule: str
+    board: str
+
+    @classmethod
+    def of(cls, check: Check) -> BrokenRule:
+        """That of the check's earliest finding."""
+        return cls._of_finding(check.name, _find_earliest(check))
+
+    @classmethod
+    def _of_finding(cls, check: str, finding: Mapping[str, Any]) -> BrokenRule:
+        # A stall is nobody's in particular.
+        board = "" if finding["kind"] == FindingKind.REFUSAL else finding["board"]
+        if finding["rule"] or check in BUILT_IN_CHECKS:
+            return cls(check, finding["kind"], finding["rule"], board)
+        # A user's rules have no names, so only their words tell them apart.
+        return cls(check, finding["kind"], PARTICULARS.sub("", finding["detail"]), board)
+
+    def find_in(self, check: Check) -> str | None:
+        """The sentence of the check's finding that breaks this rule; None if it has none."""
+        earliest = _find_earliest(check)
+        for finding in (earliest, *check.findings):
+            if self._of_finding(check.name, {**earliest, **finding}) == self:
+                return str(finding["detail"])
+        return None
+
+
+def _find_earliest(check: Check) -> dict[str, Any]:
+    finding = summarise_check(check)
+    return {**finding.to_fields(), "detail": (check.first or {}).get("detail", finding.detail)}
+
+
+class Failure(NamedTuple):
+    """A trial that has broken the rule."""
+
+    leader: Leader
+    check: Check
+    history: History
+
+
+class TrialSession(RunSession):
+    injector: StepInjector
+    stops_after_steps = False
+    on_injector: Callable[[StepInjector], None]
+
+    def create_step_injector(self, workload: LedWorkload, start_ns: int) -> StepInjector:
+        injector = super().create_step_injector(workload, start_ns)
+        if self.stops_after_steps:
+            injector.on_last_step = _stop_run
+        self.on_injector(injector)
+        return injector
+
+
+def _stop_run() -> None:
+    raise RunStoppedError("its steps are over")
+
+
+@dataclass
+class StepTrials:
+    """max_calls: limits the work, in calls of the simulator, so that every machine comes to the same result."""
+
+    rig: Rig
+    rule: BrokenRule
+    max_calls: float = math.inf
+    is_out_of_time: Callable[[], bool] = lambda: False
+    on_trial: Callable[[], None] = lambda: None
+    call_count: int = 0
+
+    @property
+    def is_exhausted(self) -> bool:
+        return self.call_count >= self.max_calls or self.is_out_of_time()
+
+    def run(
+        self,
+        campaign: Campaign,
+        seed: int = 1,
+        *,
+        has_ending: bool = True,
+        on_injector: Callable[[StepInjector], None] = lambda _injector: None,
+    ) -> Failure | None:
+        """None if the rule holds, or the steps go beyond what the campaign assumes. The seed acts only after them."""
+        sessions = []
+
+        def make_session(*arguments: Any) -> TrialSession:
+            session = TrialSession(*arguments)
+            session.stops_after_steps, session.on_injector = not has_ending, on_injector
+            sessions.append(session)
+            return session
+
+        self.on_trial()
+        self.call_count += SETUP_CALLS
+        try:
+            run = simulate(plan(campaign, self.rig, seed), self.rig, traced=False, checked=False, course=make_session)
+            self.call_count += run.calls
+            check = find_violated_check(run.history, self.rule.check)
+        except (RigError, UsageError):  # a user's check may count on something that is left out
+            return None
+        if check is None or self.rule.find_in(check) is None or "steps" not in run.history.manifest:
+            return None
+        leader = sessions[0].injector.leader
+        return Failure(leader, check, run.history) if keeps_assumptions(campaign, leader) else None
+
+
+def keeps_assumptions(campaign: Campaign, leader: Leader) -> bool:
+    """Whether the steps did without the kinds of fault that the campaign leaves out.
+
+    Leaving steps out makes no new copy, power cut or drift, and the leader loses no message if none may be lost. But it
+    can make a message late, or let another overtake it.
+    """
+    if DELAYS.isdisjoint(campaign.explore_without):
+        return True
+    max_transit_ns = (USUAL_TRANSIT_MS + link_delay_ms(campaign)) * NS_PER_MS
+    last_places: dict[tuple[str, str], int] = {}
+    for letter in leader.post.letters:
+        if letter.delivered_ns is None:
+            continue
+        link = letter.sender, letter.receiver
+        if letter.delivered_ns - letter.sent_ns > max_transit_ns or letter.place < last_places.get(link, 0):
+            return False
+        last_places[link] = letter.place
+    return True
