@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache
 
 from ...config.campaign.led_steps import Step
 from ...hardware.transport.mqtt import Connector
@@ -76,7 +75,6 @@ class LedWorkload(Workload):
         super().start(self._connect)
 
 
-@cache
 def make_led_class(clients: type[Workload]) -> type[Workload]:
     """A subject's class of clients, with what steps need."""
     return type(f"Led{clients.__name__}", (LedWorkload, clients), {})
