@@ -44,6 +44,7 @@ class ToldStep(TypedDict):
 
 class ShrunkSteps(TypedDict):
     steps: list[ToldStep]
+    board_count: int  # there may be fewer than in the run
     ended_s: float
     ending: str  # what follows the steps; empty if the violation comes during them
     proof: list[dict[str, Any]]  # the check's evidence from that ending

@@ -163,6 +163,8 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         has_few_faults = len(list_fault_spans(history)) <= MAX_SMALL_CAMPAIGN_FAULTS
         story = _add_faults(story, history, None) if has_few_faults else replace(story, when="")
         heading = "these steps alone break the same rule; no other message arrives"
+        if shrunk["board_count"] < len(history.board_names()):
+            heading = f"on {shrunk['board_count']} boards, {heading}"
     steps = build_shrunk_steps(shrunk, story.board, history.board_names())
     return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)
 

@@ -75,6 +75,7 @@ def tell_steps(draft: Draft, trials: StepTrials) -> ShrunkSteps | None:
         return None
     return ShrunkSteps(
         steps=steps,
+        board_count=draft.campaign.boards,
         ended_s=failure.leader.now_ns / 1e9,
         ending=_describe_ending(draft) if draft.needs_ending else "",
         proof=_list_proof_in_ending(proof, failure) if draft.needs_ending else [],
