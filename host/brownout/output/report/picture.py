@@ -110,8 +110,8 @@ class StoryPicture:
             label_y: float = y + 7 if step.cause and step.cause["source"] else y  # below the head of its arrow
             yield _label_beside(positions or [LEFT], label_y, step.label, "fault" if step.fault else style)
         if step.cause is not None:
-            if positions and step.cause["source"] in self.lane_x:
-                yield _arrow(self.lane_x[step.cause["source"]], self._sending_y(index), positions[0], y, "message")
+            for x in positions if step.cause["source"] in self.lane_x else ():
+                yield _arrow(self.lane_x[step.cause["source"]], self._sending_y(index), x, y, "message")
             return
         sources = [(earlier, self._row_y[i, False]) for i, earlier in enumerate(self._steps[:index])]
         arrows = [(earlier, from_y, name) for earlier, from_y in sources if (name := _name_message(earlier, step))]

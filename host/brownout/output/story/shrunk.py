@@ -22,7 +22,8 @@ def build_shrunk_steps(shrunk: ShrunkSteps, board: str, board_names: Mapping[int
         steps += [replace(build_step(entry, board_names), distance=1) for entry in shrunk["proof"]]
     at_s = max((step.last_s for step in steps), default=0.0) + AFTER_S
     boards = (board,) if board else ()
-    return [*steps, Step(Role.EVENT, at_s, boards, shrunk["sentence"], "breaks the rule", is_offence=True)]
+    sentence = shrunk["sentence"].removeprefix(f"{board} ")  # the line begins with that name
+    return [*steps, Step(Role.EVENT, at_s, boards, sentence, "breaks the rule", is_offence=True)]
 
 
 def _build_told_step(told: ToldStep, distance: int) -> Step:

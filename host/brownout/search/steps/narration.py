@@ -48,7 +48,7 @@ class Narrator(StepWatch):
                     action=action,
                     effects=effects,
                     sources=[letter.sender] if letter else [],
-                    sent_s=sent_s.get(letter, 0.0) if letter else None,
+                    sent_s=sent_s.get(letter, letter.sent_ns / 1e9) if letter else None,
                     is_fault=bool(line.turn.step.power or line.stop or line.turn.step.again or line.turn.step.older),
                 )
             )
