@@ -159,6 +159,7 @@ class MishapWatch:
 
     def add_to_facts(self, facts: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the testbed's entries for the manifest, together with what only the watch has seen."""
+        self._look_at_lock()
         entries = {**self._lab_failure, **facts}
         if failures := self.equipment_log.failures:
             entries[EQUIPMENT_FAILURES_KEY] = [asdict(failure) for failure in failures]
@@ -206,6 +207,7 @@ class MishapWatch:
         if self._task is None:
             return
         with self._lock:
+            self._look_at_lock()
             if self._watches_only_gateways:
                 self.obstacle = self._look_at_gateways()
                 return
@@ -216,6 +218,16 @@ class MishapWatch:
             self._look_for_foreign_board()
         if self.absent_boards != absent_before:
             self.on_absence_change()
+
+    def _look_at_lock(self) -> None:
+        """What the boards do in somebody else's hands proves nothing, even if the run still hears them."""
+        testbed, use = self._testbed, self._testbed.rig.use
+        if self._lab_failure or use is None or use.loss is None:
+            return
+        from_ns = testbed.now_ns() - (testbed.clock.now_ns() - use.loss.held_until_ns)
+        what = "the bench went to somebody else"
+        self._lab_failure = {LAB_FAILURE_KEY: {"from_ns": max(from_ns, self._started_ns), "what": what}}
+        self.error = BenchInUseError(use.loss.message)
 
     def _look_at_gateways(self) -> str:
         testbed = self._testbed

@@ -21,6 +21,7 @@ from ..config.rig.lock import (
     POLL_INTERVAL_S,
     BenchInUseError,
     BenchLock,
+    BenchLoss,
     acquire_lock,
     current_lock,
     current_locks,
@@ -129,6 +130,7 @@ class _HeldLock:
         self._rig, self._session, self._who = rig, session, who
         self._loss = ""
         self._confirmed_s = time.time()  # unlike the monotonic clock, this one goes on while a laptop sleeps
+        self._confirmed_ns = time.monotonic_ns()
         self._failed_s = 0.0
         state = session.request("hold", who=who, is_continued=bool(rig.use and rig.use.is_continued))
         if not state["granted"]:
@@ -138,16 +140,20 @@ class _HeldLock:
     def renew(self) -> None:
         if self._loss:
             return
-        asked_s = time.time()
+        asked_s, asked_ns = time.time(), time.monotonic_ns()
         state = self._session.request("hold", who=self._who, is_continued=True)
         if state["granted"]:
-            self._confirmed_s = asked_s
-        elif locks := _read_locks(state):
-            self._loss = ", ".join(map(describe_lock, locks))
+            self._confirmed_s, self._confirmed_ns = asked_s, asked_ns
+            return
+        if locks := _read_locks(state):
+            reason = ", ".join(map(describe_lock, locks))
         elif was_used_by_another(state["last_use"], self._who):
-            self._loss = _describe_use(state["last_use"])
+            reason = _describe_use(state["last_use"])
         else:
-            self._loss = "somebody has unlocked it"
+            reason = "somebody has unlocked it"
+        self._loss = f"{self._rig.source}: this command has lost the bench ({reason})"
+        if self._rig.use is not None:
+            self._rig.use.loss = BenchLoss(self._loss, self._confirmed_ns)
 
     def require_held(self) -> None:
         """Asks the gateway if the turn may have expired. Call it once the connection for a command stands."""
@@ -159,7 +165,7 @@ class _HeldLock:
             else:  # only the lock's gateway is away, so nobody else can have taken the lock either
                 self._failed_s = time.time()
         if self._loss:
-            raise BenchInUseError(f"{self._rig.source}: this command has lost the bench ({self._loss})")
+            raise BenchInUseError(self._loss)
 
 
 @contextmanager

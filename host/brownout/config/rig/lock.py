@@ -50,14 +50,24 @@ class BenchLock:
 
 
 @dataclass(frozen=True)
+class BenchLoss:
+    """held_until_ns: when the lock was last known to be held, by the monotonic clock."""
+
+    message: str
+    held_until_ns: int
+
+
+@dataclass(unsafe_hash=True)
 class BoardUse:
     """A run, or a command that changes what boards hold. A rig remembers its latest one.
 
     is_continued: it has had the boards before, and wants them only if nobody else has used them since.
+    loss: set by its lock, once the boards have gone to somebody else.
     """
 
     id: str = field(default_factory=lambda: os.urandom(8).hex())
     is_continued: bool = False
+    loss: BenchLoss | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True)
