@@ -7,6 +7,7 @@ from random import Random
 
 import brownout
 import pytest
+from brownout.cli import main
 from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.led_steps import TORN, Step
 from brownout.config.campaign.toml_format import format_campaign
@@ -179,6 +180,15 @@ def test_no_message_is_lost_if_the_campaign_assumes_that(tmp_path):
     campaign = replace(campaign, steps=campaign.steps[:-1])
     assert run_on_sim(campaign).verdict == "valid"
     assert run_on_sim(replace(campaign, explore_without=("drop",))).verdict == "invalid"
+
+
+def test_run_with_steps_tells_them_and_offers_no_replay(tmp_path, capsys):
+    write_campaign(tmp_path, "lease", COUNTS_FROM_ARRIVAL, LATE_GRANT)
+    assert main(["run", str(tmp_path / "lease.toml"), "--rig", "sim", "--out", str(tmp_path / "runs")]) == 1
+    output = capsys.readouterr().out
+    assert "from b1: holds False → True" in output and "brownout replay" not in output
+    assert main(["replay", str(next(tmp_path.glob("runs/*-lease-*")))]) == 2
+    assert "replay the run that was shrunk" in capsys.readouterr().err
 
 
 def test_step_whose_message_never_comes_is_named(tmp_path):
