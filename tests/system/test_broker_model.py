@@ -170,6 +170,78 @@ def test_sessions_retained_messages_wills_and_acknowledgements(port, model, seed
             assert modelled_step == real_step, "\n".join([*steps, f"the model: {modelled_step}"])
 
 
+ODD_TEXTS = (
+    *(b"\n", b"\0", b"\t", b"\x7f", b"\xc2\x85", b"\xff", b"\xc0\x80", b"\xed\xa0\x80", b"\xef\xbf\xbf"),
+    *(b" ", "\u00e4\ufeff".encode(), b"+", b"#", b"/+", b"/#", b"/#/x", b"/" * 200, b"/" * 201),
+)
+
+
+def draw_mistaken_packets(random, name):
+    """A login and a request, of which any part may be wrong in a way that a client's author could get it wrong."""
+
+    def either(usual, mistakes):
+        return random.choice(mistakes) if random.random() < 0.07 else usual
+
+    def text(usual):
+        return mqtt_packets.length_prefixed(either(usual, [b"", b"", *(usual + odd for odd in ODD_TEXTS)]))
+
+    flags = 2 | random.choice((0, 0x04, 0x2C)) | random.choice((0, 0x80, 0xC0))
+    login = either(b"\0\4MQTT\4", [b"\0\4MQTT\3", b"\0\4MQTT\6", b"\0\4mqtt\4", b"\0\6MQIsdp\4"])
+    login += bytes([flags ^ either(0, [1, 4, 8, 0x10, 0x20, 0x40, 0x80]), 0, 0]) + text(name)
+    for flag, field in ((0x04, name + b"-will"), (0x04, b"gone"), (0x80, b"user"), (0x40, b"password")):
+        login += text(field) if flags & flag else b""
+    yield mqtt_packets.build_packet(either(0x10, [0x12]), login + either(b"", [b"\0"]))
+    for _ in range(6):
+        packet_id = either(b"\0\1", [b"\0\0"])
+        requests = [
+            (either(0x30, [0x36, 0x38]), text(name) + b"value"),
+            (0x32, text(name) + packet_id + b"value"),
+            (
+                either(0x82, [0x80, 0x8A]),
+                packet_id + either(text(name + b"-in") + either(b"\1", [b"", b"\3", b"\5"]), [b""]),
+            ),
+            (either(0xA2, [0xA0]), packet_id + either(text(name), [b""])),
+            (either(0x40, [0x42]), either(packet_id, [b"", b"\1"])),
+            (either(0x62, [0x60]), packet_id),
+        ]
+        yield mqtt_packets.build_packet(
+            *either(random.choice(requests), [(0, b""), (0xF0, b""), (0xD0, b""), (0x10, login)])
+        )
+
+
+@pytest.mark.broad
+def test_mistakes_of_clients_end_their_connections(port, model):
+    differences, closed_count = [], 0
+    for seed in range(600):
+        real, modelled = RealConnection(port), ModelConnection(model)
+        for packet in draw_mistaken_packets(Random(seed), b"mistake-%d" % seed):
+            real.send(packet)
+            modelled.send(packet)
+            answers = collect(real, True), collect(modelled, True)
+            if answers[0] != answers[1]:
+                differences.append((packet[:70], *answers))
+            if any("closed" in answer for answer in answers):
+                closed_count += 1
+                break
+        real.close()
+        modelled.close()
+    assert not differences, "\n".join(map(str, differences))
+    assert 200 < closed_count < 550
+
+
+def test_members_of_a_shared_subscription_take_turns(port, model):
+    for connect in (lambda: RealConnection(port), lambda: ModelConnection(model)):
+        members = [connect(), connect()]
+        for number, member in enumerate(members):
+            member.send(build_login(b"member %d" % number, True))
+            member.send(mqtt_packets.build_subscribe(1, [("$share/workers/jobs/#", 0)]))
+            collect(member, True)
+        members[0].send(mqtt_packets.build_publish(b"jobs/next", b"job") * 4)
+        assert [len(collect(member, True)) for member in members] == [2, 2]
+        for member in members:
+            member.close()
+
+
 @pytest.mark.rest
 def test_silent_client_is_dropped_after_one_and_a_half_keep_alives(port, model):
     silences_s = []

@@ -6,22 +6,33 @@ tests/system/test_broker_model.py holds it to the real one. Must not know about 
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, cast
 
 from brownout.on_gateway import mqtt_packets
-from brownout.on_gateway.devices.packets import MQTT_5, WILL_FLAG, FieldReader, Login, parse_login, parse_subscribe
+from brownout.on_gateway.devices.packets import (
+    BRIDGE_BIT,
+    MQTT_5,
+    WILL_FLAG,
+    FieldReader,
+    Login,
+    parse_login,
+    parse_subscribe,
+)
 from brownout.on_gateway.devices.port import ACCEPTS, REFUSES
 from brownout.on_gateway.mqtt_packets import PacketError, build_packet
 
 from ..process import LabError
+from . import mqtt_rules
 from .loop import MemoryPort
+from .mqtt_rules import MQTT_3_1, PINGRESP, PUBCOMP, PUBREL, UNSUBACK, UNSUBSCRIBE
 
-PUBREL, PUBCOMP, UNSUBSCRIBE, UNSUBACK, PINGRESP = 6, 7, 10, 11, 13
 CLEAN_FLAG, WILL_RETAIN_FLAG, DUPLICATE_FLAG = 0x02, 0x20, 0x08
-IDENTIFIER_REJECTED = 2
+WRONG_VERSION, IDENTIFIER_REJECTED = 1, 2
+LEVELS_BY_PROTOCOL_NAME = {b"MQIsdp": (3,), b"MQTT": (4, 5)}
+SHARED_PREFIX = b"$share/"
 MAX_IN_FLIGHT, MAX_QUEUED = 20, 10_000  # for each session, as with the lab's mosquitto
 KEEP_ALIVE_FACTOR = 1.5
 
@@ -45,12 +56,6 @@ def matches(topic_filter: bytes, topic: bytes) -> bool:
 def _rank_filter(topic_filter: bytes) -> list[int]:
     """Of a client's overlapping filters, mosquitto goes by the first: a name, then +, then #, then no more levels."""
     return [*({b"+": 1, b"#": 2}.get(level, 0) for level in topic_filter.split(b"/")), 3]
-
-
-def _is_valid_filter(topic_filter: bytes) -> bool:
-    *levels, last = topic_filter.split(b"/")
-    names = b"".join(level for level in (*levels, b"" if last == b"#" else last) if level != b"+")
-    return bool(topic_filter) and b"+" not in names and b"#" not in names
 
 
 def _build_answer(kind: int, packet_id: int) -> bytes:
@@ -131,20 +136,33 @@ class Client(asyncio.Protocol):
                 if self._session is not None:
                     self._handle_packet(self._session, packet, body_offset)
                 elif packet[0] >> 4 == mqtt_packets.CONNECT:
-                    self._log_in(parse_login(packet[body_offset:]))
+                    self._handle_login(packet[0], packet[body_offset:])
                 else:
                     self.disconnect()
         except PacketError:
             self.disconnect()
 
+    def _handle_login(self, first_byte: int, body: bytes) -> None:
+        reader = FieldReader(body)
+        name, level = reader.read_string(), reader.read_integer(1) & ~BRIDGE_BIT
+        if name in LEVELS_BY_PROTOCOL_NAME and level not in LEVELS_BY_PROTOCOL_NAME[name]:
+            self._refuse_login(WRONG_VERSION)
+            return
+        login = parse_login(body)
+        if level == MQTT_5:
+            self._broker.refuse_run("a board speaks MQTT 5")
+        mqtt_rules.require_login(first_byte, login)
+        if login.client_id or (login.flags & CLEAN_FLAG and level != MQTT_3_1):
+            self._log_in(login)
+        else:
+            self._refuse_login(IDENTIFIER_REJECTED)
+
+    def _refuse_login(self, code: int) -> None:
+        self.transport.write(build_packet(mqtt_packets.CONNACK << 4, bytes([0, code])))
+        self.disconnect()
+
     def _log_in(self, login: Login) -> None:
         sessions, is_clean = self._broker.sessions, bool(login.flags & CLEAN_FLAG)
-        if login.level == MQTT_5:
-            self._broker.refuse_run("a board speaks MQTT 5")
-        if not (login.client_id or is_clean):
-            self.transport.write(build_packet(mqtt_packets.CONNACK << 4, bytes([0, IDENTIFIER_REJECTED])))
-            self.disconnect()
-            return
         self._login, self._session_key = login, login.client_id or self
         if (earlier := sessions.get(self._session_key)) is not None and earlier.client is not None:
             if is_clean:
@@ -179,6 +197,7 @@ class Client(asyncio.Protocol):
 
     def _handle_packet(self, session: Session, packet: bytes, body_offset: int) -> None:
         kind, body = packet[0] >> 4, packet[body_offset:]
+        mqtt_rules.require_header(packet[0], body, self._login.level)
         packet_id = int.from_bytes(body[:2], "big")
         if kind == mqtt_packets.PUBLISH:
             self._take_message(session, packet, mqtt_packets.parse_publish(packet, body_offset))
@@ -195,17 +214,16 @@ class Client(asyncio.Protocol):
         elif kind == mqtt_packets.SUBSCRIBE:
             self._subscribe(session, body)
         elif kind == UNSUBSCRIBE:
-            reader = FieldReader(body[2:])
-            while reader.offset < len(body) - 2:
-                session.subscriptions.pop(reader.read_string(), None)
+            self._unsubscribe(session, body[2:])
             self.transport.write(_build_answer(UNSUBACK, packet_id))
         elif kind == mqtt_packets.PINGREQ:
             self.transport.write(build_packet(PINGRESP << 4, b""))
-        else:
+        elif kind != PINGRESP:
             self.disconnect(sends_will=kind != mqtt_packets.DISCONNECT)
 
     def _take_message(self, session: Session, packet: bytes, header: mqtt_packets.PublishHeader) -> None:
-        if not header.topic or b"+" in header.topic or b"#" in header.topic or (header.qos and not header.packet_id):
+        mqtt_rules.require_topic(header.topic)
+        if header.qos and not header.packet_id:
             raise PacketError("a malformed PUBLISH")
         message = Message(header.topic, packet[header.payload_offset :], header.qos, bool(packet[0] & 1))
         if header.qos == 2:
@@ -219,14 +237,25 @@ class Client(asyncio.Protocol):
 
     def _subscribe(self, session: Session, body: bytes) -> None:
         requests = parse_subscribe(body, self._login.level)
-        if not requests or any(qos > 2 or not _is_valid_filter(topic_filter) for topic_filter, qos in requests):
+        if not requests or any(qos > 2 for _, qos in requests):
             raise PacketError("a malformed SUBSCRIBE")
+        for topic_filter, _ in requests:
+            mqtt_rules.require_filter(topic_filter)
         session.subscriptions.update(requests)
         self.transport.write(build_packet(mqtt_packets.SUBACK << 4, body[:2] + bytes(qos for _, qos in requests)))
         for topic_filter, qos in requests:
             for message in self._broker.retained.values():
                 if matches(topic_filter, message.topic):
                     session.deliver(message._replace(qos=min(qos, message.qos)))
+
+    def _unsubscribe(self, session: Session, filters: bytes) -> None:
+        if not filters:
+            raise PacketError("an UNSUBSCRIBE without a filter")
+        reader = FieldReader(filters)
+        while reader.offset < len(filters):
+            topic_filter = reader.read_string()
+            mqtt_rules.require_filter(topic_filter)
+            session.subscriptions.pop(topic_filter, None)
 
 
 class BrokerModel:
@@ -244,13 +273,14 @@ class BrokerModel:
         self.clients: list[Client] = []
         self.sessions: dict[object, Session] = {}  # by client id, or by the client if it gave none
         self.retained: dict[bytes, Message] = {}
+        self._turns_by_group: Counter[bytes] = Counter()
         self._stalled_messages: list[Message] = []
         self.is_alive, self.is_stalled, self.start_count = True, False, 1
 
     def publish(self, message: Message) -> None:
         if self.is_stalled:
             self._stalled_messages.append(message)
-        if self.is_stalled or not self.is_alive:
+        if self.is_stalled or not self.is_alive or message.topic.startswith((b"$SYS", b"$share")):
             return
         if message.retain and message.payload:
             self.retained[message.topic] = message
@@ -261,8 +291,21 @@ class BrokerModel:
             if filters := [one for one in usable if matches(one, message.topic)]:
                 qos = session.subscriptions[min(filters, key=_rank_filter)]
                 session.deliver(Message(message.topic, message.payload, min(message.qos, qos)))
+        self._deliver_to_groups(message)
         if matches(b"#", message.topic):
             self._on_message(message.topic.decode(errors="replace"), message.payload)
+
+    def _deliver_to_groups(self, message: Message) -> None:
+        """The subscribers of one `$share/GROUP/FILTER` take turns."""
+        groups: dict[bytes, list[Session]] = defaultdict(list)
+        for session in self.sessions.values():
+            for name in session.subscriptions:
+                if name.startswith(SHARED_PREFIX) and matches(name.split(b"/", 2)[-1], message.topic):
+                    groups[name].append(session)
+        for name, members in groups.items():
+            member = members[self._turns_by_group[name] % len(members)]
+            self._turns_by_group[name] += 1
+            member.deliver(Message(message.topic, message.payload, min(message.qos, member.subscriptions[name])))
 
     async def start(self) -> None:
         self.start_count += not self.is_alive
