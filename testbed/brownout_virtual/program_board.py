@@ -1,7 +1,7 @@
 """Supervises a virtual board that runs a user's MicroPython project, with the stand-ins of rom/lib.
 
-Beyond what every Chip does, it holds what outlasts the process: the clock and RTC memory until power fails, and NVS for
-good. It also wakes the board from deep sleep. Must not judge the program.
+Beyond what every Chip does, it holds what outlasts the process: the clock and RTC memory for as long as the chip
+keeps them, and NVS for good. It also wakes the board from deep sleep. Must not judge the program.
 """
 
 from __future__ import annotations
@@ -10,12 +10,13 @@ import json
 import re
 import struct
 from collections.abc import Callable, Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from brownout.history.consoles import notices
 from brownout.subjects.own_firmware.projects.activity import LARGER_HEAP_KEY, Activity
-from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
+from brownout.subjects.own_firmware.projects.chip_table import CHIPS
 from brownout.subjects.own_firmware.projects.hints import list_wifi_names
 from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, NTP_SERVER, TCP
 from brownout.subjects.own_firmware.projects.project import PICO_W, Project
@@ -23,10 +24,10 @@ from brownout.subjects.own_firmware.projects.project import PICO_W, Project
 from .chip import BOOT, Chip, ChipModel
 from .flash_image import ROM
 
-# What a program finds free on the stock image of each platform. The same objects take 1 / 0.7 as much with 64 bits.
-FREE_BYTES_BY_PLATFORM = {"esp32": 140 * 1024, "rp2": 190 * 1024}
-SIZE_WITH_32_BITS = 0.7
-STAND_IN_HEAP_BYTES = 97 * 1024  # what the stand-ins take before the program starts; a real board has them in its flash
+SIZE_WITH_32_BITS = 0.7  # the same objects take 1 / 0.7 as much heap with 64 bits
+STAND_IN_HEAP_BYTES = (
+    113 * 1024
+)  # what the stand-ins take before the program starts; a real board has them in its flash
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
 WATCH_HEAP_BYTES = 8 * 1024  # for rom/lib/stock/watch.py, which a real board does not have
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
@@ -35,7 +36,9 @@ MAX_MEMORY_SAMPLES = 48
 VOLATILE_SETTINGS = ("clock_ahead_ns", "rtc_memory")
 DEEP_SLEEP = "deep sleep"
 RUNNING_LINE, RUNNING_PERIOD_S = b"\nbrownout: the program runs\n", 0.5
-PROGRAM_BOOT = BOOT.replace("    rom.start(", '    __import__("flash_guard").install(rom)\n    rom.start(').replace(
+# These two modules lie beside the boot ROM, which is out of reach once the flash is mounted.
+BEFORE_MOUNT = '    __import__("flash_guard").install(rom)\n    __import__("wrapping_ticks")\n'
+PROGRAM_BOOT = BOOT.replace("    rom.start(", BEFORE_MOUNT + "    rom.start(").replace(
     "rom.run(globals())",
     """\
 rom.vfs.mount(rom.vfs.VfsPosix(rom.os.getenv("STAND_INS")), "/rom", readonly=True)
@@ -56,15 +59,18 @@ def _list_i2c_addresses(source: str) -> list[int]:
     return usual + sorted(named.intersection(I2C_ADDRESS_RANGE).difference(usual))
 
 
-def describe_board(project: Project, board: str, number: int, port: int, *, has_tls: bool) -> dict[str, Any]:
+def describe_board(
+    project: Project, board: str, number: int, port: int, *, has_tls: bool, is_kind_assumed: bool = False
+) -> dict[str, Any]:
     """The `settings` of rom/lib/stock. board: which kind. port: the one at which it finds the lab's broker."""
     source = project.source.lower()
-    is_pico = board == PICO_W
+    platform = "rp2" if board == PICO_W else "esp32"
+    chip = CHIPS[platform].without_refusals() if is_kind_assumed else CHIPS[platform]
     return {
-        "platform": "rp2" if is_pico else "esp32",
-        "build": "RPI_PICO_W" if is_pico else "ESP32_GENERIC",
-        "unique_id": f"{'e660' if is_pico else ''}02b0b0b0{number:04x}",  # its last six bytes are the MAC
-        "notice_ms": int(1000 * NOTICE_S_BY_PLATFORM["rp2" if is_pico else "esp32"]),
+        "platform": platform,
+        "chip": asdict(chip),
+        "is_kind_assumed": is_kind_assumed,
+        "unique_id": f"{chip.id_prefix}02b0b0b0{number:04x}",  # its last six bytes are the MAC
         "port": port,
         "has_tls": has_tls,
         "joins_wifi": "wlan" in source and ".connect(" in source,
@@ -174,7 +180,7 @@ class ProgramBoard(Chip):
         if not chosen_bytes and self.model.heap_bytes not in (0, DEFAULT_HEAP_BYTES):
             heap_bytes = self.model.heap_bytes + SPARE_HEAP_BYTES
         else:
-            free_bytes = (chosen_bytes or FREE_BYTES_BY_PLATFORM[self.platform]) / SIZE_WITH_32_BITS
+            free_bytes = (chosen_bytes or CHIPS[self.platform].free_bytes) / SIZE_WITH_32_BITS
             heap_bytes = int(free_bytes) + STAND_IN_HEAP_BYTES + ESPNOW_HEAP_BYTES * self._settings["has_espnow"]
             heap_bytes += WATCH_HEAP_BYTES * bool(self._settings["watched"])
         return heap_bytes, heap_bytes
@@ -184,8 +190,12 @@ class ProgramBoard(Chip):
         return super()._environment() | own_variables
 
     def _start_process(self, cause: str) -> None:
-        for name in VOLATILE_SETTINGS if cause == "power on" else ():
-            self._settings.pop(name, None)
+        chip = CHIPS[self.platform]
+        if cause not in chip.clock_survives:
+            for name in VOLATILE_SETTINGS:
+                self._settings.pop(name, None)
+        if cause in chip.reset_causes:
+            self._settings["reset_cause"] = chip.reset_causes[cause]
         self._memory_log.begin_boot()
         self._booted_us = self._now_us()
         self._is_asleep, self._wake_reasons = False, {}
@@ -275,7 +285,7 @@ class ProgramBoard(Chip):
             **super().state(),
             "stand_ins": sorted(stand_ins),
             "is_kind_assumed": self._settings.get("is_kind_assumed", False),
-            LARGER_HEAP_KEY: self._settings.get("free_bytes", 0) > FREE_BYTES_BY_PLATFORM[self.platform],
+            LARGER_HEAP_KEY: self._settings.get("free_bytes", 0) > CHIPS[self.platform].free_bytes,
             "memory": self._memory_log.to_json(),
             "activity": self.activity.to_json(),
         }

@@ -17,6 +17,7 @@ from brownout.subjects.own_firmware.projects.project import START_FILES, load_pr
 from . import flash_image
 from .broker import HOST
 from .chip import ChipModel
+from .error_constants import fold_error_constants
 from .process import LabError
 from .program_board import ProgramBoard, describe_board
 from .radio.links import DirectLinks
@@ -91,13 +92,16 @@ class ProjectBoards:
             texts = {path: fill_template(text, values) for path, text in templates.items()}
             files = {**project.files, **{path: text.encode() for path, text in texts.items()}}
             image = flash_folder / f"{name}.bin"
-            image.write_bytes(_build_image(model.geometry, tuple(files.items())))
             kind = self.board or project.guess_board()
-            settings = describe_board(project, kind, number, port, has_tls=bool(self.certificate))
-            settings["is_kind_assumed"] = not (self.board or project.find_board())
+            is_assumed = not (self.board or project.find_board())
+            settings = describe_board(
+                project, kind, number, port, has_tls=bool(self.certificate), is_kind_assumed=is_assumed
+            )
             if heap_kib := self.roles.get(name, {}).get("heap_kib"):
                 settings["free_bytes"] = 1024 * heap_kib
             settings = links.complete_settings(name, settings | {"watched": self.watched})
+            files = fold_error_constants(files, settings["chip"]["error_numbers"])
+            image.write_bytes(_build_image(model.geometry, tuple(files.items())))
             board = create_board(name, model, image, serial_folder / name, settings)
             links.air.own_names.update(self.roles.get(name, {}).get("own_networks", ()))
             links.add_board(board, "\n".join([project.source, *texts.values()]))

@@ -87,7 +87,7 @@ class Board:
 
 @contextlib.contextmanager
 def run_program(folder, source, *names, **options):
-    (folder / "app").mkdir()
+    (folder / "app").mkdir(exist_ok=True)
     (folder / "app" / "main.py").write_text(PRELUDE + textwrap.dedent(source))
     options |= {"program": str(folder / "app"), "foreign": True, "lossless_consoles": True}
     with start_lab(folder / "lab", *(names or ["b1"]), **options) as lab, contextlib.ExitStack() as stack:

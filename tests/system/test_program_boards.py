@@ -137,7 +137,7 @@ def test_sockets_need_the_radio_and_are_few(tmp_path):
         say(8 <= len(kept) <= 10)
     """
     with run_program(tmp_path, source) as (board,):
-        assert [board.next_said() for _ in range(4)] == [[False], [103, -202, 113], [True, -202], [True]]
+        assert [board.next_said() for _ in range(4)] == [[False], [113, -202, 118], [True, -202], [True]]
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,8 @@ from typing import Any, NamedTuple, Protocol, cast
 
 from brownout.on_gateway.links.rules import HOST, RuleBook
 from brownout.subjects.own_firmware.projects.activity import Activity
-from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM, OTHER_CHANNEL, SEARCHING
+from brownout.subjects.own_firmware.projects.chip_facts import OTHER_CHANNEL, SEARCHING
+from brownout.subjects.own_firmware.projects.chip_table import CHIPS
 
 from .witness import Witness
 
@@ -315,8 +316,8 @@ class Air:
         settings = radio.settings
         # A station that had the router first has to notice the loss, whether or not its program has asked since.
         had_router = settings.is_joined or radio.reported_s < radio.wifi_lost_s
-        from_s = radio.wifi_lost_s + NOTICE_S_BY_PLATFORM[radio.platform] if had_router else radio.reported_s
-        is_endless = settings.search_ms < 0 or (had_router and radio.platform == "rp2")
+        from_s = radio.wifi_lost_s + CHIPS[radio.platform].notice_s if had_router else radio.reported_s
+        is_endless = settings.search_ms < 0 or (had_router and not CHIPS[radio.platform].retries_first_join)
         until_s = inf if is_endless else from_s + settings.search_ms / 1000
         return from_s, until_s
 

@@ -29,7 +29,8 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
-from brownout.subjects.own_firmware.projects.chip_facts import DATAGRAMS_BY_PLATFORM, SHORT_QUEUE
+from brownout.subjects.own_firmware.projects.chip_facts import SHORT_QUEUE
+from brownout.subjects.own_firmware.projects.chip_table import CHIPS
 from brownout.subjects.own_firmware.projects.imitated_links import ESP_NOW, UDP
 
 from .air import ROUTER, Air, Radio
@@ -190,7 +191,7 @@ class DatagramSwitch:
         while endpoint.overflow and endpoint.overflow[0][0] < self._loop.time() - OVERFLOW_WAIT_S:
             endpoint.overflow.popleft()
             radio.activity.facts.add(SHORT_QUEUE)
-        while endpoint.overflow and len(endpoint.unread_senders) < DATAGRAMS_BY_PLATFORM[radio.platform]:
+        while endpoint.overflow and len(endpoint.unread_senders) < CHIPS[radio.platform].max_datagrams:
             _arrived_s, sender, line, data = endpoint.overflow.popleft()
             endpoint.unread_senders.append(sender)
             endpoint.send(line, data)

@@ -10,7 +10,7 @@ from typing import Any
 from brownout.on_gateway.devices.proxy import DeviceProxy
 from brownout.on_gateway.links.rules import HOST
 from brownout.subjects.own_firmware.projects.activity import READ_FROM_BROKER
-from brownout.subjects.own_firmware.projects.chip_facts import NOTICE_S_BY_PLATFORM
+from brownout.subjects.own_firmware.projects.chip_table import CHIPS
 
 from ..program_board import ProgramBoard
 from .air import DEFAULT_SUBNET, Air, Radio, subnet_of
@@ -88,7 +88,7 @@ class DirectLinks:
         """source: of its project. A station may look for an access point before any board has opened it."""
         air = self.air
         air.radios[board.name] = Radio(board.name, board, self._addresses[board.name], board.platform, board.activity)
-        self._proxy.wifi_notice_s[board.name] = NOTICE_S_BY_PLATFORM[board.platform]
+        self._proxy.wifi_notice_s[board.name] = CHIPS[board.platform].notice_s
         self._proxy.client_id_suffixes[board.name] = self._identities.get(board.name, {}).get("client_id", "")
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
         board.on_read = partial(air.note_frame_read, board.name)

@@ -7,7 +7,8 @@ import re
 from typing import Any
 
 from brownout.on_gateway.links.rules import HOST
-from brownout.subjects.own_firmware.projects.chip_facts import ABORTED_REQUEST, NOTICE_S_BY_PLATFORM
+from brownout.subjects.own_firmware.projects.chip_facts import ABORTED_REQUEST
+from brownout.subjects.own_firmware.projects.chip_table import CHIPS
 
 from .air import ROUTER, Air, Radio
 from .streams import BoardEnd, StreamSwitch
@@ -119,6 +120,6 @@ def interrupt_visit(switch: StreamSwitch, radio: Radio) -> None:
         visitor.close()
 
     if visitor.is_connected:
-        asyncio.get_running_loop().call_later(NOTICE_S_BY_PLATFORM[radio.platform], abort)
+        asyncio.get_running_loop().call_later(CHIPS[radio.platform].notice_s, abort)
     else:
         visitor.close()

@@ -1,6 +1,6 @@
-"""The ticks of a 32-bit board that has run for a long time, for the fault `uptime`. The unix port's own never wrap.
+"""The ticks of a 32-bit board, which begin at its boot unless the fault `uptime` moves them. Linux's never wrap.
 
-Only a boot under that fault loads this module. It stands in for `time`; lib/stock/clock.py takes its ticks instead.
+lib/stock/clock.py always takes its ticks from here. For Brownout's firmware, it stands in for `time` under that fault.
 """
 
 import sys
@@ -11,7 +11,7 @@ from micropython import const
 
 _MASK = const(0x3FFFFFFF)
 _HALF = const(0x20000000)
-_origin_us = 0  # the host's clock when the board's would have been zero
+_origin_us = host_time.ticks_us()  # the host's clock when the board's would have been zero
 
 
 def ticks_us():

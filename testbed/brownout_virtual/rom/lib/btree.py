@@ -6,9 +6,9 @@ The file does not have Berkeley DB's format, and all entries are in memory.
 import errno
 import struct
 
-from stock import IS_PICO, use
+from stock import chip, use
 
-if IS_PICO:
+if not chip["has_btree"]:
     raise ImportError("no module named 'btree'")
 
 INCL, DESC = 1, 2

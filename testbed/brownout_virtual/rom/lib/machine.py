@@ -3,15 +3,15 @@
 import binascii
 
 import brownout_rom
-from stock import Inert, clock, keep, read_bus, rest, settings, use
+from stock import Inert, chip, clock, keep, read_bus, rest, settings, use
 from stock.buses import I2C, SPI, UART  # noqa: F401
-from stock.timers import WDT, Timer  # noqa: F401
+from stock.timers import WDT, Timer, disable_irq, enable_irq  # noqa: F401
 
 PWRON_RESET, HARD_RESET, WDT_RESET, DEEPSLEEP_RESET, SOFT_RESET = 1, 2, 3, 4, 5
 SLEEP, DEEPSLEEP = 2, 4
 PIN_WAKE, EXT0_WAKE, EXT1_WAKE, TIMER_WAKE, TOUCHPAD_WAKE, ULP_WAKE = 2, 2, 3, 4, 5, 6
-_RESET_CAUSES = {"power on": PWRON_RESET, "watchdog": WDT_RESET, "deep sleep": DEEPSLEEP_RESET, "soft": SOFT_RESET}
 SoftI2C, SoftSPI = I2C, SPI
+_RTC_MEMORY_BYTES = 2048
 _levels = {}  # pin -> what it was set to
 _driven = {}  # pin -> the level that the campaign gives it, from 0 to 1
 outputs = {}  # an expression for what an output shows -> a function that evaluates it
@@ -57,7 +57,7 @@ def soft_reset():
 
 
 def reset_cause():
-    return _RESET_CAUSES.get(brownout_rom.reset_cause, HARD_RESET)
+    return settings["reset_cause"]
 
 
 def wake_reason():
@@ -81,19 +81,11 @@ def unique_id():
 
 
 def freq(hz=None):
-    return 125000000 if settings["platform"] == "rp2" else 160000000
+    return chip["frequency_hz"]
 
 
 def idle():
     clock.sleep_ms(1)
-
-
-def disable_irq():
-    return 0
-
-
-def enable_irq(state=0):
-    """Does nothing, like `disable_irq`."""
 
 
 def time_pulse_us(pin, level, timeout_us=1000000):
@@ -190,8 +182,9 @@ class _AnalogueInput(Inert):
 
     def __init__(self, pin=None, *arguments, **options):
         super().__init__()
-        is_channel = settings["platform"] == "rp2" and pin in (0, 1, 2, 3)
-        self._number = pin._id if isinstance(pin, Pin) else pin + 26 if is_channel else pin
+        if pin in (0, 1, 2, 3):
+            pin += chip["first_analogue_pin"]
+        self._number = pin._id if isinstance(pin, Pin) else pin
 
     def _read_level(self, full_scale, usual_value):
         rest()
@@ -248,7 +241,7 @@ class PWM(Inert):
 
 
 class RTC(Inert):
-    """Its time and its memory last through resets and deep sleep, but not through a power cut."""
+    """The supervisor keeps its time and its memory through those restarts that the chip keeps them through."""
 
     alarm_ms = 0
 
@@ -259,14 +252,23 @@ class RTC(Inert):
         if date is None:
             now = clock.gmtime()
             return now[:3] + now[6:7] + now[3:6] + (0,)
-        clock.set_time(clock.mktime(tuple(date[:3]) + tuple(date[4:7])))
+        if len(date) != 8:
+            raise ValueError("requested length 8 but object has length %d" % len(date))
+        clock.set_time(clock.mktime(tuple(date[:3]) + tuple(date[4:7]) + (0, 0)))
         return None
 
     init = datetime
 
-    def memory(self, data=None):
+    def __getattr__(self, name):
+        if "RTC." + name in chip["missing_names"]:
+            raise AttributeError("'RTC' object has no attribute '%s'" % name)
+        return self._access_memory if name == "memory" else super().__getattr__(name)
+
+    def _access_memory(self, data=None):
         if data is None:
             return binascii.unhexlify(settings.get("rtc_memory", ""))
+        if len(data) > _RTC_MEMORY_BYTES:
+            raise ValueError("buffer too long")
         keep("rtc_memory", binascii.hexlify(data).decode())
         return None
 
@@ -288,6 +290,8 @@ class _Memory:
 
 
 mem8 = mem16 = mem32 = _Memory()
+for _name in chip["missing_names"]:
+    globals().pop(_name, None)
 
 
 def __getattr__(name):

@@ -1,24 +1,30 @@
 """`network` of an ESP32 or a Pico W, with that board's status codes. stock/wifi.py has the station's behaviour."""
 
-import errno
-
-from stock import IS_PICO, host_time, meet, rest, settings, surroundings, wifi
+from stock import chip, host_time, meet, rest, settings, surroundings, wifi
+from stock.stack import check_stack
 from stock.wifi import station
 
 STA_IF, AP_IF = 0, 1
-STAT_IDLE, STAT_CONNECTING, STAT_GOT_IP = (0, 1, 3) if IS_PICO else (1000, 1001, 1010)
-STAT_CONNECT_FAIL, STAT_NO_AP_FOUND, STAT_WRONG_PASSWORD = (-1, -2, -3) if IS_PICO else (203, 201, 202)
+STAT_IDLE, STAT_CONNECTING, STAT_GOT_IP = chip["statuses"][:3]
+STAT_CONNECT_FAIL, STAT_NO_AP_FOUND, STAT_WRONG_PASSWORD = chip["statuses"][3:]
 STAT_BEACON_TIMEOUT, STAT_ASSOC_FAIL, STAT_HANDSHAKE_TIMEOUT = 200, 203, 204
 STAT_NO_AP_FOUND_W_COMPATIBLE_SECURITY, STAT_NO_AP_FOUND_IN_AUTHMODE_THRESHOLD = 210, 211
 STAT_NO_AP_FOUND_IN_RSSI_THRESHOLD = 212
 AUTH_OPEN, AUTH_WEP, AUTH_WPA_PSK, AUTH_WPA2_PSK, AUTH_WPA_WPA2_PSK = range(5)
 AUTH_WPA2_ENTERPRISE, AUTH_WPA3_PSK, AUTH_WPA2_WPA3_PSK, AUTH_WAPI_PSK, AUTH_OWE = range(5, 10)
 MODE_11B, MODE_11G, MODE_11N, MODE_LR = 1, 2, 4, 8
+_MAX_HOSTNAME_LENGTH = 32
 _ALIASES = {"essid": "ssid", "dhcp_hostname": "hostname"}
 
 
 def _to_text(value):
     return value if isinstance(value, str) else bytes(value).decode()
+
+
+def _refuse(call):
+    """Raises the chip's error for a call at the wrong time, if it has one."""
+    if call in chip["wifi_errors"]:
+        raise OSError(chip["wifi_errors"][call])
 
 
 class WLAN:
@@ -34,8 +40,8 @@ class WLAN:
     def active(self, on=None):
         if on is not None:
             self._interface.is_active = bool(on)
-            if not on:
-                self.disconnect()
+            if self._is_station and not on:
+                station.disconnect()
             wifi.report()
         return self._interface.is_active
 
@@ -43,12 +49,13 @@ class WLAN:
         self.active(False)
 
     def connect(self, ssid=None, key=None, **options):
+        check_stack()
         if not station.is_active:
-            raise OSError(errno.EPERM if IS_PICO else "Wifi Not Started")
-        if not IS_PICO and station.update() == wifi.JOINING:
-            raise OSError("Wifi Internal State Error")
+            _refuse("connect while off")
+        if station.update() == wifi.JOINING:
+            _refuse("connect while joining")
         old_name, station.name = station.name, _to_text(ssid) if ssid else station.name
-        if IS_PICO:
+        if not chip["retries_first_join"]:
             station.has_failed = False
         is_moving = station.name != old_name and {station.name, old_name} & set(surroundings.read()["own_names"])
         if station.update() != wifi.JOINED or is_moving:
@@ -56,6 +63,8 @@ class WLAN:
         wifi.report()
 
     def disconnect(self):
+        if not (station.is_active or wifi.access_point.is_active):
+            _refuse("disconnect while off")
         if self._is_station:
             station.disconnect()
 
@@ -63,7 +72,7 @@ class WLAN:
         if not self._is_station:
             return bool(self.status("stations"))
         is_joined = station.update() == wifi.JOINED
-        if is_joined and not IS_PICO and wifi.is_access_point_gone():
+        if is_joined and chip["notice_s"] and wifi.is_access_point_gone():
             meet("late notice")
         return is_joined
 
@@ -72,16 +81,18 @@ class WLAN:
             rest()
             return [(bytes.fromhex(mac),) for mac in surroundings.read()["stations"]]
         if what is not None:
-            if not IS_PICO and station.update() != wifi.JOINED:
+            if what != "rssi":
+                raise ValueError("unknown status param")
+            if "rssi while not joined" in chip["wifi_errors"] and station.update() != wifi.JOINED:
                 meet("no rssi")
-                raise OSError("Wifi Not Connected")
+                _refuse("rssi while not joined")
             return wifi.RSSI
         if not self._is_station:
             return STAT_GOT_IP if self.active() else STAT_IDLE
         state = station.update()
         if state == wifi.JOINED:
             return STAT_GOT_IP
-        if state == wifi.GAVE_UP or (station.has_failed and not IS_PICO):
+        if state == wifi.GAVE_UP or (station.has_failed and chip["retries_first_join"]):
             return STAT_NO_AP_FOUND
         return STAT_CONNECTING if state == wifi.JOINING else STAT_IDLE
 
@@ -112,7 +123,7 @@ class WLAN:
             else:
                 (wifi.common if key in wifi.common else interface.options)[key] = value
         wifi.chosen_channel = options.get("channel", wifi.chosen_channel)
-        station.reconnects = station.options.get("reconnects", -1)
+        station.reconnects = station.options["reconnects"]
         if options:
             wifi.report()
         name = _ALIASES.get(name, name)
@@ -122,6 +133,8 @@ class WLAN:
 
     def scan(self):
         """Finds the access points of other boards, and the router under each name that the project has for it."""
+        if not (station.is_active or self._interface.is_active):
+            _refuse("scan while off")
         host_time.sleep_ms(wifi.JOIN_MS)
         around = surroundings.read()
         names = [name for name in settings["wifi_names"] if around["has_router"] and name not in around["own_names"]]
@@ -134,6 +147,8 @@ class WLAN:
 
 def hostname(name=None):
     if name is not None:
+        if len(name) > _MAX_HOSTNAME_LENGTH:
+            raise ValueError
         wifi.common["hostname"] = _to_text(name)
         wifi.report()
     return wifi.common["hostname"]

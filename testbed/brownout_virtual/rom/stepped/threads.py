@@ -21,6 +21,7 @@ class _Thread:
     def __init__(self):
         self.until_us, self.has_news, self.has_run = 0, False, False
         self.is_watching = False  # it waits for something else than the time
+        self.is_ready = None  # tells whether that has happened
         self.baton = _thread.allocate_lock()
         self.baton.acquire()
 
@@ -34,14 +35,17 @@ def _choose_next():
             if not thread.has_run and (thread.has_news or thread.until_us <= turns.now_us):
                 thread.has_run, thread.has_news = True, False
                 return thread
+        # Before time passes, look whether one thread has done what another waits for, such as setting a flag.
+        for thread in _threads:
+            thread.has_news = thread.has_news or bool(thread.is_ready and thread.is_ready())
         turns.end_turn(max(turns.now_us, min(0 if one.has_news else one.until_us for one in _threads)))
         for thread in _threads:
             thread.has_run, thread.has_news = False, thread.is_watching
 
 
-def _switch(until_us, is_watching):
+def _switch(until_us, is_watching, is_ready):
     own = _threads[0]
-    own.until_us, own.is_watching = until_us, is_watching
+    own.until_us, own.is_watching, own.is_ready = until_us, is_watching, is_ready
     _choose_next().baton.release()
     own.baton.acquire()
 
@@ -101,11 +105,7 @@ class LockType:
     def release(self):
         if not self._tickets:
             raise RuntimeError
-        was_held = turns.hold()
         self._tickets.pop(0)
-        for thread in _threads if self._tickets else ():
-            thread.has_news = thread.is_watching
-        turns.release(was_held)
 
     __enter__ = acquire
 

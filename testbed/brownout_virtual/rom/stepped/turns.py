@@ -125,7 +125,7 @@ def wait(until_us, is_ready=None):
                 due_ms = 0
             wake_us = max(now_us, until_us if due_ms is None else min(until_us, 1000 * due_ms))
             if switch_thread:
-                switch_thread(wake_us, bool(is_ready or check_timers))
+                switch_thread(wake_us, bool(is_ready or check_timers), is_ready)
             else:
                 end_turn(wake_us)
             has_waited = True

@@ -9,7 +9,7 @@ from ....config.rig.health_checks import HTTP, TOPIC, HealthCheckSpec
 from ....on_gateway.links.rule import LinkRule
 from ....on_gateway.links.rules import HOST
 from ....util.patterns import TimeLimitedPattern
-from ..projects.chip_facts import NOTICE_S_BY_PLATFORM
+from ..projects.chip_table import CHIPS
 from .listening import OutputCapture
 from .suggestions import MAX_LOCAL_PERIOD_S, MIN_OFFLINE_LINES, Suggestion
 from .survey import Survey
@@ -68,7 +68,7 @@ class TrialFaults:
         has_wifi = any(activity.joins_router for activity in self._survey.activities.values())
         if not period_s or not (self._capture.clients or has_wifi):
             return
-        settle_s = period_s + has_wifi * max(NOTICE_S_BY_PLATFORM.values())
+        settle_s = period_s + has_wifi * max(chip.notice_s for chip in CHIPS.values())
         with self._applying([LinkRule(OFFLINE_RULE, "reset", tuple(self._lab.names), (HOST,))]):
             offline = self._listen(settle_s, MIN_OFFLINE_LINES * period_s + MARGIN_S)
         self._capture.offline_lines = {board: [text for _, text in lines] for board, lines in offline.lines.items()}

@@ -13,9 +13,7 @@ MANIFEST_KEY = "chip_facts"  # board -> the facts that it met
 LATE_NOTICE, NO_RSSI, SHORT_LONG, EMPTY_RECEIVE = "late notice", "no rssi", "short long", "empty receive"
 SEARCHING, OTHER_CHANNEL, SHORT_QUEUE = "searching", "other channel", "short queue"
 ABORTED_REQUEST = "aborted request"
-NOTICE_S_BY_PLATFORM = {"esp32": 6.0, "rp2": 0.0}  # until a lost access point is noticed; for a Pico W it is not known
 LONG_SILENCE_S = 320.0  # longer than ESP-NOW's `recv` waits by default
-DATAGRAMS_BY_PLATFORM = {"esp32": 6, "rp2": 4}  # that a socket keeps
 
 
 class ChipFact(NamedTuple):

@@ -16,8 +16,8 @@ import uos as host_os
 import utime as host_time
 
 settings = json.loads(host_os.getenv("BOARD"))
-IS_PICO = settings["platform"] == "rp2"
-MACHINE = "Raspberry Pi Pico W with RP2040" if IS_PICO else "Generic ESP32 module with ESP32"
+chip = settings["chip"]  # the host's chip_table.py explains its entries
+MACHINE = chip["machine"]
 host_files = host_os.VfsPosix()
 stepped = sys.modules.get("stepped")  # loaded only in the simulator
 schedule = stepped.turns.schedule if stepped else micropython.schedule
@@ -97,6 +97,12 @@ def rest():
         host_time.sleep_ms(_REST_MS)
 
 
+def require_int(value):
+    if not isinstance(value, int):
+        raise TypeError("can't convert %s to int" % type(value).__name__)
+    return value
+
+
 class Inert:
     """A peripheral with nothing connected: it takes any arguments, and each of its methods returns 0."""
 
@@ -108,11 +114,13 @@ class Inert:
 
 
 def _replace_modules():
-    import asyncio  # noqa: F401 - first, since its C part needs the interpreter's own clock
+    import asyncio  # first, since its C part needs the interpreter's own clock
 
-    from . import clock, interpreter, packing, polling, sockets, system, system_os, threads
+    from . import clock, errors, interpreter, packing, polling, sockets, stack, system, system_os, threads
 
-    if IS_PICO:  # before `struct` is replaced, since it needs the interpreter's sizes
+    asyncio.sleep, asyncio.sleep_ms = stack.check_before(asyncio.sleep), stack.check_before(asyncio.sleep_ms)
+    sys.modules["errno"] = sys.modules["uerrno"] = errors
+    if chip["has_match_spans"]:  # before `struct` is replaced, since it needs the interpreter's sizes
         from . import patterns
 
         sys.modules["re"] = sys.modules["ure"] = patterns
@@ -139,9 +147,9 @@ def run(names):
     """Runs boot.py and main.py. Timers, threads and interrupts go on afterwards, as they do at a board's prompt."""
     _replace_modules()
     builtins.__build_class__ = _build_class
-    for name in ("machine", "rp2") if IS_PICO else ("gc", "vfs"):  # what the port's own _boot.py leaves behind
+    for name in chip["boot_imports"]:
         names[name] = __import__(name)
-    if not IS_PICO:
+    if "vfs" in chip["boot_imports"]:  # with which it has mounted this
         names["bdev"] = brownout_rom.flash.filesystem
     if not settings["watched"]:
         _run_program(names)
@@ -156,10 +164,10 @@ def run(names):
 
 
 def _run_program(names):
-    from . import timers
+    from . import stack, timers
 
     try:
-        brownout_rom.run(names)
+        stack.call_with_stack(chip["stack_bytes"], brownout_rom.run, names)
     except Exception as error:
         if not timers.are_running():
             raise

@@ -5,21 +5,16 @@ fault `jump` steps the date, and leaves the ticks alone, as setting a board's cl
 """
 
 import struct
-import sys
 
-from utime import sleep_us, ticks_add, ticks_cpu, ticks_diff  # noqa: F401
+import wrapping_ticks
+from utime import sleep_us, ticks_cpu  # noqa: F401
+from wrapping_ticks import ticks_add, ticks_diff, ticks_us  # noqa: F401
 
-from . import IS_PICO, host_files, host_time, keep, rest, settings, stepped, timers
+from . import chip, host_files, host_time, keep, require_int, rest, settings, stepped, timers
+from .stack import check_stack
 
-EPOCH_S = 0 if IS_PICO else 946684800  # the board's second 0, as Unix time
-_FIRST_DATE_S = 1609459200 if IS_PICO else EPOCH_S
+EPOCH_S = chip["epoch_s"]
 _NAP_MS, _NAP_S = 50, 0.05
-_boot_ms, _boot_us = host_time.ticks_ms(), host_time.ticks_us()
-_wrapping = sys.modules.get("wrapping_ticks")  # loaded only under the fault `uptime`
-if _wrapping:
-    ticks_add, ticks_diff = _wrapping.ticks_add, _wrapping.ticks_diff
-
-
 _steps_file = host_files.open(settings["clock_file"], "rb")
 
 
@@ -46,27 +41,26 @@ def time():
 
 
 def gmtime(seconds=None):
-    return host_time.gmtime((time() if seconds is None else int(seconds)) + EPOCH_S)[:8]
+    return host_time.gmtime((time() if seconds is None else require_int(seconds)) + EPOCH_S)[:8]
 
 
 localtime = gmtime
 
 
 def mktime(date):
+    if not 8 <= len(date) <= 9:
+        raise TypeError("mktime needs a tuple of length 8 or 9")
     return host_time.mktime(tuple(date[:6]) + (0, 0, 0)) - EPOCH_S  # the process's zone is UTC
 
 
 def ticks_ms():
     rest()
-    return _wrapping.ticks_ms() if _wrapping else host_time.ticks_ms() - _boot_ms
-
-
-def ticks_us():
-    return _wrapping.ticks_us() if _wrapping else host_time.ticks_us() - _boot_us
+    return wrapping_ticks.ticks_ms()
 
 
 def sleep_ms(duration_ms):
     """The interpreter's own wakes up all the time to look for callbacks, which adds up with many boards."""
+    check_stack()
     end_ms = host_time.ticks_add(host_time.ticks_ms(), duration_ms)
     while duration_ms > _NAP_MS and not (stepped or timers.are_running()):
         host_time.sleep(_NAP_S)
@@ -79,4 +73,4 @@ def sleep(seconds):
 
 
 if "clock_ahead_ns" not in settings:
-    set_time(_FIRST_DATE_S - EPOCH_S)
+    set_time(chip["first_date_s"] - EPOCH_S)

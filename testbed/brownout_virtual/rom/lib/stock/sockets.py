@@ -20,10 +20,11 @@ import brownout_rom
 import usocket as host_socket
 
 from . import (
-    IS_PICO,
+    chip,
     has_mqtt_client,
     host_files,
     host_time,
+    ports,
     radio,
     report_free_memory,
     report_host_name,
@@ -33,6 +34,9 @@ from . import (
     surroundings,
     use,
 )
+from .errors import HOST_EISCONN, call_host, chip_error
+from .stack import check_stack
+from .web_server import WebServer
 from .wifi import access_point, has_uplink, station
 
 AF_INET, AF_INET6, SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 2, 10, 1, 2, 3
@@ -44,14 +48,13 @@ _CONNECT_TIMEOUT_S = 18  # when lwIP gives up
 _REPORT_INTERVAL_MS = 900
 _WEB_PORTS = (80, 443, 8080, 8086)
 _HTTP_STARTS = (b"GET", b"POS", b"PUT", b"PAT", b"HEA", b"DEL")
-_MAX_LINE_BYTES = 300  # that are kept of a request
 _BROKER_PORTS = (1883, 8883, settings["port"])
 _ANY_HOST = "192.0.2.1"  # what every name resolves to
 _DNS_PORT, _NTP_PORT = 53, 123
 _JOIN_OPTIONS, _LEAVE_OPTIONS = (IP_ADD_MEMBERSHIP, 0x400), (IP_DROP_MEMBERSHIP, 0x401)  # an ESP32's and a Pico's
 _CALLBACK_OPTION = 20
 _NOTICE_BYTES = 48  # in which the lab announces a connection
-_MQTT_CONNECT, _ENFILE = 0x10, 23
+_MQTT_CONNECT = 0x10
 _POLL, _GET_FILENO, _POLL_IN, _POLL_OUT, _POLL_INVALID = 3, 10, 1, 4, 32
 _BROKER = host_socket.getaddrinfo("127.0.0.1", settings["port"])[0][-1]
 _OTHER_BOARDS = host_socket.getaddrinfo("127.0.0.1", settings["stream_port"])[0][-1]
@@ -82,12 +85,12 @@ def _open_host_socket(is_stream):
             return raw
         raw.close()
         gc.collect()
-    raise OSError(errno.ENOMEM if IS_PICO else _ENFILE)
+    raise OSError(chip["no_socket_error"])
 
 
 def _fail_lookup():
     host_time.sleep_ms(20)
-    raise OSError(-2 if IS_PICO else -202)
+    raise OSError(chip["lookup_error"])
 
 
 def _replace_board_name(host):
@@ -117,6 +120,8 @@ def _is_other_board(host, port):
     around = surroundings.read()
     if host in around["neighbours"] or around["is_at_board"]:
         return True
+    if host == (station.addresses or around["lease"])[0] and port not in _BROKER_PORTS:  # it calls itself
+        return True
     if not around["neighbours"] or host == _ANY_HOST or port in _WEB_PORTS + _BROKER_PORTS:
         return False
     # A board that has no use for a broker or a web server may be calling one that has yet to take its address.
@@ -132,41 +137,17 @@ def _may_be_web_port(port):
     return port in _WEB_PORTS or not (port in _BROKER_PORTS or has_mqtt_client() or settings["has_tls"])
 
 
-class _WebServer:
-    """Takes the place of the host's socket."""
-
-    def __init__(self):
-        use("web server")
-        self._request = b""  # up to the end of its first line, which may come in pieces
-        self._set_answer(b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}")
-
-    def _set_answer(self, data):
-        answer = io.BytesIO(data)
-        self.read = self.recv = answer.read
-        self.readline, self.readinto = answer.readline, answer.readinto
-
-    def write(self, data, *limits):
-        if b"\n" not in self._request and len(self._request) < _MAX_LINE_BYTES:
-            self._request += data[:_MAX_LINE_BYTES]
-            # An updater would replace the program by the usual answer.
-            if self._request.startswith(b"GET") and (b".py HTTP" in self._request or b".mpy HTTP" in self._request):
-                self._set_answer(b"HTTP/1.0 404 Not Found\r\nContent-Length: 0\r\n\r\n")
-        return len(data)
-
-    send = write
-
-    def settimeout(self, timeout_s):
-        """Does nothing: the answer is there."""
-
-
 class socket(io.IOBase):
     def __init__(self, af=AF_INET, type=SOCK_STREAM, proto=0):
+        check_stack()
         self._is_stream = type == SOCK_STREAM
         self._raw = _open_host_socket(self._is_stream)
         self._closer = host_files.open(self._raw.fileno(), "rb")  # unlike a socket, a file has a finaliser
         self._timeout_s = self._peer = None
         self._link = 0  # the one on which it connected
         self._port = 0  # to which it is bound
+        self._may_reuse_port = self._is_connected = False
+        ports.release(self.fileno())  # the garbage collector may have closed a socket with this number
         self._groups = []  # requests to join or leave one, until the lab knows the socket
         self._is_undecided = False  # it has "connected" to a web port
         self._is_between_boards = False  # the lab has been told what it is for
@@ -178,9 +159,9 @@ class socket(io.IOBase):
 
     def _usable(self):
         if self._raw is None:
-            raise OSError(errno.EBADF)
+            raise chip_error(errno.EBADF)
         if self._link and self._link != station.current_link():
-            raise OSError(errno.ECONNABORTED)
+            raise chip_error(errno.ECONNABORTED)
         return self._raw
 
     def _require_link(self, host=""):
@@ -191,11 +172,13 @@ class socket(io.IOBase):
         link = station.current_link()
         if not link and (self._is_stream or not access_point.is_active):
             host_time.sleep_ms(1)
-            raise OSError(errno.EHOSTUNREACH)
+            raise chip_error(errno.EHOSTUNREACH)
         return link
 
     def connect(self, address):
         self._usable()
+        if self._is_connected:
+            raise chip_error(HOST_EISCONN)
         host = address[0].decode() if isinstance(address[0], bytes) else address[0]
         host = _replace_board_name(host)
         host = host if host.replace(".", "").isdigit() else _resolve(host, address[1])
@@ -211,6 +194,7 @@ class socket(io.IOBase):
             self._wait_for_uplink()
         else:
             self._connect_to_broker(self._timeout_s)
+        self._is_connected = True
 
     def _introduce_stream(self, request, details):
         self._is_between_boards = self._is_calling = True
@@ -223,9 +207,9 @@ class socket(io.IOBase):
         if not self._is_between_boards:
             self._introduce_stream("connect", "%s %d" % self._peer)
         if self._timeout_s == 0:
-            raise OSError(errno.EINPROGRESS)
+            raise chip_error(errno.EINPROGRESS)
         if self._is_calling and not self._take_answer(self._timeout_s or _CONNECT_TIMEOUT_S):
-            raise OSError(errno.ETIMEDOUT if self._timeout_s else errno.ECONNABORTED)
+            raise chip_error(errno.ETIMEDOUT if self._timeout_s else errno.ECONNABORTED)
 
     def _take_answer(self, timeout_s):
         """Returns whether the other board has taken the connection. Raises OSError if it has refused it."""
@@ -238,7 +222,7 @@ class socket(io.IOBase):
         deadline_ms = host_time.ticks_ms() + 1000 * (_CONNECT_TIMEOUT_S if self._timeout_s is None else self._timeout_s)
         while not has_uplink():
             if host_time.ticks_ms() >= deadline_ms:
-                raise OSError(errno.ETIMEDOUT if self._timeout_s else errno.ECONNABORTED)
+                raise chip_error(errno.ETIMEDOUT if self._timeout_s else errno.ECONNABORTED)
             host_time.sleep_ms(100)
 
     def is_at_web_port(self):
@@ -251,11 +235,11 @@ class socket(io.IOBase):
             self._raw.connect(_BROKER)
         except OSError as error:
             if error.errno != errno.EINPROGRESS or timeout_s == 0:
-                raise
+                raise chip_error(error.errno) from None
             events = self._wait_for(_POLL_OUT, _CONNECT_TIMEOUT_S if timeout_s is None else timeout_s)
             if events != _POLL_OUT:  # as lwIP reports a refusal, and a lack of answers
                 code = errno.ECONNRESET if events else errno.ETIMEDOUT if timeout_s else errno.ECONNABORTED
-                raise OSError(code) from None
+                raise chip_error(code) from None
         finally:
             self._raw.settimeout(self._timeout_s)
 
@@ -271,12 +255,14 @@ class socket(io.IOBase):
         if self._is_undecided and self._peer[1] not in _WEB_PORTS:  # a client of HTTP would speak first
             self._is_undecided = False
             self._connect_to_broker(None)
+        if self._is_stream and self._peer is None and not self._is_listening:
+            raise chip_error(errno.ENOTCONN)
         raw = self._usable()
         if self._is_calling and not self._take_answer(0):
-            raise OSError(errno.EAGAIN)
+            raise chip_error(errno.EAGAIN)
         should_wait = self._timeout_s and self._is_real() and not flags & MSG_DONTWAIT
         if should_wait and not self._wait_for(_POLL_IN, self._timeout_s):
-            raise OSError(errno.ETIMEDOUT)
+            raise chip_error(errno.EAGAIN if self._timeout_s < chip["shortest_timeout_s"] else errno.ETIMEDOUT)
         return raw
 
     def _writable(self, data):
@@ -284,9 +270,11 @@ class socket(io.IOBase):
             self._is_undecided = False
             start = data[:3].encode() if isinstance(data, str) else bytes(data[:3])
             if start in _HTTP_STARTS or (self._peer[1] in _WEB_PORTS and start[:1] != bytes((_MQTT_CONNECT,))):
-                self._raw = _WebServer()
+                self._raw = WebServer()
             else:
                 self._connect_to_broker(None)
+        if self._peer is None and self._raw is not None:
+            raise chip_error(errno.ENOTCONN)
         now_ms = host_time.ticks_ms()
         is_at_broker = self._is_real() and not self._is_between_boards
         if is_at_broker and (self._reported_ms is None or now_ms - self._reported_ms >= _REPORT_INTERVAL_MS):
@@ -295,10 +283,10 @@ class socket(io.IOBase):
         return self._usable()
 
     def write(self, data, *limits):
-        return self._writable(data).write(data, *limits) if self._is_stream else self.send(data)
+        return call_host(self._writable(data).write, data, *limits) if self._is_stream else self.send(data)
 
     def send(self, data, flags=0):
-        return self._writable(data).send(data) if self._is_stream else self.sendto(data, self._peer)
+        return call_host(self._writable(data).send, data) if self._is_stream else self.sendto(data, self._peer)
 
     def sendall(self, data):
         self.write(data)
@@ -329,36 +317,42 @@ class socket(io.IOBase):
             brownout_rom.power.write("takes %s\n" % self._peer[0] if self._is_between_boards else "takes\n")
         return result
 
-    def read(self, *size):
-        if self._is_stream and not self._is_calling:
-            return self._report_read(self._readable().read(*size))
+    def _read_stream(self, method_name, *arguments):
+        """As with any stream of MicroPython, a read that would block gives None."""
         try:
-            return self._report_read(self._readable().read(*size)) if self._is_stream else self.recv(*(size or (1500,)))
+            if not self._is_stream:
+                return self.recv(*(arguments or (1500,)))
+            return self._report_read(call_host(getattr(self._readable(), method_name), *arguments))
         except OSError as error:
             if error.errno != errno.EAGAIN:
                 raise
             return None
 
+    def read(self, *size):
+        return self._read_stream("read", *size)
+
     def readinto(self, buffer, *size):
-        if self._is_stream and not self._is_calling:
-            return self._report_read(self._readable().readinto(buffer, *size))
+        if self._is_stream:
+            return self._read_stream("readinto", buffer, *size)
         data = self.read(*(size or (len(buffer),)))
         if data is not None:
             buffer[: len(data)] = data
         return data and len(data)
 
     def readline(self, *size):
-        return self._report_read(self._readable().readline(*size))
+        return self._read_stream("readline", *size)
 
     def recv(self, size, flags=0):
         return self.recvfrom(size, flags)[0]
 
     def recvfrom(self, size, flags=0):
         if self._is_listening:
-            raise OSError(errno.ENOTCONN)
+            raise chip_error(errno.ENOTCONN)
         raw = self._readable(flags)
         if self._is_stream:
-            return self._report_read(raw.recv(size, flags)) if self._is_real() else raw.recv(size), self._peer
+            return self._report_read(call_host(raw.recv, size, flags)) if self._is_real() else raw.recv(
+                size
+            ), self._peer
         (host, port), data = radio.receive(raw, size, flags)
         if not flags & MSG_PEEK:
             radio.send(raw, "took")
@@ -366,6 +360,7 @@ class socket(io.IOBase):
 
     def bind(self, address):
         """No port of the host is opened."""
+        ports.take(self._usable().fileno(), (self._is_stream, address[1]), self._may_reuse_port, False)
         self._port = address[1]
         if not (settings["joins_wifi"] or access_point.is_active):
             station.current_link()  # which joins for it, so that it can be reached
@@ -376,6 +371,7 @@ class socket(io.IOBase):
     def listen(self, backlog=2):
         use("a server without visitors")
         if not self._is_between_boards:
+            ports.take(self._usable().fileno(), (True, self._port), self._may_reuse_port, True)
             self._introduce_stream("listen", self._port)
             self._take_answer(-1)
             self._is_listening = True
@@ -386,7 +382,8 @@ class socket(io.IOBase):
         number, host, port, is_at_access_point = self._raw.recv(len(notice)).decode().split()
         connection._introduce_stream("accept", number)
         connection._take_answer(-1)
-        connection._peer = host, int(port)
+        connection._peer, connection._is_connected, connection._port = (host, int(port)), True, self._port
+        ports.inherit(connection.fileno(), self.fileno())
         connection._link = 0 if int(is_at_access_point) else station.current_link()
         return connection, connection._peer
 
@@ -399,11 +396,13 @@ class socket(io.IOBase):
         self.settimeout(None if is_blocking else 0)
 
     def setsockopt(self, level, option, value):
-        """Only sets a callback, or changes multicast groups. lwIP's numbers mean other options on the host."""
+        """Only sets a callback, SO_REUSEADDR or multicast groups. lwIP's numbers mean other options on the host."""
         if option == _CALLBACK_OPTION:
             from .socket_events import set_callback  # few programs need it, and it takes memory
 
             set_callback(self, value)
+        elif option == SO_REUSEADDR and level != IPPROTO_IP:
+            self._may_reuse_port = bool(value)
         elif level == IPPROTO_IP and option in _JOIN_OPTIONS + _LEAVE_OPTIONS and not isinstance(value, int):
             request = "join" if option in _JOIN_OPTIONS else "leave"
             self._groups.append("%s %d.%d.%d.%d" % ((request,) + tuple(value[:4])))
@@ -420,6 +419,9 @@ class socket(io.IOBase):
         return -1 if self._raw is None else self._closer.fileno()
 
     def close(self):
+        if self._port and self._is_real():
+            # If the other side has closed, or has sent data that is still unread, the connection ends at once.
+            ports.release(self.fileno(), self._is_connected and not self._wait_for(_POLL_IN, 0))
         if stepped and self._raw is not None:
             stepped.sockets.forget(self._closer.fileno())
         self._raw = None

@@ -3,12 +3,13 @@
 import sys
 from collections import namedtuple
 
-from . import MACHINE, settings, stepped
+from . import MACHINE, chip, settings, stepped
 
 stdin = (stepped or sys).stdin
+maxsize = 2**31 - 1
 platform = settings["platform"]
 implementation = namedtuple("implementation", "name version _machine _mpy _build")(
-    "micropython", sys.implementation.version, MACHINE, sys.implementation._mpy, settings["build"]
+    "micropython", sys.implementation.version, MACHINE, sys.implementation._mpy, chip["build"]
 )
 
 

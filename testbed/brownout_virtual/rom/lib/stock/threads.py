@@ -1,23 +1,36 @@
-"""`_thread`, which also counts the program's threads, since they go on when main.py has ended."""
+"""`_thread`, with the chip's limits. It also counts the program's threads, since they go on when main.py has ended."""
 
 import _thread
 from _thread import LockType, allocate_lock, exit, get_ident  # noqa: F401
 
+from . import chip
+from .stack import call_with_stack
+
+_RESERVED_STACK_BYTES = 512  # both chips keep at least this much of a thread's stack for themselves
 running = []  # the function of each
+_stack_bytes = 0
 
 
 def start_new_thread(function, arguments, options=None):
+    if len(running) >= chip["max_threads"]:
+        raise OSError(chip["thread_error"])
+    if not isinstance(options, (dict, type(None))):
+        raise TypeError("expecting a dict for keyword args")
+    stack_bytes = max(_stack_bytes, chip["thread_stack_bytes"]) - _RESERVED_STACK_BYTES
+    call = function, tuple(arguments), options or {}, stack_bytes
     running.append(function)
-    return _thread.start_new_thread(_run, (function, tuple(arguments), options or {}))
+    return _thread.start_new_thread(_run, call)
 
 
-def _run(function, arguments, options):
+def _run(function, arguments, options, stack_bytes):
     try:
-        function(*arguments, **options)
+        call_with_stack(stack_bytes, lambda: function(*arguments, **options))
     finally:
         running.remove(function)
 
 
 def stack_size(size=0):
-    """Changes nothing: a size that suits a board is too small for 64 bits and the stand-ins."""
-    return 0
+    """Sets what later threads may use. The host's stacks stay larger, for 64 bits and the stand-ins."""
+    global _stack_bytes
+    earlier_bytes, _stack_bytes = _stack_bytes, size
+    return earlier_bytes

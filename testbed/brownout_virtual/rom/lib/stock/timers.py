@@ -10,13 +10,26 @@ import select
 import brownout_rom
 import flash_guard
 
-from . import host_time, schedule, stepped, use
+from . import chip, host_time, require_int, schedule, stepped, use
+from .stack import call_with_stack
 
 _TICK_MS = 5
 _timers = ()  # those that are running; replaced whole, since the thread reads it
 _watchdog = [0, 0]  # its timeout (0: off), and when it was last fed
 _interrupt = None  # see `watch`
 _has_thread = False
+_are_interrupts_off = False
+
+
+def disable_irq():
+    global _are_interrupts_off
+    were_off, _are_interrupts_off = _are_interrupts_off, True
+    return int(were_off)
+
+
+def enable_irq(state=0):
+    global _are_interrupts_off
+    _are_interrupts_off = bool(state)
 
 
 def are_running():
@@ -52,6 +65,8 @@ def _check_timers():
     next_ms = _watchdog[1] + _watchdog[0] + 1 if _watchdog[0] else None
     if next_ms and now_ms >= next_ms:
         brownout_rom.reset("watchdog")
+    if _are_interrupts_off:
+        return next_ms
     interrupt = _interrupt
     for timer in _timers + (interrupt,) if interrupt else _timers:
         if timer._is_scheduled:
@@ -72,7 +87,7 @@ def _fire_unless_flash_is_busy(timer):
     if flash_guard.is_busy:
         timer._is_scheduled = False  # it is still due at the next tick
     else:
-        timer._fire()
+        call_with_stack(chip["stack_bytes"], timer._fire)
 
 
 class _Interrupt:
@@ -93,6 +108,10 @@ class _Interrupt:
 class WDT:
     def __init__(self, id=0, timeout=5000):
         use("WDT")
+        if id:
+            raise ValueError("WDT(%d) doesn't exist" % id)
+        if require_int(timeout) > (chip["max_watchdog_ms"] or timeout):
+            raise ValueError("timeout exceeds %d" % chip["max_watchdog_ms"])
         self.feed()
         _watchdog[0] = timeout
         _start_thread()
@@ -101,14 +120,23 @@ class WDT:
         _watchdog[1] = host_time.ticks_ms()
 
 
+def _require_timer(number):
+    numbers = chip["timer_ids"]
+    if numbers and number is None and -1 not in numbers:
+        raise TypeError("function missing 1 required positional arguments")
+    if numbers and number is not None and number not in numbers:
+        raise ValueError("invalid Timer number")
+
+
 class Timer:
     ONE_SHOT, PERIODIC = 0, 1
 
-    def __init__(self, id=-1, is_hidden=False, **options):
+    def __init__(self, id=None, is_hidden=False, **options):
         self._is_hidden = is_hidden  # it is the lab's, and not the program's
         if not is_hidden:
             use("Timer")
-        self._id, self._is_scheduled, self._due_ms = id, False, 0
+            _require_timer(id)
+        self._id, self._is_scheduled, self._due_ms = -1 if id is None else id, False, 0
         if options:
             self.init(**options)
 

@@ -2,22 +2,25 @@
 
 A station joins only after `connect`. An ESP32 then tries until `config(reconnects=N)` further tries have failed, by
 default for ever (ports/esp32/network_wlan.c). A Pico W gives up if `connect` finds no access point (cyw43_ctrl.c), and
-joins again by itself after losing one. The state is worked out when somebody asks, from the times at which the access
-point last went and came. An ESP32 notices the loss only when beacons have been missing for a while.
+joins again by itself after losing one. The state is worked out when the program or a timer asks, from the times at
+which the access point last went and came.
+An ESP32 notices the loss only when beacons have been missing for a while.
 """
 
 import struct
 
 import brownout_rom
 
-from . import IS_PICO, host_files, host_time, keep, rest, settings, surroundings
+from . import chip, host_files, host_time, keep, rest, settings, surroundings, timers
 
 IDLE, JOINING, JOINED, GAVE_UP = range(4)
 JOIN_MS = 800  # with DHCP
 SEARCH_MS = 2500  # for a try that finds no access point
 RSSI = -50
+_NOTICE_MS = int(1000 * chip["notice_s"])
+_FOLLOW_MS = 200
 _MAC = bytes.fromhex(settings["unique_id"])[-6:]
-common = {"channel": 1, "hostname": "PicoW" if IS_PICO else "mpy-esp32", "country": "XX"}  # of both interfaces
+common = {"channel": 1, "hostname": chip["hostname"], "country": "XX"}  # of both interfaces
 chosen_channel = 0  # the last that the program has named
 _access_point = host_files.open(settings["wifi_file"], "rb")
 
@@ -51,6 +54,7 @@ def report():
     for key, interface, is_named in (("station", station, is_wanted), ("access_point", access_point, True)):
         address = interface.addresses[0] if interface.addresses else ""
         radio[key] = interface.is_active, interface.mac.hex(), interface.name if is_named else None, address
+    station.follow_by_timer(is_wanted)
     surroundings.report(radio)
 
 
@@ -69,6 +73,22 @@ class Station(Interface):
         self.has_failed = self._is_rejoining = self._was_switched_off = False
         self.state, self.link, self.reconnects = IDLE, 0, -1
         self._since_ms = self._failure_count = 0  # when it joined, or began its try
+        self.options["reconnects"] = -1
+        self._timer, self._updated_ms = None, 0
+
+    def follow_by_timer(self, is_wanted):
+        """A station that can give up has to count each failure, even if the program never asks for its state."""
+        can_give_up = is_wanted and self.count_tries_left() >= 0 and (self.reconnects >= 0 or is_access_point_gone())
+        if can_give_up and not self._timer:
+            self._timer = timers.Timer(is_hidden=True, period=_FOLLOW_MS, callback=self._update_unless_asked)
+        elif self._timer and not can_give_up:
+            self._timer.deinit()
+            self._timer = None
+
+    def _update_unless_asked(self, _timer):
+        # This also keeps the timer from interrupting an update that is under way.
+        if host_time.ticks_ms() - self._updated_ms >= _FOLLOW_MS:
+            self.update()
 
     def connect(self):
         if not settings.get("calls_connect"):
@@ -84,10 +104,10 @@ class Station(Interface):
     def update(self):
         rest()
         gone_ms, back_ms = read_last_outage()
-        now_ms = host_time.ticks_ms()
+        now_ms = self._updated_ms = host_time.ticks_ms()
         if self.state == JOINED and gone_ms > self._since_ms:
             # An access point that returns before that has forgotten its stations, and tells them so.
-            noticed_ms = min(gone_ms + settings["notice_ms"], back_ms or now_ms + 1)
+            noticed_ms = min(gone_ms + _NOTICE_MS, back_ms or now_ms + 1)
             if noticed_ms <= now_ms:
                 self._is_rejoining = True
                 self._fail(noticed_ms)
@@ -104,13 +124,15 @@ class Station(Interface):
 
     def count_tries_left(self):
         """How often it will look for an access point that is gone; negative if there is no limit."""
-        if IS_PICO:
+        if not chip["retries_first_join"]:
             return 1 if self.state == JOINING and not self._is_rejoining else -1
         return -1 if self.reconnects < 0 else max(0, self.reconnects - self._failure_count + (self.state == JOINING))
 
     def _fail(self, at_ms):
         self._failure_count += 1  # as in the driver, only `connect` resets it
-        tries_again = self._is_rejoining if IS_PICO else not 0 <= self.reconnects < self._failure_count
+        tries_again = (
+            not 0 <= self.reconnects < self._failure_count if chip["retries_first_join"] else self._is_rejoining
+        )
         self.state, self._since_ms, self.has_failed = JOINING if tries_again else GAVE_UP, at_ms, True
         if not tries_again:  # the radio stays where it is
             common["channel"] = surroundings.read()["channel"]

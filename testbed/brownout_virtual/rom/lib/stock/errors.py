@@ -1,0 +1,39 @@
+"""`errno` with the chip's numbers. The stand-ins work with Linux's, and translate an error before a program sees it."""
+
+import errno as host_errno
+
+from . import chip
+
+HOST_EISCONN = 106  # MicroPython has no name for it
+errorcode = {}
+_numbers = {HOST_EISCONN: chip["error_numbers"].get("EISCONN", HOST_EISCONN)}  # Linux's -> the chip's
+for _number, _name in host_errno.errorcode.items():
+    _numbers[_number] = globals()[_name] = chip["error_numbers"].get(_name, _number)
+    errorcode[_numbers[_number]] = _name
+_PlainError = OSError
+
+
+class OSError(_PlainError):
+    """An error that the interpreter would print under Linux's name for its number. Programs search that text."""
+
+    def __str__(self):
+        number = self.args[0]
+        return "[Errno %d] %s" % (number, errorcode[number]) if number in errorcode else str(number)
+
+    def __repr__(self):
+        return "OSError: " + str(self)  # a traceback ends with this
+
+
+def chip_error(host_number):
+    """The exception that the chip raises where Linux has this error."""
+    number = _numbers.get(host_number, host_number)
+    return _PlainError(number) if number == host_number else OSError(number)
+
+
+def call_host(method, *arguments):
+    """Calls a method of one of the host's sockets."""
+    try:
+        return method(*arguments)
+    except _PlainError as error:
+        host_number = error.args[0]
+    raise chip_error(host_number)
