@@ -94,7 +94,7 @@ class _SilenceWatch:
         self._silences, self._slow_answers_ns, self._served_ns, self._drops = state
         self._timeout_ns = round(run.plan.workload.operation_timeout_s * 1e9)
         self._has_reported = False
-        has_own_links = run.plan.sim or run.plan.network
+        has_own_links = run.has_slow_simulation or run.plan.network
         self._is_lossless = run.manifest.rung == "sim" and not has_own_links
 
     def follow(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:

@@ -90,7 +90,7 @@ def report_live_boards_kept_dead(run: Run, views: ViewChanges, limit_ns: int, fi
 def report_repeated_suspicions(run: Run, views: ViewChanges, settle_ns: int, findings: Findings) -> None:
     """No board is suspected again and again while nobody has a reason. settle_ns: how long old rumours may last."""
     has_short_timeout = run.setting("probe_timeout_ms") < MIN_PROBE_TIMEOUT_MS
-    if run.manifest.rung not in RIGS_WITH_KNOWN_LINKS or run.plan.sim or has_short_timeout:
+    if run.manifest.rung not in RIGS_WITH_KNOWN_LINKS or run.has_slow_simulation or has_short_timeout:
         return
     recent_by_pair: dict[tuple[str, str], list[BoardEvent]] = dict(run.piece.earlier_totals.get(SUSPICIONS_KEY, {}))
     for (observer, subject), changes in sorted(views.items()):

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import itertools
 from pathlib import Path
 
 import pytest
+from brownout import plan, simulate
 from brownout.labs.simulated import watchdog
 from brownout.labs.simulated.transcript import BoardFactories
 from brownout_node.core.node import Node
 from mutations import hunt_in_copy, protocol_files
 from patched_firmware import copy_and_patch_firmware
-from sim_runner import find_check, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 
 STALE_STAKE = 'return 0, "10 " + self.values[key][1].partition(" ")[2]\n        if operation != schema.GET and'
 SURVIVORS = {
@@ -60,3 +62,17 @@ def test_endless_loop_is_a_crash(monkeypatch: pytest.MonkeyPatch) -> None:
     crashes = find_check(run_on_sim(campaign, parts=lambda _config: BoardFactories(node=make_node)), "crashes")
     assert crashes["verdict"] == "invalid"
     assert "does not end (test_former_survivors.py:" in crashes["detail"]
+
+
+def test_dropped_requests_are_caught_on_a_calibrated_rig() -> None:
+    def make_node(*arguments: object) -> Node:
+        node = Node(*arguments)
+        vote, counter = node.protocol("vote"), itertools.count()
+        serve = vote.on_command
+        vote.on_command = lambda *request: None if next(counter) % 10 == 9 else serve(*request)
+        return node
+
+    campaign = parse_campaign_text('[campaign]\nname = "drops"\nvoters = 3\nduration_s = 30\nprotocols = ["vote"]\n')
+    for rig in SIM_RIG, SIM_RIG.with_place(latency_ms=(3.0, 12.0), boot_ms=900.0, work_ms=2.0):
+        run = simulate(plan(campaign, rig, 1), rig, parts=lambda _config: BoardFactories(node=make_node))
+        assert "dropped" in find_check(run, "answers")["detail"]

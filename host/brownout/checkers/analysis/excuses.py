@@ -91,7 +91,7 @@ def find_noise_end_ns(
 
 
 def _iter_poor_network(run: RunIndex) -> Iterator[BoardSpan]:
-    has_poor_links = any(run.network.worst_conditions) or run.plan.sim
+    has_poor_links = any(run.network.worst_conditions) or run.has_slow_simulation
     if until_ns := NEVER_NS if has_poor_links else find_noise_end_ns(run, ["duplicate_percent"]):
         yield None, 0, until_ns
 

@@ -39,6 +39,8 @@ from ...subject_table import find_subject
 from .boots import Boot, Outage
 from .timebase import TimeConverter, campaign_start_ns
 
+TAIL_MEANS = 3  # four exponential delays seldom add up to more than so many means each
+QUEUED_MESSAGES = 20  # what a busy board may have waiting
 POWER_OFF_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect))
 TRIGGERED_POWER_OFF_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect == OFF_WHEN_TRIGGERED))
 FLAPPING_LINK_KINDS = frozenset(kinds_where(lambda kind: kind.is_intermittent and kind.link_effect))
@@ -149,6 +151,19 @@ class RunIndex:
         delay_ms += 2 * self.plan.sim.get("latency_ms", (0, 0))[1]
         has_fault = any(outage.kind in AMOUNT_PARAMETERS and self.is_lasting(outage.fault) for outage in self.outages)
         return has_fault or loss_percent > 0 or 2 * delay_ms >= self.setting("probe_timeout_ms")
+
+    @cached_property
+    def has_slow_simulation(self) -> bool:
+        """Whether the times of [sim] can make a sound board answer a probe late."""
+        times = self.plan.sim
+        shortest_ms, hop_ms = times.get("latency_ms", (0, 0))
+        if times.get("latency") == "exponential":
+            hop_ms = shortest_ms + TAIL_MEANS * hop_ms
+        hop_ms = max(hop_ms, times.get("serial_ms", 0))
+        # A probe and its answer take four hops, and wait behind the messages that a board has yet to process and store.
+        message_ms = times.get("work_ms", 0) + times.get("program_ms", 0)
+        answer_ms = 4 * hop_ms + QUEUED_MESSAGES * message_ms + times.get("erase_ms", 0)
+        return bool(times and answer_ms >= self.setting("probe_timeout_ms"))
 
     def date_beginning(self, outage: Outage) -> Dated:
         """When a fault began. Checks excuse the boards from `outage.from_ns` on."""
