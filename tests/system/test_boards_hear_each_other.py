@@ -16,6 +16,7 @@ from slow_host import findings_by_check
 
 pytestmark = [pytest.mark.rest, pytest.mark.system]
 
+ESP32_ETIMEDOUT = 116
 PROGRAM = """
 import asyncio, espnow
 NAMES = {"192.168.1.7": "b1", "192.168.1.101": "b2", "192.168.1.102": "b3"}
@@ -166,12 +167,12 @@ def test_tcp_waits_out_a_partition_and_is_reset_by_a_restarted_board(cluster):
     assert b3.ask("kept['tcp'].read(5), kept['tcp'].settimeout(0.2)") == ["early", None]
     cluster.apply("split", cuts=[[["b1", "b2"], ["b3"]], [["b3"], ["b1", "b2"]]])
     assert b2.ask("kept['tcp'].write('late')") == 4
-    assert b3.ask("kept['tcp'].read(4)") == b1.ask("call('192.168.1.102', 80, 0.2)") == errno.ETIMEDOUT
+    assert b3.ask("kept['tcp'].read(4)") == b1.ask("call('192.168.1.102', 80, 0.2)") == ESP32_ETIMEDOUT
     b1.ask("kept['tcp'].close()")
     cluster.link.clear()
     assert b3.ask("kept['tcp'].settimeout(None), kept['tcp'].read(4)") == [None, "late"]
     b3.switch("off")
-    assert b2.ask("kept['tcp'].write('lost'), kept['tcp'].settimeout(0.2), kept['tcp'].read(1)") == errno.ETIMEDOUT
+    assert b2.ask("kept['tcp'].write('lost'), kept['tcp'].settimeout(0.2), kept['tcp'].read(1)") == ESP32_ETIMEDOUT
     b3.switch("on")
     assert b2.ask("kept['tcp'].settimeout(None), kept['tcp'].read(1)") == errno.ECONNRESET
 

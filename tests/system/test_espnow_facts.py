@@ -20,7 +20,7 @@ e, access_point = ESPNow(), network.WLAN(network.AP_IF)
 poller.register(e)
 def start_afresh():
     e.irq(None), e.active(False), e.config(rxbuf=526, timeout_ms=300000), e.active(True), e.set_pmk(bytes(16))
-    wlan.disconnect(), wlan.active(True), wlan.config(channel=1), access_point.active(False)
+    wlan.active(True), wlan.disconnect(), wlan.config(channel=1), access_point.active(False)
     e.add_peer(B if wlan.config("mac") == A else A)
     global before
     before = e.stats()

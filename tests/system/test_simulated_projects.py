@@ -177,6 +177,22 @@ def test_threads_take_turns_repeatably_and_outlive_main(tmp_path):
     assert {line.split()[1] for line in first[:20]} >= {"a", "b", "main"}
 
 
+LARGEST_BUFFER = """import time
+for size_kib in range(200, 0, -2):
+    try:
+        bytearray(1024 * size_kib)
+        break
+    except MemoryError:
+        pass
+while True: print("alive", size_kib), time.sleep(1)
+"""
+
+
+def test_largest_buffer_is_most_of_what_an_esp32_has_free(tmp_path):
+    history = simulate_campaign(write_campaign(tmp_path, LARGEST_BUFFER, boards=1)).history
+    assert 92 <= int(list_lines(history, "alive")[0].split()[1]) <= 140
+
+
 STUCK_CALLBACK = """import machine
 def spin(_timer):
     while True: pass

@@ -145,7 +145,10 @@ def _replace_modules():
 
 def run(names):
     """Runs boot.py and main.py. Timers, threads and interrupts go on afterwards, as they do at a board's prompt."""
-    _replace_modules()
+    gc.collect()
+    from . import heap
+
+    heap.load_compactly(_replace_modules)
     builtins.__build_class__ = _build_class
     for name in chip["boot_imports"]:
         names[name] = __import__(name)
@@ -164,8 +167,9 @@ def run(names):
 
 
 def _run_program(names):
-    from . import stack, timers
+    from . import heap, stack, timers
 
+    heap.divide()
     try:
         stack.call_with_stack(chip["stack_bytes"], brownout_rom.run, names)
     except Exception as error:
