@@ -75,4 +75,4 @@ def test_dropped_requests_are_caught_on_a_calibrated_rig() -> None:
     campaign = parse_campaign_text('[campaign]\nname = "drops"\nvoters = 3\nduration_s = 30\nprotocols = ["vote"]\n')
     for rig in SIM_RIG, SIM_RIG.with_place(latency_ms=(3.0, 12.0), boot_ms=900.0, work_ms=2.0):
         run = simulate(plan(campaign, rig, 1), rig, parts=lambda _config: BoardFactories(node=make_node))
-        assert "dropped" in find_check(run, "answers")["detail"]
+        assert "a second try was answered at once" in find_check(run, "answers")["detail"]
