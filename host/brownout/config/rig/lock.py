@@ -51,7 +51,10 @@ class BenchLock:
 
 @dataclass(frozen=True)
 class BenchLoss:
-    """held_until_ns: when the lock was last known to be held, by the monotonic clock."""
+    """Why and when a run lost its lock on the bench.
+
+    held_until_ns: when the lock was last known to be held, by the monotonic clock.
+    """
 
     message: str
     held_until_ns: int

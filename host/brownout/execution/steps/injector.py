@@ -32,7 +32,10 @@ SIMULATED_DELAY_S = 0.01
 
 
 class StepInjector(FaultInjector):
-    """on_step: is called before each step, with its index. on_last_step: is called before the boards are released."""
+    """A fault injector that first carries out the campaign's steps.
+
+    on_step: is called before each step, with its index. on_last_step: is called before the boards are released.
+    """
 
     testbed: SessionTestbed
     _orders: Orders

@@ -77,7 +77,10 @@ class BoardClock:
 
 
 class Leader:
-    """`taken` has the steps that could be carried out, each naming just the message that it has delivered."""
+    """Leads the boards through a list of steps.
+
+    `taken` has the steps that could be carried out, each naming just the message that it has delivered.
+    """
 
     def __init__(self, plan: Plan, cluster: int, boards: LedBoards, clients: LedWorkload) -> None:
         self.post = Post(plan)

@@ -40,7 +40,10 @@ class Orders(Protocol):
 
 
 class BrokerOrders:
-    """has_stopped: whether a board is known to have ended the boot in which it was led."""
+    """Sends orders to led boards through the broker.
+
+    has_stopped: whether a board is known to have ended the boot in which it was led.
+    """
 
     def __init__(self, testbed: SessionTestbed, has_stopped: Callable[[str], bool]) -> None:
         self._has_stopped = has_stopped

@@ -33,7 +33,10 @@ class Letter:
 
 
 class Post:
-    """`letters` has all messages between boards, in the order in which they were sent."""
+    """Keeps the boards' messages until a step delivers them.
+
+    `letters` has all messages between boards, in the order in which they were sent.
+    """
 
     def __init__(self, plan: Plan) -> None:
         self.letters: list[Letter] = []

@@ -25,7 +25,10 @@ SLACK_NS = 20_000_000  # the time of a violation may be a little before the step
 
 
 class Draft(NamedTuple):
-    """needs_ending: False if the violation is to come during the steps, so that trials can stop after those."""
+    """A campaign of steps that may show the violation.
+
+    needs_ending: False if the violation is to come during the steps, so that trials can stop after those.
+    """
 
     campaign: Campaign
     needs_ending: bool

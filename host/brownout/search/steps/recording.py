@@ -26,7 +26,10 @@ from ...labs.simulated.world import HOST_SOURCE
 
 
 class Recording:
-    """`run` is the simulated run. Times are those of its engine."""
+    """The inputs that the boards of one run took, as steps.
+
+    `run` is the simulated run. Times are those of its engine.
+    """
 
     def __init__(self, plan: Plan, rig: Rig, noise: NetworkNoise | None, progress: Progress = quiet) -> None:
         self.timed_steps: list[tuple[int, Step]] = []

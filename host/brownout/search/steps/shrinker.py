@@ -47,7 +47,10 @@ def shrink_steps(
 
 
 class StepShrinker:
-    """`campaign` is the smallest so far."""
+    """Searches for fewer steps that break the same rule.
+
+    `campaign` is the smallest so far.
+    """
 
     def __init__(
         self, draft: Draft, trials: StepTrials, seeds: Sequence[int], on_smaller: Callable[[Campaign], None]

@@ -96,7 +96,10 @@ def _stop_run() -> None:
 
 @dataclass
 class StepTrials:
-    """max_calls: limits the work, in calls of the simulator, so that every machine comes to the same result."""
+    """Tries lists of steps against one broken rule.
+
+    max_calls: limits the work, in calls of the simulator, so that every machine comes to the same result.
+    """
 
     rig: Rig
     rule: BrokenRule
