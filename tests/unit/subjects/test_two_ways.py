@@ -128,6 +128,7 @@ def test_campaign_whole_by_kind_and_outage_by_outage(seed, tmp_path):
     ours, theirs = index_checks(whole), index_checks(by_kind)
     assert ours.pop("rate")["measures"] == theirs.pop("rate")["measures"]
     assert ours["faults"]["metrics"] == theirs["faults"]["metrics"]
+    assert "more kind" in theirs["faults"]["detail"]
     if whole["verdict"] == "valid":
         for name in ("outages", "survived", "power", "network", "longest_outage_s"):
             assert ours["comes back"]["metrics"][name] == theirs["comes back"]["metrics"][name]

@@ -52,6 +52,8 @@ PROGRAMMING_ERRORS = (
     "ModuleNotFoundError",
     "SyntaxError",
     "IndentationError",
+    "RecursionError",
+    "RuntimeError: maximum recursion depth",
 )
 # For findings that do not bring their own.
 REMEDIES_BY_CHECK = {

@@ -102,12 +102,13 @@ def _merge_trials(kinds_and_checks: Sequence[tuple[str, Check]]) -> Check:
     kinds = [kind for (kind, _check), part in zip(kinds_and_checks, parts, strict=True) if part in worst]
     first, other_count = worst[0], len(set(kinds)) - 1
     detail = first.detail
-    has_other_details = other_count and any(part.detail != detail for part in worst)
+    merged = merge_checks(parts, COMBINERS_BY_CHECK.get(first.name, {}))
+    # Even if all trials have the same sentence, its counts are those of one of them.
+    has_other_details = other_count and any(part.detail != detail or part.metrics != merged.metrics for part in worst)
     if first.verdict is not Verdict.VALID or (first.tested and has_other_details):
         detail = f"{kinds[0]}: {detail}"
         if other_count:
             detail += f"; {first.verdict} in {format_count(other_count, 'more kind')} of outage"
-    merged = merge_checks(parts, COMBINERS_BY_CHECK.get(first.name, {}))
     return replace(
         merged, detail=detail, evidence=first.evidence, first=first.first, kind=first.kind, earliest=first.earliest
     )
