@@ -1,7 +1,7 @@
 """The one rule for what a campaign asks for by name: if that was never tested, the run is `unknown`.
 
 No other check can make up for it. Checks that merely come by default may stay `not tested`. Each way of asking is a
-`Demand`: those of all subjects are here, and a subject adds its own through `VerdictPart.demands`. A test requires each
+`Demand`: those of all subjects are here, and a subject adds its own through `select_demands`. A test requires each
 key of a campaign to be in a demand, or in its own list of keys that ask for nothing.
 """
 

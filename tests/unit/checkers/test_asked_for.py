@@ -10,13 +10,13 @@ from brownout.config.campaign.file import list_campaign_tables
 from brownout.config.campaign.shared_state import STATE_KEYS
 from brownout.protocols.check_file import read_check_file
 from brownout.subjects.own_firmware.checks import demands
-from brownout.subjects.servers.verdict import ServerVerdict
+from brownout.subjects.servers.verdict import CONSISTENCY_DEMAND
 from cli_runner import run_brownout
 from namespace_bench import TIMEOUT_S, NamespaceBench
 from server_runs import format_small_campaign
 from sim_runner import run_on_sim
 
-DEMANDS = (*asked_for.DEMANDS, *demands.DEMANDS, *ServerVerdict.demands)
+DEMANDS = (*asked_for.DEMANDS, *demands.DEMANDS, CONSISTENCY_DEMAND)
 # A new table or key belongs into a Demand if a run could pass without testing it. Otherwise it belongs here.
 TABLES_OF_SETTINGS = "campaign timing bounds sites operation network sim"
 SETTINGS = {

@@ -15,13 +15,16 @@ from brownout.execution.faults.lifecycle import ActiveFault
 from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.tasks import VirtualClock
 from brownout.util.clock import WallClock
+from sim_runner import SIM_RIG
 
 TIMEOUT_S = 10.0
 BLOCKED_WAIT_S = 0.3
 
 
 def make_testbed(clock: Any, **parts: Any) -> SimpleNamespace:
-    return SimpleNamespace(clock=clock, now_ns=clock.now_ns, names=(), narrow_change=lambda _change: None, **parts)
+    return SimpleNamespace(
+        clock=clock, now_ns=clock.now_ns, rig=SIM_RIG, names=(), narrow_change=lambda _change: None, **parts
+    )
 
 
 def make_blackout(injector: FaultInjector, name: str) -> ActiveFault:

@@ -17,6 +17,7 @@ def not_ready_message(folder: Path, last_log_line: str) -> str:
     endpoint = SimpleNamespace(mqtt_host="192.0.2.1", mqtt_port=9001)
     testbed: Any = SimpleNamespace(
         directory=folder,
+        resumption=None,
         worst_starvation_percent=lambda _since_ns: 0,
         rig=SimpleNamespace(wifi={"ssid": "home"}, boards=(), for_campaigns=()),
         boards=[SimpleNamespace(mesh="mqtt")],

@@ -38,13 +38,12 @@ class VerdictPart(SubjectPart):
     """What a subject adds to the shared checks and figures."""
 
     file = "verdict"
-    demands: Sequence[Demand] = ()
     remedies: Mapping[str, str] = {}  # replacements for those that name keys which its campaigns cannot have
     lists_every_finding = False  # each finding is an incident of its own, and does not follow from the first
 
     def select_demands(self, shared_demands: Sequence[Demand]) -> Sequence[Demand]:
-        """Those that this run has to meet by itself."""
-        return (*shared_demands, *self.demands)
+        """Those that this run has to meet by itself, among them the subject's own."""
+        return shared_demands
 
     def list_declared_names(self, run: Run, sort: str) -> Sequence[str] | None:
         """Those that a user's check can ask for; None if its boards declare none. sort: EVENT or OPERATION."""

@@ -47,7 +47,6 @@ REMEDIES: Mapping[str, str] = {
 
 
 class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
-    demands = DEMANDS
     remedies = REMEDIES
     lists_every_finding = True
 
@@ -55,7 +54,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         """One kind of outage cannot test everything. So trials only report, and their merged result is judged."""
         if self.under_test.is_trial:
             return ()
-        demands = super().select_demands(shared_demands)
+        demands = (*shared_demands, *DEMANDS)
         return [demand for demand in demands if demand.applies_to_one_kind or not self.under_test.only]
 
     def has_figures(self) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from ...checkers.analysis.distribution import Duration
 from ...checkers.analysis.run import Run
 from ...checkers.analysis.verdict_part import Demand, VerdictPart
@@ -25,18 +27,18 @@ HOST_FILES_NOTE = (
     " durability of data there was not tested."
 )
 EARLIER_RELEASE = "an earlier release made this run"
+CONSISTENCY_DEMAND = Demand(
+    ("workload.consistency",),
+    "`consistency`",
+    "final_values",
+    lambda run: run.plan.workload.consistency and not run.lacks_quorum,
+    LET_CLIENTS_WORK,
+)
 
 
 class ServerVerdict(VerdictPart):
-    demands = (
-        Demand(
-            ("workload.consistency",),
-            "`consistency`",
-            "final_values",
-            lambda run: run.plan.workload.consistency and not run.lacks_quorum,
-            LET_CLIENTS_WORK,
-        ),
-    )
+    def select_demands(self, shared_demands: Sequence[Demand]) -> Sequence[Demand]:
+        return (*shared_demands, CONSISTENCY_DEMAND)
 
     def describe_crash(self, crash: CrashEntry) -> str:
         return f"{crash['board']}: {crash['error']}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import shutil
+import statistics
 from collections.abc import Callable
 from pathlib import Path
 
@@ -28,10 +29,10 @@ DURATIONS = st.lists(st.floats(0.001, 1000, allow_nan=False), min_size=1, max_si
 
 
 @given(DURATIONS)
-def test_sample_median_and_p99_are_measured_values(values):
+def test_sample_has_the_usual_median_and_a_measured_p99(values):
     sample = SampleSummary.from_values(values)
     assert sample.count == len(values)
-    assert sample.median in values and sample.p99 in values
+    assert sample.median == pytest.approx(statistics.median(values)) and sample.p99 in values
     assert min(values) <= sample.median <= sample.p99 <= max(values)
 
 

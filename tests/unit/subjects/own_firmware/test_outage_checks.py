@@ -707,6 +707,7 @@ def test_only_a_complete_search_passes(search: dict[str, Any] | None, verdict: s
     ("error", "remedy"),
     [
         ("NameError: name 'clinet' isn't defined", "correct the code: NameError: name 'clinet'"),
+        ("RuntimeError: maximum recursion depth exceeded", "correct the code: RuntimeError: maximum recursion"),
         ("OSError: 104", "catch it"),
     ],
 )
