@@ -258,9 +258,9 @@ def test_study_that_only_measures_says_so_once(tmp_path):
     study = tmp_path / "studies" / "beats"
     assert output.count("without a verdict") == 1 and "unknown" not in output and not list(study.glob("runs/*"))
     assert "1e+308" in output
-    (chart,) = study.glob("charts/all_heard*.svg")
-    assert "mean of 2 runs" in chart.read_text()
-    assert "mean all_heard" in (study / "charts" / "all_heard.svg").read_text()
+    parts = (study / "report.html").read_text().split("<summary>All metrics")
+    assert [part.count('aria-label="all_heard, share, mean of') for part in parts] == [1, 1]
+    assert "mean of 2 runs" in (study / "charts" / "all_heard.svg").read_text()
     assert json.loads((study / "study.json").read_text())["cells"][0]["means"]["heard"]["mean"] == 36
 
 
