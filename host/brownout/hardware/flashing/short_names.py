@@ -17,7 +17,7 @@ import builtins
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain, islice, pairwise, product
+from itertools import chain, count, islice, pairwise, product
 from keyword import iskeyword
 from string import ascii_letters
 
@@ -143,7 +143,9 @@ def _private_field_renames(
     # later names are kept, since capitals would sort before this one
     first_reserved = min(all_fields & set(reserved), default="`")
     anchors = sorted(name for name in all_fields & set(external_fields) if name < first_reserved)
-    candidates = chain(sorted(name for name in AVAILABLE_NAMES if name < "_"), map("_{}".format, sorted(ascii_letters)))
+    # These never run out, and each sorts after the one before: _A to _z, then _zA to _zz, and so on.
+    made_up_names = (f"_{'z' * length}{letter}" for length in count() for letter in sorted(ascii_letters))
+    candidates = chain(sorted(name for name in AVAILABLE_NAMES if name < "_"), made_up_names)
     free_names = (name for name in candidates if not hasattr(builtins, name))
     renames: dict[str, dict[str, str]] = {path: {} for path in fields_by_path}
     for lower, upper in pairwise(["_", *anchors, first_reserved]):
@@ -151,7 +153,7 @@ def _private_field_renames(
             path: sorted(name for name in names if lower < name < upper) for path, names in fields_by_path.items()
         }
         new_names = list(islice(free_names, max(map(len, names_between.values()), default=0)))
-        anchor_rename = {upper: next(free_names, upper)} if upper in anchors else {}
+        anchor_rename = {upper: next(free_names)} if upper in anchors else {}
         for path, names in names_between.items():
             renames[path] |= dict(zip(names, new_names, strict=False)) | anchor_rename
     return renames
