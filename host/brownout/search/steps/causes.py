@@ -33,7 +33,7 @@ def find_causes(
 ) -> Causes | None:
     """None unless the run was simulated or had steps, and few steps are found that break the same rule."""
     first = find_first_check(verdict)
-    is_short = rig.rung == "sim" and 0 < manifest.get("sim_counts", {}).get("calls", 0) <= MAX_RECORDED_CALLS
+    is_short = rig.rung == "sim" and 0 < _estimate_calls(plan, manifest) <= MAX_RECORDED_CALLS
     has_hang = any(crash.get("is_hang") for crash in manifest.get("crashes", ()))
     if first is None or has_hang or "storm" in manifest or not (can_follow_steps(plan) and (is_short or plan.steps)):
         return None
@@ -47,6 +47,13 @@ def find_causes(
     return Causes(
         check=first["name"], at_s=at_s, faults=[], effects=[], offence=None, path=[], values={}, shrunk=shrunk
     )
+
+
+def _estimate_calls(plan: Plan, manifest: Mapping[str, Any]) -> float:
+    """The work of simulating the whole plan, of which a run that was stopped has done only a part."""
+    calls: int = manifest.get("sim_counts", {}).get("calls", 0)
+    ended_ns: int = manifest.get("ended_ns") or 1
+    return calls * max(1.0, plan.duration_s * 1e9 / ended_ns)
 
 
 def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str) -> ShrunkSteps | None:
