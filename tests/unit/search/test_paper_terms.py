@@ -46,7 +46,7 @@ def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
         assert cell["over_runs"]["square"]["points"] == [(value, (at + 1) / 10) for at, value in enumerate(values)]
         assert cell["curves"]["decay"]["band"] == [(0, 2, 9), (1, 1, 4.5)]
     charts = {path.stem: path.read_text() for path in (result.folder / "charts").iterdir()}
-    assert all(text in charts["square-mean"] for text in ("mean a &lt;square&gt;", ">N<", "38.5 * boards"))
+    assert all(text in charts["square-mean"] for text in ("a &lt;square&gt;", ">mean of ", ">N<", "38.5 * boards"))
     assert "share of the runs" in charts["square-runs"] and 'class="s1 band"' in charts["decay-series"]
     with (result.folder / "curves.csv").open() as file:
         assert {(row["low"], row["high"]) for row in csv.DictReader(file) if row["metric"] == "decay"} == {
@@ -57,7 +57,7 @@ def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
     output = run_in_process("sweep", "c.toml", "--set", "campaign.boards=2,3", "--out", "s", folder=tmp_path)
     assert "none of them left to do" in output.stderr
     header, row = (line.split() for line in output.stdout.splitlines()[1:3])
-    assert (header[:3], header[-1], row[4], row[-1]) == (["N", "median", "mean"], "formula", "77", "77")
+    assert (header[:5], row[4], row[7]) == (["N", "a", "<square>", "mean", "formula"], "77", "77")
 
 
 @pytest.mark.broad

@@ -189,17 +189,21 @@ def answer_table(summary: Summary) -> tuple[str, Table]:
 def _list_answer_columns(summary: Summary, name: str, places: Sequence[tuple[str, Cell]]) -> list[Column]:
     """A metric's column, and that of its theory if it has one. places: the kind of fault and the cell of each row."""
     statistic, is_divided = choose_statistic(summary, name), bool(_divide(summary, name))
-    texts, predictions = [], []
+    texts, means, predictions = [], [], []
     for kind, cell in places:
         belongs_in_row = is_divided == (kind != WHOLE_RUN)
         row_name = name_kind_metric(name, kind) if is_divided else name
         texts.append(_format_cell(cell, row_name, count_seeds(summary), statistic) if belongs_in_row else "")
+        means.append(_format_cell(cell, row_name, count_seeds(summary), MEAN) if belongs_in_row else "")
         prediction = predicted_value(cell, row_name) if belongs_in_row else None
         predictions.append("" if prediction is None else format_number(prediction, 3))
     heading = name_figure(name) + (", ms" if name.endswith("_ms") else "")
     if name in summary.get("labels", ()) or name in summary.get("own_metrics", ()):
         heading = label_metric(summary, name)
     columns = [(f"{heading} (mean)" if statistic == MEAN else heading, texts)]
+    # A user's formula is often an expected value, which the median would seem to contradict.
+    if statistic == MEDIAN and name in summary.get("formulas", ()) and count_seeds(summary) > 1:
+        columns.append((MEAN, means))
     if any(predictions):
         columns.append(("formula" if name in summary.get("formulas", ()) else "theory", predictions))
     return columns
