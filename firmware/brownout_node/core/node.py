@@ -204,6 +204,11 @@ class Node:
             codec.encode_event(self.boot, self._event_sequence, self.now_ms, self.clock.now(), kind, fields)
         )
 
+    def emit_at(self, at_ms, kind, fields):
+        """For the event loop: reports what happened since the last step. The clocks stay as a replay will have them."""
+        self.emit(kind, fields)
+        self._events[-1] = codec.encode_event(self.boot, self._event_sequence, at_ms, self.clock._last, kind, fields)
+
     # native
     def take_ready(self):
         """The effects since the last call, (records, messages, events), as lists; None if there are none."""

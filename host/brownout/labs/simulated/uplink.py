@@ -77,8 +77,10 @@ class SimUplink:
             routes.taken(board.now_ms())
             if routes.at:
                 self._schedule_route_probe()
-        board.node.now_ms = board.now_ms()  # as in shell.py
-        board.node.emit(schema.CONNECTED, ("mqtt",))
+        if hasattr(board.node, "emit_at"):
+            board.node.emit_at(board.now_ms(), schema.CONNECTED, ("mqtt",))
+        else:  # a degraded board, or the firmware of an earlier release
+            board.node.emit(schema.CONNECTED, ("mqtt",))
         board.work()
         for packet in list(self._unacknowledged):
             self._transmit_packet(packet, life)
