@@ -177,6 +177,9 @@ class ReplayedBoard:
         elif tag == "E":
             kind, fields = json.loads(payload.decode())
             self.node.emit(kind, tuple(fields))
+        elif tag == "D":
+            at_ms, kind, fields = json.loads(payload.decode())
+            self.node.emit_at(at_ms, kind, tuple(fields))
         elif tag == "H":
             self.node.handle(struct.unpack("<q", payload)[0], lambda source, kind, fields: None)
         elif tag == "O":
