@@ -198,7 +198,7 @@ def test_recorded_runs_cover_all_item_tags() -> None:
             tags |= {item.tag for item in items}
             boot_count += sum(item.tag == "B" for item in items)
             cut_count += sum(item.tag == "P" and item.payload[20:21] == OUTCOME_CUT for item in items)
-    assert tags >= set("COAMBHRTEYPZW")
+    assert tags >= set("COAMBHRTDYPZW")
     assert boot_count > 30 and cut_count > 0
 
 
