@@ -24,6 +24,11 @@ TICK = 3
 RELEASE = 4  # argument: after how many milliseconds
 JOURNAL_RELEASED = 14  # a journal key; a boot that finds it is not led
 MAX_EARLY_MESSAGES = 32  # from boards that were released a moment sooner
+# In a flight recording (core/recorder.py), an order is an entry of the kind OTHER with this byte, and then ORDER_DATA.
+ORDER_ENTRY = 7
+ORDER_DATA = ">BI"  # the action, and the uptime at which it takes effect
+_OTHER_ENTRY = 2
+_LONG_AGO_MS = -1000000
 
 
 class Follower:
@@ -124,13 +129,12 @@ class Follower:
             return
         replica = self._replica
         self.led_ms = now_ms
-        if self.node_hooks is not None and self.node_hooks._reporter is not None:
-            self.node_hooks._reporter._spent_until_ms = 0  # the host waits for each report, so none is left out
+        uptime_ms = replica.now()
         if action == DELIVER:
             replica.inbox.append((argument, data))
         elif action == RELEASE:
-            self.released_ms = replica.now() + argument
-            replica.node.persist(JOURNAL_RELEASED, b"\x01")
+            uptime_ms = self.released_ms = uptime_ms + argument
+        begin_order(replica.node, now_ms, action, uptime_ms)
         self._free_work(tick=action == TICK)
         if action == TICK and replica.node is not None:
             self._free_upkeep()
@@ -163,6 +167,21 @@ class HeldTimers:
         hooks.expired_name = None
         hooks.wake(self._follower.protocol_ms(uptime_ms))
         self.expired_name = hooks.expired_name
+
+
+def begin_order(node, now_ms, action, uptime_ms):
+    """All that an order does to the node, apart from the input that it brings. A replay calls this too."""
+    hooks = getattr(node, "hooks", None)
+    if hooks is not None and hooks._reporter is not None:
+        hooks._reporter._spent_until_ms = 0  # the host waits for each report, so none is left out
+    if action == RELEASE:
+        node.persist(JOURNAL_RELEASED, b"\x01")
+    if hasattr(node, "on_state"):  # it records its inputs
+        node._start_entry(_OTHER_ENTRY, now_ms, ORDER_ENTRY)
+        node._stream += struct.pack(ORDER_DATA, action, uptime_ms)
+        # Entries wait for time to pass before they are sent. Here the power may be cut before any does.
+        if action != TICK:
+            node._batch_start_ms = _LONG_AGO_MS
 
 
 def _replace_time(event, encoded_time):

@@ -11,7 +11,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Self
 
-from ..config.campaign.led_steps import STEPS_OPTION
 from ..config.campaign.network import NETWORK_KEY, Network
 from ..config.rig.file import PlannedBoard, Rig
 from ..config.rig.ledger import format_set_aside_advice
@@ -240,9 +239,7 @@ class Testbed(WatchedRig):
         if self.network is not None:
             extra_keys |= self.network.board_config(board.name, {other.name: other.board for other in self.boards})
         if self.recording_writer is not None:
-            is_wanted = not self.rig.boards or self.rig.board(board.name).flight
-            # A replay needs the messages as the broker has passed them between boards, which those of steps are not.
-            extra_keys["flight"] = int(is_wanted and STEPS_OPTION not in self.settings.get("options", ()))
+            extra_keys["flight"] = int(not self.rig.boards or self.rig.board(board.name).flight)
         config = self.board_config(board, self.roster(), cluster=self.cluster, **extra_keys)
         if self.sites is not None and board.mesh == "mqtt":
             route_names = self.sites.route_names(board.name)

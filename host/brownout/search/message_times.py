@@ -65,6 +65,8 @@ def read_message_log(folder: Path) -> MessageLog:
         log, replay = MessageLog(), RunReplay(read_recording(folder))
     except UsageError as error:
         raise UsageError(f"this run completed no operation, so the fit needs its recording; {error}") from None
+    if replay.recording.history.plan.get("steps"):
+        raise UsageError("the host has held this run's messages for its [[step]] tables; fit a run without steps")
     for board in replay.boards.values():
         board.on_boot = lambda booted: log.watch(booted.node)
     replay.run()

@@ -1,5 +1,7 @@
 """A failure shrinks to a few steps, boards follow them, and no list of steps convicts sound code."""
 
+import json
+import shlex
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -109,6 +111,7 @@ def test_virtual_boards_follow_the_steps(tmp_path, bug):
     result, text = shrink_for_boards(write_campaign(tmp_path, protocol, change, text))
     faulty = brownout.run(write_campaign(tmp_path, protocol, change, text), VIRTUAL_RIG, 1, tmp_path / "runs")
     assert result.check in [check["name"] for check in faulty.document["checks"] if check["verdict"] == "invalid"]
+    assert main(["replay", str(faulty.folder)]) == 0
     mended = brownout.run(write_campaign(tmp_path, protocol, SOUND, text), VIRTUAL_RIG, 2, tmp_path / "runs")
     assert mended.verdict == "valid"
 
@@ -182,13 +185,28 @@ def test_no_message_is_lost_if_the_campaign_assumes_that(tmp_path):
     assert run_on_sim(replace(campaign, explore_without=("drop",))).verdict == "invalid"
 
 
-def test_run_with_steps_tells_them_and_offers_no_replay(tmp_path, capsys):
+def test_run_with_steps_tells_them_and_offers_a_replay_of_the_offence(tmp_path, capsys):
     write_campaign(tmp_path, "lease", COUNTS_FROM_ARRIVAL, LATE_GRANT)
     assert main(["run", str(tmp_path / "lease.toml"), "--rig", "sim", "--out", str(tmp_path / "runs")]) == 1
     output = capsys.readouterr().out
-    assert "from b1: holds False → True" in output and "brownout replay" not in output
-    assert main(["replay", str(next(tmp_path.glob("runs/*-lease-*")))]) == 2
-    assert "replay the run that was shrunk" in capsys.readouterr().err
+    assert "from b1: holds False → True" in output
+    arguments = shlex.split(output.partition("brownout replay")[2].splitlines()[0])
+    assert main(["replay", *arguments, "--json"]) == 0
+    position = json.loads(capsys.readouterr().out)
+    assert (position["board"], position["now_ms"], position["state"]["lease"]["holds"]) == ("b2", 500, True)
+
+
+@pytest.mark.parametrize("rig", ["sim", pytest.param("virtual", marks=pytest.mark.system)])
+def test_replay_has_the_steps_before_a_power_cut(tmp_path, capsys, rig):
+    restart = '{ board = "b2", power = "off" }, { board = "b2", power = "on" }, { wait_ms = 300 }]\ncampaign'
+    campaign = write_campaign(tmp_path, "lease", COUNTS_FROM_ARRIVAL, LATE_GRANT.replace("]\ncampaign", restart))
+    folder = str(brownout.run(campaign, brownout.load_rig(rig), 1, tmp_path / "runs").folder)
+    assert main(["replay", folder, "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["violated"] == ["invariants"]
+    assert main(["replay", folder, "--board", "b2", "--break", "lease.holds", "--json"]) == 0
+    position = json.loads(capsys.readouterr().out)
+    assert (position["boot"], position["now_ms"]) == (1, 500)
+    assert position["at_s"] >= 0.5
 
 
 def test_step_whose_message_never_comes_is_named(tmp_path):

@@ -111,8 +111,6 @@ def read_recording(folder: Path, program_folder: Path | None = None) -> Recordin
     integrity.verify_checksums(folder, history.manifest, (integrity.FLIGHT_BOARDS,))
     if "boards" not in history.plan:
         raise UsageError(f"{folder}: plan.json is needed to know what the boards ran; copy the whole folder")
-    if history.plan.get("steps"):  # a recording lacks the host's orders, and the time for which the clocks were held
-        raise UsageError(f"{folder}: a run with [[step]] tables cannot be replayed; replay the run that was shrunk")
     program = read_plan(dict(history.plan)).program  # also registers the run's own protocols
     if program_folder is not None:
         if program is None:

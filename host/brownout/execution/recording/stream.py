@@ -14,12 +14,13 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from brownout_node.core import recorder
+from brownout_node.follower import ORDER_DATA, ORDER_ENTRY
 from brownout_node.hooks import TIMER_ENTRY
 
 # Older firmware has no NEXT entries, and its recordings are replayed with that same firmware.
 NEXT = getattr(recorder, "NEXT", None)
 VALUES_AT = getattr(recorder, "VALUES_AT", 2**63)
-TICK, RECEIVED, REFUSED, EMITTED, STATE, OUTPUT, STORED, TIMER = "THREDOSW"
+TICK, RECEIVED, REFUSED, EMITTED, STATE, OUTPUT, STORED, TIMER, ORDER = "THREDOSWL"
 INPUT_KINDS = frozenset((TICK, RECEIVED, REFUSED, EMITTED, TIMER))
 STEPS_PER_BLOCK, CACHED_BLOCKS = 1024, 16
 _MAX_INLINE_DELTA_MS = 31
@@ -38,6 +39,16 @@ class StreamEntry(NamedTuple):
     crc: int = 0
     data: bytes = b""
     sequence_delta: int = 0
+
+
+def find_held_ms(entries: Iterable[StreamEntry]) -> int:
+    """For how long the host has held the protocols' clock, as the last order among these entries says."""
+    held_ms = 0
+    for entry in entries:
+        if entry.kind == ORDER:
+            _action, uptime_ms = struct.unpack(ORDER_DATA, entry.data)
+            held_ms = uptime_ms - entry.now_ms
+    return held_ms
 
 
 @dataclass(frozen=True)
@@ -168,6 +179,8 @@ def _read_entry(reader: _StreamReader, now_ms: int, width: int) -> tuple[StreamE
         crc = reader.read_crc()
     elif subtype == recorder.STORED:
         content = reader.read_bytes(reader.read_varint())
+    elif subtype == ORDER_ENTRY:
+        content = reader.read_bytes(struct.calcsize(ORDER_DATA))
     letter = {
         recorder.REFUSED: REFUSED,
         recorder.EMITTED: EMITTED,
@@ -175,6 +188,7 @@ def _read_entry(reader: _StreamReader, now_ms: int, width: int) -> tuple[StreamE
         recorder.OUTPUT: OUTPUT,
         recorder.STORED: STORED,
         TIMER_ENTRY: TIMER,
+        ORDER_ENTRY: ORDER,
     }.get(subtype)
     if letter is None:
         raise IndexError  # unknown entry type, so the rest cannot be parsed

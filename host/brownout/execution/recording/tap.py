@@ -24,6 +24,7 @@ from io import BufferedWriter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from brownout_node import follower
 from brownout_node.core import schema
 from brownout_node.core.config import Config
 from brownout_node.storage.journal import Journal
@@ -49,6 +50,8 @@ MEMBER_INTERVAL_S = 1.0
 ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)  # the earliest date a zip file allows; a fixed date makes archives reproducible
 _BOARDS_JSON_END = "\n}}\n"
 _CHUNK_HEADER = struct.Struct("<II")
+_ORDER_HEADER = struct.Struct(follower.ORDER)
+MAX_TAPPED_BYTES = _ORDER_HEADER.size + schema.MAX_MESSAGE  # no board accepts more
 
 
 class TapRecord(NamedTuple):
@@ -64,6 +67,17 @@ def unpack_chunk(record: TapRecord) -> tuple[int, int, bytes]:
     """Unpacks a CHUNK record into (boot, offset, bytes)."""
     boot, offset = _CHUNK_HEADER.unpack_from(record.data)
     return boot, offset, record.data[_CHUNK_HEADER.size :]
+
+
+def _unwrap_order(record: TapRecord) -> TapRecord:
+    """A board that follows steps gets each message inside an order of the host. Other records stay as they are."""
+    if record.kind == MESSAGE and record.board == HOST and len(record.data) > _ORDER_HEADER.size:
+        mark, _number, action, _now_ms, source = _ORDER_HEADER.unpack_from(record.data)
+        if mark == follower.MARK and action == follower.DELIVER:
+            return record._replace(
+                board=HOST if source == schema.HOST else source, data=record.data[_ORDER_HEADER.size :]
+            )
+    return record
 
 
 class _GzipAppender:
@@ -264,6 +278,6 @@ def read_tap(folder: Path, errors: list[str] | None = None) -> Iterator[TapRecor
                 data = file.read(size)
                 if len(data) < size:
                     raise EOFError
-                yield TapRecord(kind, at_ns, board, data)
+                yield _unwrap_order(TapRecord(kind, at_ns, board, data))
         except (EOFError, struct.error, gzip.BadGzipFile, zlib.error):
             errors.append(f"{FLIGHT_FOLDER}/{TAP_FILE} is damaged, or incomplete; only its intact part was read")

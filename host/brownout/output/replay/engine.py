@@ -13,20 +13,24 @@ import struct
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any
 
 from brownout_node.core import schema
 from brownout_node.core.config import Config
 from brownout_node.core.recorder import RecordedNode
 from brownout_node.core.step import step
+from brownout_node.follower import ORDER_DATA, begin_order
 from brownout_node.storage.journal import crc32
 
+from ...config.campaign.led_steps import STEPS_OPTION
 from ...errors import UsageError
 from ...execution.recording.contents import MessageResolver, MessageStore, MissingMessageError
 from ...execution.recording.node import HostRecordedNode
 from ...execution.recording.recording import FLIGHT_EVENT, BoardRecord, BootRecord, Recording, genesis_journal
 from ...execution.recording.stream import (
     EMITTED,
+    ORDER,
     OUTPUT,
     RECEIVED,
     REFUSED,
@@ -36,6 +40,7 @@ from ...execution.recording.stream import (
     TIMER,
     StoredState,
     StreamEntry,
+    find_held_ms,
 )
 from ...hardware.transport.events import HEADER_FIELD_COUNT, decode_event_arrays, decode_events
 from ...history.folder import EVENT_BATCH_SIZE
@@ -155,6 +160,8 @@ class BoardReplay:
         self.config = Config(dict(record.config))
         self.results: list[BootReplayResult] = []
         self.step = 0
+        self.held_ms = 0  # how far the protocols' clock is behind the uptime, which events carry
+        self._follows_steps = STEPS_OPTION in record.config.get("options", ())
         self.node: ReplayedNode | None = None
         self.boot: BootRecord | None = None
         self.last_step_entries: list[StreamEntry] = []
@@ -234,7 +241,9 @@ class BoardReplay:
             self._previous_journal_content = self._previous_journal_content | self.boot.journal_values
         self.boot, self._step_in_boot, self._compared_bytes = boot, 0, 0
         self._resolver = MessageResolver(self.message_store)
-        step_count, last_ms = len(boot.steps), max(boot.last_ms, boot.recorded_ms)
+        self.held_ms = 0
+        final_held_ms = find_held_ms(chain.from_iterable(boot.steps)) if self._follows_steps else 0
+        step_count, last_ms = len(boot.steps), max(boot.last_ms - final_held_ms, boot.recorded_ms)
         result = BootReplayResult(
             self.record.name, boot.number, step_count, 0, boot.input_count, boot.recorded_ms, last_ms
         )
@@ -301,6 +310,9 @@ class BoardReplay:
                 hooks.wake(now_ms)
             elif kind == EMITTED:
                 node.emit(schema.CONNECTED, SHELL_EVENT_FIELDS)
+            elif kind == ORDER:
+                begin_order(node, now_ms, *struct.unpack(ORDER_DATA, data))
+                self.held_ms = find_held_ms(entries)
         step(node, self._journal, self._record_sent_message, self._boot_events.append)
         self.results[-1].replayed += 1
         if len(node.stream) > self._compared_bytes:
@@ -382,11 +394,10 @@ class BoardReplay:
             if recorded is None or recorded.kind in UNREPLAYED_EVENTS or _is_same_event(recorded, array):
                 continue
             _boot, sequence, now_ms, _stamp, kind, fields = decode_events(replayed_events[position])[0]
-            if fields.get("transport") == SHELL_EVENT_FIELDS[0] or (
-                recorded.kind,
-                recorded.now_ms,
-                recorded.fields,
-            ) == (kind, now_ms, fields):
+            # The events of a board that follows steps carry its uptime, which its protocols never see.
+            has_same_time = self._follows_steps or recorded.now_ms == now_ms
+            is_same = has_same_time and (recorded.kind, recorded.fields) == (kind, fields)
+            if is_same or fields.get("transport") == SHELL_EVENT_FIELDS[0]:
                 continue
             first_step = self.step - self._step_in_boot + 1
             index = next(
@@ -426,6 +437,7 @@ def describe_entry(entry: StreamEntry) -> str:
         OUTPUT: "a checksum of the outputs",
         EMITTED: "an event from outside the protocols",
         STORED: "the boot",
+        ORDER: "an order of the host",
     }
     return descriptions.get(entry.kind, "a message that was refused")
 

@@ -40,7 +40,7 @@ class ReplayStepper:
         boot, entries = self.board.boot, self.board.last_step_entries
         if boot is None or not entries:
             return None
-        return self._time_converter.at_s(self._board_name, boot.number, entries[-1].now_ms)
+        return self._time_converter.at_s(self._board_name, boot.number, entries[-1].now_ms + self.board.held_ms)
 
     def step_forward(self) -> bool:
         """Runs one step; returns False at the end. Runs other boards if needed to get a message's content."""

@@ -47,7 +47,7 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
         commands["smaller"] = ["shrink", str(folder), "--rig", rig]
     elif plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
         commands["smaller"] = ["shrink", str(folder)]
-    if _has_recording(folder, story.board) and not plan.get("steps"):
+    if _has_recording(folder, story.board):
         commands["replay"] = ["replay", str(folder), *_select_replay_stop(story)]
     elif (folder / TRANSCRIPT_FILE).exists():
         commands["replay"] = ["replay", str(folder), "--lines"]
