@@ -26,6 +26,8 @@ class FindingDocument(FindingFields):
     evidence: list[NoteEvidence]  # only boards and times
     happened: NotRequired[str]  # the detail without cause and remedy, if it has those
     outage: NotRequired[str]  # the kind of outage in whose trial it was found
+    place: NotRequired[str]  # where the user's program waits or has died, in words
+    acquittal: NotRequired[str]  # why the outage before it is not to blame
 
 
 class FirstFinding(TypedDict, total=False):

@@ -8,6 +8,7 @@ All that a board does in a turn happens at the time at which the turn began. Mes
     READ or PEEK or READ_LINE, -, descriptor, size    length, whether there is more; then the data
 
 The horizon is the time of the simulator's next event. A board that has nothing to tell sleeps up to it without asking.
+A horizon of SHOW_STACKS has it end its program, and write where that was.
 Besides the boot ROM's requests, a board writes `connect DESCRIPTOR PORT`, `send DESCRIPTOR HEX` and
 `close DESCRIPTOR`.
 """
@@ -16,11 +17,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
+
+from brownout.history.consoles.tracebacks import Stack
 
 from ..chip import RESTART_AFTER_S, ChipModel
 from ..process import LabError, spawn
@@ -29,9 +33,11 @@ from ..radio.datagrams import DatagramSwitch
 from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
 from .interpreter import EndlessTurnError, InterpreterFiles, fixed_addresses
 from .loop import ORIGIN_US, SimulatedLoop
+from .stacks import parse_stacks
 
 ROM_LINK = ".rom"  # in the folder of the flash files; tracebacks show the simulator's frames under this name
 WAIT, HALT = 0, 1
+SHOW_STACKS = -1
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
 STEPPED_HEAP_BYTES = 28 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
@@ -52,6 +58,7 @@ class SimulatedBoard(ProgramBoard):
     boot_code = PROGRAM_BOOT.replace(
         '__import__("stock").run(globals())', '__import__("stepped").run(__import__("stock").run, globals())'
     )
+    keeps_tasks = False  # set it before the boot, for `take_stacks` to include the tasks of asyncio
     cable: Any
     _loop: SimulatedLoop
 
@@ -98,6 +105,16 @@ class SimulatedBoard(ProgramBoard):
     def is_suspended(self) -> bool:
         return self.is_paused
 
+    def take_stacks(self) -> list[Stack]:
+        """Where the program is. That ends it, so the run cannot go on."""
+        files = self._files
+        if files is None or self._process is None:
+            return []
+        files.answer(self._now_us(), SHOW_STACKS, *self._masks)
+        with suppress(EndlessTurnError):
+            files.receive(self._process.pid)
+        return parse_stacks(files.take_contents(files.requests_fd).decode(errors="replace"))
+
     # Starts and stops.
 
     def _create_cable(self, port: Path) -> Any:
@@ -129,7 +146,13 @@ class SimulatedBoard(ProgramBoard):
         files = self._files = InterpreterFiles()
         flash_fd, control_fd = (os.open(path, os.O_RDWR | os.O_CLOEXEC) for path in (self.image, self.control.path))
         child_fds = (flash_fd, control_fd, *files.child_fds)
-        numbers = (*files.child_fds, files.requests_fd, self._now_us(), self._random.getrandbits(30))
+        numbers = (
+            *files.child_fds,
+            files.requests_fd,
+            self._now_us(),
+            self._random.getrandbits(30),
+            int(self.keeps_tasks),
+        )
         variables = {"STEPPED": " ".join(f"{number:016}" for number in numbers), "MICROPYPATH": f".frozen:{ROM_LINK}"}
         argv = [word for word in self._interpreter_argv(flash_fd, control_fd, files.requests_fd, cause) if word != "-i"]
         argv[-2] = ",".join(number.zfill(8) for number in argv[-2].split(","))  # of one length, like the paths

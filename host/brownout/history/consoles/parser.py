@@ -14,7 +14,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from . import systems
 from .lines import FIRST_BOOT_OUTPUT
@@ -55,6 +55,7 @@ class ResetReason:
 class ConsoleCrash:
     line: int
     message: str
+    traceback: str = field(default="", compare=False)  # if it is one of Python
 
 
 ConsoleFinding = BootStart | ResetReason | ConsoleCrash
@@ -327,7 +328,7 @@ class ConsoleParser:
             self._traceback_line = line
         if (traceback := self._traceback_finder.feed(text)) is None:
             return None
-        return (ConsoleCrash(self._traceback_line or line, traceback[0]),)
+        return (ConsoleCrash(self._traceback_line or line, *traceback),)
 
     def _report_crash_once(self, crash: ConsoleCrash, *, is_traceback: bool = False) -> list[ConsoleFinding]:
         """Reports a crash once, although it usually prints several messages.

@@ -8,16 +8,44 @@ program does.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
+from typing import NamedTuple
 
 TRACEBACK_HEADER = "Traceback (most recent call last):"
 DEGRADED_NOTICE = "brownout: degraded"  # firmware/brownout_node/shell.py
-MAX_TRACEBACK_LINES = 100  # per traceback
+MAX_TRACEBACK_LINES = 100  # of a longer traceback, the middle is left out
 FRAME_LOCATION = re.compile(r'  File "(?:.*/)?([^"]+)", line (\d+)')
 
 # Modules that were stripped to save heap (NAME.mpy) have meaningless function names; see
 # hardware/flashing/short_names.py. Their line numbers still match the sources.
 STRIPPED_FRAME = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy", line \d+), in \S+')
 LAB_FRAME = re.compile(r'  File "(?:[/.]rom/|rom\.mpy")')  # of a virtual board's boot ROM and stand-ins
+STDIN_FRAME = '  File "<stdin>"'
+FRAME = re.compile(r'  File "([^"]+)", line (\d+), in (\S+)')
+# What MicroPython prints before the traceback of a task or a thread that has died.
+DEATH_NOTICE = re.compile(r"Task exception wasn't retrieved|future: <.*> coro= |Unhandled exception in thread")
+
+
+class Frame(NamedTuple):
+    file: str
+    line: int
+    function: str
+
+    def __str__(self) -> str:
+        return f"{self.file.lstrip('/')}:{self.line}"
+
+
+class Stack(NamedTuple):
+    """Where a task or a thread is. frames: the outermost first."""
+
+    is_spinning: bool
+    frames: list[Frame]
+
+
+def list_frames(lines: Iterable[str]) -> list[Frame]:
+    """Those of a user's own code and of its libraries, the outermost first."""
+    matches = (FRAME.match(line) for line in lines if not LAB_FRAME.match(line))
+    return [Frame(match[1], int(match[2]), match[3]) for match in matches if match and match[1] != "<stdin>"]
 
 
 def without_lab_frames(lines: list[str]) -> list[str]:
@@ -25,7 +53,7 @@ def without_lab_frames(lines: list[str]) -> list[str]:
     return [
         line
         for line, next_line in zip(lines, [*lines[1:], ""], strict=False)
-        if not (LAB_FRAME.match(line) or (line.startswith('  File "<stdin>"') and LAB_FRAME.match(next_line)))
+        if not (LAB_FRAME.match(line) or (line.startswith(STDIN_FRAME) and LAB_FRAME.match(next_line)))
     ]
 
 
@@ -47,11 +75,13 @@ class TracebackFinder:
                 self._lines = [TRACEBACK_HEADER]
                 return None
         self._lines.append(STRIPPED_FRAME.sub(r"\1", line))
-        if line.startswith(" ") and len(self._lines) < MAX_TRACEBACK_LINES:
+        if len(self._lines) > MAX_TRACEBACK_LINES:
+            del self._lines[MAX_TRACEBACK_LINES // 2]
+        if line.startswith(" "):
             return None
         lines, self._lines = self._lines, []
         is_degraded, self._previous_line = DEGRADED_NOTICE in self._previous_line, ""
-        if is_degraded or line.startswith(("KeyboardInterrupt", " ")):
+        if is_degraded or line.startswith("KeyboardInterrupt"):
             return None
         locations = [match.groups() for match in map(FRAME_LOCATION.match, lines) if match]
         own_locations = [match.groups() for match in map(FRAME_LOCATION.match, without_lab_frames(lines)) if match]

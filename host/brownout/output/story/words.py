@@ -250,6 +250,9 @@ def describe_other(entry: Entry) -> str:
     # The end of a traceback says where the firmware or program crashed.
     lines = str(entry.get("trace") or "").replace(str(fields["error"]), "").splitlines()
     telling_lines = (line for line in lines if line.strip(" ~^") and not str(fields["error"]).startswith(line))
-    trace = " ".join(" ".join(telling_lines).split())
-    where = f"; {'…' * (len(trace) > MAX_TRACE_LENGTH)}{trace[-MAX_TRACE_LENGTH:]}" if trace else ""
+    kept_lines = [" ".join(line.split()) for line in telling_lines]
+    is_shortened = len(" ".join(kept_lines)) > MAX_TRACE_LENGTH
+    while len(kept_lines) > 1 and len(" ".join(kept_lines)) > MAX_TRACE_LENGTH:
+        del kept_lines[0]
+    where = f"; {'…' * is_shortened}{' '.join(kept_lines)[-MAX_TRACE_LENGTH:]}" if kept_lines else ""
     return f"crashed: {fields['error']}{where}"

@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import Any
 
 from ...checkers.analysis.run import Run
+from ...history.consoles.tracebacks import LAB_FRAME
 from ...history.types import BoardEvent
 from ...output.report.time_format import format_duration, format_timestamp
 from .checks.uptime import NETWORK, POWER, sorted_board_events, under_test_config
@@ -31,7 +32,8 @@ class BoardOutputExcerpter:
     def __init__(self, run: Run, board: str) -> None:
         self._run = run
         self._output_kind = "line" if sorted_board_events(run, board, "line") else "message"
-        self._events = sorted_board_events(run, board, self._output_kind, POWER, NETWORK)
+        events = sorted_board_events(run, board, self._output_kind, POWER, NETWORK)
+        self._events = [event for event in events if not LAB_FRAME.match(event.fields.get("text", ""))]
         self._times_ns = [event.received_ns for event in self._events]
         self._working_times_ns = [event.received_ns for event in sorted_board_events(run, board, "works")]
         self._silence_threshold_ns = int(max(2.0, 2 * under_test_config(run).every_s) * 1e9)

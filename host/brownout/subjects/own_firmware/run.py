@@ -10,7 +10,7 @@ from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...contracts import Progress
 from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
-from ...history.folder import MANIFEST, RunFolder, read_json_object
+from ...history.folder import MANIFEST, RunFolder, load_history, read_json_object
 from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart
 from .checks.power_cuts import MANIFEST_KEY
@@ -42,7 +42,9 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         return False
 
     def finish_run(self, rig: Rig, setup: RunSetup) -> bool:
-        """Makes the search of `search_s`, and adds its summary to the manifest."""
+        """Looks into a simulated failure, or makes the search of `search_s`. Adds the result to the manifest."""
+        if rig.place.imports_firmware and not self.under_test.by_kind:
+            return _investigate_failure(rig, setup)
         if not self.under_test.search_s:
             return False
         from .power_cut_search import search_in_campaign
@@ -51,6 +53,20 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         summary = search_in_campaign(setup.plan, rig, folder, setup.progress)
         RunFolder(folder).write_manifest({**read_json_object(folder, MANIFEST), MANIFEST_KEY: summary})
         return summary.get("ended") == "interrupted"
+
+
+def _investigate_failure(rig: Rig, setup: RunSetup) -> bool:
+    """Returns whether Ctrl-C has cut that short."""
+    from .lab.second_runs import investigate_failure
+
+    folder = setup.directory
+    try:
+        entries = investigate_failure(setup.plan, rig, load_history(folder))
+    except KeyboardInterrupt:
+        return True
+    if entries:
+        RunFolder(folder).write_manifest({**read_json_object(folder, MANIFEST), **entries})
+    return False
 
 
 SUBJECT = OwnFirmwareRun

@@ -23,6 +23,7 @@ from .checks import agreement, kind_results, power_cuts, provisions, trial_verdi
 from .checks.bench_outages import doubt_findings_after_outages
 from .checks.blind_spots import BlindSpots
 from .checks.demands import DEMANDS
+from .checks.explanations import explain_findings
 from .checks.logged_tracebacks import describe_caveats, find_logged_tracebacks
 from .checks.shown_holdings import ShownStateMeter
 from .checks.shown_states import SHOWS, ShownStates
@@ -79,7 +80,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         return crashes, describe_caveats(run, len(logged_ids))
 
     def review_check(self, run: Run, check: Check) -> Check:
-        return doubt_findings_after_outages(run, check)
+        return explain_findings(run, doubt_findings_after_outages(run, check))
 
     def judge(self, run: Run) -> VerdictDocument | None:
         """Combines the verdicts of its trials, if the kinds of outage were runs of their own."""

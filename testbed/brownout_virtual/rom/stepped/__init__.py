@@ -86,6 +86,8 @@ def run(run_program, names):
         run_program(names)
     except BaseException as error:
         sys.print_exception(error)
+    if turns.on_thread_end:
+        turns.on_thread_end()
     print("%s\n>>> " % sys.version.partition("; ")[2], end="")
     turns.wait(turns.FOREVER)
 

@@ -6,6 +6,8 @@ while it runs, a queue or a callback if others wait for it, and at its end False
 
 from . import turns
 
+known_tasks = []  # only in a run that will be asked where they wait, since the list keeps them from being collected
+
 
 class TaskQueue:
     """Tasks by the millisecond at which they are due, which is their `ph_key`, and then in order of arrival."""
@@ -38,6 +40,10 @@ class Task:
     def __init__(self, coro, core):
         self.coro, self._core = coro, core
         self.data, self.state, self.ph_key = None, True, 0
+        was_held = turns.hold()
+        if turns.KEEPS_TASKS:
+            known_tasks[:] = [task for task in known_tasks if not task.done()] + [self]
+        turns.release(was_held)
 
     def done(self):
         return self.state is None or self.state is False

@@ -40,7 +40,7 @@ def _choose_next():
             thread.has_news = thread.has_news or bool(thread.is_ready and thread.is_ready())
         turns.end_turn(max(turns.now_us, min(0 if one.has_news else one.until_us for one in _threads)))
         for thread in _threads:
-            thread.has_run, thread.has_news = False, thread.is_watching
+            thread.has_run, thread.has_news = False, thread.is_watching or bool(turns.unwind)
 
 
 def _switch(until_us, is_watching, is_ready):
@@ -48,6 +48,17 @@ def _switch(until_us, is_watching, is_ready):
     own.until_us, own.is_watching, own.is_ready = until_us, is_watching, is_ready
     _choose_next().baton.release()
     own.baton.acquire()
+
+
+def list_others():
+    return _threads[1:]
+
+
+def leave_for(thread):
+    """Lets that thread run, and blocks this one for good."""
+    never_released = _Thread().baton
+    thread.baton.release()
+    never_released.acquire()
 
 
 def _run(own, has_started, function, arguments):
@@ -61,6 +72,8 @@ def _run(own, has_started, function, arguments):
             print("Unhandled exception in thread")
             sys.print_exception(error)
     turns.hold()
+    if turns.on_thread_end:
+        turns.on_thread_end()
     _threads.remove(own)
     _choose_next().baton.release()
 

@@ -19,9 +19,10 @@ _TURN_US = const(5000)  # the longest time that a board computes before the othe
 _SPINNING_TURNS = const(400)
 _CALLBACK_US = const(50)
 _MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
-_WAIT, _HALT, READ, PEEK, READ_LINE = range(5)
+_SHOW_STACKS = const(-1)  # in place of the horizon
+_WAIT, HALT, READ, PEEK, READ_LINE = range(5)
 
-_to_lab, _from_lab, requests, now_us, SEED = (int(number) for number in os.getenv("STEPPED").split())
+_to_lab, _from_lab, requests, now_us, SEED, KEEPS_TASKS = map(int, os.getenv("STEPPED").split())
 _to_lab, _from_lab, requests, _console = open(_to_lab, "wb"), open(_from_lab, "rb"), open(requests, "wb"), open(1, "wb")
 _message, _answer = array("q", (0, 0, 0, 0)), array("q", (0, 0, 0, 0, 0))
 _fetched = memoryview(bytearray(4096))  # allocated once, so that a MemoryError leaves nothing in the pipe
@@ -36,6 +37,17 @@ _spun_turns = 0  # in a row, without a wait or a rest
 _is_held, _is_counting, _is_in_callback = True, False, False
 switch_thread = None  # lets the program's other threads run, once it has some; see threads.py
 check_timers = None  # schedules the callbacks that are due, and returns the millisecond of the next, or None
+unwind = on_thread_end = None  # set once the lab has asked where the program is; see lib/stock/unwinding.py
+
+
+class _Escape:
+    """The interpreter prints and drops what a scheduled callback raises, but not what is raised while it prints."""
+
+    def __init__(self, error):
+        self._error = error
+
+    def __str__(self):
+        raise self._error
 
 
 def _count_branch(_argument):
@@ -46,7 +58,10 @@ def _count_branch(_argument):
     now_us += _BRANCH_US
     _schedule(_count_branch, None)
     if now_us >= _turn_end_us and not flash_guard.is_busy:
-        pause()
+        try:
+            pause()
+        except BaseException as error:
+            raise Exception(_Escape(error)) if unwind else error  # noqa: B904 - MicroPython has no chains
 
 
 def hold():
@@ -109,7 +124,8 @@ def wait(until_us, is_ready=None):
     """Lets time pass, and runs callbacks meanwhile. Returns what `is_ready` gives as soon as that is true, or None."""
     global _spun_turns
     was_held, has_waited = hold(), False
-    if until_us > now_us:
+    is_spinning = until_us <= now_us
+    if not is_spinning:
         _spun_turns = 0
     try:
         while True:
@@ -128,6 +144,8 @@ def wait(until_us, is_ready=None):
                 switch_thread(wake_us, bool(is_ready or check_timers), is_ready)
             else:
                 end_turn(wake_us)
+            if unwind:
+                unwind(is_spinning)
             has_waited = True
     finally:
         release(was_held)
@@ -156,18 +174,20 @@ def report_closed_sockets():
 
 
 def end_turn(until_us):
-    global now_us, _turn_us, _turn_end_us, _horizon_us, readable, writable, failed
+    global now_us, _turn_us, _turn_end_us, _horizon_us, readable, writable, failed, unwind
     report_closed_sockets()
     # The lab empties both files after each turn. If there is nothing in them, it need not know of a short wait.
     if until_us < _horizon_us and not requests.tell() and not _console.tell():
         now_us = until_us
     else:
-        _ask_lab(_WAIT, now_us, until_us)
+        ask_lab(_WAIT, now_us, until_us)
         now_us, _horizon_us, readable, writable, failed = _answer
+        if _horizon_us == _SHOW_STACKS:
+            unwind = __import__("stock.unwinding").unwinding.begin
     _turn_us, _turn_end_us = now_us, now_us + _TURN_US
 
 
-def _ask_lab(kind, first, second):
+def ask_lab(kind, first, second):
     _message[0], _message[1] = kind, _turn_us
     _message[2], _message[3] = first, second
     _to_lab.write(_message)
@@ -179,7 +199,7 @@ def fetch(kind, descriptor, size):
     global readable
     was_held = hold()
     try:
-        _ask_lab(kind, descriptor, min(size, len(_fetched)))
+        ask_lab(kind, descriptor, min(size, len(_fetched)))
         _from_lab.readinto(_fetched, _answer[0])
         if not _answer[1]:
             readable &= ~(1 << descriptor)
@@ -193,4 +213,4 @@ def request_and_halt(request):
     hold()
     requests.write(request)
     while True:
-        _ask_lab(_HALT, 0, 0)
+        ask_lab(HALT, 0, 0)

@@ -253,7 +253,10 @@ FRAME_LINES = ['  File "main.py", line 85, in main', '  File "brownout_node/core
         ([TRACEBACK_HEADER, '  File "<stdin>", line 1', FRAME_LINES[0], "OSError: 5"], ["OSError: 5 (main.py:85)"]),
         (["MemoryError: allocating 1024 bytes"], ["MemoryError: allocating 1024 bytes"]),
         (["brownout: degraded", "MemoryError: "], []),
-        ([TRACEBACK_HEADER, *[FRAME_LINES[0]] * 200, "IndexError: in a text that never ended"], []),
+        (
+            [TRACEBACK_HEADER, *[FRAME_LINES[0]] * 200, "IndexError: after many frames"],
+            ["IndexError: after many frames (main.py:85)"],
+        ),
     ],
 )
 def test_traceback_parser_reports_only_fatal_errors(lines: list[str], errors: list[str]) -> None:

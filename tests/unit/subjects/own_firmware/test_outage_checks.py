@@ -561,7 +561,9 @@ def test_crash_is_reported_with_console_context(lines: list[str]) -> None:
     (check,) = [check for check in check_history(script.history())["checks"] if check["name"] == "crashes"]
     assert check["verdict"] == "invalid"
     assert "b1" in check["detail"]
-    assert lines[-1] in check["evidence"][0]["trace"]
+    # A traceback ends with its exception, and the prompt after it is no part of it.
+    assert lines[-2 if lines[-1] == ">>>" else -1] in check["evidence"][0]["trace"]
+    assert ">>>" not in check["evidence"][0]["trace"]
 
 
 def test_crash_dump_counts_as_single_crash() -> None:

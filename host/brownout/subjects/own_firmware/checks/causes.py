@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from ....checkers.analysis.run import Run
 from ....checkers.finding import Diagnosis
-from ....config.faults.outage_kinds import OUTAGE_KINDS, PING_REMEDY, OutageKind, name_outage
+from ....config.faults.outage_kinds import OUTAGE_KINDS, PING_REMEDY, OutageKind, group_into_outages, name_outage
 from ....config.faults.planned import PlannedFault
-from ....history.consoles.tracebacks import LAB_FRAME, TRACEBACK_HEADER
 from ....history.types import MqttEventKind
 from ....on_gateway.devices.lwip import GIVES_UP_AFTER_S
 from ....util.plurals import format_times
@@ -18,11 +17,6 @@ from .work_timeline import WorkTimeline
 
 GUIDE = "docs/guides/own-firmware.md"
 MIN_FUTILE_ATTEMPTS = 3
-FRAME = re.compile(r'  File "([^"]+)", line (\d+), in (\S+)')
-LIBRARY_FILE = re.compile(
-    r"(?:^|/)(?:lib/|u?asyncio/|u?requests|umqtt|mqtt_as|(?:ntptime|ssl|simple\d?|robust\d?)\.py)"
-)
-MAX_TRACEBACK_NS = 2_000_000_000  # all lines of a traceback arrive within this time
 
 
 def advise(cause: str, remedy: str) -> Diagnosis:
@@ -37,6 +31,22 @@ def list_planned_faults(run: Run) -> list[PlannedFault]:
         )
         for entry in run.plan.faults
     ]  # fmt: skip
+
+
+class OutageStart(NamedTuple):
+    at_ns: int
+    kind: str
+    is_proven: bool
+
+
+def list_outage_starts(run: Run) -> list[OutageStart]:
+    """The planned outages that have begun, in the order of time."""
+    starts = []
+    for faults in group_into_outages(list_planned_faults(run)):
+        if times_ns := [record.at_ns for fault in faults for record in run.fault_records.get(fault.id, ())]:
+            is_proven = all(fault.id in run.effective for fault in faults)
+            starts.append(OutageStart(min(times_ns), name_outage(faults), is_proven))
+    return sorted(starts)
 
 
 def find_last_faults(run: Run, timeline: WorkTimeline, restored_ns: int) -> list[PlannedFault]:
@@ -121,25 +131,3 @@ def advise_on_memory(run: Run, board: str) -> Diagnosis | str:
     if not (under_test_config(run).program and any(line.fields["text"].startswith("MemoryError") for line in lines)):
         return ""
     return advise("it runs out of memory", "use less; if it fits your real board, set `heap_kib = 320`")
-
-
-def describe_uncaught_exception(run: Run, board: str, at_ns: int, error: str) -> str:
-    """Names the line of the user's own code in the traceback that ended then; empty if there is no traceback."""
-    frames: list[re.Match[str]] = []
-    for event in sorted_board_events(run, board, "line"):
-        text = event.fields["text"]
-        if not at_ns - MAX_TRACEBACK_NS <= event.received_ns <= at_ns:
-            continue
-        if TRACEBACK_HEADER in text:
-            frames = []
-        elif (frame := FRAME.match(text)) and not LAB_FRAME.match(text) and frame[1] != "<stdin>":
-            frames.append(frame)
-    if not frames:
-        return ""
-    last = len(frames) - 1
-    index = max((index for index, frame in enumerate(frames) if not LIBRARY_FILE.search(frame[1])), default=last)
-    call_text = ""
-    if index < last:
-        module = re.sub(r"^/?lib/|(?:/__init__)?\.m?py$", "", frames[index + 1][1]).strip("/").replace("/", ".")
-        call_text = f" from {module}.{frames[index + 1][3]}()"
-    return f"uncaught {re.split('[: ]', error)[0]}{call_text} at {frames[index][1].lstrip('/')}:{frames[index][2]}"

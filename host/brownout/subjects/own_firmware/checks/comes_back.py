@@ -22,7 +22,8 @@ from ....checkers.analysis.unplanned import SILENCE
 from ....checkers.evidence import EvidenceSource, Findings
 from ....checkers.finding import Diagnosis
 from ....config.campaign.under_test import LINE
-from ....config.faults.kinds import FLICKER_KINDS, kind_named
+from ....config.faults.kinds import FLICKER_KINDS, WRAPS, kind_named
+from ....history.consoles.tracebacks import LAB_FRAME, STDIN_FRAME
 from ....history.finding_kinds import FindingKind, Remedy, Rule
 from ....history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ....util.plurals import format_count
@@ -37,6 +38,7 @@ from .causes import (
     join_fault_names,
 )
 from .company import PARTITION_KINDS
+from .kind_results import find_kind_results
 from .retained_commands import RESTART_WINDOW_NS
 from .starved_boots import describe_starved_boots
 from .uptime import (
@@ -52,6 +54,7 @@ from .wraps import explain_by_wrap, report_rushes
 
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 CAUSE_LABELS = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
+BACK_AFTER_KEY = "back_after_s"  # among the metrics; unlike `slowest_s`, it includes connecting again
 MAX_EVIDENCE_LINES = 3
 
 
@@ -192,10 +195,14 @@ def _report_recovery_coverage(run: Run, recoveries: Sequence[OutageRecovery], fi
                 f"the run ended before {recovery.board} had worked steadily after its last outage, at {restored_at}"
             )
             findings.open(detail, {"board": recovery.board})
+    rows = find_kind_results(run, ())
+    back_after_s = findings.metrics[BACK_AFTER_KEY] = max(
+        [round(slowest_s, 2), *(row.back_after_s or 0.0 for row in rows)]
+    )
     board_count = len({recovery.board for recovery in conclusive})
     boards_text = format_count(board_count, "board")
     skipped_text = f"; not judged: {_format_outage_counts(inconclusive)}, since {reason}" if inconclusive else ""
-    return f"{_format_outage_counts(conclusive)} on {boards_text}, recovered within {slowest_s:.1f} s{skipped_text}"
+    return f"{_format_outage_counts(conclusive)} on {boards_text}, recovered within {back_after_s:.1f} s{skipped_text}"
 
 
 class SilenceReporter:
@@ -312,7 +319,10 @@ class SilenceReporter:
 
     @cached_property
     def _console_lines(self) -> list[BoardEvent]:
-        return sorted_board_events(self._run, self._board, "line")
+        lines = sorted_board_events(self._run, self._board, "line")
+        return [
+            line for line in lines if not (LAB_FRAME.match(line.fields["text"]) or STDIN_FRAME in line.fields["text"])
+        ]
 
     def _find_absent_peer(self, outage: OutagePeriod | None, silence: WorkSilence) -> str:
         """A board that this one needs, and that had a power cut of its own in this outage. Empty if none had."""
@@ -391,8 +401,14 @@ def _find_requested_boots(run: Run, board: str) -> set[tuple[str, int]]:
     return boots if 2 * len(boots) > len(undisturbed_requests) else set()
 
 
+def _label_outage(recovery: OutageRecovery) -> str:
+    """The restart with which `uptime` begins only serves to set the clock."""
+    effects = {kind_named(kind).clock_effect for kind in recovery.fault_kinds}
+    return "long uptime" if effects == {WRAPS} else CAUSE_LABELS[recovery.cause]
+
+
 def _format_outage_counts(recoveries: Sequence[OutageRecovery]) -> str:
-    counts = Counter(CAUSE_LABELS[recovery.cause] for recovery in recoveries)
+    counts = Counter(map(_label_outage, recoveries))
     return ", ".join(format_count(count, name) for name, count in counts.items())
 
 

@@ -32,9 +32,11 @@ from ....history.verdict import FindingDocument, OutageRow
 from ..projects import chip_facts
 from ..projects.imitated_links import list_possible_bus_links
 from .agreement import SETTLED_KEY
-from .causes import describe_uncaught_exception, list_planned_faults
+from .causes import list_outage_starts, list_planned_faults
+from .code_places import describe_uncaught_exception
 from .company import PARTITION_KINDS
 from .expectations import CONNECT, JOIN, BoardExpectations
+from .explanations import TASK_REMEDY
 from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
 from .uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
@@ -115,13 +117,10 @@ def build_outage_rows(results: Iterable[KindResult], under_test: UnderTest) -> l
 
 def find_kind_results(run: Run, checks: Sequence[Check]) -> Iterator[KindResult]:
     """One for each planned outage. It is answerable for all that happens until the next one begins."""
-    starts: list[tuple[int, str, bool]] = []
     for faults in group_into_outages(list_planned_faults(run)):
-        if times_ns := [record.at_ns for fault in faults for record in run.fault_records.get(fault.id, ())]:
-            starts.append((min(times_ns), name_outage(faults), all(fault.id in run.effective for fault in faults)))
-        else:
+        if not any(run.fault_records.get(fault.id) for fault in faults):
             yield KindResult(name_outage(faults), NOT_TRIED, "the run ended before it")
-    starts.sort()
+    starts = list_outage_starts(run)
     boards = [BoardRecoveries(run, board) for board in run.boards] if starts else []
     for index, (from_ns, kind, is_proven) in enumerate(starts):
         until_ns = starts[index + 1][0] if index + 1 < len(starts) else run.ended_ns + ROUNDING_NS
@@ -137,6 +136,10 @@ def _add_findings(
     """Gives a measured recovery its result and its detail, from what the checks found in that time."""
     is_trial = under_test_config(run).is_trial
     if violations := _find_findings(checks, Verdict.INVALID, from_ns, until_ns, with_undated=is_trial):
+        acquittals = [finding["acquittal"] for finding in violations.values() if "acquittal" in finding]
+        violations = {check: finding for check, finding in violations.items() if "acquittal" not in finding}
+        if not violations:
+            return KindResult(result.outage, NOT_TRIED, acquittals[0])
         fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
         fact = chip_facts.describe_likeliest_fact(run.history.manifest.get(chip_facts.MANIFEST_KEY, {}), fault_kinds)
         detail = _explain_violations(run, result, violations, from_ns, until_ns)
@@ -188,7 +191,11 @@ def _explain_violations(
     if "still listens" in violations and Rule.IDLE_AFTER_LOGIN in rules:
         # `comes back` only guesses what the other check has seen.
         violations = {check: finding for check, finding in violations.items() if check != "comes back"}
-    return ". Also: ".join(dict.fromkeys(map(_shorten_finding, violations.items())))
+    # Findings with the same place have one cause.
+    by_place: dict[str, tuple[str, FindingDocument]] = {}
+    for check, finding in violations.items():
+        by_place.setdefault(finding.get("place", check), (check, finding))
+    return ". Also: ".join(dict.fromkeys(map(_shorten_finding, by_place.values())))
 
 
 def _explain_untested_partition(run: Run, checks: Sequence[Check], kind: str) -> str:
@@ -203,10 +210,11 @@ def _explain_untested_partition(run: Run, checks: Sequence[Check], kind: str) ->
 def _find_findings(
     checks: Sequence[Check], verdict: Verdict, from_ns: int, until_ns: int, *, with_undated: bool
 ) -> dict[str, FindingDocument]:
-    """Check -> its first finding in that time."""
+    """Check -> its first finding in that time; if possible, one for which the outage is to blame."""
     findings: dict[str, FindingDocument] = {}
     for check in (check for check in checks if check.verdict is verdict):
-        for finding in check.findings or [finding_to_json(Finding(check.detail, check.evidence))]:
+        listed = check.findings or [finding_to_json(Finding(check.detail, check.evidence))]
+        for finding in sorted(listed, key=lambda finding: "acquittal" in finding):
             at_s = max((entry["at_s"] for entry in finding["evidence"] if entry.get("at_s")), default=None)
             if with_undated if at_s is None else from_ns <= at_s * 1e9 < until_ns:
                 findings.setdefault(check.name, finding)
@@ -214,9 +222,13 @@ def _find_findings(
 
 
 def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> str:
-    """Its cause, or else what happened, and its remedy."""
+    """Its place in the code and its cause, or else what happened, and its remedy."""
     check, finding = check_and_finding
     text = f"probably {finding['cause']}" if finding.get("cause") else finding.get("happened", finding["detail"])
+    if (place := finding.get("place")) and finding.get("cause"):
+        text = f"{place}; {text}"
+    elif place and finding.get("remedy") == TASK_REMEDY:
+        text = place
     remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check)
     return f"{text}; {remedy}" if remedy else text
 
@@ -295,13 +307,16 @@ class BoardRecoveries:
         restored_ns = max((at_ns for at_ns in self._restorations_ns if from_ns <= at_ns < until_ns), default=None)
         if restored_ns is None:  # the outage took nothing from this board
             return KindResult(kind, "valid")
-        silence_ends_ns = [gap.until_ns for gap in self._silences if restored_ns <= gap.from_ns < until_ns]
-        index = bisect_left(self._works_ns, max([restored_ns, *silence_ends_ns]))
+        silences = [gap for gap in self._silences if restored_ns <= gap.from_ns < until_ns]
+        index = bisect_left(self._works_ns, max([restored_ns, *(gap.until_ns for gap in silences)]))
         connects_ns = [each.met_ns or until_ns for each in self._connects if from_ns <= each.since_ns < until_ns]
         back_ns = max([*(self._works_ns[index : index + 1] or [until_ns]), *connects_ns])
         if back_ns >= until_ns:
             has_ended = [event.kind for event in self._starts_and_ends if event.received_ns < until_ns][-1:] == ["line"]
-            return KindResult(kind, "valid", waited_s=round((until_ns - restored_ns) / 1e9, 1), has_ended=has_ended)
+            # A board that worked for a while after the outage was waited for only since it stopped.
+            relapses = (gap for gap in silences if not (gap.ends_with_work or gap.follows_outage))
+            since_ns = min((gap.from_ns for gap in relapses), default=restored_ns)
+            return KindResult(kind, "valid", waited_s=round((until_ns - since_ns) / 1e9, 1), has_ended=has_ended)
         expiries = (event for event in self._expiries if restored_ns <= event_time_ns(event) <= back_ns + EVENT_SKEW_NS)
         skipped_s = max((event.fields["early_s"] for event in expiries), default=0.0)
         back_after_s = round((back_ns - restored_ns) / 1e9 + skipped_s, 2)

@@ -60,7 +60,7 @@ COMBINERS_BY_CHECK: Mapping[str, Mapping[str, Combiner]] = {
     },
     "comes back": {
         **_sums("outages", "survived", "not_judged", "power", "network"),
-        **dict.fromkeys(("slowest_s", "longest_outage_s", "most_reconnects"), max),
+        **dict.fromkeys(("slowest_s", "back_after_s", "longest_outage_s", "most_reconnects"), max),
         "by_fault": _for_each_key(partial(combine_by_name, combiners=_RECOVERIES)),
     },
     "remembers": {

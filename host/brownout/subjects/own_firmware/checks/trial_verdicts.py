@@ -19,6 +19,7 @@ from ....history.verdict import FirstViolation, VerdictDocument
 from ....util.plurals import format_count
 from .agreement import SETTLED_KEY
 from .blind_spots import BlindSpots
+from .comes_back import BACK_AFTER_KEY
 from .kind_results import NOT_TRIED, KindResult, build_outage_rows
 from .trial_metrics import COMBINERS_BY_CHECK
 
@@ -54,9 +55,11 @@ class TrialVerdicts:
             blind_spots.add(trial_history)
             for check in checks:
                 self._checks_by_name.setdefault(check.name, []).append((kind, check))
+            is_acquitted = result.result == NOT_TRIED and document["verdict"] == Verdict.INVALID
             if self.first is None and (first := document["first"]):
-                self.first = {**first, "detail": f"{kind}: {first['detail']}", "outage": kind}
-            if result.result == NOT_TRIED and not result.has_missed:
+                detail = first["detail"] if is_acquitted else f"{kind}: {first['detail']}"
+                self.first = {**first, "detail": detail, "outage": kind}
+            if result.result == NOT_TRIED and not (result.has_missed or is_acquitted):
                 results.append(self._skip_trial(kind, trial.get("error", row["detail"])))
             else:
                 results.append(result)
@@ -94,6 +97,9 @@ def _judge_trial(history: History) -> tuple[VerdictDocument, list[Check]]:
 
 def _merge_trials(kinds_and_checks: Sequence[tuple[str, Check]]) -> Check:
     """Each trial has a clock of its own, so the sentence and its evidence are those of the first worst one."""
+    if all(check.verdict is Verdict.VALID for _kind, check in kinds_and_checks):
+        # The time of recovery in the sentence must hold for all trials.
+        kinds_and_checks = sorted(kinds_and_checks, key=lambda pair: -pair[1].metrics.get(BACK_AFTER_KEY, 0))
     parts = [
         replace(check, findings=[finding | {"outage": kind} for finding in check.findings])
         for kind, check in kinds_and_checks
@@ -105,7 +111,8 @@ def _merge_trials(kinds_and_checks: Sequence[tuple[str, Check]]) -> Check:
     merged = merge_checks(parts, COMBINERS_BY_CHECK.get(first.name, {}))
     # Even if all trials have the same sentence, its counts are those of one of them.
     has_other_details = other_count and any(part.detail != detail or part.metrics != merged.metrics for part in worst)
-    if first.verdict is not Verdict.VALID or (first.tested and has_other_details):
+    is_acquitted = all(part.findings and "acquittal" in part.findings[0] for part in worst)
+    if not is_acquitted and (first.verdict is not Verdict.VALID or (first.tested and has_other_details)):
         detail = f"{kinds[0]}: {detail}"
         if other_count:
             detail += f"; {first.verdict} in {format_count(other_count, 'more kind')} of outage"

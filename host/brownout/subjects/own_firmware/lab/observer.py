@@ -25,6 +25,7 @@ from ....history.consoles import notices
 from ....history.consoles.lines import PartialLine
 from ....history.consoles.parser import BootStart, ConsoleFinding, ConsoleParser, ResetReason, is_start_line
 from ....history.consoles.parser import ConsoleCrash as Panic
+from ....history.consoles.tracebacks import without_lab_frames
 from ....history.folder import read_events, sort_events
 from ....history.types import ANNOUNCED_RESTART, SILENT_BOOT, BoardEvent, Crash
 from ....on_gateway.devices.events import MAX_TEXT_BYTES
@@ -382,8 +383,11 @@ class BoardObserver(Telemetry):
         reasons = [finding for finding in findings if isinstance(finding, ResetReason)]
         for panic in findings:
             if isinstance(panic, Panic):
-                state.crash_index, state.trace_lines_remaining = len(self.crashes), CRASH_CONTEXT_LINES
-                self.crashes.append(Crash(board, now_ns, panic.message, "\n".join(state.recent_lines)))
+                # A traceback is complete, while the details of any other crash are in the lines around it.
+                trace_lines = without_lab_frames(panic.traceback.splitlines()) or state.recent_lines
+                state.trace_lines_remaining = 0 if panic.traceback else CRASH_CONTEXT_LINES
+                state.crash_index = len(self.crashes)
+                self.crashes.append(Crash(board, now_ns, panic.message, "\n".join(trace_lines)))
                 # the manifest only gets it at the end
                 self._emit_event(board, "crash", {"error": panic.message}, SERIAL_CHANNEL)
         if any(isinstance(finding, BootStart) for finding in findings):

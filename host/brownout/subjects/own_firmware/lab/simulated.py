@@ -91,6 +91,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
     """directory: the run's folder, for the consoles' logs; None in a search."""
 
     sites = None
+    inspected_board = ""  # the one whose stacks will be taken
     connect: Any = None  # there are no clients
 
     def __init__(self, rig: Rig, plan: Plan, directory: Path | None, progress: Progress) -> None:
@@ -158,6 +159,8 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             lambda warning: self.progress(warning, 1, 1),
         )
         self.lab.proxy.on_event = partial(self.engine.call_at, 0, self.collect_link_events)
+        if self.inspected_board:
+            self.boards[self.inspected_board].keeps_tasks = True
         self.power.on(self.names)
         self._poll_boards()
         start_visits(self, self.lab.request, self.clock.signal())

@@ -1,0 +1,81 @@
+"""Names the lines of a user's program at which it waits, spins or has raised an exception. Must not judge."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+
+from ....checkers.analysis.run import Run
+from ....history.consoles.tracebacks import DEATH_NOTICE, TRACEBACK_HEADER, Frame, Stack, TracebackFinder, list_frames
+from .uptime import sorted_board_events
+
+LIBRARY_FILE = re.compile(
+    r"(?:^|/)(?:lib/|u?asyncio/|u?requests|umqtt|mqtt_as|(?:ntptime|ssl|simple\d?|robust\d?)\.py)"
+)
+MAX_TRACEBACK_NS = 2_000_000_000  # all lines of a traceback arrive within this time
+MIN_RECURSIONS = 5
+MAX_CALLERS, MAX_STACKS = 3, 6  # that a sentence names; the manifest has all
+
+
+def describe_stacks(stacks: Sequence[Stack]) -> str:
+    """Such as "it waits in link.py:15, called from main.py:13". Tasks that are all a library's come last."""
+    ordered = sorted(stacks, key=lambda stack: not _select_own_frames(stack.frames))
+    texts = list(dict.fromkeys(map(_describe_stack, ordered)))
+    if len(texts) == 1:
+        return f"it {texts[0]}"
+    others_text = f"; {len(texts) - MAX_STACKS} more are in manifest.json" if len(texts) > MAX_STACKS else ""
+    return "; ".join(f"a task {text}" for text in texts[:MAX_STACKS]) + others_text
+
+
+def _select_own_frames(frames: Sequence[Frame]) -> list[Frame]:
+    return [frame for frame in frames if not LIBRARY_FILE.search(frame.file)]
+
+
+def _describe_stack(stack: Stack) -> str:
+    place, *callers = dict.fromkeys(reversed(_select_own_frames(stack.frames) or stack.frames))
+    text = f"{'spins' if stack.is_spinning else 'waits'} in {place}"
+    if callers:
+        text += f", called from {', '.join(map(str, callers[:MAX_CALLERS]))}"
+    return text if place == stack.frames[-1] else f"{text} (inside {stack.frames[-1]})"
+
+
+def describe_uncaught_exception(run: Run, board: str, at_ns: int, error: str) -> str:
+    """Names the line of the user's own code in the traceback that ended then; empty if there is no traceback."""
+    events = sorted_board_events(run, board, "line")
+    lines = (event.fields["text"] for event in events if at_ns - MAX_TRACEBACK_NS <= event.received_ns <= at_ns)
+    frames = list_frames("\n".join(lines).rpartition(TRACEBACK_HEADER)[2].splitlines())
+    return f"uncaught {_describe_exception(error, frames)}" if frames else ""
+
+
+def _describe_exception(error: str, frames: Sequence[Frame]) -> str:
+    last = len(frames) - 1
+    index = max((index for index, frame in enumerate(frames) if not LIBRARY_FILE.search(frame.file)), default=last)
+    call_text = ""
+    if index < last:
+        module = re.sub(r"^/?lib/|(?:/__init__)?\.m?py$", "", frames[index + 1].file).strip("/").replace("/", ".")
+        call_text = f" from {module}.{frames[index + 1].function}()"
+    # Where the stack runs out is chance. The calls that have filled it are the mistake.
+    cycle = [str(frame) for frame, count in Counter(frames).items() if count >= MIN_RECURSIONS]
+    cycle_text = f", in a recursion through {' and '.join(cycle[:MAX_CALLERS])}" if cycle else ""
+    return f"{re.split('[: ]', error)[0]}{call_text} at {frames[index]}{cycle_text}"
+
+
+def describe_dead_task(run: Run, board: str, from_ns: int, until_ns: int) -> str:
+    """Names the exception of the first task or thread that died in that time, and in its last boot. Else empty."""
+    finder, description, is_dying = TracebackFinder(), "", False
+    for event in sorted_board_events(run, board, "line", "boot"):
+        if not from_ns <= event.received_ns <= until_ns:
+            continue
+        if event.kind == "boot":
+            description, is_dying = "", False
+            continue
+        text = event.fields["text"]
+        is_dying = is_dying or bool(DEATH_NOTICE.match(text))
+        if found := finder.feed(text):
+            frames = list_frames(found[1].splitlines())
+            if is_dying and frames and not description:
+                message = text.partition(":")[2].strip()
+                description = f"a task died of {_describe_exception(text, frames)}" + f" ({message})" * bool(message)
+            is_dying = False
+    return description

@@ -1,0 +1,71 @@
+"""Ends a simulated program, to tell the lab where each of its tasks and threads was.
+
+MicroPython shows a stack only in a traceback, so an exception is thrown into each of them. A program may catch that.
+It then gets another wherever it next waits, which may show the callers that the first did not reach. The lab's
+simulated/stacks.py reads what this module writes.
+"""
+
+import sys
+
+from . import stepped
+
+_MAX_THROWS = 12  # into one thread
+_turns = stepped.turns
+_ask_lab = _turns.ask_lab
+_thrown = []  # into the thread that is being unwound
+_other_threads = []
+
+
+class Stop(BaseException):
+    """Neither `except Exception` nor asyncio catches it."""
+
+
+def begin(is_spinning):
+    """Reports the tasks, and raises in the thread that calls it."""
+    _other_threads.extend(stepped.threads.list_others())
+    _replace_waits(_refuse_wait)
+    for task in stepped.tasks.known_tasks:
+        _report_task(task)
+    _replace_waits(_throw)
+    _turns.unwind, _turns.on_thread_end = _begin_thread, _end_thread
+    _begin_thread(is_spinning)
+
+
+def _replace_waits(function):
+    _turns.wait = _turns.compute = _turns.end_turn = _turns.switch_thread = _turns.ask_lab = function
+
+
+def _refuse_wait(*_arguments):
+    raise Stop
+
+
+def _report_task(task):
+    """The task that runs just now refuses the exception. It is part of its thread's stack."""
+    stop = Stop()
+    try:
+        task.coro.throw(stop)
+    except BaseException:  # whatever the task has made of it
+        pass
+    _turns.requests.write("stack task\n")
+    sys.print_exception(stop, _turns.requests)
+
+
+def _begin_thread(is_spinning):
+    _turns.requests.write("stack spins\n" if is_spinning else "stack waits\n")
+    _throw()
+
+
+def _throw(*_arguments):
+    if len(_thrown) == _MAX_THROWS:
+        _end_thread()
+    _thrown.append(Stop())
+    raise _thrown[-1]
+
+
+def _end_thread():
+    """Reports this thread, and lets the next one run. It does not return."""
+    while _thrown:
+        sys.print_exception(_thrown.pop(0), _turns.requests)
+    if _other_threads:
+        stepped.threads.leave_for(_other_threads.pop())
+    _ask_lab(_turns.HALT, 0, 0)

@@ -1,0 +1,33 @@
+"""Reads the stacks that a board's rom/lib/stock/unwinding.py has written."""
+
+from __future__ import annotations
+
+import re
+
+from brownout.history.consoles.tracebacks import TRACEBACK_HEADER, Frame, Stack, list_frames
+
+STACK_HEADER = re.compile(r"^stack (task|waits|spins)$", re.MULTILINE)
+
+
+def parse_stacks(text: str) -> list[Stack]:
+    """Threads come before tasks. The list is empty if the program has ended, since its tasks then wait for nothing."""
+    parts = STACK_HEADER.split(text)
+    threads: list[Stack] = []
+    tasks: list[Stack] = []
+    for kind, tracebacks in zip(parts[1::2], parts[2::2], strict=True):
+        if frames := _join_tracebacks(tracebacks):
+            (tasks if kind == "task" else threads).append(Stack(kind == "spins", frames))
+    # A thread that is in asyncio's own loop only waits for the tasks.
+    busy_threads = [stack for stack in threads if not (tasks and stack.frames[-1].file == "asyncio/core.py")]
+    return busy_threads + tasks if threads else []
+
+
+def _join_tracebacks(text: str) -> list[Frame]:
+    """The first ends in the function that caught it. A later one that has left this function shows its callers."""
+    tracebacks = [list_frames(part.splitlines()) for part in text.split(TRACEBACK_HEADER)]
+    frames, *later_ones = [frames for frames in tracebacks if frames] or [[]]
+    for later in later_ones:
+        functions = [(frame.file, frame.function) for frame in later]
+        if (catcher := (frames[0].file, frames[0].function)) in functions:
+            frames = later[: functions.index(catcher)] + frames
+    return frames
