@@ -230,6 +230,14 @@ def check(run): return Check("mine", "valid", "", metrics={"repeated": sums[0]})
     assert result.metrics["repeated"] == run.manifest.observed["values"]["live"]
 
 
+@pytest.mark.parametrize(("statement", "verdict"), [("assert LIMITS", "valid"), ("LIMITS.append(1)", "unknown")])
+def test_too_many_calls_matter_only_if_they_change_a_variable(statement, verdict, tmp_path, monkeypatch):
+    monkeypatch.setattr("brownout.labs.simulated.observer.RuleCallLog", lambda: RuleCallLog(max_characters=1))
+    rules = f"LIMITS = [2]\ndef always(boards): {statement}\ndef check(run): assert LIMITS and run.boards\n"
+    run = Run(simulate_with(tmp_path, rules))
+    assert custom.check(run, "rules.py", rules).verdict == verdict
+
+
 def test_log_of_calls_is_whole_or_missing():
     calls = [(at_ns, "always", [{"b1": {"n": [at_ns, b"x", {1.5}, frozenset(), (None,)]}}]) for at_ns in range(2500)]
     whole, small, odd = RuleCallLog(), RuleCallLog(max_characters=100), RuleCallLog()

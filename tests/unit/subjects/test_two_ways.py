@@ -11,6 +11,7 @@ from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.steps import move_steps
 from brownout.history.folder import load_history
 from brownout.subjects.own_firmware.checks.trial_metrics import COMBINERS_BY_CHECK
+from brownout.subjects.own_firmware.lab.inputs import iter_due_inputs
 from brownout.subjects.own_firmware.lab.trials import select_outage, split_into_trials
 from long_campaigns import iter_differences, look_out
 from peak_protocol import write_peak
@@ -191,3 +192,41 @@ def test_same_faults_and_wait_for_a_protocol_and_a_project(boot_ms, tmp_path):
     ]
     assert runs[0].history.manifest["script"] == runs[1].history.manifest["script"]
     assert [run.verdict for run in runs] == ["valid", "valid"]
+
+
+def list_inputs_during_faults(campaign, kind):
+    """For each fault of that kind: how long after its beginning each input comes, and with which text."""
+    inputs, met = campaign.under_test.inputs, []
+    for fault in [fault for fault in campaign.faults if fault.kind == kind]:
+        met.append(set())
+        for due in iter_due_inputs(inputs, campaign.faults, campaign.duration_s):
+            texts, after_s = inputs[due.index_in_campaign].text, round(due.at_s - fault.at_s, 2)
+            if 0 <= after_s < fault.for_s:
+                met[-1].add((after_s, texts[(due.number - 1) % len(texts)]))
+    return met
+
+
+def test_repeating_inputs_meet_a_fault_in_its_trial_as_in_the_whole_campaign(tmp_path):
+    for seed in range(25):
+        random, faults, inputs = Random(seed), [], []
+        for number, kind in enumerate(random.sample(["cycle", "roaming"] * 2, 4)):
+            at_s = 10 + 100 * number + random.randint(0, 30)
+            faults.append(f'{{ kind = "{kind}", at_s = {at_s}, for_s = 16, select = "all" }}')
+        for _ in range(random.randint(1, 2)):
+            start = random.choice(["", f"at_s = {random.randint(0, 300)},"])
+            texts = ["on", "off", "dim"][: random.randint(1, 3)]
+            inputs.append(f"{{ {start} every_s = {random.choice([0.7, 3, 25, 75])}, text = {texts} }}")
+        campaign = write_bell(tmp_path, f"fault = [{', '.join(faults)}]", 420, ", ".join(inputs))
+        for trial in split_into_trials(campaign):
+            kind = trial.campaign.faults[0].kind
+            assert list_inputs_during_faults(trial.campaign, kind) == list_inputs_during_faults(campaign, kind), seed
+
+
+@pytest.mark.rest
+def test_repeating_press_without_wifi_is_found_by_kind(tmp_path):
+    faults = """fault = [{ kind = "cycle", at_s = 10, for_s = 2, select = "all" },
+        { kind = "roaming", at_s = 60, for_s = 20, select = "all" }]"""
+    campaign = write_bell(tmp_path, faults, 100, "{ every_s = 75, pin = 0 }", "without Wi-Fi")
+    by_kind = replace(campaign, under_test=replace(campaign.under_test, by_kind=True))
+    for one in campaign, by_kind:
+        assert brownout.run(one, SIM_RIG, 1, tmp_path / "runs").document["verdict"] == "invalid"

@@ -22,6 +22,7 @@ from ...history.observation_log import ObservationLog
 from ...history.rule_calls import RuleCallLog
 from ...protocols.hooks import find_hook_use
 from ...protocols.observation_rules import Invariant, ObservationRules
+from ...protocols.reach import watch_variables
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
 from ...util.value_changes import describe_value_changes
 from .engine import SimEngine
@@ -92,6 +93,7 @@ class Observer:
         self.change_listener: Callable[[str, list[str]], None] | None = None
         self.outcome: ObservedRun = {"changes": 0, "values": {}, "series": {}, "unclear": rules.unclear_results}
         self._calls = RuleCallLog()
+        self._has_changed_variables = watch_variables(rules.late, rules.names)
         if rules.may_share_variables(rules.stepwise, rules.late):
             rules.call_listener = lambda function, arguments: self._calls.append(engine.now_ns, function, arguments)
         self._log = ObservationLog() if rules.eventually else None
@@ -106,7 +108,10 @@ class Observer:
     def conclude(self) -> ObservedRun:
         """The outcome, for the run's manifest."""
         if self._rules.call_listener is not None:
-            self.outcome["calls"] = self._calls.finish()
+            batches = self._calls.finish()
+            # Calls that were too many to keep are no loss if the functions have only read what they share.
+            if batches is not None or self._has_changed_variables():
+                self.outcome["calls"] = batches
         return self.outcome
 
     # What boards tell it.
