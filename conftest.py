@@ -190,7 +190,7 @@ def terminal() -> Iterator[tuple[int, str]]:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--backwards", action="store_true", help="Run the last test first: none may need an earlier one.")
-    parser.addoption("--rewrite", action="store_true", help="Write transcripts anew, as boards say them now.")
+    parser.addoption("--rewrite", action="store_true", help="Write transcripts and golden screens anew.")
 
 
 def pytest_configure(config: pytest.Config) -> None:

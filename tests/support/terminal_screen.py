@@ -18,6 +18,7 @@ from cli_runner import BROWNOUT_ARGV
 from patched_firmware import copy_firmware_with_bug
 
 TIMEOUT_S = 300.0
+PROMPT_PATTERN = re.compile(rb"\n\[\w+\] \Z")  # a question with its default, which Enter accepts
 TOKEN_PATTERN = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|(.)", re.DOTALL)
 
 
@@ -58,6 +59,8 @@ def run_on_terminal(
         try:
             while select.select([controller_fd], [], [], TIMEOUT_S)[0]:
                 output += os.read(controller_fd, 65536)
+                if PROMPT_PATTERN.search(output):
+                    os.write(controller_fd, b"\n")
                 if not has_pressed and press_ctrl_c(output.decode(errors="replace")):
                     has_pressed = bool(os.write(controller_fd, b"\x03"))
             process.kill()

@@ -6,114 +6,77 @@ Scripts read the output of a pipe or of --plain, so there each check keeps a lin
 
 from __future__ import annotations
 
-import re
-import sys
-import textwrap
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from ..history.verdict import CheckDocument, VerdictDocument
 from ..util.plurals import format_count, join_names
-from ..util.terminal_escape import escape_for_terminal
-from .common import ALL_CHECKS_META_KEY, PLAIN_META_KEY
 from .printing import align_columns, rich_console, styled_text
 from .runs import VERDICT_COLOURS
+from .screen import LABEL_WIDTH, SCREEN_LINES, Layout, Line, create_layout, is_screen_folded, print_lines
 
 if TYPE_CHECKING:
     from ..output.story import Story
     from ..output.story.steps import Step
 
-Line = tuple[str, str]  # text, style
-
-SCREEN_LINES = 23  # of 24; the shell's prompt takes the last
-LABEL_WIDTH = 10
 MAX_HEADLINE_LINES, MAX_STEP_LINES, MAX_OMISSION_LINES = 5, 3, 2
 MAX_FULL_STEPS = 2  # so many of the traced steps before the offence are never cut to one line
 MAX_EVIDENCE_LINES = 5  # of a check that is listed in full; the report has all of them
 MAX_FAULTS_SHOWN, MAX_FOLDED_FAULTS_SHOWN = 10, 5
 MAX_ANOMALIES_SHOWN = 5
 MAX_UNKNOWNS_SHOWN = 3
+MAX_IDLE_CHECKS_NAMED = 4
 OFFENCE_MARK = ">"
-
-
-class Layout:
-    """Breaks text into lines that fit the terminal. width: None keeps each text on one line, for grep."""
-
-    def __init__(self, width: int | None) -> None:
-        self.width = width
-
-    def wrap(self, head: str, text: str, style: str = "", max_lines: int | None = None) -> list[Line]:
-        """The text after `head`, with further lines indented as far."""
-        head, text = (escape_for_terminal(part.replace("\n", " ")) for part in (head, text))
-        if self.width is None:
-            return [(head + text, style)]
-        indent = " " * (len(head) if 2 * len(head) < self.width else 2)
-        lines = textwrap.wrap(
-            text,
-            max(self.width, len(head) + LABEL_WIDTH),
-            initial_indent=head,
-            subsequent_indent=indent,
-            break_on_hyphens=False,
-            max_lines=max_lines,
-            placeholder=" …",
-        )
-        return [(line, style) for line in lines]
-
-    def label(self, label: str, text: str, style: str = "", max_lines: int | None = None) -> list[Line]:
-        return self.wrap(f"{label:{LABEL_WIDTH - 1}} ", text, style, max_lines)
-
-    def command(self, label: str, command: str) -> list[Line]:
-        """A command that can be pasted: it is broken only between arguments, and with a backslash."""
-        # An option stays with its value, and a quoted argument stays whole.
-        word = r"""(?:'[^']*'|"[^"]*"|[^\s'"])+"""
-        first, *others = re.findall(rf"(?:--[\w-]+ (?!--))?{word}", command)
-        lines = [f"{label:{LABEL_WIDTH - 1}} {first}"]
-        for index, part in enumerate(others, start=1):
-            needed = len(lines[-1]) + len(part) + (1 if index == len(others) else 3)
-            if self.width is None or needed <= self.width:
-                lines[-1] += f" {part}"
-            else:
-                lines[-1] += " \\"
-                lines.append(f"{'':{max(0, min(LABEL_WIDTH + 2, self.width - len(part) - 2))}}{part}")
-        return [(line, "") for line in lines]
 
 
 def print_verdict(document: VerdictDocument, folder: Path | None = None, notes: Sequence[str] = ()) -> None:
     """folder: the run's, for the faults of its story and for the commands. notes: lines that follow the verdict."""
     from ..output.story import read_story
 
-    console, context = rich_console(), click.get_current_context(silent=True)
-    options = context.meta if context else {}
-    layout = Layout(console.width if sys.stdout.isatty() else None)
-    is_folded = sys.stdout.isatty() and not (options.get(PLAIN_META_KEY) or options.get(ALL_CHECKS_META_KEY))
-    story = read_story(document, folder)
-    if not is_folded:
-        _print_each_check(document, story)
-    if not is_folded or document["verdict"] == "valid":
-        _print_lines(_describe_figures(document, layout, MAX_FOLDED_FAULTS_SHOWN if is_folded else MAX_FAULTS_SHOWN))
+    layout, story = create_layout(), read_story(document, folder)
+    notes = [*document.get("notes", ()), *notes]
+    if is_screen_folded():
+        print_lines(_fold_screen(document, story, layout, folder, notes))
+        return
+
+    _print_each_check(document, story)
+    print_lines(_describe_figures(document, layout, MAX_FAULTS_SHOWN))
     _print_outage_results(document)
+    ending = _describe_verdict(document, layout, is_folded=False)
+    for note in notes:
+        ending += layout.wrap("", note)
+    ending += _list_next_steps(folder, story, layout) if folder else ()
+    if story is not None:
+        print_lines(_tell_story(story, layout, SCREEN_LINES - len(ending)))
+    print_lines(ending)
+
+
+def _fold_screen(
+    document: VerdictDocument, story: Story | None, layout: Layout, folder: Path | None, notes: Sequence[str]
+) -> list[Line]:
+    """What happened, why, and what to do next."""
+    from .outage_summary import find_told_row, summarise_outages
+
+    rows = document.get("outages", [])
+    told_row = find_told_row(rows, story.outage) if story else None
+    ending = summarise_outages(rows, told_row, layout)
+    ending += _fold_checks(document, story, layout)
+    ending += _describe_verdict(document, layout, is_folded=True)
+    if story is not None and rows:
+        # An outage test's notes say what it could not test, which can wait until its violations are mended.
+        notes = [note for note in notes if note not in document.get("notes", ())]
+    for note in notes:
+        ending += layout.label("note", note)
+    if folder is not None:
+        ending += _list_next_steps(folder, story, layout, told_row.get("remedy", "") if told_row else "")
 
     # The story gets the lines that everything after it leaves free.
-    ending = [
-        *(_fold_checks(document, story, layout) if is_folded else ()),
-        *_describe_verdict(document, layout, is_folded),
-        *(line for note in (*document.get("notes", ()), *notes) for line in layout.wrap("", note)),
-        *(_list_next_steps(folder, story, layout) if folder else ()),
-    ]
     if story is not None:
-        _print_lines(_tell_story(story, layout, SCREEN_LINES - len(ending)))
-    elif is_folded:
-        _print_lines(_explain_unknown(document, layout))
-    _print_lines(ending)
-
-
-def _print_lines(lines: Sequence[Line]) -> None:
-    console = rich_console()
-    for text, style in lines:
-        console.print(styled_text(text, style), soft_wrap=True)
+        return _tell_story(story, layout, SCREEN_LINES - len(ending)) + ending
+    if document["verdict"] == "valid":
+        return _describe_figures(document, layout, MAX_FOLDED_FAULTS_SHOWN) + ending
+    return _explain_unknown(document, layout) + ending
 
 
 # The story.
@@ -207,7 +170,8 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
     count, other = len(names["valid"]), "" if document["verdict"] == "valid" else "other "
     parts.append(format_count(count, f"{other}check holds", f"{other}checks hold"))
     if names[NOT_TESTED]:
-        parts.append(f"{len(names[NOT_TESTED]) if story else join_names(names[NOT_TESTED])} had nothing to test")
+        are_counted = story is not None or len(names[NOT_TESTED]) > MAX_IDLE_CHECKS_NAMED
+        parts.append(f"{len(names[NOT_TESTED]) if are_counted else join_names(names[NOT_TESTED])} had nothing to test")
     if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
         parts.append(format_count(count, "anomaly", "anomalies"))
     if count := sum(check.get("metrics", {}).get("lost_frames", 0) for check in document["checks"]):
@@ -238,13 +202,14 @@ def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool
     return lines
 
 
-def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[Line]:
+def _list_next_steps(folder: Path, story: Story | None, layout: Layout, remedy: str = "") -> list[Line]:
+    """remedy: that of the story's kind of outage, if it has one."""
     from ..execution.recording import rerun_command
     from ..history.folder import REPORT
     from ..output.story.commands import advise_on_violation, list_next_commands
 
     lines = [(f"{'report':{LABEL_WIDTH}}{folder / REPORT}", "")] if (folder / REPORT).exists() else []
-    if story is not None and (advice := advise_on_violation(story)):
+    if story is not None and (advice := advise_on_violation(story, remedy)):
         lines = layout.label("to do", advice) + lines
     commands = {"run again": rerun_command.command_for_run(folder, relative=True, outage=story.outage if story else "")}
     for label, command in (commands | (list_next_commands(story, folder) if story else {})).items():

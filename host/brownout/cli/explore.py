@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -31,12 +32,15 @@ from .firmware import firmware_option, import_firmware
 from .printing import print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
 from .run import out_option
+from .runs import VERDICT_COLOURS
+from .screen import Layout, Line, create_layout, is_screen_folded, print_lines
 
 if TYPE_CHECKING:
     from .. import Campaign, Rig
     from ..search.explore import ExplorationResult
 
 EXIT_INTERNAL_ERROR = 70
+MAX_FOLDED_SEEDS, MAX_FINDING_LINES = 3, 3
 PLOT_WIDTH, PLOT_HEIGHT = 60, 6  # size of the plotted curve, in characters
 
 
@@ -121,6 +125,9 @@ def explore(
         )
     if as_json:
         print_json(exploration_to_json(result, campaign, rig_name, image))
+    elif is_screen_folded() and not result.errors:
+        warn_if_nondeterministic(result)
+        print_lines(_fold_result(result, partial(format_replay_command, campaign, rig_name, image=image)))
     else:
         print_exploration_result(result, campaign, rig_name, image)
     return choose_exit_code(result)
@@ -218,13 +225,7 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
     if result.acted:
         effective_faults = ", ".join(f"{kind} {count}" for kind, count in sorted(result.acted.items()))
         console.print(f"seeds in which each kind of fault did something: {effective_faults}")
-    seeds_per_s = result.tried / result.seconds if result.seconds else 0.0
-    console.print(
-        f"{format_count(result.tried, 'seed')} of {result.campaign}:"
-        f" {format_count(len(result.violations), 'violation')},"
-        f" {len(result.unknown)} unknown, "
-        f"in {result.seconds:.1f} s ({seeds_per_s:.1f} a second); ended by: {result.ended}"
-    )
+    console.print(_describe_totals(result))
     if result.ended != "first violation":  # a bug ends the search early, so the curve would be meaningless
         for line in plot_ascii_curve(result.novelty.curve, "seeds", "states"):
             console.print(line)
@@ -233,6 +234,64 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
         if unmeasured_count := list(result.limits.values()).count(None):
             console.print(f"{unmeasured_count} of {len(result.limits)} limits cannot be measured; --json names them")
         console.print(result.novelty.format_advice())
+
+
+def _describe_totals(result: ExplorationResult) -> str:
+    seeds_per_s = result.tried / result.seconds if result.seconds else 0.0
+    return (
+        f"{format_count(result.tried, 'seed')} of {result.campaign}:"
+        f" {format_count(len(result.violations), 'violation')},"
+        f" {len(result.unknown)} unknown, "
+        f"in {result.seconds:.1f} s ({seeds_per_s:.1f} a second); ended by: {result.ended}"
+    )
+
+
+def _fold_result(result: ExplorationResult, format_command: Callable[[int], str]) -> list[Line]:
+    """One screen: what the seeds have found, the verdict, and what to do next. format_command: repeats a seed."""
+    from ..checkers.asked_for import describe_demand_counts
+
+    layout = create_layout()
+    lines = _fold_findings(result, layout)
+    for warning in list_warnings(result):
+        lines += layout.label("warning", warning, "yellow")
+    if not result.violations:
+        for text in describe_demand_counts(result.demands.to_json(), result.tried, "seed"):
+            lines += layout.wrap("", text)
+        if limits := _list_own_unreached_limits(result):
+            lines += layout.wrap("", f"limits in your protocol that no seed reached: {', '.join(limits)}")
+    lines += layout.wrap("", _describe_totals(result))
+    verdict_text = f"{result.verdict.upper()} (campaign {result.campaign}, {format_count(result.tried, 'seed')})"
+    lines += layout.wrap("", verdict_text, f"bold {VERDICT_COLOURS[result.verdict]}")
+
+    if result.verdict == "valid":
+        lines += layout.label("to do", f"try more seeds with --seeds or --time-limit. {result.novelty.format_advice()}")
+    if examples := result.violations or result.unknown:
+        lines += layout.label("to do", examples[0].remedy) if examples[0].remedy else ()
+        lines += layout.command("see why", format_command(examples[0].seed))
+    return lines
+
+
+def _fold_findings(result: ExplorationResult, layout: Layout) -> list[Line]:
+    lines: list[Line] = []
+    for found in result.violations[:MAX_FOLDED_SEEDS]:
+        text = f"seed {found.seed}: {', '.join(found.violated)}: {found.detail}"
+        lines += layout.label("invalid", text, "red", MAX_FINDING_LINES)
+        lines += layout.label("", describe_settings(found.settings), max_lines=1)
+    if others := result.violations[MAX_FOLDED_SEEDS:]:
+        lines += layout.label("", f"and {format_count(len(others), 'more seed')} (--all-checks lists them)")
+    for name, count in () if result.violations else result.checks_unknown.most_common(MAX_FOLDED_SEEDS):
+        example = next(found for found in result.unknown if name in found.unknown)
+        text = f"{name} could not tell in {format_count(count, 'seed')}, such as {example.seed}: {example.detail}"
+        lines += layout.label("unknown", text, "yellow", MAX_FINDING_LINES)
+    return lines
+
+
+def _list_own_unreached_limits(result: ExplorationResult) -> list[str]:
+    """A limit is named MODULE.CONSTANT, and a protocol's module has the protocol's name."""
+    from ..protocols.registry import PROTOCOLS, custom_protocols
+
+    own_modules = custom_protocols(list(PROTOCOLS))
+    return sorted(name for name, count in result.limits.items() if count == 0 and name.split(".")[0] in own_modules)
 
 
 def describe_settings(settings: Sequence[str]) -> str:

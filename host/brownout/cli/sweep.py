@@ -170,7 +170,9 @@ def _execute_with_progress(
     if len(study.cells) > 1 and len(study.seeds) > 1:
         plan_text += f" ({len(study.cells)} cells × {len(study.seeds)} seeds)"
     plan_text += f", {len(runs) or 'none'} of them left to do" if len(runs) < run_count else ""
-    echo_line(plan_text + (f", roughly {_format_estimate(total_s)}" if runs else ""), err=True)
+    # A simulation's speed depends on the machine and on the user's code, so it is not known before it is measured.
+    is_pace_known = bool(runs) and not any(run.cell.is_simulated for run in runs)
+    echo_line(plan_text + (f", roughly {_format_estimate(total_s)}" if is_pace_known else ""), err=True)
     if other_count := store.count_other_rows(set(estimates_s)):
         echo_line(
             f"{format_count(other_count, 'earlier run is', 'earlier runs are')} left out: their campaign, firmware,"
@@ -192,8 +194,11 @@ def _execute_with_progress(
         progress("sweep", 0, len(runs), f"0 of {format_count(len(runs), 'run')}")
         for done_count, (fingerprint, _) in enumerate(results, 1):
             done_s += estimates_s[fingerprint]
-            pace = (time.monotonic() - started_s) / done_s if done_s > total_s / 20 else 1.0
-            time_left = f", {_format_estimate((total_s - done_s) * pace)} left" if done_count < len(runs) else ""
+            is_pace_measured = done_s > total_s / 20
+            pace = (time.monotonic() - started_s) / done_s if is_pace_measured else 1.0
+            time_left = ""
+            if done_count < len(runs) and (is_pace_known or is_pace_measured):
+                time_left = f", {_format_estimate((total_s - done_s) * pace)} left"
             progress("sweep", done_count, len(runs), f"{done_count} of {format_count(len(runs), 'run')}{time_left}")
 
 

@@ -82,6 +82,8 @@ class OutageRow(TypedDict):
     is_computed: bool
     has_ended: bool
     folder: str
+    cause: NotRequired[str]
+    remedy: NotRequired[str]
 
 
 class VerdictDocument(TypedDict):

@@ -8,9 +8,10 @@ from dataclasses import asdict
 from pathlib import Path
 
 import pytest
-from brownout.cli.closing import Layout, print_verdict
+from brownout.cli.closing import print_verdict
 from brownout.cli.outage_table import print_outage_table
 from brownout.cli.progress import fit_line
+from brownout.cli.screen import Layout
 from brownout.output.report.convergence import explain_marks
 from brownout.output.story import read_story
 from brownout.subjects.own_firmware.checks.kind_results import KindResult

@@ -66,7 +66,7 @@ def finished(tmp_path_factory):
 
 def test_table_shows_median_and_interval_of_the_rows(finished):
     study, output = finished
-    assert output.stderr.splitlines()[1].startswith("24 runs (4 cells × 6 seeds), roughly ")
+    assert output.stderr.splitlines()[1] == "24 runs (4 cells × 6 seeds)"
     rows, lines = read_study(study), output.stdout.splitlines()
     assert lines[1].split() == ["boards", "fan-out", "1", "fan-out", "2"]
     for line, voters in zip(lines[2:4], (3, 5), strict=True):

@@ -17,7 +17,7 @@ from ...checkers.analysis.first_violation import rank_violation
 from ...history import stored_sentences
 from ...history.causes import Causes, ShrunkSteps
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
-from ...history.finding_kinds import FindingKind
+from ...history.finding_kinds import FindingKind, Remedy
 from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
 from ...history.types import History
 from ...history.verdict import FindingFields, VerdictDocument
@@ -37,6 +37,8 @@ KIND_TITLES = {
     FindingKind.REFUSAL: "no service",
     FindingKind.LATE: "missed deadline",
 }
+# If the time limit of one of these checks runs out, the boards still differ.
+COMPARING_CHECKS = ("agreement", "digests", "final_values", "gossip")
 MAX_SMALL_CAMPAIGN_FAULTS = 8  # so many fit one screen
 MAX_REPORTED_RESTARTS = 3  # of those that changed an observed value, in a run without a trace
 MAX_CITED_FAULTS = 2  # besides the one before the violation
@@ -73,9 +75,13 @@ class Story:
             return ""
         if self.kind is FindingKind.LOST:
             return KIND_TITLES[self.kind]
+        title = KIND_TITLES[self.kind]
+        has_recovered = self.finding.get("remedy") == Remedy.RAISE_LIMIT
+        if self.kind is FindingKind.LATE and self.check in COMPARING_CHECKS and not has_recovered:
+            title = "boards disagree"
         if self.losing_checks:
-            return f"{KIND_TITLES[self.kind]}, and {self.losing_checks[0]} found lost data"
-        return KIND_TITLES[self.kind] + (", but no lost data was found" if self.rules_out_loss else "")
+            return f"{title}, and {self.losing_checks[0]} found lost data"
+        return title + (", but no lost data was found" if self.rules_out_loss else "")
 
     @property
     def fault_ids(self) -> set[str]:

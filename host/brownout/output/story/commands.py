@@ -28,10 +28,12 @@ def suggest_remedy(check: Mapping[str, Any]) -> str:
     return str(check.get("remedy", Remedy.READ_EVIDENCE))
 
 
-def advise_on_violation(story: Story) -> str:
-    """Empty unless the finding, or its kind, says where to look."""
+def advise_on_violation(story: Story, outage_remedy: str = "") -> str:
+    """Empty unless the finding, its outage or its kind says where to look."""
     if story.finding.get("cause"):
         return ""  # its sentence ends with the remedy
+    if outage_remedy:
+        return "" if outage_remedy in story.sentence else outage_remedy
     if (story.has_all_faults or story.is_shrunk) and story.kind is not FindingKind.LOST:
         return story.finding.get("remedy", "")  # the traced steps say more, and may lead to another board
     advice = ADVICE_BY_KIND.get(story.kind, "") if story.kind else ""

@@ -57,7 +57,7 @@ from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
 
 MAX_FAILURES_IN_A_ROW = 3  # then the rig is taken to be broken
-# For the first estimate of a study's time.
+# For the share of a study's time that each run takes.
 AFTER_CAMPAIGN_S = 4.0
 START_BOARD_S = 0.6
 SIMULATED_STEP_S = 8e-6

@@ -6,7 +6,8 @@ import random
 from collections import deque
 
 import pytest
-from brownout.cli.closing import Layout, _fold_checks
+from brownout.cli.closing import _fold_checks
+from brownout.cli.screen import Layout
 from brownout.hardware.transport.outbox import Outbox
 from brownout.hardware.transport.pacing import Pacer
 from brownout_node.transport import serial
