@@ -129,23 +129,28 @@ class RecordReader:
             yield event
 
 
-def iter_table_events(folder: Path, *, include_recordings: bool = False) -> Iterator[BoardEvent]:
+def iter_table_events(folder: Path) -> Iterator[BoardEvent]:
     """The events of events.parquet, in the order of their arrival."""
-    table = table_files.read_parquet_sql(folder / EVENTS)
     with closing(table_files.create_database(*table_files.FRUGAL_SETTINGS)) as connection:
-        query = f"SELECT count(*), min(received_ns), max(received_ns) FROM {table} GROUP BY received_ns >> 32"
-        slices = connection.execute(f"{query} ORDER BY 2").fetchall()
-        events_per_query = min(MAX_EVENTS_PER_QUERY, sum(row[0] for row in slices) // MIN_QUERIES)
-        count, from_ns = 0, slices[0][1] if slices else 0
-        for slice_count, _, last_ns in slices:
-            count += slice_count
-            if count >= events_per_query or last_ns == slices[-1][2]:
-                # The checks go through one board's events after another's, and are faster if these lie together
-                # in memory. So they are made in that order, and sorted by time only afterwards.
-                clause = f"WHERE received_ns BETWEEN {from_ns} AND {last_ns} ORDER BY board, received_ns, sequence"
-                events = read_table_events(connection, folder, clause, (), include_recordings)
-                yield from sorted(events, key=attrgetter("received_ns"))
-                count, from_ns = 0, last_ns + 1
+        for condition in iter_time_slices(connection, folder):
+            # The checks go through one board's events after another's, and are faster if these lie together in
+            # memory. So they are made in that order, and sorted by time only afterwards.
+            events = read_table_events(connection, folder, f"WHERE {condition} ORDER BY board, received_ns, sequence")
+            yield from sorted(events, key=attrgetter("received_ns"))
+
+
+def iter_time_slices(connection: table_files.Connection, folder: Path) -> Iterator[str]:
+    """SQL conditions that divide events.parquet into parts that fit into memory, the earliest first."""
+    table = table_files.read_parquet_sql(folder / EVENTS)
+    query = f"SELECT count(*), min(received_ns), max(received_ns) FROM {table} GROUP BY received_ns >> 32"
+    slices = connection.execute(f"{query} ORDER BY 2").fetchall()
+    events_per_query = min(MAX_EVENTS_PER_QUERY, sum(row[0] for row in slices) // MIN_QUERIES)
+    count, from_ns = 0, slices[0][1] if slices else 0
+    for slice_count, _, last_ns in slices:
+        count += slice_count
+        if count >= events_per_query or last_ns == slices[-1][2]:
+            yield f"received_ns BETWEEN {from_ns} AND {last_ns}"
+            count, from_ns = 0, last_ns + 1
 
 
 def _operation_line_ns(line: Mapping[str, Any]) -> int:

@@ -10,7 +10,6 @@ import shutil
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,9 +20,9 @@ from .checkpoint import sync_path
 from .folder import EVENT_COLUMNS, EVENTS_LIVE, REPORT, apply_operation_line
 from .in_progress import NEWS, PROGRESS
 from .integrity import CHUNK_BYTES, EVENTS, FAULTS, FLIGHT_TAP, GAPS, OPERATIONS, POWER, VERDICT
-from .reader import iter_table_events
+from .reader import iter_time_slices
 from .types import Operation
-from .writer import MAX_EVENTS_PER_WRITE, encode_event_lines
+from .writer import MAX_EVENTS_PER_WRITE
 
 LINE_FILES = (OPERATIONS, FAULTS, EVENTS_LIVE, POWER)
 GZIP_WINDOW = 16 + zlib.MAX_WBITS
@@ -151,9 +150,16 @@ def undo_closing(folder: Path) -> None:
         (folder / name).unlink(missing_ok=True)
     if not (folder / EVENTS).exists():
         return
-    events = iter_table_events(folder, include_recordings=True)
-    with replace_atomically(folder / EVENTS_LIVE) as draft, draft.open("wb") as file:
-        while batch := list(islice(events, MAX_EVENTS_PER_WRITE)):
-            file.write(encode_event_lines(batch))
+    table = table_files.read_parquet_sql(folder / EVENTS)
+    with (
+        closing(table_files.create_database(*table_files.FRUGAL_SETTINGS)) as database,
+        replace_atomically(folder / EVENTS_LIVE) as draft,
+        draft.open("wb") as file,
+    ):
+        for condition in iter_time_slices(database, folder):
+            query = f"SELECT to_json(event) FROM {table} AS event WHERE {condition}"
+            rows = database.execute(f"{query} ORDER BY received_ns, board, sequence")
+            while batch := rows.fetchmany(MAX_EVENTS_PER_WRITE):
+                file.write("".join(f"{line}\n" for (line,) in batch).encode())
     sync_path(folder)
     (folder / EVENTS).unlink()
