@@ -21,6 +21,7 @@ COLUMNS, LINES = 100, 24
 # What depends on the date or on the machine's speed, and what the files have in its place.
 VARYING_TEXTS = {
     r"\d{8}T\d{6}Z": "20270101T120000Z",
+    r"simulations in [\d.]+ s": "simulations in 5.0 s",
     r"in [\d.]+ s \([\d.]+ a second\)": "in 2.0 s (5.0 a second)",
 }
 
@@ -87,7 +88,7 @@ SCREENS = {
     "sweep": (Path.touch, "sweep demo --set campaign.voters=3,5 --seeds 1-2 --jobs 1", 0),
     "explore-passes": (write_protocol, "explore tally/tally.toml --seeds 1-10 --jobs 1", 0),
     "explore-fails": (partial(write_protocol, has_bug=True), "explore tally/tally.toml --seeds 1-10 --jobs 1", 1),
-    "shrink": (write_failed_run, "shrink", 0),
+    "shrink": (write_failed_run, "shrink", 1),
     "new-outage": (write_project, "new outage --program lamp --boards 2", 0),
 }
 

@@ -56,6 +56,7 @@ def _fold_screen(
     document: VerdictDocument, story: Story | None, layout: Layout, folder: Path | None, notes: Sequence[str]
 ) -> list[Line]:
     """What happened, why, and what to do next."""
+    from ..output.story.commands import move_remedy_to_advice
     from .outage_summary import find_told_row, summarise_outages
 
     rows = document.get("outages", [])
@@ -69,7 +70,8 @@ def _fold_screen(
     for note in notes:
         ending += layout.label("note", note)
     if folder is not None:
-        ending += _list_next_steps(folder, story, layout, told_row.get("remedy", "") if told_row else "")
+        story = move_remedy_to_advice(story, told_row.get("remedy", "") if told_row else "") if story else None
+        ending += _list_next_steps(folder, story, layout)
 
     # The story gets the lines that everything after it leaves free.
     if story is not None:
@@ -202,14 +204,13 @@ def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool
     return lines
 
 
-def _list_next_steps(folder: Path, story: Story | None, layout: Layout, remedy: str = "") -> list[Line]:
-    """remedy: that of the story's kind of outage, if it has one."""
+def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[Line]:
     from ..execution.recording import rerun_command
     from ..history.folder import REPORT
     from ..output.story.commands import advise_on_violation, list_next_commands
 
     lines = [(f"{'report':{LABEL_WIDTH}}{folder / REPORT}", "")] if (folder / REPORT).exists() else []
-    if story is not None and (advice := advise_on_violation(story, remedy)):
+    if story is not None and (advice := advise_on_violation(story)):
         lines = layout.label("to do", advice) + lines
     commands = {"run again": rerun_command.command_for_run(folder, relative=True, outage=story.outage if story else "")}
     for label, command in (commands | (list_next_commands(story, folder) if story else {})).items():

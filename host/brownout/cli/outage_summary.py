@@ -16,7 +16,7 @@ MAX_CAUSE_LINES = 3
 
 
 def find_told_row(rows: Sequence[OutageRow], outage: str) -> OutageRow | None:
-    """The row whose failure the story tells. A run without trials does not say which, so it must have only one cause."""
+    """The row whose failure the story tells. Without trials, that is known only if all rows have one cause."""
     failed = [row for row in rows if row["result"] == "invalid"]
     if outage:
         return next((row for row in failed if row["outage"] == outage), None)
@@ -64,7 +64,7 @@ def _describe_slowest(rows: Sequence[OutageRow]) -> str:
     slowest = max(rows, key=lambda row: row["back_after_s"] or 0.0)
     if slowest["back_after_s"] is None:
         return ""
-    return f"; the slowest recovery took {format_back_after(slowest)}"
+    return f"; longest recovery {format_back_after(slowest)}"
 
 
 def _list_caveats(rows: Sequence[OutageRow], layout: Layout) -> list[Line]:

@@ -26,14 +26,15 @@ def print_outage_table(rows: Sequence[OutageRow]) -> None:
     indent = sum(widths) + 2
     console.print("")
     for outage, result, back_after, detail in lines if lines[1:] else ():
-        text = f"{back_after:12}  {detail}".strip()
         head = outage.ljust(widths[0]), styled_text(result.ljust(widths[1]), VERDICT_COLOURS.get(result, "dim"))
-        # Where the last column is too narrow to wrap a text in, a long detail goes below its row.
-        if not console.soft_wrap and console.width < min(indent + len(text), 2 * (indent + 2)):
+        text = f"{back_after:12}  {detail}".rstrip()
+        if console.soft_wrap:  # scripts get each row on one line
+            console.print(*head, text.strip())
+        elif indent + len(text) <= console.width:
+            console.print(*head, text)
+        else:
             console.print(*head, back_after)
             console.print(" " * DETAIL_INDENT + console.wrap_with_hanging_indent(detail, DETAIL_INDENT, DETAIL_INDENT))
-        else:
-            console.print(*head, console.wrap_with_hanging_indent(text, indent, indent + 2))
     untried: dict[str, list[str]] = {}  # by the reason
     for row in rows:
         if row["result"] == NOT_TRIED:

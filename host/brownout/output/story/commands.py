@@ -5,10 +5,12 @@ from __future__ import annotations
 import math
 import shlex
 from collections.abc import Mapping
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+from ...checkers.finding import Diagnosis
 from ...execution.recording.firmware import BOARDS_FILE, FLIGHT_FOLDER
 from ...execution.recording.transcript import TRANSCRIPT_FILE
 from ...history.finding_kinds import FindingKind, Remedy
@@ -28,16 +30,21 @@ def suggest_remedy(check: Mapping[str, Any]) -> str:
     return str(check.get("remedy", Remedy.READ_EVIDENCE))
 
 
-def advise_on_violation(story: Story, outage_remedy: str = "") -> str:
-    """Empty unless the finding, its outage or its kind says where to look."""
+def advise_on_violation(story: Story) -> str:
+    """Empty unless the finding, or its kind, says where to look."""
     if story.finding.get("cause"):
         return ""  # its sentence ends with the remedy
-    if outage_remedy:
-        return "" if outage_remedy in story.sentence else outage_remedy
     if (story.has_all_faults or story.is_shrunk) and story.kind is not FindingKind.LOST:
         return story.finding.get("remedy", "")  # the traced steps say more, and may lead to another board
     advice = ADVICE_BY_KIND.get(story.kind, "") if story.kind else ""
     return story.finding.get("remedy") or advice.format(board=story.board or "the board")
+
+
+def move_remedy_to_advice(story: Story, outage_remedy: str) -> Story:
+    """Takes the remedy out of the sentence, so that `advise_on_violation` gives it. outage_remedy: if it has none."""
+    remedy = story.finding.get("remedy") or outage_remedy
+    sentence = story.sentence.removesuffix(str(Diagnosis(remedy=remedy)))
+    return replace(story, sentence=sentence, finding=story.finding | {"cause": "", "remedy": remedy})
 
 
 def list_next_commands(story: Story, folder: Path) -> dict[str, str]:

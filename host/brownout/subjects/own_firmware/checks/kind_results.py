@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import finding_to_json
@@ -70,12 +70,21 @@ REMEDIES_BY_CHECK = {
 }
 
 
+class Explanation(NamedTuple):
+    """Why an outage is invalid; see KindResult."""
+
+    detail: str
+    cause: str
+    remedy: str
+
+
 @dataclass(frozen=True)
 class KindResult:
     """back_after_s: from the end of the outage until the slowest board worked and was connected; None if one was not.
 
     waited_s: how long that board was watched. is_computed: `back_after_s` has a TCP timeout that was not waited for.
     has_ended: the program of that board had ended, so it would never have come back. folder: of the trial.
+    cause: the same text for all outages that failed in the same way. remedy: the first advice in `detail`.
     """
 
     outage: str
@@ -86,6 +95,8 @@ class KindResult:
     is_computed: bool = False
     has_ended: bool = False
     folder: str = ""
+    cause: str = ""
+    remedy: str = ""
 
     @property
     def has_missed(self) -> bool:
@@ -104,7 +115,12 @@ def summarise_outages(run: Run, checks: Sequence[Check]) -> list[OutageRow]:
 
 def build_outage_rows(results: Iterable[KindResult], under_test: UnderTest) -> list[OutageRow]:
     """The worst result of each kind, and a row for each kind that has none."""
-    worst = {result.outage: result for result in sorted(results, key=lambda result: result.severity)}
+    worst: dict[str, KindResult] = {}
+    for result in results:
+        earlier = worst.get(result.outage, result)
+        # The story of a trial tells its first violation, so a later one must be more than slower to replace it.
+        is_repeat = result.result == "invalid" and earlier.severity[:-1] == result.severity[:-1]
+        worst[result.outage] = earlier if is_repeat or earlier.severity > result.severity else result
     for name in OUTAGE_KINDS:
         if reason := under_test.not_applicable.get(name):
             worst.setdefault(name, KindResult(name, NOT_APPLICABLE, reason))
@@ -142,8 +158,8 @@ def _add_findings(
             return KindResult(result.outage, NOT_TRIED, acquittals[0])
         fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
         fact = chip_facts.describe_likeliest_fact(run.history.manifest.get(chip_facts.MANIFEST_KEY, {}), fault_kinds)
-        detail = _explain_violations(run, result, violations, from_ns, until_ns)
-        return replace(result, result="invalid", detail=detail + fact)
+        detail, cause, remedy = _explain_violations(run, result, violations, from_ns, until_ns)
+        return replace(result, result="invalid", detail=detail + fact, cause=cause, remedy=remedy)
     if doubts := _find_findings(checks, Verdict.UNKNOWN, from_ns, until_ns, with_undated=is_trial):
         return replace(result, result="unknown", detail=next(iter(doubts.values()))["detail"])
     if untested := _explain_untested_partition(run, checks, result.outage):
@@ -179,7 +195,7 @@ def _require_write(run: Run, result: KindResult, from_ns: int, until_ns: int) ->
 
 def _explain_violations(
     run: Run, result: KindResult, violations: dict[str, FindingDocument], from_ns: int, until_ns: int
-) -> str:
+) -> Explanation:
     """Names the cause from which the other findings follow, if there is one. violations: by check."""
     rules = {finding.get("rule") for finding in violations.values()}
     if Rule.LEAK in rules:
@@ -187,7 +203,8 @@ def _explain_violations(
     if "crashes" in violations and (crash := _explain_crash(run, result.outage, from_ns, until_ns)):
         return crash
     if result.has_ended and "crashes" not in violations:
-        return "the program ended by itself; keep trying to connect instead of giving up"
+        cause, remedy = "the program ended by itself", "keep trying to connect instead of giving up"
+        return Explanation(f"{cause}; {remedy}", cause, remedy)
     if "still listens" in violations and Rule.IDLE_AFTER_LOGIN in rules:
         # `comes back` only guesses what the other check has seen.
         violations = {check: finding for check, finding in violations.items() if check != "comes back"}
@@ -195,7 +212,8 @@ def _explain_violations(
     by_place: dict[str, tuple[str, FindingDocument]] = {}
     for check, finding in violations.items():
         by_place.setdefault(finding.get("place", check), (check, finding))
-    return ". Also: ".join(dict.fromkeys(map(_shorten_finding, by_place.values())))
+    details, causes, remedies = zip(*map(_shorten_finding, by_place.values()), strict=True)
+    return Explanation(". Also: ".join(dict.fromkeys(details)), "; ".join(causes), remedies[0])
 
 
 def _explain_untested_partition(run: Run, checks: Sequence[Check], kind: str) -> str:
@@ -221,7 +239,7 @@ def _find_findings(
     return findings
 
 
-def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> str:
+def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> Explanation:
     """Its place in the code and its cause, or else what happened, and its remedy."""
     check, finding = check_and_finding
     text = f"probably {finding['cause']}" if finding.get("cause") else finding.get("happened", finding["detail"])
@@ -229,19 +247,22 @@ def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> str:
         text = f"{place}; {text}"
     elif place and finding.get("remedy") == TASK_REMEDY:
         text = place
-    remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check)
-    return f"{text}; {remedy}" if remedy else text
+    remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check, "")
+    # What happened names boards, values and times, which differ between outages with one cause.
+    cause = place or finding.get("cause") or f"{check}: {finding.get('rule') or finding.get('kind', '')}"
+    return Explanation(f"{text}; {remedy}" if remedy else text, cause, remedy)
 
 
-def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> str:
+def _explain_crash(run: Run, kind: str, from_ns: int, until_ns: int) -> Explanation | None:
     """For the last exception that ended a Python program, from which the other findings follow."""
     logged = find_logged_tracebacks(run)
     for crash in reversed(run.manifest.crashes):
         if not from_ns <= crash["at_ns"] < until_ns or crash in logged:
             continue
         if text := describe_uncaught_exception(run, crash["board"], crash["at_ns"], crash["error"]):
-            return f"{text}; {_advise_on_crash(run, kind, crash, from_ns, until_ns)}"
-    return ""
+            remedy = _advise_on_crash(run, kind, crash, from_ns, until_ns)
+            return Explanation(f"{text}; {remedy}", text, remedy)
+    return None
 
 
 def _advise_on_crash(run: Run, kind: str, crash: Mapping[str, Any], from_ns: int, until_ns: int) -> str:
