@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from costs import draw_slice, list_dear_cases, read_costs
+from costs import choose_samples, draw_slice, list_dear_cases, read_costs
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 from mixed_order import interleave_tests
@@ -225,12 +225,26 @@ def pytest_mark_tiers(items: list[pytest.Item]) -> None:
         if item.nodeid in dear_cases:
             item.add_marker(pytest.mark.rest)
 
+    quick_cases = {item.nodeid for item in quick_items} - dear_cases
+    samples = choose_samples([item.nodeid for item in items if can_be_sample(item)], quick_cases, read_costs())
+    for item in items:
+        if item.nodeid in samples:
+            item.add_marker(pytest.mark.sample)
+
+
+def can_be_sample(item: pytest.Item) -> bool:
+    """A sample needs no real time and no system package. Nor does it share a fixture, whose cost another test bears."""
+    if any(item.get_closest_marker(name) for name in ("long", "system", "needs")):
+        return False
+    fixtures = [definitions[-1] for definitions in item._fixtureinfo.name2fixturedefs.values()]
+    return not any(fixture.scope != "function" and ".py" in fixture.baseid for fixture in fixtures)
+
 
 def pytest_deselected(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("long"):
             deselected_counts["make long"] += 1
-        elif item.get_closest_marker("rest"):
+        elif item.get_closest_marker("rest") and not item.get_closest_marker("sample"):
             deselected_counts["make test-rest"] += 1
 
 

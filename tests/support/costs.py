@@ -20,8 +20,9 @@ import pytest
 COSTS_FILE = Path(__file__).resolve().parents[1] / "costs.tsv"
 HEADER = "test\tCPU seconds a case, without fixtures\tseconds a case, with fixtures\n"
 MIN_CPU_S, MIN_WALL_S = 0.3, 3.0  # for all cases of a test together; one that stays below both gets no row
-MAX_QUICK_CPU_S = 0.3  # what `make test` spends on one test; its further cases are left to `make test-rest`
-MAX_BROAD_CPU_S = 1.5  # the same for a test that is marked `broad`
+# What `make test` spends on one test; its further cases are left to `make test-rest`.
+MAX_QUICK_CPU_S, MAX_QUICK_WALL_S = 0.3, 3.0
+MAX_BROAD_CPU_S, MAX_BROAD_WALL_S = 1.5, 6.0  # the same for a test that is marked `broad`, or is its file's sample
 SLICE_CPU_S = 80.0
 UNKNOWN_LONG_CPU_S = 5.0
 
@@ -43,13 +44,30 @@ def read_costs(path: Path = COSTS_FILE) -> dict[str, Cost]:
 
 def list_dear_cases(cases: Sequence[str], costs: Mapping[str, Cost], broad_cases: Collection[str] = ()) -> set[str]:
     """The cases that exceed their test's share of `make test`."""
-    spent_s, dear_cases = Counter(), set()
+    counts, dear_cases = Counter(), set()
     for case in cases:
         test = name_test(case)
-        spent_s[test] += costs.get(test, Cost()).cpu_s
-        if spent_s[test] > (MAX_BROAD_CPU_S if case in broad_cases else MAX_QUICK_CPU_S):
+        counts[test] += 1
+        if not fits_share(costs.get(test, Cost()), counts[test], is_broad=case in broad_cases):
             dear_cases.add(case)
     return dear_cases
+
+
+def fits_share(cost: Cost, case_count: int, *, is_broad: bool) -> bool:
+    share = Cost(MAX_BROAD_CPU_S, MAX_BROAD_WALL_S) if is_broad else Cost(MAX_QUICK_CPU_S, MAX_QUICK_WALL_S)
+    return case_count * cost.cpu_s <= share.cpu_s and case_count * cost.wall_s <= share.wall_s
+
+
+def choose_samples(candidates: Sequence[str], quick_cases: Collection[str], costs: Mapping[str, Cost]) -> set[str]:
+    """For each file of which `make test` would run nothing: its quickest candidate, if that is quick enough."""
+    touched_files = {case.partition("::")[0] for case in quick_cases}
+    samples = set()
+    for case in sorted(candidates, key=lambda case: costs.get(name_test(case), Cost()).wall_s):
+        file = case.partition("::")[0]
+        if file not in touched_files and fits_share(costs.get(name_test(case), Cost()), 1, is_broad=True):
+            touched_files.add(file)
+            samples.add(case)
+    return samples
 
 
 def draw_slice(cases: Sequence[str], costs: Mapping[str, Cost], seed: str) -> set[str]:

@@ -68,6 +68,7 @@ def test_setup_is_taken_back_after_a_failure_and_by_removal(tmp_path, monkeypatc
 
 
 @pytest.mark.long
+@pytest.mark.steady
 def test_boards_get_an_address_outside_the_vpn(tmp_path):
     with NamespaceBench(tmp_path, {"east": ["b1"]}, bare=True) as bench:
         bare = BareBench(bench)

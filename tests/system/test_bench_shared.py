@@ -131,6 +131,7 @@ def test_port_that_another_program_holds_is_busy(bench, other_laptop):
 
 
 @pytest.mark.long
+@pytest.mark.steady
 def test_run_reaches_a_bench_behind_a_jump_host(bench, other_laptop):
     home, address = other_laptop.folder, bench.rig.gateways["east"].host
     (home / ".ssh").mkdir()

@@ -208,6 +208,7 @@ def test_board_of_a_locked_rig_is_not_written(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("chip", ["esp32", pytest.param("esp32s3", marks=pytest.mark.long)])
 @pytest.mark.long
+@pytest.mark.steady
 def test_boot_button_may_be_let_go_when_the_writing_begins(tmp_path: Path, chip: str) -> None:
     image = tmp_path / "micropython.bin"
     image.write_bytes(stock_micropython_image(size=0x1000) if chip == "esp32" else random_program_image(chip, 8192))

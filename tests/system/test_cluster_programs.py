@@ -127,6 +127,7 @@ def test_bug_is_found_and_its_twin_passes(tmp_path, program, link, is_sound, rig
 
 
 @pytest.mark.long
+@pytest.mark.steady
 def test_study_has_the_figures(tmp_path):
     write_virtual_campaign(tmp_path, "only_on_change", "udp", True)
     run_brownout("sweep", "cluster.toml", "--rig", "virtual", "--seeds", "1-1", code=0, folder=tmp_path)

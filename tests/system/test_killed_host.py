@@ -133,6 +133,7 @@ def test_full_disk_ends_run_with_clear_error(tmp_path: Path, monkeypatch: pytest
 
 
 @pytest.mark.long
+@pytest.mark.steady
 def test_lab_shutdown_mid_run_is_not_violation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing that clients ask for after that can be sent: the boards are not to blame."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))

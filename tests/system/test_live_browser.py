@@ -197,6 +197,7 @@ def _assert_page_fits_narrow_screen(browser: Browser) -> None:
 
 @pytest.mark.needs("chromium")
 @pytest.mark.long
+@pytest.mark.steady
 def test_past_runs_reports_and_comparison_open(browser: Browser, tmp_path: Path) -> None:
     for seed in (1, 2, 3, 4):
         history = build_eventful_history(operation_count=30, seed=seed).history(

@@ -164,6 +164,7 @@ def test_press_that_ends_the_program_is_named(new_outage):
 
 
 @pytest.mark.long
+@pytest.mark.steady
 def test_remote_that_is_silent_through_a_power_cut_is_not_doubted(tmp_path, new_outage):
     new_outage(RADIO + REMOTE.format(start="", wanted="len(presses) % 2"), RADIO + LAMPS["low LED"])
     run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "flickering power")

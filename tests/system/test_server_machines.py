@@ -155,6 +155,7 @@ def test_keepalived_has_two_masters_in_a_split(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ['kind = "reset"', 'kind = "pause", for_s = 0.5'])
+@pytest.mark.steady
 def test_only_a_cut_loses_what_was_not_synced(tmp_path, fault):
     text = format_small_campaign(tmp_path, "no_fsync", faults=[f'{{ {fault}, select = "all", at_s = 0.5 }}'], boards=1)
     assert run_campaign(tmp_path, text).returncode == 0

@@ -4,7 +4,17 @@ import os
 import subprocess
 import sys
 
-from costs import HEADER, MAX_QUICK_CPU_S, SLICE_CPU_S, Cost, draw_slice, list_dear_cases, name_test, read_costs
+from costs import (
+    HEADER,
+    MAX_QUICK_CPU_S,
+    SLICE_CPU_S,
+    Cost,
+    choose_samples,
+    draw_slice,
+    list_dear_cases,
+    name_test,
+    read_costs,
+)
 
 TESTS = """
 import subprocess, sys
@@ -28,6 +38,16 @@ def test_quick_tier_keeps_the_cases_that_fit():
     costs = {"many": Cost(0.4 * MAX_QUICK_CPU_S), "dear": Cost(2 * MAX_QUICK_CPU_S)}
     assert list_dear_cases(["many[1]", "many[2]", "many[3]", "dear", "new"], costs) == {"many[3]", "dear"}
     assert not list_dear_cases(["dear"], costs, broad_cases={"dear"})
+
+
+def test_quick_tier_leaves_out_a_test_that_only_waits():
+    assert list_dear_cases(["waits"], {"waits": Cost(0.01, 14)}) == {"waits"}
+
+
+def test_each_untouched_file_gives_its_quickest_case():
+    costs = {"b::slow": Cost(1, 4), "b::quick": Cost(1, 2), "c::waits": Cost(0, 14)}
+    candidates = ["a::other", "b::slow", "b::quick[1]", "b::quick[2]", "c::waits"]
+    assert choose_samples(candidates, {"a::one"}, costs) == {"b::quick[1]"}
 
 
 def test_slices_repeat_keep_their_budget_and_reach_every_case():
