@@ -18,6 +18,7 @@ from brownout.on_gateway.devices.port import ACCEPTS, REFUSES, SILENT
 from brownout.on_gateway.devices.proxy import DeviceProxy
 from brownout.on_gateway.links.proxy import LinkProxy
 
+from .board_world import SETTINGS
 from .broker import Broker
 from .chip import Chip
 from .command.board import CommandBoard
@@ -25,7 +26,7 @@ from .flash_image import BLOCK_BYTES, WAYS
 from .process import CommandError, LabError
 from .program_board import ProgramBoard
 from .radio.links import DirectLinks
-from .radio.visits import visit
+from .radio.visits import visit, visit_silently
 from .sites import VirtualSites
 
 MAX_NUMBER = 2**31 - 1
@@ -45,6 +46,9 @@ supply state BOARD...                        read it back
 reset BOARD...                               pull the reset pin
 pin PIN PERCENT|free BOARD...                drive an input of boards that run a user's project, or let it go
 visit BOARD PORT MILLISECONDS [PATH [FORM]]  ask such a board for a page within that time; without PATH, only connect
+world set NAME NUMBER BOARD...               change the world of such boards; board_world.py has the names
+world visitor PORT MILLISECONDS BOARD...     connect, say nothing, and close after that time (0: never)
+world fresh|state BOARD...                   give boards that are off the flash of their first boot, or only look
 link apply JSON | clear [ID...] | counts     rules on the links: a list of {id, action, sources, targets, ...}
 link changes                                 when the latest rules were applied or cleared, by the monotonic clock
 link events                                  what users' own firmware has done at the broker since the last query
@@ -106,6 +110,7 @@ class Commands:
             "reset": self._run_reset_command,
             "pin": self._run_pin_command,
             "visit": self._run_visit_command,
+            "world": self._run_world_command,
             "link": self._run_link_command,
             "broker": self._run_broker_command,
             "bridge": self._run_bridge_command,
@@ -195,6 +200,25 @@ class Commands:
         radio = links.air.radios[self._resolve_boards(args[:1])[0].name]
         port, timeout_ms = map(_parse_unsigned, args[1:3])
         return await visit(links.air, links.streams, radio, port, "".join(args[3:4]), timeout_ms / 1000, *args[4:])
+
+    async def _run_world_command(self, args: Sequence[str]) -> Any:
+        actions = {"set": "NAME NUMBER", "visitor": "PORT MILLISECONDS", "fresh": "", "state": ""}
+        action, values, chips = self._parse_chip_command("world", args, actions)
+        links, boards = self._lab.direct_links, [chip for chip in chips if isinstance(chip, ProgramBoard)]
+        if links is None or len(boards) < len(chips):
+            raise CommandError("world needs boards that run a user's MicroPython project")
+        if action == "visitor":
+            port, leave_ms = map(_parse_unsigned, values)
+            radios = [links.air.radios[board.name] for board in boards]
+            return {radio.board: visit_silently(links.streams, radio, port, leave_ms / 1000) for radio in radios}
+        if action == "fresh" and any(board.on for board in boards):
+            raise LabError("a board gets a fresh flash only while it is off")
+        for board in boards:
+            if action == "set":
+                board.change_world(_parse_action("world set", values, SETTINGS), _parse_unsigned(values[1]))
+            elif action == "fresh":
+                board.restore_fresh_flash()
+        return {board.name: board.world.state() for board in boards}
 
     def _arm_cut_mid_write(self, args: Sequence[str]) -> Any:
         if len(args) != 3:

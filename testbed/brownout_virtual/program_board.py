@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import struct
+import zlib
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from pathlib import Path
@@ -21,6 +22,7 @@ from brownout.subjects.own_firmware.projects.hints import list_wifi_names
 from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, NTP_SERVER, TCP
 from brownout.subjects.own_firmware.projects.project import PICO_W, Project
 
+from .board_world import BoardWorld
 from .chip import BOOT, Chip, ChipModel
 from .flash_image import ROM
 
@@ -34,6 +36,7 @@ DEFAULT_HEAP_BYTES = 224 * 1024
 MAX_MEMORY_SAMPLES = 48
 VOLATILE_SETTINGS = ("clock_ahead_ns", "rtc_memory")
 DEEP_SLEEP = "deep sleep"
+CREATED_FILES = "created_files"  # among the settings; see rom/lib/stock/new_files.py
 RUNNING_LINE, RUNNING_PERIOD_S = b"\nbrownout: the program runs\n", 0.5
 # These two modules lie beside the boot ROM, which is out of reach once the flash is mounted.
 BEFORE_MOUNT = '    __import__("flash_guard").install(rom)\n    __import__("wrapping_ticks")\n'
@@ -122,6 +125,11 @@ class ProgramBoard(Chip):
         self._clock_file = image.with_suffix(".clock")  # see rom/lib/stock/clock.py
         self._clock_file.write_bytes(bytes(8))
         self._settings |= {"surroundings_file": str(self._surroundings_file), "clock_file": str(self._clock_file)}
+        self.world = BoardWorld(image.with_suffix(".world"))
+        self._settings["world_file"] = str(self.world.path)
+        self._fresh_image = zlib.compress(image.read_bytes(), 1)
+        self._fresh_names = set(self._settings)  # the program adds others, such as the contents of its NVS
+        self._powered_us = 0
         self.on_radio: Callable[[Mapping[str, Any] | None], None] = lambda _report: None  # None: the program stopped
         self.on_read: Callable[[str], None] = lambda _mac: None  # the program has read a frame from there
         self.on_stream_read: Callable[[str], None] = lambda _address: None  # likewise by TCP; empty for the broker
@@ -144,6 +152,18 @@ class ProgramBoard(Chip):
             with self._wifi_file.open("r+b") as file:
                 file.write(struct.pack("<QQ", *((self._wifi_gone_ms, now_ms) if is_there else (now_ms, 0))))
             self._wifi_gone_ms = 0 if is_there else now_ms
+
+    def change_world(self, name: str, value: int) -> None:
+        self.world.change(name, value, self._now_us() // 1000)
+
+    def restore_fresh_flash(self) -> None:
+        """Leaves the board as it was before its first boot. It must be off."""
+        self.image.write_bytes(zlib.decompress(self._fresh_image))
+        self._settings = {name: value for name, value in self._settings.items() if name in self._fresh_names}
+        self.world.empty_file = ""
+
+    def _read_powered_s(self) -> float:
+        return (self._now_us() - self._powered_us) / 1e6
 
     def drive_pin(self, number: int, level: float | None) -> None:
         """level: from 0 to 1; None lets the pin go."""
@@ -172,6 +192,7 @@ class ProgramBoard(Chip):
     def _reap_process(self, *, powered: bool) -> None:
         super()._reap_process(powered=powered)
         self.on_radio(None)
+        self.world.note_station(is_joined=False)
 
     def _heap_bytes(self) -> tuple[int, int]:
         """The memory of the board's model, unless the campaign or else the rig file chooses a size."""
@@ -197,6 +218,8 @@ class ProgramBoard(Chip):
             self._settings["reset_cause"] = chip.reset_causes[cause]
         self._memory_log.begin_boot()
         self._booted_us = self._now_us()
+        if cause == "power on":
+            self._powered_us = self._booted_us
         self._is_asleep, self._wake_reasons = False, {}
         super()._start_process(cause)
 
@@ -229,12 +252,24 @@ class ProgramBoard(Chip):
         elif request == "spins":
             self.activity.spins = True
         elif request == "radio":
-            self.on_radio(json.loads(argument))
+            report = json.loads(argument)
+            self.world.note_station(is_joined=report["is_joined"])
+            self.on_radio(report)
+        elif request == "requests":
+            self.world.request_count += 1
+            self.activity.note_web_request(self._read_powered_s())
+        elif request == "compares":
+            self.activity.keeps_stamps = True
+        elif request == "interrupts":
+            self.world.empty_file = self._settings[CREATED_FILES][-1]
+            self.power_off()
         elif request == "free":
             self._memory_log.add_sample(*map(int, argument.split()))
         elif request == "keep":
             name, value = json.loads(argument)
             self._settings[name] = value
+            if name == CREATED_FILES:
+                self.activity.created_files.setdefault(value[-1], self._read_powered_s())
         elif request == "sleep":
             self._sleep_deeply(int(argument))
         elif request == "wakes":
@@ -278,6 +313,7 @@ class ProgramBoard(Chip):
         self.cable.send_to_host(data)
 
     def state(self) -> dict[str, Any]:
+        self.activity.powered_s = self._read_powered_s()
         used_links = self.used_links | ({TCP} if self.activity.was_visited else set())
         stand_ins = [name for name in self._stand_ins if LINKS_BY_STAND_IN.get(name) not in used_links]
         return {

@@ -14,7 +14,14 @@ from ..subjects.own_firmware.lab.health import describe_unsupported_protocol
 from ..subjects.own_firmware.lab.listening import OutputCapture
 from ..subjects.own_firmware.lab.storage_patterns import describe_stored_value_coverage
 from ..subjects.own_firmware.lab.wizard import Interview, PatternOptions, interview_user
-from ..subjects.own_firmware.projects.imitated_links import ESP_NOW, IMITATED_LINK_NOTE, TCP, UDP, list_imitated_links
+from ..subjects.own_firmware.projects.imitated_links import (
+    ESP_NOW,
+    IMITATED_LINK_NOTE,
+    TCP,
+    UDP,
+    WEB,
+    list_imitated_links,
+)
 from ..util.toml_reader import TomlTable, parse_toml
 from .printing import echo_line, format_shell_command
 
@@ -49,6 +56,7 @@ def interview_with_notes(observations: OutputCapture, given_patterns: PatternOpt
         for link in list_imitated_links(observations.stand_ins)
         if not (interview.is_cluster and link in (ESP_NOW, UDP, TCP))
         and not (observations.survey.pages and link == TCP)
+        and (link != WEB or len(set(map(interview.under_test.program_for_board, observations.lines))) > 1)
     ]
     if links:
         consequence = (
@@ -140,6 +148,8 @@ def adapt_fault_targets(
         internet_after_s=max((activity.internet_after_s for activity in joined.values()), default=0.0),
         ending_alone=observations.survey.ending_alone,
         shared_channel=next((one.channel for one in joined.values() if one.uses_espnow and one.peers - {*joined}), 0),
+        activities=activities,
+        page_ports={board: page.port for board, page in observations.survey.pages.items()},
         long_outage_s=long_outage_s,
         writes_flash=observations.has_written_flash and targets.supports("cut_mid_write"),
     )

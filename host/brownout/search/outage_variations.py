@@ -20,7 +20,12 @@ from .assumptions import list_excluded_kinds
 MAX_OUTAGES = 3
 LENGTH_FACTORS = (0.1, 0.3, 1.0, 1.0, 2.0)  # a short outage goes unnoticed, and a long one outlasts timeouts
 MIN_LENGTH_S, MAX_LENGTH_S = 0.2, 3600.0
-FIXED_LENGTH_KINDS = ("uptime", "retained_command", "broker_drop")  # they need their time to take effect
+# These need their time to take effect.
+FIXED_LENGTH_KINDS = ("uptime", "retained_command", "broker_drop", "slow_join", "web_error", "silent_visitor", "age")
+WHOLE_CLUSTER_KINDS = ("blackout", "cut_new_file")
+ROLE_KINDS = ("web_error", "silent_visitor")  # another board may have no web server to call, or none to visit
+JOIN_FACTORS = (0.1, 1.2)  # the least and the most; of the usual 8 s, that makes 0.8 s to 9.6 s
+MIN_JOIN_S, MAX_JOIN_S = 0.8, 60.0
 MAX_PAUSE_S = 4.0
 OTHER_BOARDS_SHARE = 0.5  # of the outages
 BAD_LINK_SHARE = 0.25  # of the runs
@@ -87,13 +92,17 @@ def _choose_outages(outages: Sequence[list[FaultSpec]], seed: int, random: Rando
 def _vary_outage(faults: list[FaultSpec], start_s: float, boards: Sequence[str], random: Random) -> Iterator[FaultSpec]:
     """All its faults are stretched and moved to other boards alike, so that it stays the same kind of outage."""
     factor = 1.0 if any(fault.kind in FIXED_LENGTH_KINDS for fault in faults) else random.choice(LENGTH_FACTORS)
-    has_other_boards = random.random() < OTHER_BOARDS_SHARE
+    has_other_boards = random.random() < OTHER_BOARDS_SHARE and not any(fault.kind in ROLE_KINDS for fault in faults)
     new_names = dict(zip(boards, random.sample(boards, len(boards)), strict=True)) if has_other_boards else {}
     for fault in faults:
         moved = fault.restrict_to_boards(lambda names: tuple(new_names.get(name, name) for name in names)) or fault
-        if has_other_boards and len(faults) == 1 and moved.select == "all" and moved.kind != "blackout":
+        if has_other_boards and len(faults) == 1 and moved.select == "all" and moved.kind not in WHOLE_CLUSTER_KINDS:
             moved = replace(moved, select=tuple(sorted(random.sample(boards, random.randint(1, len(boards))))))
         for_s = fault.for_s and min(max(MIN_LENGTH_S, factor * fault.for_s), max(MAX_LENGTH_S, fault.for_s))
+        if join_s := fault.parameters.get("join_s"):
+            new_join_s = round(min(max(MIN_JOIN_S, join_s * random.uniform(*JOIN_FACTORS)), MAX_JOIN_S), 1)
+            moved = replace(moved, parameters={**fault.parameters, "join_s": new_join_s})
+            for_s += max(0.0, new_join_s - join_s)
         at_s = start_s + factor * (fault.at_s - faults[0].at_s)
         yield replace(moved, at_s=round(at_s, 3), for_s=round(for_s, 3), jitter_s=0.0)
 

@@ -96,6 +96,17 @@ async def visit(
     return {"error": error, "page": visitor.page.decode(errors="replace")}
 
 
+def visit_silently(switch: StreamSwitch, radio: Radio, port: int, leave_after_s: float) -> bool:
+    """Connects, and sends nothing. Returns whether the board listens there. leave_after_s: 0 if it never closes."""
+    visitor = Visitor(switch)
+    visitor.data_received(f"connect {HOST} {radio.board} {port}\n".encode())
+    if not visitor.is_connected:
+        visitor.close()
+    elif leave_after_s:
+        asyncio.get_running_loop().call_later(leave_after_s, visitor.close)
+    return visitor.is_connected
+
+
 def interrupt_visit(switch: StreamSwitch, radio: Radio) -> None:
     """Lets a visitor connect just before the router goes. Visits are too short for an outage to meet one by chance.
 

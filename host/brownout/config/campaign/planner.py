@@ -254,7 +254,7 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
     subject = PlanPart.of(campaign.subject)
     subject.require_rig(campaign, rig)
     if not subject.has_device_proxy and (
-        device_kinds := [kind for kind in campaign.kinds if kind in kinds.DEVICE_KINDS]
+        device_kinds := [kind for kind in campaign.kinds if kind in (*kinds.DEVICE_KINDS, *kinds.WORLD_KINDS)]
     ):
         raise UsageError(
             f"{campaign.source}: {device_kinds[0]} is a fault for your own firmware, and needs [under_test]"

@@ -41,6 +41,7 @@ HAND_OVER = "hand over"  # value of `first`: what a board does before it loses p
 AT_THE_END = "at the end"  # value of `arrive`: when the copies of a `duplicate` are delivered
 WEAR_MODES = ("fails", "sticks")
 LOGIN_REFUSALS = ("not authorised", "unavailable", "no answer")
+WEB_ERRORS = ("refused", "silent", "503")
 # The ways in which `isolate` can hit users' own firmware -> the action of its link rules.
 ISOLATION_ACTIONS = {"dropped": "drop", "resumes": "suspend", "reset": "forget", "no internet": "offline"}
 SAG_LEVELS_V = (2.2, 2.45, 2.5, 2.55, 2.6, 2.65)  # for an ESP32: the first resets it, the others make its flash fail
@@ -82,6 +83,7 @@ POWER, SUPPLY, LINKS, BROKER, SITES, CABLE = "power", "supply", "links", "broker
 TRAP, MALICIOUS, CONDITION, UPGRADE, RESTORE = "trap", "malice", "condition", "upgrade", "restore"
 PAUSE, UPTIME = "pause", "uptime"
 DEVICE = "device"  # the kinds that exist only for users' own firmware
+WORLD = "world"  # and only for a MicroPython project, whose stand-ins carry them out
 # How a kind affects its boards' power.
 POWERS_OFF = "off"  # they are powered off as soon as the fault is applied, and its proof confirms that
 RESTARTS = "anew"  # they restart at some point during the fault
@@ -141,6 +143,7 @@ class FaultKind:
     refuses_logins: bool = False
     fails_fast: bool = False  # all boards notice it at once, and each attempt to connect fails at once
     loses_sessions: bool = False  # the broker forgets its subscriptions
+    erases_files: bool = False  # the boards rightly lose all that they have stored
     makes_copies: bool = False  # of messages
 
     @property
@@ -235,6 +238,14 @@ _ALL_KINDS = (
                                  meaning="how far that flash operation gets before the power fails: in bytes for a"
                                  " write that is longer than this, and in 256ths of the whole for an erase"),
               )),
+    FaultKind("cut_new_file", "power", "the boards start from a fresh flash, and lose power when their program has"
+              " created a file, before that has any contents",
+              WORLD, "all", 0.5, power_effect=RESTARTS, is_intermittent=True, erases_files=True, parameters=(
+                  FaultParameter("nth", "integer", 1, 8, default=1,
+                                 meaning="which of the files that the program creates is left empty"),
+                  FaultParameter("within_s", "number", 1, 86_400, default=30, unit="seconds",
+                                 meaning="how long after the start the fault waits for that file"),
+              )),
     FaultKind("sag", "power",
               "the supply voltage drops to a chosen level and recovers; the boards may keep running or restart",
               SUPPLY, "one", 0.5, power_effect=RESTARTS, allowed_in_nemesis=True,
@@ -304,6 +315,21 @@ _ALL_KINDS = (
                   FaultParameter("channel", "integer", 1, 13,
                                  meaning="for a MicroPython project: the channel on which the access point returns"),
               )),
+    FaultKind("slow_join", "link", "the boards' next join of Wi-Fi is slow. Combine it with a fault that makes them"
+              " join, and let it outlast that by `join_s`",
+              WORLD, "all", parameters=(
+                  FaultParameter("join_s", "number", 0.8, 60, default=8, unit="seconds",
+                                 meaning="how long the join takes, instead of 0.8 s"),
+              )),
+    FaultKind("web_error", "link", "the web servers that the boards call fail",
+              WORLD, "all", parameters=(
+                  FaultParameter("way", "choice", default=WEB_ERRORS[0], choices=WEB_ERRORS,
+                                 meaning="whether a server refuses the connection, never answers the request, or"
+                                 " answers with that status and a text that is not JSON"),
+                  FaultParameter("every_s", "number", 0.1, 86_400, unit="seconds",
+                                 meaning="the longest usual time between two requests. With this key, a board must"
+                                 " send another after the fault"),
+              )),
     FaultKind("broker_kill", "broker", "the broker is killed, and restarts without its state",
               BROKER, stops_broker=True, allowed_in_nemesis=True,
               link_effect=CUT, closes_port=True, fails_fast=True, loses_sessions=True),
@@ -366,6 +392,13 @@ _ALL_KINDS = (
                                  " board's `topic_name`, by default its name"),
                   FaultParameter("text", "text", required=True,
                                  meaning="the payload of the retained message; `{board}` becomes the board's name"),
+              )),
+    FaultKind("silent_visitor", "message", "a visitor connects to a board's web server, and sends no request. The"
+              " server has `for_s` to give up on it",
+              WORLD, "all", 30.0, may_restart_boards=True, hides_work=True, parameters=(
+                  FaultParameter("port", "integer", 1, 65_535, default=80, meaning="the port of that server"),
+                  FaultParameter("way", "choice", default="stays", choices=("stays", "leaves"),
+                                 meaning="whether the visitor never closes its connection, or does so after a second"),
               )),
     FaultKind("trap", "board", "the firmware halts, shuts down or resets at an exact point: right after it has written"
               " to flash, or has sent messages",
@@ -464,6 +497,9 @@ _ALL_KINDS = (
                                  meaning="the [time counter](faults.md#notes-on-individual-faults) that overflows. The"
                                  " choices listed before it overflow at the same moment, so `millis` tests all four"),
               )),
+    FaultKind("age", "clock", "the values of `ticks_ms()` that a program does not renew grow 6.3 days old, which is"
+              " more than `ticks_diff` can tell. They stay so until the board restarts",
+              WORLD, "all", 50.0, may_restart_boards=True, hides_work=True),
     FaultKind("pressure", "memory",
               "the boards' heap is filled until only a chosen amount is free; a restart frees it. The simulator instead"
               " makes an allocation fail at random",
@@ -513,6 +549,7 @@ JOURNAL_LOSS_KINDS = frozenset(kinds_where(lambda kind: kind.journal_effect == J
 SUPPLY_KINDS = kinds_where(lambda kind: kind.handler == SUPPLY)
 CABLE_KINDS = kinds_where(lambda kind: kind.handler == CABLE)
 DEVICE_KINDS = kinds_where(lambda kind: kind.handler == DEVICE)
+WORLD_KINDS = kinds_where(lambda kind: kind.handler == WORLD)
 CLOCK_KINDS = kinds_where(lambda kind: kind.group == "clock")
 FLICKER_KINDS = frozenset(kinds_where(lambda kind: kind.handler == POWER and kind.is_intermittent))
 CHIP_ONLY_KINDS = kinds_where(lambda kind: kind.needs_chip)
@@ -528,6 +565,7 @@ BLACK_BOX_FAULTS = (
     *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag", "pause", "uptime", "jump"),
     *("isolate", "split", "one_way", "loss", "delay", "bandwidth", "link_flap", "roaming"),
     *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "broker_drop", "retained_command", "unplug"),
+    *WORLD_KINDS,
 )
 # Emulated chips have no network when they run users' own firmware.
 WIRED_FAULTS = (*POWER_FAULTS, *SUPPLY_KINDS, *CABLE_KINDS, PAUSE, UPTIME)

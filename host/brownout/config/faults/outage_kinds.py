@@ -88,6 +88,38 @@ OUTAGE_KINDS = {
         "ask for a button as well before erasing the settings"),
 }  # fmt: skip
 POWER_KINDS = (POWER_CUT, WRITE_CUT, FLICKER)
+NEW_FILE_CUT, SLOW_JOIN, OLD_STAMPS = "power cut in a new file", "slow Wi-Fi join", "old timestamps"
+_SLOW_JOIN = OutageKind(
+    "slow_join", "joining Wi-Fi took several seconds", "it aborts a join, or gives up, too soon",
+    "give each join 15 s, and then try again")  # fmt: skip
+_KINDS_AT_ANY_TIME = {
+    SLOW_JOIN: _SLOW_JOIN,
+    "web server refuses": OutageKind(
+        "web_error: refused", "its web server refused the connection", "it gives up when a request fails",
+        "send a request again later if it fails"),
+    "web server silent": OutageKind(
+        "web_error: silent", "its web server did not answer", "it waits for the answer without a timeout",
+        "give each request a `timeout`, and go on if that runs out"),
+    "web server answers 503": OutageKind(
+        "web_error: 503", "its web server answered with status 503", "it takes every answer for a good one",
+        "check the status before using an answer"),
+}  # fmt: skip
+# These need a MicroPython project. EN 303 645 does not ask for them, and a verdict lists only those that were planned.
+PROJECT_KINDS = {
+    **_KINDS_AT_ANY_TIME,
+    **{f"{name} at boot": kind._replace(at_boot=True) for name, kind in _KINDS_AT_ANY_TIME.items()},
+    NEW_FILE_CUT: OutageKind("cut_new_file", "a new file was left empty", "it cannot load an empty file", _LOAD),
+    OLD_STAMPS: OutageKind(
+        "age", "its timestamps grew 6.3 days old", "it never renews a timestamp, so that `ticks_diff` changes its sign",
+        "renew the timestamp, or keep a flag once its time has passed"),
+    "silent visitor": OutageKind(
+        "silent_visitor: stays", "a visitor connected and sent nothing", "it waits for a request without a timeout",
+        "give each accepted socket a timeout, and close it if that runs out"),
+    "visitor leaves early": OutageKind(
+        "silent_visitor: leaves", "a visitor left without a request", "it cannot handle an empty request",
+        "close the connection if a read returns nothing"),
+}  # fmt: skip
+KNOWN_KINDS = OUTAGE_KINDS | PROJECT_KINDS
 
 
 class TimedFault(Protocol):
@@ -122,14 +154,16 @@ def group_into_outages(faults: Iterable[FaultT]) -> list[list[FaultT]]:
 
 
 def name_outage(faults: Sequence[TimedFault]) -> str:
-    """A key of OUTAGE_KINDS, or else the names of the faults."""
+    """A key of KNOWN_KINDS, or else the names of the faults."""
     if any("channel" in fault.parameters for fault in faults):
         return OTHER_CHANNEL
     restarts = [fault for fault in faults if fault.kind in (*POWER_CUT_FAULTS, "reset")]
     booted_s = max(map(fault_end_s, restarts), default=-1.0)
     lasting = [fault for fault in faults if fault_end_s(fault) > booted_s]
     descriptions, at_boot = {*map(_describe_fault, lasting or restarts)}, bool(lasting and restarts)
-    names = (name for name, kind in OUTAGE_KINDS.items() if ({kind.fault}, kind.at_boot) == (descriptions, at_boot))
+    if _SLOW_JOIN.fault in descriptions:  # the access point goes away only to make the boards join again
+        descriptions.discard("roaming")
+    names = (name for name, kind in KNOWN_KINDS.items() if ({kind.fault}, kind.at_boot) == (descriptions, at_boot))
     return next(names, " with ".join(sorted({fault.kind for fault in faults})))
 
 

@@ -26,7 +26,18 @@ from ...util.toml_keys import (
     text_up_to,
 )
 from ...util.toml_reader import TomlTable
-from ..faults.kinds import CHIP_ONLY_KINDS, CONDITION, DESK_KINDS, KINDS, PAUSE, SITES, SUPPLY, SUPPLY_KINDS, UPTIME
+from ..faults.kinds import (
+    CHIP_ONLY_KINDS,
+    CONDITION,
+    DESK_KINDS,
+    KINDS,
+    PAUSE,
+    SITES,
+    SUPPLY,
+    SUPPLY_KINDS,
+    UPTIME,
+    WORLD,
+)
 from .boards import TXPOWER, BoardSpec, load_board_model, read_boards, read_computer_gateways, read_gateway
 from .file import BrokerSpec, LabConfig, Rig
 from .ledger import SafetySpec
@@ -142,7 +153,7 @@ def describe_missing_wiring(
     """Describes what a rig file lacks for this fault; empty if nothing is missing."""
     if kind in DESK_KINDS:
         return ""
-    if KINDS[kind].handler in (SITES, CONDITION, PAUSE, UPTIME) and kind not in PROMPT_KINDS:
+    if KINDS[kind].handler in (SITES, CONDITION, PAUSE, UPTIME, WORLD) and kind not in PROMPT_KINDS:
         return UNSUPPORTED_HINT
     if KINDS[kind].handler == SUPPLY:
         unsupplied_text = ", ".join(board.name for board in boards if not find_board_voltage_supply(board, outlets))

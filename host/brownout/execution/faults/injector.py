@@ -18,7 +18,7 @@ from ...config.faults.planned import PlannedFault, link_rules
 from ...errors import RigError
 from ...history.types import FaultRecord
 from ...util.clock import Task
-from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag, traps
+from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag, traps, world
 from .campaign_clock import CampaignClock
 from .failures import end_failed_fault, keep_repairing
 from .lifecycle import ActiveFault, SharedFaultState
@@ -196,6 +196,7 @@ FAULT_HANDLERS: Mapping[str, Callable[[ActiveFault], None]] = {  # keyed by `han
     kinds.BROKER: brokers.run_broker_fault,
     kinds.SITES: brokers.run_broker_fault,
     kinds.DEVICE: _dispatch_device_fault,
+    kinds.WORLD: world.run_world_fault,
     kinds.CABLE: boards.run_unplug_fault,
     kinds.TRAP: traps.run_trap_fault,
     kinds.MALICIOUS: boards.run_byzantine_fault,

@@ -100,6 +100,7 @@ class FaultGroups:
     firmware: FirmwareGroup | None = None
     journals: JournalGroup | None = None
     devices: DeviceGroup | None = None
+    world: WorldGroup | None = None
     supply: Supply | None = None
     pauses: Pauses | None = None
     uptimes: Uptimes | None = None
@@ -189,6 +190,29 @@ class DeviceGroup(Protocol):
 
     def publish_retained_command(self, board: str, topic: str, text: str) -> bool:
         """Returns whether the broker passed the message on. An empty text removes the command."""
+
+
+class WorldGroup(Protocol):
+    """The world of boards that run a MicroPython project. The virtual lab's board_world.py names its settings."""
+
+    notice_s: float  # how long a board may wait for an answer that never comes
+    patience_s: float  # after this long, every check knows whether a board has come back
+
+    def change(self, boards: Sequence[str], name: str, value: int) -> None: ...
+
+    def look(self, board: str) -> dict[str, Any]:
+        """The settings, the counts `joins` and `requests`, and the `file` whose creation was cut."""
+
+    def restore_fresh_flash(self, boards: Sequence[str]) -> None: ...
+
+    def visit_silently(self, board: str, port: int, leave_after_s: float) -> bool:
+        """Returns whether the visitor got a connection. leave_after_s: 0 if it stays."""
+
+    def is_serving(self, board: str, port: int) -> bool:
+        """Whether a request for a page gets any answer."""
+
+    def record_network(self, boards: Sequence[str], reason: str, *, is_there: bool) -> None:
+        """Records that the boards lack a part of their network, or have it again."""
 
 
 class DeviceBroker(Broker, Protocol):

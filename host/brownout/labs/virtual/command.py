@@ -17,7 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from ...config.faults.kinds import BLACK_BOX_FAULTS, DEVICE, KINDS, LINKS
+from ...config.faults.kinds import BLACK_BOX_FAULTS, DEVICE, KINDS, LINKS, WORLD_KINDS
 from ...contracts import Support
 from ...protocols.programs.command import Program
 from ...util.toml_reader import TomlTable, short_repr
@@ -64,7 +64,7 @@ class BoardCommand:
         """Supports the faults that need only a board's process, console, flash and connection."""
         supported_kinds = (
             set(BLACK_BOX_FAULTS)
-            - {"sag", "uptime", "jump"}
+            - {"sag", "uptime", "jump", *WORLD_KINDS}
             - ({"cut_mid_write"} if self.missing_write_cut_requirement else set())
         )
         levels = {

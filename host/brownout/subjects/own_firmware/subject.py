@@ -14,7 +14,7 @@ from ...config.campaign.check_table import ALWAYS, RUN_HEALTH_ROWS, CheckRow, Ch
 from ...config.campaign.file import Campaign, CampaignPart
 from ...config.campaign.plan_part import PlanPart
 from ...config.campaign.under_test import UNDER_TEST_KEYS, UnderTest, is_index_url
-from ...config.faults.kinds import WIRED_FAULTS
+from ...config.faults.kinds import WIRED_FAULTS, WORLD_KINDS
 from ...config.faults.outage_kinds import group_into_outages, name_outage
 from ...config.rig.file import Rig
 from ...config.rig.wired import PROMPT_KINDS
@@ -32,7 +32,7 @@ CHECK_NAMES = (
     *("reset_reasons", "still_listens", "presence", "retained_commands"),
 )
 KEY_BY_OPTIONAL_CHECK = {"agreement": "state", "one_leader": "leads", "power_cuts": "search_s"}
-SIMULATED_ONLY_FOR_PROJECTS = ("broker_off", "broker_refuse", "broker_drop", "retained_command", "uptime")
+SIMULATED_ONLY_FOR_PROJECTS = ("broker_off", "broker_refuse", "broker_drop", "retained_command", "uptime", *WORLD_KINDS)
 IMAGE_SUFFIXES = (".uf2", ".bin", ".elf", ".hex")
 
 

@@ -11,7 +11,7 @@ from ....config.campaign.under_test import UnderTest
 from ....history.types import History, MqttEventKind
 from ....util.plurals import join_names
 from ..projects.activity import CONTROLS_KEY, HEARD, LARGER_HEAP_KEY, NETWORK_USERS_KEY, SPARED_SERVERS_KEY
-from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, NTP_SERVER, list_imitated_links
+from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, NTP_SERVER, WEB, list_imitated_links
 
 
 class BlindSpots:
@@ -27,7 +27,7 @@ class BlindSpots:
         self._boards_with_controls: set[str] = set()
         self._bus_users: dict[str, set[str]] = {}
         self._imitated_links: list[set[str]] = []  # of each trial
-        self._has_larger_heap = self._has_card = self._has_contacts = self._uses_ntp = False
+        self._has_larger_heap = self._has_card = self._has_contacts = self._uses_ntp = self._has_web_faults = False
 
     def add(self, history: History) -> None:
         manifest = history.manifest
@@ -39,6 +39,7 @@ class BlindSpots:
         self._boards_with_controls.update(manifest.get(CONTROLS_KEY, ()))
         self._imitated_links.append(set(list_imitated_links(manifest["stand_ins"])))
         self._has_larger_heap |= manifest[LARGER_HEAP_KEY]
+        self._has_web_faults |= any(record.kind == "web_error" for record in history.faults)
         self._has_card |= "SDCard" in manifest["stand_ins"]
         self._uses_ntp |= NTP_SERVER in manifest["stand_ins"]
         for bus, boards in manifest[BUS_USERS_KEY].items():
@@ -62,7 +63,11 @@ class BlindSpots:
                 f"the device on the {bus} of {join_names(sorted(users))}. If that is a radio module or another board,"
                 " its link carried nothing and was never cut"
             )
-        if self._imitated_links and (links := set.intersection(*self._imitated_links)):
+        links = set.intersection(*self._imitated_links) if self._imitated_links else set()
+        if self._has_web_faults:
+            links.discard(WEB)
+            yield "what the real web server answers, since the stand-in's only good answer is `{}`"
+        if links:
             yield f"{join_names(sorted(links))}, which {IMITATED_LINK_NOTE}"
         if boards := self._list_unheard_roles():
             yield f"how the programs work together, since {join_names(boards)} exchanged nothing with another role"

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from ....checkers.analysis.run import Run
 from ....checkers.finding import Diagnosis
-from ....config.faults.outage_kinds import OUTAGE_KINDS, PING_REMEDY, OutageKind, group_into_outages, name_outage
+from ....config.faults.outage_kinds import KNOWN_KINDS, PING_REMEDY, OutageKind, group_into_outages, name_outage
 from ....config.faults.planned import PlannedFault
 from ....history.types import MqttEventKind
 from ....on_gateway.devices.lwip import GIVES_UP_AFTER_S
@@ -62,7 +62,7 @@ def join_fault_names(faults: Sequence[PlannedFault]) -> str:
 
 def explain_outage(faults: Sequence[PlannedFault]) -> Diagnosis | str:
     """Returns a clause to append to a finding; empty if these faults are no known kind of outage."""
-    kind = OUTAGE_KINDS.get(name_outage(faults))
+    kind = KNOWN_KINDS.get(name_outage(faults))
     return "" if kind is None else explain_kind(kind)
 
 

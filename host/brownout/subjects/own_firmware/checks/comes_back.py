@@ -50,6 +50,7 @@ from .uptime import (
     under_test_config,
 )
 from .work_timeline import BAD_NETWORK, OutagePeriod, OutageRecovery, WorkSilence, WorkTimeline
+from .world_faults import count_met_faults
 from .wraps import explain_by_wrap, report_rushes
 
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
@@ -91,6 +92,8 @@ def check(run: Run) -> Check:
             return findings.check(
                 f"the boards worked through {format_count(wifi_count, 'outage')} of Wi-Fi or its uplink"
             )
+        if (world_count := count_met_faults(run)) and not must_agree:
+            return findings.check(f"the boards worked after {format_count(world_count, 'fault')}")
         return findings.not_tested("the sign of work did not stop in this outage")
     return findings.check(summary)
 
@@ -113,7 +116,7 @@ def _has_worked_through_trial(run: Run, recoveries: Sequence[OutageRecovery]) ->
     """
     under_test = under_test_config(run)
     is_network_trial = under_test.is_trial and any(run.of(MqttEventKind.LOGIN))
-    is_network_trial |= bool(_count_wifi_outages_without_broker(run))
+    is_network_trial |= bool(_count_wifi_outages_without_broker(run) or count_met_faults(run))
     is_about_sharing = bool(under_test.state_signs) or run.stretches.is_excused(None, causes=(*PARTITION_KINDS, "jump"))
     return (is_network_trial or is_about_sharing) and not any(each.is_proven for each in recoveries)
 

@@ -19,6 +19,7 @@ from ....config.faults.outage_kinds import (
     OUTAGE_KINDS,
     POWER_CUT,
     POWER_KINDS,
+    PROJECT_KINDS,
     RETAINED_COMMAND,
     WRITE_CUT,
     group_into_outages,
@@ -40,6 +41,7 @@ from .explanations import TASK_REMEDY
 from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
 from .uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
+from .world_faults import explain_unmet_fault
 
 NOT_APPLICABLE = "not applicable"
 RESULTS = (NOT_APPLICABLE, "valid", NOT_TRIED, "unknown", "invalid")  # the worst last
@@ -168,6 +170,8 @@ def _add_findings(
         return replace(result, result="unknown", detail="its faults were not proven")
     if result.waited_s is not None:
         return replace(result, result="unknown", detail="the run did not see a recovery")
+    if reason := explain_unmet_fault(run, from_ns, until_ns):
+        return KindResult(result.outage, NOT_TRIED, reason, back_after_s=result.back_after_s or 0.0)
     if result.outage == WRITE_CUT:
         return _require_write(run, result, from_ns, until_ns)
     details = [_describe_extent(run, result.outage, checks) if is_trial else ""]
@@ -270,6 +274,8 @@ def _advise_on_crash(run: Run, kind: str, crash: Mapping[str, Any], from_ns: int
         return f"correct the code: {crash['error']}"
     if crash["error"].startswith("MemoryError") and kind == MANY_RECONNECTS:
         return f"probably {LEAK_CAUSE}; {LEAK_REMEDY}"
+    if kind in PROJECT_KINDS:
+        return PROJECT_KINDS[kind].remedy
     if kind in POWER_KINDS:
         return _advise_on_crash_in_power_cut(run, crash["board"], crash["at_ns"], from_ns)
     boots = sorted_board_events(run, crash["board"], "boot")

@@ -70,7 +70,9 @@ def _has_waited_for_input(run: Run, states: ShownStates, first: Report) -> bool:
 
 
 def _iter_restarts(run: Run, states: ShownStates) -> Iterator[Restart]:
-    for outage in (outage for outage in run.outages if kind_named(outage.kind).group == "power"):
+    for outage in run.outages:
+        if kind_named(outage.kind).group != "power" or kind_named(outage.kind).erases_files:
+            continue
         # Of each board that the fault stopped, the first boot that outlasted it.
         end_ns = run.undone_ns(outage)
         uptimes = [

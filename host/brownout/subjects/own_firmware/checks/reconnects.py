@@ -19,6 +19,7 @@ from ....util.plurals import format_count
 from ..projects.activity import MQTT_ONLY_KEY, WITNESSED_KEY
 from ..projects.imitated_links import (
     IMITATED_LINK_NOTE,
+    WEB,
     describe_unknown_peers,
     list_imitated_links,
     list_possible_bus_links,
@@ -36,6 +37,7 @@ from .leaks import report_leak
 from .overdue import report_if_overdue
 from .restless import report_restless_connections
 from .uptime import NETWORK, event_time_ns, sorted_board_events, under_test_config
+from .world_faults import report_unresumed_work
 
 WRONG = (
     "a board did not connect to its broker, Wi-Fi or peers again, never stopped reconnecting, lost memory with each "
@@ -77,12 +79,17 @@ def check(run: Run) -> Check:
     findings = Findings("reconnects")
     in_touch.report_missing_joins(run, findings)
     in_touch.report_lost_contacts(run, findings)
+    report_unresumed_work(run, findings)
     attempts_by_board = {
         board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
         for board in run.boards
     }
     _report_unused_clients(run, attempts_by_board, findings)
-    imitated_links = " and ".join(list_imitated_links(run.manifest.stand_ins))
+    # A web server is a link that faults can break. But one of several programs may have meant to call another.
+    has_roles = len(set(map(under_test_config(run).program_for_board, run.boards))) > 1
+    imitated_links = " and ".join(
+        link for link in list_imitated_links(run.manifest.stand_ins) if link != WEB or has_roles
+    )
     peers_note = describe_unknown_peers(run.manifest.unknown_peers)
     if not any(attempts_by_board.values()) and (doubt := _describe_untested_link(run, imitated_links, peers_note)):
         findings.open(doubt)

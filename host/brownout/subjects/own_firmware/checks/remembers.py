@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass
+from itertools import pairwise
 
 from ....checkers.analysis.board_lives import NEVER_NS
 from ....checkers.analysis.interval_index import IntervalIndex
@@ -30,6 +31,7 @@ from .consoles import format_sample_lines
 from .promises import TRACKED_KINDS, ValueComparison, compare_stored_values, learn_value_patterns
 from .uptime import find_console_gaps, find_unproven_power_cuts, sorted_board_events, under_test_config
 from .value_patterns import ValuePattern
+from .world_faults import ERASING_KINDS, list_erasures_ns
 
 WRONG = "after a restart, a board had lost a value that it had reported as stored"
 AFTER_PROMISE_KEY = "looked_at_after_a_promise"  # among the metrics
@@ -62,7 +64,10 @@ def check(run: Run) -> Check:
     patterns = learn_value_patterns(events_by_board.values())
     comparisons: list[ValueComparison] = []
     for board, board_events in events_by_board.items():
-        comparisons += _judge_board(run, board, board_events, patterns, findings)
+        # A fresh flash ends all promises, so what comes after it is judged by itself.
+        for from_ns, until_ns in pairwise([0, *list_erasures_ns(run, board), NEVER_NS]):
+            events = [event for event in board_events if from_ns <= event.received_ns < until_ns]
+            comparisons += _judge_board(run, board, events, patterns, findings)
     promises = [event for events in events_by_board.values() for event in events if event.kind == "promised"]
     return _conclude(run, promises, comparisons, findings)
 
@@ -197,7 +202,11 @@ def _describe_flash_cut_coverage(run: Run, findings: Findings) -> str:
 def _has_storing_board_lost_power(run: Run) -> bool:
     """Whether a board that stores values lost its power or was reset. If none did, there is nothing to remember."""
     storing_boards = {event.board for event in run.of("promised")} or {*run.boards}
-    return any(event.board in storing_boards for event in run.of("power"))
+    changes = (event for event in run.of("power") if event.board in storing_boards)
+    return any(
+        not run.stretches.is_excused(event.board, event.received_ns, event.received_ns, ERASING_KINDS)
+        for event in changes
+    )
 
 
 def _was_promised(comparison: ValueComparison, patterns: Mapping[str, ValuePattern]) -> bool:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ....config.campaign.planner import Plan
 from ....config.campaign.under_test import NETWORK_KINDS, UnderTest
-from ....config.faults.kinds import HOST
+from ....config.faults.kinds import HOST, WORLD_KINDS
 from ....config.rig.file import Rig
 from ....contracts import Progress
 from ....errors import UsageError
@@ -67,6 +67,8 @@ def _require_possible_faults(plan: Plan, *, runs_project: bool) -> None:
         )
     if not runs_project and any("channel" in fault.parameters for fault in plan.faults):
         raise UsageError("only the router of virtual MicroPython boards can change its `channel`; use --rig virtual")
+    if not runs_project and (kinds := [fault.kind for fault in plan.faults if fault.kind in WORLD_KINDS]):
+        raise UsageError(f"`{kinds[0]}` needs virtual MicroPython boards; remove that fault, or use --rig virtual")
     if not runs_project and any(fault.kind == "jump" for fault in plan.faults):
         raise UsageError(
             "only the clocks of virtual MicroPython boards can be set; remove `jump`, or use --rig virtual"

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from itertools import zip_longest
+from math import ceil
 
 from ....config.campaign.file import Campaign, FaultSpec
 from ....config.campaign.under_test import UnderTest
-from ....config.faults.kinds import ROAMING
+from ....config.faults.kinds import ROAMING, WEB_ERRORS
 from ....config.faults.outage_kinds import MANY_RECONNECTS, RETAINED_COMMAND, fault_end_s
 from ....contracts import Support
+from ....execution.faults.world import AGE_PARTS
 from ..checks.contacts import MIN_HABIT_CONTACTS, MIN_HABIT_S
+from ..projects.activity import Activity
 from ..projects.chip_facts import LONG_SILENCE_S
 
 PAUSE_S = 3.0  # between two outages; each also waits until the boards have recovered from the last
@@ -28,6 +32,10 @@ ROUTER_OUTAGE_S = 30.0
 PARTITION_S = 20.0  # long enough for each side to choose a leader, and to be judged on that
 # (operation, byte) of the cuts inside writes. From byte 128 on, an erase has begun to change cells.
 WRITE_CUTS = ((1, 7), (1, 130), (2, 3), (2, 200), (3, 140), (4, 40), (5, 160), (7, 131), (10, 20), (15, 250), (22, 135))
+SLOW_JOIN_S = 8.0  # within the ten seconds that many programs allow
+REJOIN_S = 3.0  # an access point that is gone for this long has forgotten its stations
+VISITOR_TIMEOUT_S = 30.0  # how long a server may wait for a request
+MIN_AGE_STEP_S, MAX_FAULT_S = 10.0, 3600.0
 WARM_UP_REQUESTS = 6  # it takes a few to learn what an answer looks like
 
 
@@ -72,6 +80,8 @@ class FaultTargets:
     internet_users: Collection[str] = ()  # the virtual boards that have asked for the time, or a web server
     internet_after_s: float = 0.0  # how long the slowest of them ran before it did
     ending_alone: Collection[str] = ()  # those whose program was seen to end in a long silence
+    activities: Mapping[str, Activity] = field(default_factory=dict)  # of the boards that run a project
+    page_ports: Mapping[str, int] = field(default_factory=dict)  # of those that serve a page
 
     @property
     def outer_boards(self) -> tuple[str, str]:
@@ -101,6 +111,9 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
     outages += [*_plan_access_point_cuts(targets), *_plan_late_returns(targets)]
     if not targets.sleeps:  # the counters wrap once the boards have worked for a while
         outages.append([_make_fault("uptime", targets.connect_s + 2 * targets.period_s + OUTAGE_S, "all")])
+    if targets.activities:
+        outages += [*_plan_slow_joins(targets), *_plan_web_errors(targets, campaign.under_test)]
+        outages += [*_plan_silent_visitors(targets), *_plan_old_stamps(targets), *_plan_new_file_cuts(targets)]
     # Last, since firmware that fails here has lost its settings.
     on_s = min(MAX_FLICKER_ON_S, max(1.0, round(targets.connect_s + 0.5, 1)))
     outages.append([_make_fault("power_flap", 0.0, "all", times=FLICKER_COUNT, period_s=2 * on_s)])
@@ -221,6 +234,51 @@ def _plan_internet_outages(targets: FaultTargets, under_test: UnderTest) -> Iter
         yield at_work
         if targets.internet_after_s < ROUTER_OUTAGE_S:  # a later request is no part of the start
             yield from at_boot
+
+
+def _plan_slow_joins(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
+    """Many programs join in one way when they start, and in another after a loss."""
+    if joined := tuple(targets.joined):
+        slow_join = _make_fault("slow_join", REJOIN_S + SLOW_JOIN_S, joined, join_s=SLOW_JOIN_S)
+        yield [slow_join, _make_fault(ROAMING, REJOIN_S, joined)]
+        yield [slow_join, _make_fault("blackout", POWER_OFF_S, "all")]
+
+
+def _plan_web_errors(targets: FaultTargets, under_test: UnderTest) -> Iterator[list[FaultSpec]]:
+    clients = {board: activity for board, activity in targets.activities.items() if activity.uses_web}
+    regular = tuple(board for board, activity in clients.items() if activity.repeats_web_requests)
+    early = tuple(board for board, activity in clients.items() if activity.internet_after_s < ROUTER_OUTAGE_S)
+    gap_s = ceil(max((activity.web_gap_s for activity in clients.values()), default=0))
+    # Requests that the host brings about need not go on after the fault.
+    rhythm = {"every_s": float(gap_s)} if regular and not (under_test.inputs or under_test.ask) else {}
+    at_work = regular or (tuple(clients) if gap_s >= ROUTER_OUTAGE_S else ())
+    for way in WEB_ERRORS:
+        if at_work:
+            yield [_make_fault("web_error", ROUTER_OUTAGE_S + gap_s, at_work, way=way, **rhythm)]
+        if early:
+            web_error = _make_fault("web_error", POWER_OFF_S + ROUTER_OUTAGE_S, early, way=way)
+            yield [web_error, _make_fault("blackout", POWER_OFF_S, "all")]
+
+
+def _plan_silent_visitors(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
+    for port in sorted(set(targets.page_ports.values())):
+        boards = tuple(board for board, own_port in targets.page_ports.items() if own_port == port)
+        yield [_make_fault("silent_visitor", VISITOR_TIMEOUT_S, boards, port=port, way="stays")]
+        yield [_make_fault("silent_visitor", OUTAGE_S, boards, port=port, way="leaves")]
+
+
+def _plan_old_stamps(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
+    """Between two steps, a program needs the time to renew the stamps that it uses."""
+    if boards := tuple(board for board, one in targets.activities.items() if one.keeps_stamps and not one.sleeps):
+        step_s = max(MIN_AGE_STEP_S, 2 * targets.period_s, 2 * targets.contact_period_s, targets.keep_alive_s)
+        yield [_make_fault("age", min(AGE_PARTS * step_s, MAX_FAULT_S), boards)]
+
+
+def _plan_new_file_cuts(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
+    """All boards start afresh, since a cluster need not survive that one of them forgets everything."""
+    times_by_board = [activity.created_files.values() for activity in targets.activities.values()]
+    for nth, times_s in enumerate(zip_longest(*times_by_board, fillvalue=0.0), 1):
+        yield [_make_fault("cut_new_file", 0.5, "all", nth=nth, within_s=ceil(max(times_s)) + ROUTER_OUTAGE_S)]
 
 
 def _router_outage_s(targets: FaultTargets, under_test: UnderTest) -> float:

@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from ....config.faults.kinds import KINDS, POWERS_OFF
+from ....config.faults.kinds import KINDS, POWERS_OFF, WORLD_KINDS
 from ....config.faults.planned import PlannedFault
 from ....execution.faults.injector import POLL_INTERVAL_S, FaultInjector
 from ....execution.script.moments import counts_tries
@@ -53,7 +53,8 @@ class RecoveryAwareInjector(FaultInjector):
     @property
     def has_open_ended_fault(self) -> bool:
         """Whether a fault is active that may outlast the campaign, because it waits for the boards."""
-        kinds = ("cut_mid_write", *(() if self.no_new_faults.is_set() else ("broker_refuse", "broker_drop")))
+        waiting_kinds = ("broker_refuse", "broker_drop", *WORLD_KINDS)
+        kinds = ("cut_mid_write", *(() if self.no_new_faults.is_set() else waiting_kinds))
         with self._lock:
             return any(fault.kind in kinds for fault in self._active_faults)
 

@@ -31,6 +31,7 @@ from .observer import BoardObserver
 from .page_visits import start_visits
 from .requests import Publish
 from .switches import observe_switches
+from .world import ProjectWorld
 
 BOOT_POLL_INTERVAL_S = 1.0
 SWITCH_POLL_INTERVAL_S = 0.02
@@ -123,6 +124,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             brokers=cast("Any", self),  # without the methods for sites
             hardware=self,
             devices=self,
+            world=ProjectWorld(self.lab.request, self.observer, self.under_test),
             supply=self.supply,
             pauses=conditions,
             uptimes=conditions,

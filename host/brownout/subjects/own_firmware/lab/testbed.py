@@ -45,6 +45,7 @@ from .observer import BoardObserver
 from .page_visits import VISIT_COMMAND_TIMEOUT_S, start_visits
 from .requests import Publish, fill_placeholders
 from .switches import OUTPUT_DRAIN_NS, observe_switches
+from .world import ProjectWorld
 
 POLL_INTERVAL_S = 0.25  # the polling interval for boards' ports and URLs
 PROBE_TIMEOUT_S = 1.0
@@ -115,8 +116,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self._stack.callback(self._stop_signal.set)
         signs = [sign for name in self.names for sign in self.under_test.health_checks(name).values()]
         if runs_projects(self.rig):
-            ask_lab = partial(ask_local_lab, lab.description, timeout_s=VISIT_COMMAND_TIMEOUT_S)
-            start_visits(self, ask_lab, self._stop_signal)
+            start_visits(self, self._ask_lab, self._stop_signal)
         elif any(kind in (PORT, HTTP) for kind, _text in signs):
             self.clock.start(partial(self._poll, self._probe_endpoints), "polls ports and URLs")
         self.clock.start(partial(self._poll, self.collect_link_events), "polls the links")
@@ -175,7 +175,11 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
 
     @property
     def groups(self) -> FaultGroups:
-        return replace(super().groups, devices=self)
+        world = ProjectWorld(self._ask_lab, self.observer, self.under_test) if runs_projects(self.rig) else None
+        return replace(super().groups, devices=self, world=world)
+
+    def _ask_lab(self, *words: str) -> Any:
+        return ask_local_lab(self.lab.description, *words, timeout_s=VISIT_COMMAND_TIMEOUT_S)
 
     def start_telemetry(self) -> None:
         log_options = {

@@ -17,6 +17,7 @@ SPARED_SERVERS_KEY = "spared_servers"  # in the manifest: the boards with `was_s
 CONTROLS_KEY = "boards_with_controls"  # in the manifest: those with `offers_controls`
 PEERS_KEY = "direct_peers"  # in the manifest: board -> its `peers`
 LARGER_HEAP_KEY = "has_larger_heap"  # in the manifest: `heap_kib` is more than some board really has
+MIN_REPEATED_REQUESTS = 3
 
 
 @dataclass
@@ -28,6 +29,12 @@ class Activity:
     has_mqtt_client: bool = False  # it has loaded one
     uses_web: bool = False  # it has sent a request to the internet
     internet_after_s: float = 0.0  # from its boot until it first asked a web server or NTP; 0 if it has not
+    powered_s: float = 0.0  # since its power last came. The next three count from then
+    web_request_count: int = 0
+    last_web_request_s: float = 0.0
+    web_gap_s: float = 0.0  # the longest time until its next request
+    keeps_stamps: bool = False  # it has compared ticks that lay seconds apart
+    created_files: dict[str, float] = field(default_factory=dict)  # the first few -> how long it had had power
     broadcasts: bool = False
     sent_count: int = 0  # of its packets and calls, except those for the broker
     acknowledges: bool = False  # its radio has answered an ESP-NOW frame
@@ -72,6 +79,19 @@ class Activity:
     def needs_router(self) -> bool:
         """ESP-NOW needs none, so a board that uses nothing else may have joined only to find the channel."""
         return self.joins_router and (self.uses_sockets or self.uses_web or not self.uses_espnow)
+
+    @property
+    def repeats_web_requests(self) -> bool:
+        """Whether it is still sending them at intervals, and did not just send a few when it started."""
+        is_overdue = self.powered_s - self.last_web_request_s > 2 * self.web_gap_s
+        return self.web_request_count >= MIN_REPEATED_REQUESTS and not is_overdue
+
+    def note_web_request(self, powered_s: float) -> None:
+        if powered_s < self.last_web_request_s:  # its power was cut
+            self.web_request_count, self.last_web_request_s = 0, 0.0
+        self.web_gap_s = max(self.web_gap_s, powered_s - self.last_web_request_s)
+        self.web_request_count += 1
+        self.last_web_request_s = powered_s
 
     def to_json(self) -> dict[str, Any]:
         return {name: sorted(value) if isinstance(value, set) else value for name, value in vars(self).items()}

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-ESP_NOW, UDP, TCP = "ESP-NOW", "UDP", "TCP between boards"
+ESP_NOW, UDP, TCP, WEB = "ESP-NOW", "UDP", "TCP between boards", "HTTP"
 # The name by which a stand-in reports its use -> the link.
 LINKS_BY_STAND_IN = {
     "ESPNow": ESP_NOW,
     "BLE": "Bluetooth",
     "UDP": UDP,
-    "web server": "HTTP",
+    "web server": WEB,
     "a server without visitors": TCP,
 }
 NTP_SERVER = "NTP server"

@@ -60,6 +60,11 @@ def report_long_wait():
     _report_once("waits", "default timeout")
 
 
+def report_kept_stamp():
+    """Tells the lab that the program compares ticks which lie seconds apart."""
+    _report_once("compares", "ticks")
+
+
 def report_free_memory(is_login):
     """Tells the lab how much heap is free, so that it can find a leak."""
     gc.collect()
@@ -116,9 +121,10 @@ class Inert:
 def _replace_modules():
     import asyncio  # first, since its C part needs the interpreter's own clock
 
-    from . import clock, errors, interpreter, packing, polling, sockets, stack, system, system_os, threads
+    from . import clock, errors, interpreter, new_files, packing, polling, sockets, stack, system, system_os, threads
 
     asyncio.sleep, asyncio.sleep_ms = stack.check_before(asyncio.sleep), stack.check_before(asyncio.sleep_ms)
+    builtins.open = new_files.open_file
     sys.modules["errno"] = sys.modules["uerrno"] = errors
     if chip["has_match_spans"]:  # before `struct` is replaced, since it needs the interpreter's sizes
         from . import patterns

@@ -8,9 +8,10 @@ import struct
 
 import wrapping_ticks
 from utime import sleep_us, ticks_cpu  # noqa: F401
-from wrapping_ticks import ticks_add, ticks_diff, ticks_us  # noqa: F401
+from wrapping_ticks import ticks_add, ticks_us  # noqa: F401
 
 from . import chip, host_files, host_time, keep, require_int, rest, settings, stepped, timers
+from .old_stamps import ticks_diff  # noqa: F401
 from .stack import check_stack
 
 EPOCH_S = chip["epoch_s"]

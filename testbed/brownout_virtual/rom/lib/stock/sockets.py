@@ -33,10 +33,11 @@ from . import (
     stepped,
     surroundings,
     use,
+    world,
 )
 from .errors import HOST_EISCONN, call_host, chip_error
 from .stack import check_stack
-from .web_server import WebServer
+from .web_server import REFUSED, WebServer
 from .wifi import access_point, has_uplink, station
 
 AF_INET, AF_INET6, SOCK_STREAM, SOCK_DGRAM, SOCK_RAW = 2, 10, 1, 2, 3
@@ -192,6 +193,8 @@ class socket(io.IOBase):
             brownout_rom.power.write("calls %s %d\n" % self._peer)
             self._is_undecided = True
             self._wait_for_uplink()
+            if world.read(world.WEB_ERROR) == REFUSED and (address[1] in _WEB_PORTS or _has_web_client()):
+                WebServer()  # which refuses; at other ports it does so once the program has spoken HTTP
         else:
             self._connect_to_broker(self._timeout_s)
         self._is_connected = True
@@ -260,6 +263,8 @@ class socket(io.IOBase):
         raw = self._usable()
         if self._is_calling and not self._take_answer(0):
             raise chip_error(errno.EAGAIN)
+        if isinstance(raw, WebServer) and raw.is_silent:
+            raw.wait_in_vain(0 if flags & MSG_DONTWAIT else self._timeout_s)
         should_wait = self._timeout_s and self._is_real() and not flags & MSG_DONTWAIT
         if should_wait and not self._wait_for(_POLL_IN, self._timeout_s):
             raise chip_error(errno.EAGAIN if self._timeout_s < chip["shortest_timeout_s"] else errno.ETIMEDOUT)
@@ -432,8 +437,10 @@ class socket(io.IOBase):
             return self._raw.fileno()  # so that the kernel does the polling
         if request != _POLL:
             return -errno.EINVAL
+        if self._raw is None:
+            return _POLL_INVALID
         if not self._is_real():
-            return _POLL_INVALID if self._raw is None else argument & (_POLL_IN | _POLL_OUT)
+            return argument & (_POLL_OUT if self._raw.is_silent else _POLL_IN | _POLL_OUT)
         if self._is_undecided:  # whoever is there waits for the program to speak
             return argument & _POLL_OUT
         if self._is_calling:

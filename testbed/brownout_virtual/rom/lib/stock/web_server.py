@@ -1,21 +1,34 @@
 """The web server that answers a board's HTTP requests to the internet."""
 
+import errno
 import io
 
-from . import use
+import brownout_rom
+
+from . import host_time, use, world
+from .errors import chip_error
 
 _MAX_LINE_BYTES = 300  # that are kept of a request
+REFUSED, _SILENT, _UNAVAILABLE = 1, 2, 3  # the ways of the fault `web_error`
+_NAP_MS = 100
 
 
 class WebServer:
-    """Takes the place of the host's socket."""
+    """Takes the place of the host's socket. Raises OSError while the server refuses connections."""
 
     def __init__(self):
         use("web server")
+        brownout_rom.power.write("requests\n")
+        self._error = world.read(world.WEB_ERROR)
+        if self._error == REFUSED:
+            raise chip_error(errno.ECONNRESET)  # as lwIP reports a refusal
+        self.is_silent = self._error == _SILENT
         self._request = b""  # up to the end of its first line, which may come in pieces
         self._set_answer(b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}")
 
     def _set_answer(self, data):
+        if self._error == _UNAVAILABLE:
+            data = b"HTTP/1.0 503 Service Unavailable\r\nContent-Length: 11\r\n\r\nUnavailable"
         answer = io.BytesIO(data)
         self.read = self.recv = answer.read
         self.readline, self.readinto = answer.readline, answer.readinto
@@ -31,4 +44,11 @@ class WebServer:
     send = write
 
     def settimeout(self, timeout_s):
-        """Does nothing: the answer is there."""
+        """Does nothing: `wait_in_vain` is given the timeout."""
+
+    def wait_in_vain(self, timeout_s):
+        """A request that met a silent server is never answered, not even after the fault."""
+        started_ms = host_time.ticks_ms()
+        while timeout_s is None or host_time.ticks_ms() - started_ms < 1000 * timeout_s:
+            host_time.sleep_ms(_NAP_MS)
+        raise chip_error(errno.ETIMEDOUT if timeout_s else errno.EAGAIN)

@@ -11,7 +11,7 @@ import struct
 
 import brownout_rom
 
-from . import chip, host_files, host_time, keep, rest, settings, surroundings, timers
+from . import chip, host_files, host_time, keep, rest, settings, surroundings, timers, world
 
 IDLE, JOINING, JOINED, GAVE_UP = range(4)
 JOIN_MS = 800  # with DHCP
@@ -114,6 +114,10 @@ class Station(Interface):
         while self.state == JOINING and self._since_ms + JOIN_MS <= now_ms:
             at_ms = self._since_ms + JOIN_MS
             if not gone_ms or at_ms < gone_ms or 0 < back_ms <= at_ms:
+                # The access point is there. Under the fault `slow_join`, it takes its time.
+                at_ms = max(at_ms, self._since_ms + world.read(world.JOIN_MS))
+                if at_ms > now_ms:
+                    break
                 self.state, self._since_ms, self.has_failed, self.link = JOINED, at_ms, False, self.link + 1
                 report()
                 return self.update()
@@ -141,7 +145,8 @@ class Station(Interface):
     def current_link(self):
         """For sockets; 0 if there is none. A program that never calls `connect` is taken to be joined at its boot."""
         if self.state == IDLE and not (settings.get("calls_connect") or self._was_switched_off):
-            self.is_active, self.state, self._since_ms = True, JOINING, host_time.ticks_ms() - JOIN_MS
+            join_ms = max(JOIN_MS, world.read(world.JOIN_MS))
+            self.is_active, self.state, self._since_ms = True, JOINING, host_time.ticks_ms() - join_ms
             self._is_rejoining = True
             report()
         if self.update() == JOINING and not self.has_failed:  # a program that does not wait still gets started
