@@ -84,7 +84,8 @@ class ProjectBoards:
             projects = {path: load_project(Path(path), self.library) for path in dict.fromkeys(paths.values())}
         except (RigError, UsageError) as error:
             raise LabError(str(error)) from None
-        for note in sorted({project.left_out_note for project in projects.values()} - {""}):
+        notes = {note for one in projects.values() for note in (one.left_out_note, one.describe_byte_order_marks())}
+        for note in sorted(notes - {""}):
             warn(f"warning: {note}")
         for number, (name, port) in enumerate(ports.items(), 1):
             project, values = projects[paths[name]], list_template_values(name, number, port)

@@ -83,9 +83,18 @@ def bundle(run: Path, out: Path | None) -> int:
 
     Prints the archive's path. Once unpacked, the run can be checked wherever brownout is installed, and replayed if its
     boards recorded their inputs. If the run tested a program of yours with `brownout test`, that program is not
-    included.
+    included. A MicroPython project of an outage test is, with any passwords in it, and its files are listed.
     """
-    return _export_with_module(run, "bundle", out)
+    from ..history.folder import TRIALS_FOLDER
+    from ..history.runs import list_run_folders
+    from ..history.stored_program import read_stored_program
+
+    folders = list_run_folders(run / TRIALS_FOLDER) or [run]
+    names = sorted({name.partition("/")[2] for folder in folders for name in read_stored_program(folder)})
+    exit_code = _export_with_module(run, "bundle", out)
+    if names:
+        echo_line(f"included are these files of your project, which may hold passwords: {', '.join(names)}", err=True)
+    return exit_code
 
 
 def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:

@@ -20,7 +20,7 @@ from ..util.plurals import format_count
 from ..util.processor_time import read_processor_s
 from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import prepare_to_execute, recorded_firmware_source
-from .printing import print_result, rich_console
+from .printing import echo_line, print_result, rich_console
 from .progress import LiveProgress
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ def shrink(
     """Reduce a failing RUN to a minimal campaign.
 
     Removes faults, client requests and boards, and shortens the run, as long as a check that RUN failed still fails in
-    the simulator. If the run recorded its firmware, that firmware is used.
+    the simulator. If the run recorded its firmware or your MicroPython project, that copy is used.
 
     If a simulated run fails only with its exact timing, the result has a table `[chance]` that fixes the seed.
 
@@ -116,7 +116,7 @@ def shrink(
         warn_of_idle_options(["firmware"], "the simulator runs the firmware that the run has recorded")
         firmware = None
     time_limit_s = parse_positive_duration(time_limit)
-    recorded_run = read_failed_run(run)
+    recorded_run = _recall_program(read_failed_run(run))
     require_writable_file(file)
     _reject_source_conflicts(file.parent, recorded_run.plan_json.get("sources", {}))
     run_on_rig = partial(_run_once, rig=rig, folder=folder, firmware=firmware)
@@ -132,6 +132,18 @@ def shrink(
     document = _shrink_result_to_json(result, file, rig_name, verified)
     print_result(as_json, document, lambda: _print_shrink_result(result, run, file, rig_name, verified))
     return 1
+
+
+def _recall_program(run: FailedRun) -> FailedRun:
+    from ..labs.run_part import RunPart
+    from ..subject_table import find_subject
+
+    assert run.folder is not None
+    plan_json = RunPart.of(find_subject(run.plan_json)).recall_program(run.plan_json, run.folder)
+    if plan_json != run.plan_json:
+        note = "the project has changed or gone, so the result names the run's copy; to test a fix, change `program`"
+        echo_line(f"note      {note}", err=True)
+    return replace(run, plan_json=plan_json)
 
 
 class _ShrinkJob:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan
@@ -29,6 +30,13 @@ class RunPart(SubjectPart):
     def choose_session(self, campaign: Campaign, run_campaign: Callable[..., object]) -> Callable[..., BaseSession]:
         """The class that carries out the run. run_campaign: `runner.run`, for a run that consists of further runs."""
         return RunSession
+
+    def store_program(self, rig: Rig, folder: Path) -> None:
+        """Copies into a new run's folder what its boards will run, if the plan has only a path for that."""
+
+    def recall_program(self, plan_json: dict[str, Any], folder: Path) -> dict[str, Any]:
+        """Returns the plan of the run in this folder. It names that copy if the original has changed or gone."""
+        return plan_json
 
     def create_testbed(self, rig: Rig, setup: RunSetup) -> SessionTestbed:
         """Returns the boards for that session. They start when it enters the testbed."""

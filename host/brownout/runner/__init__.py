@@ -142,6 +142,7 @@ def _prepare_new_run(
         (folder.path / RESUME_FOLDER).mkdir()
         manifest[resuming.IDENTITY_KEY] = resuming.describe_identity(planned)
     folder.write_plan(planned.plan.to_document())
+    planned.subject.store_program(planned.rig, folder.path)
     stored_code.remember_code(stored_code.list_planned_code(folder.path))
     stack.callback(judging.close)
     session = _create_session(planned, folder, course, judging)

@@ -44,6 +44,7 @@ class FailedRun:
     history: History
     violated_checks: tuple[str, ...]
     violation_times_s: Mapping[str, float | None] = field(default_factory=dict)
+    folder: Path | None = None
 
 
 def read_failed_run(folder: Path) -> FailedRun:
@@ -65,7 +66,7 @@ def read_failed_run(folder: Path) -> FailedRun:
     times_s = {check["name"]: (check.get("first") or {}).get("at_s") for check in verdict["checks"]}
     times_s = {check: leave_out_breaks_s(Manifest.of(history), at_s) for check, at_s in times_s.items()}
     history = replace_breaks(history)
-    return FailedRun(dict(history.plan), noise, history, violated_checks, times_s)
+    return FailedRun(dict(history.plan), noise, history, violated_checks, times_s, folder)
 
 
 def make_explicit_campaign(

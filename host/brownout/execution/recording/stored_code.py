@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from ...history.folder import TRIALS_KEY
 from ...history.integrity import MANIFEST, PLAN, read_json_object, translate_read_errors
+from ...history.stored_program import PROGRAM_ARCHIVE
 from ...subject_table import FOLDER_BY_TABLE
 from ...util.disk_cache import cache_folder, store_in_cache
 from .firmware import FIRMWARE_ARCHIVE, FLIGHT_FOLDER, has_recorded_firmware
@@ -49,12 +50,15 @@ def list_check_files(run: Path) -> list[StoredCode]:
 
 
 def list_planned_code(run: Path) -> list[StoredCode]:
-    """Its check file and protocols, and the table that names its programs or commands."""
+    """Its check file and protocols, the table that names its programs or commands, and its copy of a project."""
     pieces = []
     for plan in _read_plans(run):
         pieces += [_read_source(plan, file) for file in plan.get("sources", ())]
         for table in filter(plan.get, FOLDER_BY_TABLE):
             pieces.append(StoredCode(f"what `{table}` in {PLAN} names", json.dumps(plan[table]).encode()))
+    for archive in filter(Path.exists, (folder / PROGRAM_ARCHIVE for folder in _list_folders(run))):
+        with translate_read_errors(archive):
+            pieces.append(StoredCode(PROGRAM_ARCHIVE, archive.read_bytes()))
     return pieces
 
 
@@ -82,9 +86,13 @@ def _read_source(plan: dict[str, Any], file: str) -> StoredCode:
 
 
 def _read_plans(run: Path) -> list[dict[str, Any]]:
+    return [read_json_object(folder, PLAN) for folder in _list_folders(run) if (folder / PLAN).exists()]
+
+
+def _list_folders(run: Path) -> list[Path]:
     """That of the run, and those of its trials."""
-    plans = [read_json_object(run, PLAN)] if (run / PLAN).exists() else []
+    folders = [run]
     if (run / MANIFEST).exists():
         for trial in read_json_object(run, MANIFEST).get(TRIALS_KEY, ()):
-            plans += _read_plans(run / trial["folder"])
-    return plans
+            folders += _list_folders(run / trial["folder"])
+    return folders

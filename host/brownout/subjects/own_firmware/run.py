@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
+from typing import Any
 
 from ...config.campaign.file import Campaign
 from ...config.campaign.planner import Plan
@@ -15,8 +17,10 @@ from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart
 from .checks.power_cuts import MANIFEST_KEY
 from .lab import create_testbed, require_rig_support
+from .lab.lab_needs import runs_projects
 from .lab.session import OutageSession
 from .lab.trials import TrialsSession, split_into_trials
+from .projects.stored import store_projects, unpack_if_changed
 from .subject import OwnFirmware
 
 
@@ -28,6 +32,13 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         if self.under_test.by_kind:
             return partial(TrialsSession, split_into_trials(campaign), run_campaign)
         return OutageSession
+
+    def store_program(self, rig: Rig, folder: Path) -> None:
+        if runs_projects(rig):
+            store_projects(self.under_test, folder)
+
+    def recall_program(self, plan_json: dict[str, Any], folder: Path) -> dict[str, Any]:
+        return plan_json | {"under_test": plan_json["under_test"] | unpack_if_changed(self.under_test, folder)}
 
     def create_testbed(self, rig: Rig, setup: RunSetup) -> SessionTestbed:
         return create_testbed(setup.plan, rig, setup.directory, setup.progress)

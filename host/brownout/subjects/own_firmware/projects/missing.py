@@ -38,6 +38,8 @@ def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) 
             return PLACEHOLDER_ADVICE
         if line.startswith(OLD_ESPNOW_ERROR):
             return OLD_ESPNOW_ADVICE
+        if line.startswith(("SyntaxError", "NameError")):  # before a comment, the mark is taken for a name
+            return load_project(path, library_source).describe_byte_order_marks()
         if "ENOENT" in line:
             return _explain_missing_files(root, load_project(path, library_source))
         if re.match(r"\w*(?:Error|Exception)\b", line):  # it failed for another reason

@@ -11,6 +11,7 @@ import os
 import re
 import sys
 import warnings
+from codecs import BOM_UTF8
 from collections.abc import Container, Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
@@ -110,6 +111,15 @@ class Project:
         texts = [self.files[name].decode(errors="replace") for name in self.modules]
         return "\n".join(text for text in texts if not re.search(r"\bplatform\b", text))
 
+    def describe_byte_order_marks(self) -> str:
+        """Empty if no module has one. Editors do not show the mark, and the board's error does not name it."""
+        if not (names := [name for name in self.modules if self.files[name].startswith(BOM_UTF8)]):
+            return ""
+        return (
+            f"MicroPython rejects the byte order mark at the start of {', '.join(names)}; save as UTF-8 without that"
+            " mark (BOM)"
+        )
+
     def find_board(self) -> str:
         """The kind that its code needs. Empty if it could run on either."""
         code = COMMENT_LINE.sub("", self._own_code)
@@ -203,7 +213,8 @@ def _keep_what_fits(project: Project, sizes: Mapping[str, int]) -> None:
             if sizes[name] <= free_bytes:
                 flash_names.add(name)
                 free_bytes -= sizes[name]
-    project.files = {name: project.files[name] for name in sizes if name in flash_names or name in project.modules}
+    # The order decides the layout of the flash, which has to be the same for a run's copy of the project.
+    project.files = {name: project.files[name] for name in sorted({*flash_names, *project.modules})}
     if left_out := sorted(sizes.keys() - project.files.keys(), key=lambda name: (-sizes[name], name)):
         others = f" and {len(left_out) - MAX_NAMED_FILES} more" if len(left_out) > MAX_NAMED_FILES else ""
         project.left_out_note = f"a board's flash has no room for {', '.join(left_out[:MAX_NAMED_FILES])}{others}"
@@ -211,12 +222,12 @@ def _keep_what_fits(project: Project, sizes: Mapping[str, int]) -> None:
 
 
 def _list_files(folder: Path) -> list[Path]:
-    """Leaves out hidden folders and Brownout's own runs, so that one run does not change the flash of the next."""
+    """Leaves out hidden folders, virtual environments, and runs, lest one run change the flash of the next."""
     files: list[Path] = []
     for parent, folders, names in os.walk(folder):
-        is_run = {PLAN, MANIFEST} <= set(names) and parent != str(folder)
-        folders[:] = [name for name in folders if not (is_run or name.startswith(".") or name == "__pycache__")]
-        files += () if is_run else (Path(parent, name) for name in names)
+        is_foreign = ({PLAN, MANIFEST} <= set(names) or "pyvenv.cfg" in names) and parent != str(folder)
+        folders[:] = [name for name in folders if not (is_foreign or name.startswith(".") or name == "__pycache__")]
+        files += () if is_foreign else (Path(parent, name) for name in names)
     return sorted(filter(Path.is_file, files))
 
 
