@@ -8,7 +8,7 @@ from typing import Any
 
 # In the order of the file. Each is 0 without a fault.
 SETTINGS = (
-    "join_ms",  # how long it takes to join Wi-Fi
+    "join_ms",  # how long it takes to join Wi-Fi, until the board has done so once
     "web_error",  # the place of the server's way in WEB_ERRORS, counted from 1
     "cut_file",  # the power fails when the program has created this many files
     "age_step_ms",  # old timestamps grow older at this interval
@@ -23,14 +23,14 @@ class BoardWorld:
         self.path = path
         self._layout = struct.Struct(f"<{len(SETTINGS)}Q")
         path.write_bytes(bytes(self._layout.size))
-        self.join_count = self.request_count = 0
+        self.request_count = 0
         self.empty_file = ""  # the one whose creation was cut, since the flash was fresh
         self._is_joined = False
 
     def _read(self) -> dict[str, int]:
         return dict(zip(SETTINGS, self._layout.unpack(self.path.read_bytes()), strict=True))
 
-    def change(self, name: str, value: int, now_ms: int) -> None:
+    def change(self, name: str, value: int, now_ms: int = 0) -> None:
         settings = self._read() | {name: value}
         if name == "age_step_ms":
             settings["aged_from_ms"] = now_ms if value else 0
@@ -38,8 +38,9 @@ class BoardWorld:
             file.write(self._layout.pack(*settings.values()))
 
     def note_station(self, *, is_joined: bool) -> None:
-        self.join_count += is_joined and not self._is_joined
+        if is_joined and not self._is_joined:
+            self.change("join_ms", 0)
         self._is_joined = is_joined
 
     def state(self) -> dict[str, Any]:
-        return {**self._read(), "joins": self.join_count, "requests": self.request_count, "file": self.empty_file}
+        return {**self._read(), "requests": self.request_count, "file": self.empty_file}

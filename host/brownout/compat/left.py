@@ -294,6 +294,7 @@ firmware_with_nulls, run, script_command = measured.firmware_with_nulls, measure
 AWAY_KINDS = frozenset(kinds_where(lambda kind: kind.power_effect or kind.separation == kinds.ISOLATES_BOARDS)) - {
     kinds.PAUSE,
     kinds.UPTIME,
+    *kinds.WORLD_KINDS,
 }
 
 

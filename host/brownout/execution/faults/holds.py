@@ -53,7 +53,6 @@ HEAP = Resource("heap", None)
 BEHAVIOUR = Resource("behaviour", None, is_set_by_each=True)
 TRAP = Resource("trap", None)  # a board has room for one trap, and for one armed cut
 ARMED_CUT = Resource("armed cut", None)
-JOIN_TIME = Resource("time to join", max)
 WEB_SERVER = Resource("web server", None)
 ARMED_FILE = Resource("armed file", None)
 RETAINED_MESSAGE = Resource("retained message", None, is_set_by_each=True)  # named by topic and board

@@ -201,7 +201,7 @@ class WorldGroup(Protocol):
     def change(self, boards: Sequence[str], name: str, value: int) -> None: ...
 
     def look(self, board: str) -> dict[str, Any]:
-        """The settings, the counts `joins` and `requests`, and the `file` whose creation was cut."""
+        """The settings, the count of `requests` to web servers, and the `file` whose creation was cut."""
 
     def restore_fresh_flash(self, boards: Sequence[str]) -> None: ...
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from ...config.faults.kinds import WEB_ERRORS
 from ...history.types import DEAD_CONNECTION, NOT_MET, NOT_RESUMED, UNDONE_NS, FaultStage
-from .holds import ARMED_FILE, JOIN_TIME, WEB_SERVER, Resource
+from .holds import ARMED_FILE, WEB_SERVER, Resource
 from .lifecycle import ActiveFault
 from .testbed import WorldGroup
 
@@ -66,18 +66,11 @@ def _list_not_resumed(active: ActiveFault, has_resumed: dict[str, bool], what: s
 
 
 def _slow_down_join(active: ActiveFault, world: WorldGroup) -> None:
-    """Joins stay slow until the board has completed one, or has run out of time."""
-    _take_setting(active, world, JOIN_TIME, "join_ms", round(1000 * active.fault.parameters["join_s"]))
-    before = _prove_setting(active, world, "join_ms")
+    """The lab keeps a board's joins slow until it has completed one."""
+    world.change(active.boards, "join_ms", round(1000 * active.fault.parameters["join_s"]))
+    _prove_setting(active, world, "join_ms")
     _hold_as_network_outage(active, world)
-    undone_ns = active.testbed.now_ns()
-
-    def wait_for_join(board: str) -> dict[str, bool]:
-        has_joined = _wait_until(active, lambda: world.look(board)["joins"] > before[board]["joins"], world.patience_s)
-        active.release(JOIN_TIME, [board])
-        return {"joined": has_joined}
-
-    active.record_healed(undone_ns, active.run_concurrently(wait_for_join, active.boards))
+    active.record_stage(FaultStage.HEALED, {})
 
 
 def _fail_web_server(active: ActiveFault, world: WorldGroup) -> None:

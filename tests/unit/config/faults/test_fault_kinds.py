@@ -21,7 +21,9 @@ from brownout.execution.faults import injector, links
 from brownout.labs.bench import budgets
 from brownout.subjects.own_firmware.checks import lockstep, reconnects, work_timeline
 
-POWER_OFF_KINDS = "cut cycle power_flap blackout reset cut_mid_write sag wipe restore bitrot upgrade trap uptime"
+POWER_OFF_KINDS = (
+    "cut cycle power_flap blackout reset cut_mid_write sag wipe restore bitrot upgrade trap uptime cut_new_file"
+)
 KIND_SETS = (
     (kinds.BYZANTINE_KINDS, "silent equivocate lie replay_old delay_votes corrupt"),
     (kinds.SITE_KINDS, "broker bridge uplink"),
@@ -43,10 +45,11 @@ KIND_SETS = (
     (run_index.TRIGGERED_POWER_OFF_KINDS, "cut_mid_write trap"),
     (run_index.BROKER_KINDS, "broker_kill broker_stall broker_off broker bridge"),
     (kinds.DEVICE_KINDS, "broker_off broker_refuse broker_drop retained_command"),
+    (kinds.WORLD_KINDS, "cut_new_file slow_join web_error silent_visitor age"),
     (run.JOURNAL_FAULT_KINDS, "wipe restore bitrot worn"),
     (promises.CLEAN_POWER_OFF_KINDS, "cut cycle blackout cut_mid_write trap"),
     (voting.PROVEN_OFF_KINDS, "cut cycle blackout cut_mid_write wipe restore upgrade"),
-    (left.AWAY_KINDS, POWER_OFF_KINDS.replace("uptime", "isolate roaming")),
+    (left.AWAY_KINDS, POWER_OFF_KINDS.replace("uptime cut_new_file", "isolate roaming")),
     (sites.WITHHOLDING_KINDS, "drop hold"),
     (breaker.SEPARATING_FAULT_KINDS, "isolate split roaming pause"),
     (failover.FAILOVER_KINDS, "cut cycle"),
@@ -60,9 +63,12 @@ KIND_SETS = (
     (sites.ROUTE_KINDS, "broker uplink"),
     (lockstep.FLEET_WIDE_KINDS, "broker_kill broker_refuse"),
     (reconnects.PORT_CLOSING_KINDS, "broker_kill broker_off roaming"),
-    (work_timeline.DISTURBING_KINDS, "loss delay bandwidth sag unplug retained_command pause"),
-    (work_timeline.DELAYED_KINDS, "power_flap link_flap sag cut_mid_write broker_drop"),
-    (unplanned.REBOOTING_KINDS, f"{POWER_OFF_KINDS} full worn pressure unplug retained_command pause"),
+    (work_timeline.DISTURBING_KINDS, "loss delay bandwidth sag unplug retained_command pause silent_visitor age"),
+    (work_timeline.DELAYED_KINDS, "power_flap link_flap sag cut_mid_write broker_drop cut_new_file"),
+    (
+        unplanned.REBOOTING_KINDS,
+        f"{POWER_OFF_KINDS} full worn pressure unplug retained_command pause silent_visitor age",
+    ),
     (left.CABLE, "unplug"),
     (left.ONE_BROKER, "broker_kill broker_stall"),
     (left.BROKERS, "broker_kill broker_stall broker bridge uplink"),

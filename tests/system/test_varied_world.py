@@ -1,0 +1,164 @@
+"""The default campaign finds the bugs that need a world which varies, and passes each program once it is mended."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+from brownout.config.campaign.file import load_campaign
+from brownout.config.faults.outage_kinds import PROJECT_KINDS, group_into_outages, name_outage
+from brownout.search.outage_variations import draw_outage_campaign
+from cli_runner import run_brownout_json, run_in_process
+
+pytestmark = [pytest.mark.system, pytest.mark.rest]
+
+JOIN = """import network, socket, time
+wlan = network.WLAN(network.STA_IF)
+wlan.active(True)
+def join(wait_s=15):
+    while not wlan.isconnected():
+        wlan.disconnect()
+        wlan.connect("home", "example")
+        for _ in range(wait_s):
+            time.sleep(0 if wlan.isconnected() else 1)
+join()
+"""
+CLIENT = f"""{JOIN}import requests
+while True:
+    join(15)
+    try:
+        print("got", requests.get("http://collector.example/", timeout=45).json())
+    except (OSError, ValueError):
+        pass
+    time.sleep(2)
+"""
+# Its sign of work says nothing of its requests.
+TASKS = rf"""{JOIN}import asyncio
+async def report():
+    while True:
+        await asyncio.sleep(2)
+        try:
+            reader, writer = await asyncio.open_connection("collector.example", 80)
+            await writer.awrite(b"GET / HTTP/1.0\r\n\r\n")
+            await asyncio.wait_for(reader.readline(), 3)
+        except (OSError, asyncio.TimeoutError):
+            pass
+async def main():
+    asyncio.create_task(report())
+    while True:
+        print("tick")
+        await asyncio.sleep(2)
+asyncio.run(main())
+"""
+SERVER = rf"""{JOIN}server = socket.socket()
+server.bind(("0.0.0.0", 8000))
+server.listen(2)
+while True:
+    visitor, _ = server.accept()
+    visitor.settimeout(20)
+    try:
+        visitor.write(b"HTTP/1.0 200 OK\r\n\r\n" + visitor.recv(500).split()[1])
+    except (OSError, IndexError):
+        pass
+    visitor.close()
+"""
+# It catches up on missed periods, and renews one stamp only daily. A clock that jumped would fail it.
+STAMPS = """import time
+due = daily = time.ticks_ms()
+while True:
+    if time.ticks_diff(time.ticks_ms(), daily) > 86400000:
+        daily = time.ticks_ms()
+    if time.ticks_diff(time.ticks_ms(), daily) >= 0:
+        print("tick")
+    due = time.ticks_add(due, 1000)
+    late_ms = time.ticks_diff(time.ticks_ms(), due)
+    assert late_ms < 1000
+    time.sleep_ms(-late_ms)
+"""
+FILES = """import time
+open("log", "a").close()
+try:
+    count = int(open("count").read())
+except (OSError, ValueError):
+    count = 0
+print("found count", count)
+while True:
+    print("tick")
+    time.sleep(2)
+    count += 1
+    with open("count", "w") as file:
+        file.write(str(count))
+    print("promised count", count)
+"""
+# For each sound program: the kind of outage, and the change that plants a bug for it.
+BUGS = {
+    CLIENT: [
+        ("slow Wi-Fi join", "join(15)", "join(3)"),
+        ("slow Wi-Fi join at boot", "wait_s=15", "wait_s=3"),
+        ("web server refuses at boot", "(OSError, ValueError)", "ValueError"),
+        ("web server silent", ", timeout=45", ""),
+        ("web server answers 503", "(OSError, ValueError)", "OSError"),
+    ],
+    TASKS: [("web server silent", "readline(), 3", "readline(), None"), ("web server refuses", "pass", "return")],
+    SERVER: [
+        ("silent visitor", "settimeout(20)", "settimeout(None)"),
+        ("visitor leaves early", "(OSError, IndexError)", "OSError"),
+    ],
+    STAMPS: [("old timestamps", "        daily = time.ticks_ms()", "        pass")],
+    FILES: [("power cut in a new file", "(OSError, ValueError)", "OSError")],
+}
+
+
+def write_default_campaign(folder, monkeypatch, source):
+    (folder / "app").mkdir()
+    (folder / "app" / "main.py").write_text(source)
+    monkeypatch.setattr("sys.stdin", io.StringIO(""))
+    result = run_in_process("new", "outage", "--program", "app", "--board", "esp32", folder=folder)
+    assert result.returncode == 0, result.stderr
+    return load_campaign(str(folder / "outage.toml"))
+
+
+def run_kind(folder, source, kind, rig="sim"):
+    """Returns the verdict, and the row of that kind."""
+    (folder / "app" / "main.py").write_text(source)
+    document = run_brownout_json(folder, "run", "outage.toml", "--rig", rig, "--seed", "1", "--outage", kind)
+    return document["verdict"], next(row for row in document["outages"] if row["outage"] == kind)
+
+
+@pytest.mark.parametrize("source", BUGS, ids=["client", "tasks", "server", "stamps", "files"])
+def test_bug_is_found_and_its_fix_is_valid(tmp_path, monkeypatch, source):
+    write_default_campaign(tmp_path, monkeypatch, source)
+    for kind, sound, faulty in BUGS[source]:
+        verdict, row = run_kind(tmp_path, source, kind)
+        assert (verdict, row["result"]) == ("valid", "valid"), row
+        verdict, row = run_kind(tmp_path, source.replace(sound, faulty), kind)
+        assert (verdict, row["result"]) == ("invalid", "invalid"), row
+        assert PROJECT_KINDS[kind].remedy in row["detail"]
+
+
+def test_new_file_is_cut_in_real_time_too(tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "outage.toml").write_text("""
+        campaign = { name = "new-file", duration_s = 2, boards = 1 }
+        under_test = { program = "app", works = { line = "^tick" }, every_s = 3, back_within_s = 10 }
+        fault = [{ kind = "cut_new_file", at_s = 1, nth = 2 }]
+    """)
+    source = FILES.replace("(OSError, ValueError)", "OSError")
+    assert "ValueError at main.py:4" in run_kind(tmp_path, source, "power cut in a new file", "virtual")[1]["detail"]
+
+
+def test_fault_that_meets_nothing_is_not_called_valid(tmp_path, monkeypatch):
+    write_default_campaign(tmp_path, monkeypatch, TASKS)
+    _verdict, row = run_kind(tmp_path, TASKS.replace("asyncio.create_task(report())", "pass"), "web server refuses")
+    assert row["result"] == "not tried"
+
+
+def test_explore_keeps_each_kind_and_varies_the_join(tmp_path, monkeypatch):
+    campaign = write_default_campaign(tmp_path, monkeypatch, CLIENT)
+    drawn = [draw_outage_campaign(campaign, ["b1"], seed).faults for seed in range(1, 400)]
+    kinds = {name_outage(outage) for faults in drawn for outage in group_into_outages(faults)}
+    assert kinds >= {name for name in PROJECT_KINDS if name.startswith(("web", "slow"))}
+    joins = [fault for faults in drawn for fault in faults if fault.kind == "slow_join"]
+    times_s = [fault.parameters["join_s"] for fault in joins]
+    assert min(times_s) < 1.2 and 9 < max(times_s) < 10
+    assert all(fault.for_s > fault.parameters["join_s"] for fault in joins)
