@@ -134,6 +134,7 @@ def test_bug_is_found_and_its_fix_is_valid(tmp_path, monkeypatch, source):
         verdict, row = run_kind(tmp_path, source.replace(sound, faulty), kind)
         assert (verdict, row["result"]) == ("invalid", "invalid"), row
         assert PROJECT_KINDS[kind].remedy in row["detail"]
+        assert ("`ticks_diff` overflowed in main.py:4" in row["detail"]) == (source == STAMPS)
 
 
 def test_new_file_is_cut_in_real_time_too(tmp_path):

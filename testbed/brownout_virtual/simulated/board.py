@@ -59,6 +59,7 @@ class SimulatedBoard(ProgramBoard):
         '__import__("stock").run(globals())', '__import__("stepped").run(__import__("stock").run, globals())'
     )
     keeps_tasks = False  # set it before the boot, for `take_stacks` to include the tasks of asyncio
+    overflow_ns = 0  # when `ticks_diff` first overflowed, in the last boot in which it did
     cable: Any
     _loop: SimulatedLoop
 
@@ -254,6 +255,8 @@ class SimulatedBoard(ProgramBoard):
         number, _, rest = argument.partition(" ")
         if request == "send":
             self._sockets[int(number)].write(bytes.fromhex(rest))
+        elif request == "overflows":
+            self.overflow_ns = self._engine.now_ns
         elif request == "connect":
             self._sockets[int(number)] = self._connect(int(rest))
         elif request == "close":

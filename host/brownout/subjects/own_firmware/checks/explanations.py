@@ -19,6 +19,7 @@ from .causes import list_outage_starts
 from .code_places import describe_dead_task, describe_stacks
 from .stalls import Stall, StallFinder, date_finding_ns
 from .uptime import max_work_pause_ns, sorted_board_events, under_test_config
+from .world_faults import find_overflow_ns
 
 CONTROL_KEY, STACKS_KEY = "control", "stacks"  # in the manifest
 WITHOUT_OUTAGE = "the same failure comes without any outage"
@@ -175,8 +176,8 @@ class Explainer:
         cause, remedy = finding.get("cause", ""), finding.get("remedy", "")
         if place := self._describe_dead_task(stall):
             cause, remedy = "", TASK_REMEDY
-        elif stacks := self._find_stacks(stall):
-            place = describe_stacks(stacks)
+        elif stacks := self._find_stacks(stall.board, stall.due_ns):
+            place = self._describe_overflow(stall) + describe_stacks(stacks)
         else:
             return finding
         happened = finding.get("happened", finding["detail"])
@@ -190,9 +191,16 @@ class Explainer:
             since_ns = max((at_ns for at_ns in self._starts_ns if at_ns <= stall.due_ns), default=0)
         return describe_dead_task(self._run, stall.board, since_ns, stall.due_ns)
 
-    def _find_stacks(self, stall: Stall) -> list[Stack]:
+    def _describe_overflow(self, stall: Stall) -> str:
+        """A program with an old stamp goes on running, so the place at which it waits says little."""
+        at_ns = find_overflow_ns(self._run, stall.board)
+        stacks = self._find_stacks(stall.board, at_ns)
+        is_in_this_boot = self._find_last_ns(stall, "boot") < at_ns <= stall.due_ns
+        return f"`ticks_diff` overflowed in {stacks[0].frames[-1]}; " if stacks and is_in_this_boot else ""
+
+    def _find_stacks(self, board: str, at_ns: int) -> list[Stack]:
         return [
             Stack(entry["is_spinning"], [Frame(**frame) for frame in entry["frames"]])
             for entry in self._run.history.manifest.get(STACKS_KEY, ())
-            if (entry["board"], entry["at_ns"]) == (stall.board, stall.due_ns)
+            if (entry["board"], entry["at_ns"]) == (board, at_ns)
         ]

@@ -8,9 +8,11 @@ from ....checkers.evidence import Findings
 from ....config.faults.kinds import WORLD_KINDS, kinds_where
 from ....history.finding_kinds import FindingKind
 from ....history.types import NOT_MET, NOT_RESUMED, UNDONE_NS, FaultRecord, FaultStage
+from ..projects.activity import OVERFLOWS_KEY
 from .causes import explain_outage, list_planned_faults
 from .uptime import under_test_config
 
+OVERFLOW_MARGIN_NS = 1_000_000  # half the time for which it waits there
 ERASING_KINDS = kinds_where(lambda kind: kind.erases_files)
 
 
@@ -33,6 +35,12 @@ def explain_unmet_fault(run: Run, from_ns: int, until_ns: int) -> str:
 def list_erasures_ns(run: Run, board: str) -> list[int]:
     """When this board was given a fresh flash."""
     return [fault.in_place[0] for fault in run.stretches.excuses(board, causes=ERASING_KINDS)]
+
+
+def find_overflow_ns(run: Run, board: str) -> int:
+    """A moment at which a simulated board waited inside a `ticks_diff` that overflowed; 0 if there is none."""
+    reported_ns: int = run.history.manifest.get(OVERFLOWS_KEY, {}).get(board, 0)
+    return reported_ns and reported_ns + OVERFLOW_MARGIN_NS
 
 
 def report_unresumed_work(run: Run, findings: Findings) -> None:

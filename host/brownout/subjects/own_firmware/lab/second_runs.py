@@ -22,6 +22,7 @@ from ....history.types import Check, History, Verdict
 from ....labs.simulated.runs import InMemoryRunRecorder, simulate
 from ..checks.explanations import CONTROL_KEY, STACKS_KEY, ControlFinding, list_control_findings
 from ..checks.stalls import Stall, StallFinder
+from ..checks.world_faults import find_overflow_ns
 from .session import OutageSession
 from .simulated import SimulatedProjectTestbed
 
@@ -34,15 +35,17 @@ def investigate_failure(plan: Plan, rig: Rig, history: History) -> dict[str, Any
     violated = [check for check in run_checks(history, run) if check.verdict is Verdict.INVALID]
     if not violated or run.never_began:
         return {}
+    moments = [(stall.board, stall.due_ns) for stall in _choose_stalls(run, violated)]
+    moments += {board: at_ns for board, _ in moments if (at_ns := find_overflow_ns(run, board))}.items()
     stacks = [
         {
-            "board": stall.board,
-            "at_ns": stall.due_ns,
+            "board": board,
+            "at_ns": at_ns,
             "is_spinning": stack.is_spinning,
             "frames": [frame._asdict() for frame in stack.frames],
         }
-        for stall in _choose_stalls(run, violated)
-        for stack in take_stacks(plan, rig, stall.board, stall.due_ns)
+        for board, at_ns in moments
+        for stack in take_stacks(plan, rig, board, at_ns)
     ]
     return {CONTROL_KEY: _run_control(plan, rig, run) if plan.faults else [], STACKS_KEY: stacks}
 

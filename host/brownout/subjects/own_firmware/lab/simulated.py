@@ -25,6 +25,7 @@ from ....labs.simulated.engine import SimEngine
 from ....labs.simulated.testbed import VirtualTimeTestbed
 from ....labs.virtual.switches import LabControlClient, build_lab_switches
 from ....util.clock import Clock
+from ..projects.activity import OVERFLOWS_KEY
 from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import describe_project
 from .observer import BoardObserver
@@ -247,5 +248,6 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             **self.lab.direct_links.describe(),
             **describe_project_boards({name: board.state() for name, board in self.boards.items()}),
             "sign_errors": dict(self.observer.probe_errors),
+            OVERFLOWS_KEY: {name: board.overflow_ns for name, board in self.boards.items() if board.overflow_ns},
             "trace_hash": self._trace.hexdigest(),
         }

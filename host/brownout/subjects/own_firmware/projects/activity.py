@@ -17,6 +17,7 @@ SPARED_SERVERS_KEY = "spared_servers"  # in the manifest: the boards with `was_s
 CONTROLS_KEY = "boards_with_controls"  # in the manifest: those with `offers_controls`
 PEERS_KEY = "direct_peers"  # in the manifest: board -> its `peers`
 LARGER_HEAP_KEY = "has_larger_heap"  # in the manifest: `heap_kib` is more than some board really has
+OVERFLOWS_KEY = "overflows_ns"  # in the manifest: simulated board -> when an old stamp made `ticks_diff` overflow
 MIN_REPEATED_REQUESTS = 3
 
 

@@ -4,9 +4,10 @@ The clock itself does not jump, since that would end every timeout, and have a l
 come in steps, so that a program which renews a stamp once it is an hour or a day old gets to do that.
 """
 
+import brownout_rom
 import wrapping_ticks
 
-from . import host_time, meet, report_kept_stamp, world
+from . import host_time, report_kept_stamp, world
 
 _MASK, _HALF = 0x3FFFFFFF, 0x20000000
 _MIN_AGE_MS = 2000  # a younger stamp is in use, and is left alone
@@ -15,18 +16,28 @@ _STEP_AGE_MS = 38 * 3600 * 1000  # all steps together are just over half the ran
 _LOOK_MS = 500
 _booted_ms = host_time.ticks_ms()
 _next_look_ms = _step_ms = _from_ms = 0
+_has_overflowed = False
 
 
 def ticks_diff(end, start):
     difference = ((end - start + _HALF) & _MASK) - _HALF
     if abs(difference) < _MIN_AGE_MS:
         return difference
-    aged = (
-        difference + _find_added_age_ms(start, end) if difference > 0 else difference - _find_added_age_ms(end, start)
-    )
-    if not -_HALF <= aged < _HALF:
-        meet("old stamp")
+    if difference > 0:
+        aged = difference + _find_added_age_ms(start, end)
+    else:
+        aged = difference - _find_added_age_ms(end, start)
+    if not (_has_overflowed or -_HALF <= aged < _HALF):
+        _report_overflow()
     return ((aged + _HALF) & _MASK) - _HALF
+
+
+def _report_overflow():
+    """The board waits here for a moment, so that a second simulation can stop it and see the program's line."""
+    global _has_overflowed
+    _has_overflowed = True
+    brownout_rom.power.write("overflows\n")
+    host_time.sleep_ms(2)
 
 
 def _find_added_age_ms(earlier, later):
