@@ -28,7 +28,7 @@ from .flash_image import ROM
 
 SIZE_WITH_32_BITS = 0.7  # the same objects take 1 / 0.7 as much heap with 64 bits
 # What the stand-ins take before the program starts. A real board has them in its flash.
-STAND_IN_HEAP_BYTES = 113 * 1024
+STAND_IN_HEAP_BYTES = 120 * 1024
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
 WATCH_HEAP_BYTES = 8 * 1024  # for rom/lib/stock/watch.py, which a real board does not have
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses

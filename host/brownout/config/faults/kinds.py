@@ -395,7 +395,7 @@ _ALL_KINDS = (
               )),
     FaultKind("silent_visitor", "message", "a visitor connects to a board's web server, and sends no request. The"
               " server has `for_s` to give up on it",
-              WORLD, "all", 30.0, may_restart_boards=True, hides_work=True, parameters=(
+              WORLD, "all", may_restart_boards=True, hides_work=True, parameters=(
                   FaultParameter("port", "integer", 1, 65_535, default=80, meaning="the port of that server"),
                   FaultParameter("way", "choice", default="stays", choices=("stays", "leaves"),
                                  meaning="whether the visitor never closes its connection, or does so after a second"),
@@ -499,7 +499,7 @@ _ALL_KINDS = (
               )),
     FaultKind("age", "clock", "the values of `ticks_ms()` that a program does not renew grow 6.3 days old, which is"
               " more than `ticks_diff` can tell. They stay so until the board restarts",
-              WORLD, "all", 50.0, may_restart_boards=True, hides_work=True),
+              WORLD, "all", may_restart_boards=True, hides_work=True),
     FaultKind("pressure", "memory",
               "the boards' heap is filled until only a chosen amount is free; a restart frees it. The simulator instead"
               " makes an allocation fail at random",

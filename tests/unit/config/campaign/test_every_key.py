@@ -18,7 +18,7 @@ from brownout.config.campaign.settings import apply_settings
 from brownout.config.campaign.sweep import SWEEP_KEYS
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.under_test import REQUEST_KEYS
-from brownout.config.faults.kinds import DEVICE_KINDS, KINDS
+from brownout.config.faults.kinds import DEVICE_KINDS, KINDS, WORLD_KINDS
 from brownout.config.rig.health_checks import OVERRIDE_KEYS
 from brownout.contracts import Support
 from brownout.errors import UsageError
@@ -34,6 +34,7 @@ HEAD = '[campaign]\nname = "c"\nduration_s = 30\n'
 SITES = '[sites]\nboards = { a = ["b1"], b = ["b2"], c = ["b3"] }\n'
 PROGRAM = '[program]\nrun = ["sh"]\n'
 STEP = '[[step]]\nboard = "b1"\n'
+OWN_FIRMWARE_KINDS = (*DEVICE_KINDS, *WORLD_KINDS)
 OUTAGE = '[under_test]\nworks = { line = "ok" }\ncertificate = "a.csv"\nkey = "a.csv"\n'
 TABLES = list_campaign_tables() | {"under_test.ask": REQUEST_KEYS, "under_test.boards.b1": OVERRIDE_KEYS}
 # What a campaign must have before it can have a table, or a key.
@@ -149,7 +150,7 @@ def test_key_changes_the_plan_and_is_written_back(path, source):
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_key_of_a_fault_changes_the_plan(kind, source):
-    refused = ["when"] if kind in DEVICE_KINDS else []  # a device has no proposals to wait for
+    refused = ["when"] if kind in OWN_FIRMWARE_KINDS else []  # a device has no proposals to wait for
     keys = keys_of_kind(kind).without("kind", "instead", *refused).keys
     usual = {"at_s": 1, "for_s": 4, "from": ["b1"], "to": ["b4"], "between": ["a", "b"], "ppm": 500_000}
     usual |= dict.fromkeys(("site", "topic", "text"), "a")
@@ -158,7 +159,11 @@ def test_each_key_of_a_fault_changes_the_plan(kind, source):
     protocols = ["adversary", "byzantine"] if KINDS[kind].handler == "malice" else ["vote", "hand_over", "recovery"]
     for name, key in keys.items():
         context = f"protocols = {protocols}\n" + SITES * (KINDS[kind].handler == "sites")
-        if kind in DEVICE_KINDS or (kind, name) in (("isolate", "way"), ("jump", "years"), ("roaming", "channel")):
+        if kind in OWN_FIRMWARE_KINDS or (kind, name) in (
+            ("isolate", "way"),
+            ("jump", "years"),
+            ("roaming", "channel"),
+        ):
             context = OUTAGE
         split = {"groups": [["b1"], ["b4"]]} if name == "groups" else {"shape": "halves"}
         document = tomllib.loads(HEAD + (PROGRAM if name == "body" else context))
