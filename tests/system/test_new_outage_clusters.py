@@ -511,3 +511,16 @@ fault = [{{ kind = "cut", select = ["{cut_board}"], at_s = 3, for_s = 15 }}]
 """)
     checks = run_brownout_json(tmp_path, "run", "cut.toml", "--rig", "sim", "--seed", "1")["checks"]
     assert {one["name"]: one["verdict"] for one in checks}["comes back"] == ("valid" if is_excused else "unknown")
+
+
+def test_role_that_never_leads_needs_no_leader(tmp_path, new_outage):
+    hub = "for _ in radio: pass"
+    node = "while True: radio.send(PEER, 'here'), print('I am leader'), time.sleep(1)"
+    assert new_outage(RADIO + hub, RADIO + node).returncode == 0
+    path = tmp_path / "outage.toml"
+    assert load_campaign(str(path)).under_test.leads.boards == ("b2",)
+    # What the survey cannot know is a comment, which works as it stands.
+    path.write_text(path.read_text().replace("# state =", "state =").replace("# inputs =", "inputs ="))
+    under_test = load_campaign(str(path)).under_test
+    assert under_test.state.line
+    assert under_test.inputs

@@ -365,3 +365,84 @@ while True:
     write_program(tmp_path, source)
     (tmp_path / "pair.toml").write_text(SLEEPER_CAMPAIGN.replace("boards = 1", "boards = 2").replace("topic", "line"))
     assert "heap_kib = 320" in run_in_process("run", "pair.toml", "--rig", "sim", "--seed", "1", folder=tmp_path).stdout
+
+
+def read_under_test(folder):
+    return load_campaign(str(folder / "outage.toml")).under_test
+
+
+def test_rhythm_is_the_one_that_lasts(tmp_path, monkeypatch):
+    source = "import time\nfor count in range(999): print('level', count), time.sleep(2 if count < 30 else 600)"
+    assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
+    assert 600 < read_under_test(tmp_path).every_s < 800
+
+
+@pytest.mark.parametrize(("ending", "text"), [("1 / 0", "ZeroDivisionError"), ("time.sleep(9999)", "no longer came")])
+def test_program_that_stops_after_minutes_is_told_so(tmp_path, monkeypatch, ending, text):
+    source = f"import time\nfor count in range(100): print('level', count), time.sleep(2)\n{ending}"
+    result = accept_defaults(tmp_path, monkeypatch, source)
+    assert text in result.stderr.partition("warning: even without any outage")[2]
+    assert read_under_test(tmp_path).every_s == 6
+
+
+DYING_TASKS = """import asyncio
+class Odd(Exception): pass
+async def report():
+    raise Odd("level 41")
+async def main():
+    while True: asyncio.create_task(report()), await asyncio.sleep(20)
+asyncio.run(main())
+"""
+
+
+def test_no_line_of_an_error_report_is_a_sign_of_work(tmp_path, monkeypatch):
+    result = accept_defaults(tmp_path, monkeypatch, DYING_TASKS)
+    assert (result.returncode, "keeps raising Odd at main.py:4" in result.stderr) == (4, True)
+
+
+CAPTIVE_PORTAL = r"""
+import network, os, socket, time
+while "wifi.txt" in os.listdir(): print("level"), time.sleep(60)
+network.WLAN(network.AP_IF).active(True)
+server = socket.socket()
+server.bind(("", 80)), server.listen()
+while True:
+    link = server.accept()[0]
+    request = link.recv(500)
+    is_named = b"Host: tank.setup" in request
+    link.write("HTTP/1.0 200 OK\r\n\r\n<input name='ssid'>" if is_named else REDIRECT), link.close()
+    if is_named and b"ssid=" in request:
+        with open("wifi.txt", "w") as file: file.write("saved")
+"""
+
+
+@pytest.mark.parametrize(
+    "redirect",
+    [
+        "HTTP/1.0 302 Found\r\nLocation: http://tank.setup\r\n\r\n",
+        '<meta http-equiv="refresh" content="0;url=http://tank.setup/">',
+    ],
+    ids=["header", "page"],
+)
+def test_portal_is_followed_to_its_own_name(tmp_path, monkeypatch, redirect):
+    result = accept_defaults(tmp_path, monkeypatch, f"REDIRECT = {redirect!r}{CAPTIVE_PORTAL}")
+    assert "`files` has wifi.txt" in result.stderr
+
+
+def test_crash_of_a_single_board_that_never_prints_is_found(tmp_path, monkeypatch):
+    source = "import machine, time\nhand = machine.Pin(2, machine.Pin.OUT)\n"
+    source += "while True: hand(not hand()), time.sleep(1), 1 / (time.ticks_ms() < 10**8)"
+    assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
+    assert read_under_test(tmp_path).works == RUNNING_SIGN
+    assert run_outage(tmp_path, "uptime") == "invalid"
+
+
+def test_endless_printing_is_named(tmp_path, monkeypatch):
+    result = accept_defaults(tmp_path, monkeypatch, "while True: print('tick')")
+    assert (result.returncode, "prints without a pause, mostly 'tick'" in result.stderr) == (0, True)
+
+
+def test_spent_budget_ends_the_command(tmp_path, monkeypatch):
+    monkeypatch.setattr("brownout.subjects.own_firmware.lab.project_trial.BUDGET_S", 0.0)
+    result = accept_defaults(tmp_path, monkeypatch, "while True: pass")
+    assert (result.returncode, "--listen, which has no such limit" in result.stderr) == (4, True)

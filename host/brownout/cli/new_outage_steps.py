@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..config.rig.file import Rig, parse_rig
+from ..config.rig.health_checks import RUNNING_SIGN
 from ..subjects.own_firmware.lab.field_outages import MAX_WATCHED_KEEP_ALIVE_S, FaultTargets
 from ..subjects.own_firmware.lab.health import describe_unsupported_protocol
 from ..subjects.own_firmware.lab.listening import OutputCapture
@@ -74,6 +75,8 @@ def interview_with_notes(observations: OutputCapture, given_patterns: PatternOpt
         notes.append("each test message made the program raise or stop; put a message that it accepts in `ask`")
     if any(map(interview.under_test.works_by_delivery, observations.lines)):
         notes.append("a board shows no work, so the run checks only that the broker can pass it a message")
+    if interview.under_test.works == RUNNING_SIGN and len(observations.lines) == 1:
+        notes.append("the board repeats no line, so a run can find a crash, but cannot rule out a hang")
     if request := interview.under_test.ask:
         notes.append(f"the run sends {request.text!r} to {request.topic} every {request.every_s:g} s")
     if command := interview.retained_command:

@@ -19,6 +19,7 @@ from ..contracts import Support
 from ..errors import NotSimulatedError, UsageError
 from ..labs.virtual import VirtualSpec
 from ..subjects.own_firmware.lab import command_for_search, wizard
+from ..subjects.own_firmware.lab.cluster_interview import limit_election
 from ..subjects.own_firmware.lab.cluster_suggestions import do_clients_talk
 from ..subjects.own_firmware.lab.field_outages import FaultTargets
 from ..subjects.own_firmware.lab.listening import OutputCapture
@@ -65,6 +66,10 @@ def write_campaign(
     for name in interview.idle_boards:
         notify(f"warning: {name} showed no sign of work, so a run will fail it; have it print a line regularly")
     under_test = _add_trial_settings(interview.under_test, settings, [*observations.lines])
+    under_test = limit_election(under_test, observations)
+    if under_test.leads and under_test.leads.boards:
+        advice = "; one more of --boards would test an election" if len(under_test.leads.boards) == 1 else ""
+        notify(f"note      only {' and '.join(under_test.leads.boards)} led or followed (`boards` in `leads`){advice}")
     if not options.night:
         under_test = replace(under_test, labs=_limit_labs(rig, under_test, observations))
     boards = [*observations.lines]

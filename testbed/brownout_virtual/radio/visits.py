@@ -57,6 +57,9 @@ class Visitor(BoardEnd):
 
 
 def _format_request(address: str, path: str, form: str) -> str:
+    """path: may be a whole URL, whose host then only goes into the header."""
+    if url := re.fullmatch(r"http://([^/]+)(.*)", path):
+        address, path = url[1], url[2] or "/"
     lines = [f"{'POST' if form else 'GET'} {path} HTTP/1.1", f"Host: {address}", "Accept: */*", "Connection: close"]
     if form:
         lines += ["Content-Type: application/x-www-form-urlencoded", f"Content-Length: {len(form)}"]

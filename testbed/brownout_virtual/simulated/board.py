@@ -27,7 +27,7 @@ from typing import Any
 from brownout.history.consoles.tracebacks import Stack
 
 from ..chip import RESTART_AFTER_S, ChipModel
-from ..process import LabError, spawn
+from ..process import LabError, processor_time_s, spawn
 from ..program_board import PROGRAM_BOOT, ProgramBoard
 from ..radio.datagrams import DatagramSwitch
 from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
@@ -38,6 +38,7 @@ from .stacks import parse_stacks
 ROM_LINK = ".rom"  # in the folder of the flash files; tracebacks show the simulator's frames under this name
 WAIT, HALT = 0, 1
 SHOW_STACKS = -1
+LINE_US, BUFFERED_LINES = 1000, 2000  # a line of ten characters takes this long at 115200 baud
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
 STEPPED_HEAP_BYTES = 28 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
@@ -73,6 +74,7 @@ class SimulatedBoard(ProgramBoard):
         self._settings |= {key: Path(path).name for key, path in self._settings.items() if key.endswith("_file")}
         self._files: InterpreterFiles | None = None
         self._sockets: dict[int, StreamSocket | DatagramSocket] = {}
+        self._printed_until_us = 0
         self._masks = 0, 0, 0  # as the board knows them
         self._turn = 0  # grows with each turn and each stop, which voids the calls that were scheduled before
         self._busy_until_us: int | None = None  # set while it waits, and no change has woken it yet
@@ -105,6 +107,10 @@ class SimulatedBoard(ProgramBoard):
 
     def is_suspended(self) -> bool:
         return self.is_paused
+
+    def read_processor_s(self) -> float:
+        """What its present interpreter has used."""
+        return processor_time_s(self._process.pid) if self._process else 0.0
 
     def take_stacks(self) -> list[Stack]:
         """Where the program is. That ends it, so the run cannot go on."""
@@ -240,11 +246,20 @@ class SimulatedBoard(ProgramBoard):
             request, _, argument = line.decode(errors="replace").partition(" ")
             self._handle_rom_request(request, argument)
         if kind == WAIT:
+            if held_until_us := self._pace_console(output):
+                busy_until_us, until_us = max(busy_until_us, held_until_us), max(until_us, held_until_us)
             self._busy_until_us = busy_until_us
             if until_us < FOREVER_US:
                 self._engine.call_at(1000 * (until_us - ORIGIN_US), self._begin_turn, self._turn)
             if requests:
                 self._wake()
+
+    def _pace_console(self, output: bytes) -> int:
+        """A board that prints faster than its console can carry has to wait. Returns until when, or 0."""
+        if not output:
+            return 0
+        self._printed_until_us = max(self._printed_until_us, self._now_us()) + LINE_US * output.count(b"\n")
+        return self._printed_until_us - LINE_US * BUFFERED_LINES
 
     def _restart_after_crash(self, files: InterpreterFiles) -> None:
         self.cable.carry(files.take_contents(files.console_fd))

@@ -109,7 +109,7 @@ SIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.works]",
     **{kind: Key(PATTERN if kind == LINE else text_up_to(MAX_PATTERN_LENGTH), meaning, None)
        for kind, meaning in HEALTH_CHECK_KINDS.items()},
     "running": Key(BOOLEAN, "for virtual MicroPython boards that show nothing regularly: a board counts as working"
-                   " until its program ends. That misses a hang, so it needs `state`, `leads` or"
+                   " until its program ends. That misses a hang, so a valid run needs `state`, `leads` or"
                    " boards that keep talking", None),
 })  # fmt: skip
 

@@ -57,6 +57,16 @@ def without_lab_frames(lines: list[str]) -> list[str]:
     ]
 
 
+def find_report_lines(lines: Iterable[str]) -> set[str]:
+    """Those that belong to the report of an exception: its preface, its frames, and the message after them."""
+    report_lines, is_in_traceback = set(), False
+    for line in lines:
+        if is_in_traceback or TRACEBACK_HEADER in line or DEATH_NOTICE.match(line):
+            report_lines.add(line)
+        is_in_traceback = TRACEBACK_HEADER in line or (is_in_traceback and line.startswith(" "))
+    return report_lines
+
+
 class TracebackFinder:
     """Finds the tracebacks of one board, line by line."""
 

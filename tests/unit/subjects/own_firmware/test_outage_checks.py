@@ -718,4 +718,4 @@ def test_only_an_error_of_the_network_is_to_be_caught(error: str, remedy: str) -
     script.print_lines(
         "b1", "Traceback (most recent call last):", '  File "main.py", line 3, in <module>', error, ">>>"
     )
-    assert f"at main.py:3; {remedy}" in _explain_crash(Run(script.history(9)), "broker restart", 0, 10**10)
+    assert f"at main.py:3; {remedy}" in _explain_crash(Run(script.history(9)), "broker restart", 0, 10**10).detail

@@ -33,11 +33,22 @@ def _select_own_frames(frames: Sequence[Frame]) -> list[Frame]:
 
 
 def _describe_stack(stack: Stack) -> str:
-    place, *callers = dict.fromkeys(reversed(_select_own_frames(stack.frames) or stack.frames))
-    text = f"{'spins' if stack.is_spinning else 'waits'} in {place}"
-    if callers:
-        text += f", called from {', '.join(map(str, callers[:MAX_CALLERS]))}"
-    return text if place == stack.frames[-1] else f"{text} (inside {stack.frames[-1]})"
+    return f"{'spins' if stack.is_spinning else 'waits'} in {describe_frames(stack.frames)}"
+
+
+def describe_frames(frames: Sequence[Frame]) -> str:
+    """The innermost line of the user's own code and its callers, and then the place in a library."""
+    place, *callers = dict.fromkeys(reversed(_select_own_frames(frames) or frames))
+    text = f"{place}, called from {', '.join(map(str, callers[:MAX_CALLERS]))}" if callers else str(place)
+    return text if place == frames[-1] else f"{text} (inside {frames[-1]})"
+
+
+def describe_traceback(traceback: str) -> str:
+    """Its exception, its place, and its message."""
+    lines = traceback.splitlines()
+    exception, _, message = lines[-1].partition(":")
+    place_text = f" at {describe_frames(frames)}" if (frames := list_frames(lines)) else ""
+    return exception + place_text + (f" ({message.strip()})" if message.strip() else "")
 
 
 def describe_uncaught_exception(run: Run, board: str, at_ns: int, error: str) -> str:
@@ -73,9 +84,7 @@ def describe_dead_task(run: Run, board: str, from_ns: int, until_ns: int) -> str
         text = event.fields["text"]
         is_dying = is_dying or bool(DEATH_NOTICE.match(text))
         if found := finder.feed(text):
-            frames = list_frames(found[1].splitlines())
-            if is_dying and frames and not description:
-                message = text.partition(":")[2].strip()
-                description = f"a task died of {_describe_exception(text, frames)}" + f" ({message})" * bool(message)
+            if is_dying and not description:
+                description = f"a task died of {describe_traceback(found[1])}"
             is_dying = False
     return description

@@ -50,7 +50,8 @@ def report_lost_contacts(run: Run, findings: Findings) -> None:
     outages = merge_periods(OutagePeriod(one.from_ns, one.until_ns, frozenset([one.cause])) for one in faults)
     are_all_quiet = all(under_test.health_checks(board)["works"] == RUNNING_SIGN for board in run.boards)
     if are_all_quiet and outages and not log.find_owed(outages[0].from_ns, is_partition=False).links:
-        findings.open("nothing shows that the boards do more than run", remedy=SHOW_HABIT)
+        remedy = SHOW_HABIT if len(run.boards) > 1 else "have it print a line regularly, so that a hang would show"
+        findings.open("nothing shows that the boards do more than run", remedy=remedy)
     is_unread = run.history.manifest.get(WITNESSED_KEY) and not any(run.of(HEARD))
     if is_unread and any(fault.cause in PARTITION_KINDS for fault in faults):
         findings.open("no board ever read what another had sent, so the partition tested nothing")

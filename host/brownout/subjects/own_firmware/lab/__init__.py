@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ....config.campaign.planner import Plan
 from ....config.campaign.under_test import NETWORK_KINDS, UnderTest
-from ....config.faults.kinds import HOST, WORLD_KINDS
+from ....config.faults.kinds import HOST, WORLD_KINDS, kind_named
 from ....config.rig.file import Rig
 from ....contracts import Progress
 from ....errors import UsageError
@@ -25,10 +25,13 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
     assert plan.under_test is not None
     _require_projects_where_needed(plan.under_test, rig)
     quiet_count = len(list_quiet_boards(plan.under_test, [board.name for board in plan.boards]))
-    if quiet_count and not (runs_projects(rig) and (plan.under_test.state_signs or len(plan.boards) > 1)):
+    # That a program runs says nothing about its network.
+    is_offline = not any(kind_named(fault.kind).group in ("link", "broker") for fault in plan.faults)
+    if quiet_count and not (runs_projects(rig) and (plan.under_test.state_signs or len(plan.boards) > 1 or is_offline)):
         raise UsageError(
-            "`running` in `works` needs virtual MicroPython boards, and `state` or `leads` in [under_test], or several"
-            " boards that hear each other; otherwise name a line or a topic that shows the boards at work"
+            "`running` in `works` needs virtual MicroPython boards. With network faults it needs `state` or `leads`"
+            " in [under_test], or several boards that hear each other; otherwise name a line or a topic that shows the"
+            " boards at work"
         )
     if plan.under_test.search_s:
         command_for_search(rig)

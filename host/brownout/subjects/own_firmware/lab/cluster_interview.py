@@ -19,6 +19,7 @@ from .command_topics import NO_ANSWER, PromptFunction
 from .listening import ObservedMqttClient, OutputCapture
 from .mirrors import Mirror, find_mirror
 from .suggestions import MAX_CHOICES, Suggestion
+from .survey import OUTPUT
 
 
 def is_cluster(capture: OutputCapture, clients: Sequence[ObservedMqttClient]) -> bool:
@@ -44,8 +45,11 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     # Beside other boards, a project's quiet MQTT client is judged by its logins. If all are quiet, none can pass.
     are_clients = len(capture.lines) > 1 and survey.client_ids.keys() >= {*quiet_boards}
     # A role without any network, such as a display, can only be asked to keep running. So can an access point.
+    # A single board must at least have been seen to do something.
     offline_boards = {board for board, one in survey.activities.items() if not (one.uses_network or one.joins_router)}
-    are_passive = working_boards and offline_boards.union(survey.list_access_points()) >= {*quiet_boards}
+    outputs = [(one.source, one.name) for one in survey.sightings if one.kind == OUTPUT]
+    is_active = len(capture.lines) == 1 and (capture.has_written_flash or len(outputs) > len({*outputs}) + 1)
+    are_passive = (working_boards or is_active) and offline_boards.union(survey.list_access_points()) >= {*quiet_boards}
     if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients or are_passive)):
         return []
     return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
@@ -89,8 +93,11 @@ def _list_state_choices(
         is_line_steady = capture.request is None and any(choice.sign in known_signs for choice in shared[:1])
         shared.insert(len(shared) if is_line_steady else 0, StateChoice(mirror.sign, mirror.description, True))
         choices = [choice for choice in choices if choice.sign != mirror.sign]
+    # A value that never changed may be anything, whatever its line calls it.
+    others = [choice for choice in choices if choice not in shared]
+    others = [one._replace(is_likely=one.is_likely and bool(survey.find_changes(one.sign))) for one in others]
     likely = [choice._replace(is_likely=True) for choice in shared]
-    return likely + [choice for choice in choices if choice not in shared]
+    return likely + others
 
 
 def _suggest_pressed_states(under_test: UnderTest, capture: OutputCapture) -> list[StateChoice]:
@@ -133,6 +140,22 @@ def add_shared_state(
     )
     inputs = mirror.inputs if mirror and state == mirror.sign else survey.choose_inputs_for(survey.find_changes(state))
     return cluster_suggestions.widen_signs_of_work(replace(under_test, state=state, inputs=inputs), all_suggestions)
+
+
+def limit_election(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
+    """Leaves out the boards whose program was never seen to lead or to follow, not even while they were parted."""
+    leads = under_test.leads
+    if leads is None or not capture.parted_lines:
+        return under_test
+    patterns = [TimeLimitedPattern(sign.line) for sign in (leads, under_test.follows) if sign]
+    programs = {
+        under_test.program_for_board(board)
+        for lines_by_board in (capture.lines, *capture.parted_lines)
+        for board, lines in lines_by_board.items()
+        if any(pattern.search(text) for _, text in lines for pattern in patterns)
+    }
+    boards = tuple(board for board in capture.lines if under_test.program_for_board(board) in programs)
+    return under_test if len(boards) == len(capture.lines) else replace(under_test, leads=replace(leads, boards=boards))
 
 
 def limit_requests(under_test: UnderTest, capture: OutputCapture) -> UnderTest:

@@ -97,6 +97,11 @@ class OutputCapture:
         return self.read_clock_s() - self.started_s
 
     @property
+    def uptime_s(self) -> float:
+        """Since the boards last got power."""
+        return self.elapsed_s - (self.powered_s or 0.0)
+
+    @property
     def distinct_lines(self) -> list[str]:
         return list(dict.fromkeys(text for lines in self.lines.values() for _, text in lines))
 

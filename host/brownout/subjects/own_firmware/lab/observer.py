@@ -41,6 +41,8 @@ SILENT_BOOT_NS = 5_000_000_000
 CRASH_CONTEXT_LINES = 12  # how many console lines are kept before and after a crash
 UNCLAIMED_NS = 5_000_000_000  # how long a message waits for the link proxy to tell that a board has sent it
 MAX_EARLY_EVENTS = 100  # MQTT events that are kept until a board's first output
+FLOOD_S = 3  # a board that prints too much in this many seconds is named
+FLOOD_SIGN_GAP_NS = 10_000_000
 MAX_LINES_PER_S = 400  # how many lines are kept per board and second
 
 
@@ -66,6 +68,7 @@ class BootState:
     crash_index: int | None = None  # the index of its last crash in `crashes`
     trace_lines_remaining: int = 0  # how many more lines to add to that crash's trace
     dropped_line_count: int = 0
+    last_signs_ns: dict[str, int] = field(default_factory=dict)  # by the name of the sign
     network_failures: set[str] = field(default_factory=set)  # the reasons why the board has no network
     early_events: list[tuple[int, str, Mapping[str, Any]]] = field(default_factory=list)  # time, kind, fields
 
@@ -80,6 +83,7 @@ class BoardObserver(Telemetry):
         self.stale_output_ns = STALE_OUTPUT_NS
         # When a board's port was opened, for ports that vanish while the board is off. Earlier output is lost.
         self.opened_ns: Callable[[str], int] = lambda _board: 0
+        self.on_flood: Callable[[str, str], None] = lambda _board, _line: None  # in each second with too many lines
         self.crashes: list[Crash] = []
         self.probe_errors: dict[str, str] = {}  # board -> why its last probe failed
         self.message_listeners: list[Callable[[str], None]] = []  # called with each board that is heard at the broker
@@ -270,10 +274,16 @@ class BoardObserver(Telemetry):
                 self._emit_event(
                     board, "reason", {"reason": reason_match["reason"], "power_fits": power_fits}, SERIAL_CHANNEL
                 )
+            is_admitted = self._admit_within_rate_limit(board, state)
+            if state.dropped_line_count == 1:
+                self.on_flood(board, text)
             for name, check_pattern in self._line_checks[board].items():
-                if check_pattern.search(text):
+                # In a flood, a sign says nothing new so soon after the last.
+                is_due = is_admitted or self._now_ns() - state.last_signs_ns.get(name, 0) >= FLOOD_SIGN_GAP_NS
+                if is_due and check_pattern.search(text):
+                    state.last_signs_ns[name] = self._now_ns()
                     self._emit_event(board, name, {}, SERIAL_CHANNEL)
-            if self._admit_within_rate_limit(board, state):
+            if is_admitted:
                 self._emit_event(board, "line", {"text": str(text)}, SERIAL_CHANNEL)
 
     def record_console_gap(self, board: str, byte_count: int, reason: str = notices.OVERFLOW) -> None:

@@ -21,6 +21,7 @@ from ..projects.project import Project, load_project
 from .console_commands import find_console_commands
 from .mirrors import find_mirror
 from .other_inputs import try_other_inputs
+from .processor_budget import BudgetSpentError
 from .survey import Survey
 from .surveyor import ends_alone, survey_project
 
@@ -32,6 +33,10 @@ PORTAL_ERROR = (
     "{board} waits in a setup portal: it has no network, and its page asks for one. Put the file that the portal would"
     " save into the project; any name and password will do"
 )
+PARTIAL_WARNING = (
+    "warning: the program is slow to simulate, so not all of its peers, buttons and pages were tried, and the campaign"
+    " may lack what they need; with --listen there is no such limit"
+)
 HOME_ADDRESS = re.compile(r"(?:10|192\.168|172\.(?:1[6-9]|2\d|3[01]))\.")
 Remedy = tuple[str, dict[str, Any], str]  # a board, its keys, and a note for the user
 
@@ -40,35 +45,42 @@ def prepare_project(
     rig: Rig, board_count: int | None, under_test: UnderTest, notify: Callable[[str], None]
 ) -> tuple[UnderTest, Survey]:
     """board_count: None if the user has not chosen one. The survey that is returned has the boards to use."""
-    under_test, survey = _pass_setup_portal(rig, board_count or 1, under_test, notify)
-    under_test, survey = _try_known_macs(rig, board_count, under_test, survey, notify)
-    if board_count is None and not survey.is_cluster:
-        survey = _add_wanted_boards(rig, under_test, survey, notify)
-    under_test, survey = _add_own_networks(rig, under_test, survey, notify)
-    under_test, survey = _assign_identities(rig, under_test, survey, notify)
-    # Only simulated time is cheap enough for many more starts.
-    is_simulated = rig.place.imports_firmware
-    if is_simulated:
-        under_test, survey = _add_console_commands(rig, under_test, survey, notify)
-    _name_remaining_obstacles(survey, under_test, notify)
-    _name_menus(survey, under_test, notify)
-    _name_role_constants(survey, under_test, notify)
-    if is_simulated:
-        survey = try_other_inputs(rig, under_test, survey)
-        survey = _try_long_silence(rig, under_test, survey, notify)
+    survey = survey_project(rig, board_count or 1, under_test, may_be_partial=True)
+    try:
+        under_test, survey = _pass_setup_portal(rig, under_test, survey, notify)
+        under_test, survey = _try_known_macs(rig, board_count, under_test, survey, notify)
+        if board_count is None and not survey.is_cluster:
+            survey = _add_wanted_boards(rig, under_test, survey, notify)
+        under_test, survey = _add_own_networks(rig, under_test, survey, notify)
+        under_test, survey = _assign_identities(rig, under_test, survey, notify)
+        # Only simulated time is cheap enough for many more starts.
+        is_simulated = rig.place.imports_firmware
+        if is_simulated:
+            under_test, survey = _add_console_commands(rig, under_test, survey, notify)
+        _name_remaining_obstacles(survey, under_test, notify)
+        _name_menus(survey, under_test, notify)
+        _name_role_constants(survey, under_test, notify)
+        if is_simulated:
+            survey = try_other_inputs(rig, under_test, survey)
+            survey = _try_long_silence(rig, under_test, survey, notify)
+    except BudgetSpentError:
+        if survey.portal_files:  # a campaign would test only the portal
+            raise
+        survey.is_partial = True
+    if survey.is_partial:
+        notify(PARTIAL_WARNING)
     if under_test.programs and not (survey.is_cluster or survey.has_ended):
         notify("warning: the boards were not seen to hear each other, so a run may test only each by itself")
     return under_test, survey
 
 
 def _pass_setup_portal(
-    rig: Rig, board_count: int, under_test: UnderTest, notify: Callable[[str], None]
+    rig: Rig, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]
 ) -> tuple[UnderTest, Survey]:
-    """Makes the first survey, and another if a setup portal has saved something."""
-    survey = survey_project(rig, board_count, under_test)
+    """Makes another survey if a setup portal has saved something."""
     if survey.portal_files:
         under_test = _add_portal_files(survey, under_test, notify)
-        survey = survey_project(rig, board_count, under_test)
+        survey = survey_project(rig, len(survey.activities), under_test)
     if survey.portal_files:
         raise CannotStartError(PORTAL_ERROR.format(board=min(survey.portal_files)))
     return under_test, survey
@@ -77,7 +89,7 @@ def _pass_setup_portal(
 def _add_wanted_boards(rig: Rig, under_test: UnderTest, survey: Survey, notify: Callable[[str], None]) -> Survey:
     if (wanted_count := _count_wanted_boards(survey)) > 1:
         notify(f"note      the program talks to other boards, so assuming --boards {wanted_count}")
-        return survey_project(rig, wanted_count, under_test)
+        return survey_project(rig, wanted_count, under_test, may_be_partial=True)
     if any(survey.hears(board, board) for board in survey.activities):
         notify(HEARS_ITSELF_NOTE)
     return survey
@@ -169,6 +181,11 @@ def _name_remaining_obstacles(survey: Survey, under_test: UnderTest, notify: Cal
         has_link = activity.uses_network or board in survey.mqtt_boards
         if activity.joins_router and not has_link and board not in survey.last_sightings:
             notify(f"warning: {board} joined Wi-Fi but called nobody; if it should, check its settings")
+        if activity.offers_network and not (activity.joins_router or activity.peers or survey.list_access_points()):
+            notify(
+                f"warning: {board} only offered a network of its own, and never joined one. If that is a setup portal,"
+                " nothing else gets tested: put the file that the portal would save into the project"
+            )
     for caller, _host, server in _iter_missed_servers(survey):
         placeholders = describe_placeholders(_load_project(under_test, caller), survey.activities[caller].host_names)
         notify(

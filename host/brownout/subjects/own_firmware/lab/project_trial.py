@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cache
+from math import inf
 
 from ....config.rig.file import Rig
 from .listening import OutputCapture
 from .obstacles import prepare_project
+from .processor_budget import limit_processor_time
 from .trial_run import OutOfMemoryError, TrialOptions, try_virtual_boards
 
+BUDGET_S, SURVEY_BUDGET_S = 26.0, 17.0  # of processor time: for everything, and for the buttons, pages and peers
 LARGER_HEAPS_KIB = (320, 4096)  # enough to compile with 64 bits what a plain board can; and a board with PSRAM
 MAX_START_S = 15.0  # a program that runs out of memory later did have enough to start
 SAME_MOMENT_S = 2.0  # boots differ in length
@@ -20,11 +23,19 @@ def try_project(
     rig: Rig, board_count: int | None, options: TrialOptions, notify: Callable[[str], None]
 ) -> tuple[TrialOptions, OutputCapture]:
     """Returns the options with the keys that the boards need, and what the boards did."""
+    with limit_processor_time(BUDGET_S if options.is_patient else inf):
+        return _try_with_enough_memory(rig, board_count, options, notify)
+
+
+def _try_with_enough_memory(
+    rig: Rig, board_count: int | None, options: TrialOptions, notify: Callable[[str], None]
+) -> tuple[TrialOptions, OutputCapture]:
     notify_once = cache(notify)
     larger_heaps_kib = list(LARGER_HEAPS_KIB)
     first_failures_s: dict[str, float] = {}
     while True:
-        under_test, survey = prepare_project(rig, board_count, options.under_test, notify_once)
+        with limit_processor_time(SURVEY_BUDGET_S if options.is_patient else inf):
+            under_test, survey = prepare_project(rig, board_count, options.under_test, notify_once)
         prepared = replace(options, under_test=under_test, survey=survey)
         try:
             return prepared, try_virtual_boards(rig, len(survey.activities), prepared, notify_once)

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
 from html.parser import HTMLParser
 from urllib.parse import urlencode, urljoin, urlsplit
 
 from ..projects.settings import make_up_value
+
+MAX_REDIRECTS = 4
+REDIRECT = re.compile(
+    r"""(?:^location: *|<meta [^>]{0,200}?\burl=['"]?)([\w.:/?=&%~-]+)""", re.IGNORECASE | re.MULTILINE
+)
 
 
 @dataclass
@@ -41,3 +48,15 @@ def find_wifi_form(page: str) -> Form | None:
     reader = _FormReader()
     reader.feed(page)
     return next((form for form in reader.forms if any("ssid" in name.lower() for name in form.values)), None)
+
+
+def browse_to_wifi_form(url: str, page: str, fetch: Callable[[str], str]) -> Form | None:
+    """Follows redirects as a browser does, since a captive portal answers only under its own host name."""
+    for _ in range(MAX_REDIRECTS):
+        if form := find_wifi_form(page):
+            return replace(form, path=urljoin(url, form.path))
+        if not (redirect := REDIRECT.search(page)):
+            break
+        url = urljoin(url, redirect[1])
+        page = fetch(url)
+    return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import signal
 import threading
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -28,7 +29,7 @@ from ....util.clock import Clock
 from ..projects.activity import OVERFLOWS_KEY
 from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import describe_project
-from .observer import BoardObserver
+from .observer import FLOOD_S, MAX_LINES_PER_S, BoardObserver
 from .page_visits import start_visits
 from .requests import Publish
 from .switches import observe_switches
@@ -103,6 +104,8 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         observer = self.observer = self.telemetry = BoardObserver(self.names, plan.under_test, self.now_ns)
         observer.stale_output_ns = 0  # output from before a reset has already arrived
         observer.subscribe(self.cluster_state.on_events)
+        observer.on_flood = self._name_flood
+        self._flooded_seconds: Counter[str] = Counter()
         self._trace = hashlib.sha256()
         observer.subscribe(self._add_to_trace)
         self.lab = ProjectLab(self.engine, self.clock, rig, plan.sim, self.names, plan.seed)
@@ -184,6 +187,12 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         if log is not None:
             log.write(f"{self.now_ns() / 1e9:.6f} {line}\n")
         self.observer.on_console_line(board, line)
+
+    def _name_flood(self, board: str, line: str) -> None:
+        self._flooded_seconds[board] += 1
+        if self._flooded_seconds[board] == FLOOD_S:
+            warning = f"{board} prints over {MAX_LINES_PER_S} lines a second, such as {line[:60]!r}"
+            self.progress(f"warning: {warning}, which makes the run slow; Ctrl-C ends it", 1, 1)
 
     def _poll_boards(self) -> None:
         self.observer.begin_silent_boots()

@@ -17,6 +17,7 @@ from ....errors import UsageError
 from ....history.consoles.notices import is_end_of_program
 from ....history.consoles.parser import is_start_line
 from ....history.consoles.systems import BOOT_LOADER_LINES, ROM_LINES
+from ....history.consoles.tracebacks import find_report_lines
 from .listening import ObservedMqttClient, TimedTexts
 
 MAX_CHOICES = 9
@@ -102,7 +103,10 @@ def build_suggestions(
     suggestions_by_check: dict[HealthCheckSpec, Suggestion] = {}
     expressions = patterns_for_lines([text for board_lines in lines.values() for _, text in board_lines])
     for board, board_lines in lines.items():
+        report_lines = find_report_lines(text for _, text in board_lines)
         for at_s, text in board_lines:
+            if text in report_lines:
+                continue
             health_check = (LINE, expressions[text])
             arrival_times_by_check[health_check][board].append(at_s)
             suggestions_by_check[health_check] = Suggestion(health_check, text)

@@ -68,6 +68,7 @@ class Survey:
     ending_alone: list[str] = field(default_factory=list)  # the boards whose program ends in a long silence
     first_reads: dict[str, int] = field(default_factory=dict)  # the last press before it first heard another board
     last_sightings: dict[str, Sighting] = field(default_factory=dict)  # the last line of a program that has ended
+    is_partial: bool = False  # the processor time for it ran out
 
     @property
     def has_ended(self) -> bool:

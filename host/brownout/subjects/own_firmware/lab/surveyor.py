@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,8 @@ from ..projects.hints import list_page_paths
 from ..projects.project import load_project
 from .command_topics import rank_harmless_topics
 from .listening import REPL_BANNER
-from .setup_portal import find_wifi_form
+from .processor_budget import BudgetSpentError
+from .setup_portal import browse_to_wifi_form
 from .suggestions import FAILURE_WORDS
 from .survey import FLAG, OUTPUT, VARIABLE, Page, Sighting, Survey
 from .trial_labs import TrialLab, use_trial_lab
@@ -38,10 +40,14 @@ HTTP_PORT = 80
 VISIT_TIMEOUT_MS, SIMULATED_VISIT_TIMEOUT_MS = 10_000, 45_000
 
 
-def survey_project(rig: Rig, board_count: int, under_test: UnderTest) -> Survey:
-    return use_trial_lab(
-        rig, board_count, replace(under_test, state=PINS_SIGN), lambda lab: Surveyor(lab).run(under_test)
-    )
+def survey_project(rig: Rig, board_count: int, under_test: UnderTest, *, may_be_partial: bool = False) -> Survey:
+    """Raises BudgetSpentError, unless it may return what it has seen by then."""
+
+    def survey(lab: TrialLab) -> Survey:
+        surveyor = Surveyor(lab)
+        return surveyor.run_within_budget(under_test) if may_be_partial else surveyor.run(under_test)
+
+    return use_trial_lab(rig, board_count, replace(under_test, state=PINS_SIGN), survey)
 
 
 def survey_inputs(
@@ -81,6 +87,14 @@ class Surveyor:
             self._visit(board, page.port, page.path)
             self._fill_in_portal(board, page)
         return survey
+
+    def run_within_budget(self, under_test: UnderTest) -> Survey:
+        try:
+            return self.run(under_test)
+        except BudgetSpentError:
+            if not self._survey.presses:  # the boards had not even started
+                raise
+            return replace(self._survey, is_partial=True)
 
     def try_inputs(self, inputs: Sequence[BoardInput], idle_s: float) -> Survey:
         self._start(idle_s)
@@ -188,11 +202,14 @@ class Surveyor:
 
     def _fill_in_portal(self, board: str, page: Page) -> None:
         """For a board that has no network, and whose page asks for one."""
-        lab, activity, form = self._lab, self._survey.activities[board], find_wifi_form(page.text)
-        if form is None or not activity.offers_network or activity.joins_router or activity.peers:
+        lab, activity = self._lab, self._survey.activities[board]
+        if not activity.offers_network or activity.joins_router or activity.peers:
+            return
+        visit = partial(lab.request, "visit", board, str(page.port), str(VISIT_TIMEOUT_MS))
+        if (form := browse_to_wifi_form(page.path, page.text, lambda url: visit(url)["page"])) is None:
             return
         before = lab.read_files(board)
-        lab.request("visit", board, str(page.port), str(VISIT_TIMEOUT_MS), *form.format_request())
+        visit(*form.format_request())
         lab.clock.sleep(SAVING_S)
         files = lab.read_files(board).items()
         self._survey.portal_files[board] = {name.lstrip("/"): data for name, data in files if before.get(name) != data}

@@ -17,6 +17,7 @@ from .surveyor import VISIT_TIMEOUT_MS
 from .trial_labs import TrialLab
 
 OFFLINE_RULE = "offline"
+MAX_AWAITED_PERIOD_S = 60.0
 MARGIN_S = 1.0
 PEER_TIMEOUT_S = 10.0  # by then, a board has noticed that its peers are gone
 LONE_START_S = 15.0  # by then, a board that does not wait for its peers has started
@@ -37,6 +38,9 @@ class TrialFaults:
     """Takes over the lab's lines, and adds what it finds to `capture`. signs: those that recur without a fault."""
 
     def __init__(self, lab: TrialLab, survey: Survey, capture: OutputCapture, signs: Sequence[Suggestion]) -> None:
+        # A rare sign is waited for only if it is the best that its board has.
+        best_signs = {board: sign for sign in reversed(signs) for board in sign.periods_s}.values()
+        signs = [sign for sign in signs if sign in best_signs or max(sign.periods_s.values()) <= MAX_AWAITED_PERIOD_S]
         self._lab, self._survey, self._capture, self._signs = lab, survey, capture, signs
         self._period_s = max((period_s for sign in signs for period_s in sign.periods_s.values()), default=0.0)
 

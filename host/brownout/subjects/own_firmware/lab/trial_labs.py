@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -20,10 +21,13 @@ from ....labs.simulated.tasks import VirtualClock
 from ....labs.virtual.kind import VirtualKind
 from ....labs.virtual.switches import ask_local_lab
 from ....util.clock import Clock, WallClock
+from ....util.processor_time import read_processor_s
 from .lab_needs import build_lab_setup
+from .processor_budget import BudgetSpentError, read_deadline_s
 from .simulated import ProjectLab
 from .testbed import create_console_hub
 
+BUDGET_LOOK_NS = 250_000_000
 Result = TypeVar("Result")
 
 
@@ -42,6 +46,8 @@ class TrialLab:
     # Only a simulated lab does these.
     read_files: Callable[[str], dict[str, bytes]] = lambda _board: {}
     type_line: Callable[[str, str], object] = field(init=False)
+    read_budget_s: Callable[[], float] = lambda: inf  # the processor time that is left
+    count_steps: Callable[[], int] = lambda: 0  # of the simulator; unlike its time, they are the same on any machine
     # For its user to set.
     on_line: Callable[[str, str], None] = lambda _board, _text: None
     on_message: Callable[[str, bytes], None] = lambda _topic, _payload: None
@@ -84,12 +90,23 @@ def _use_simulated_lab(
     clock, results = VirtualClock(SimEngine()), []
     lab = ProjectLab(clock.engine, clock, rig, {}, names, 1)
     trial_lab = TrialLab(names, clock, lab.switches, lab.request, is_simulated=True)
+    deadline_s = read_deadline_s()
+
+    def read_budget_s() -> float:
+        return deadline_s - read_processor_s() - sum(board.read_processor_s() for board in lab.chips.values())
+
+    def require_budget() -> None:
+        if read_budget_s() < 0:
+            raise BudgetSpentError
+        clock.engine.call_at(clock.now_ns() + BUDGET_LOOK_NS, require_budget)
 
     def start_and_use() -> None:
+        trial_lab.read_budget_s, trial_lab.count_steps = read_budget_s, lambda: clock.engine.executed_call_count
         lab.start_project(under_test, trial_lab.pass_line, trial_lab.pass_message, lambda _warning: None)
         trial_lab.flash_path, trial_lab.publish = lab.chips[names[0]].image, partial(lab.publish, retain=False)
         trial_lab.read_files = lab.read_files
         trial_lab.type_line = lambda board, text: lab.chips[board].write_console(f"{text}\n".encode())
+        clock.engine.call_at(clock.now_ns() + BUDGET_LOOK_NS, require_budget)
         results.append(use(trial_lab))
 
     with closing(lab), closing(clock):

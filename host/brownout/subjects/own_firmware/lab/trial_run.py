@@ -11,8 +11,8 @@ import os
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from copy import deepcopy
-from dataclasses import dataclass, field
-from itertools import count, product
+from dataclasses import dataclass, field, replace
+from itertools import product
 from pathlib import Path
 
 from ....config.campaign.under_test import TOPIC, PeriodicRequest, UnderTest
@@ -32,8 +32,10 @@ from ..projects.start_failures import (
     find_start_failure,
 )
 from . import command_topics
+from .control_watch import StoppedWorkingError, find_flood, find_repeated_error, watch_without_faults
 from .health import describe_unsupported_protocol, require_capable_broker
 from .listening import OutputCapture
+from .processor_budget import BudgetSpentError
 from .requests import request_lateness
 from .suggestions import Suggestion, build_suggestions
 from .survey import Survey
@@ -43,6 +45,7 @@ from .trial_labs import TrialLab, use_trial_lab
 POLL_INTERVAL_S = 0.1
 POLLS_PER_LOOK = 5  # looking for repetitions takes longer than a poll
 LAB_START_PROCESSOR_S = 3.0
+MIN_BUDGET_S = 4.0  # of processor time, for what follows the listening
 MAX_TRIED_TOPICS = 3
 STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
 SILENCED_S = 30.0  # a topic that recurred in the survey comes more often than this
@@ -63,6 +66,7 @@ class TrialOptions:
     is_patient: bool
     under_test: UnderTest  # for its `program` and its `certificate`
     survey: Survey = field(default_factory=Survey)  # of a MicroPython project
+    watches_long: bool = True  # in the simulator, if it is patient
 
 
 class ProgramEndedError(CannotStartError):
@@ -84,7 +88,13 @@ def try_virtual_boards(
     name = Path(options.under_test.program).name or VirtualKind(rig).check_board_command()
     notify(f"Running {name} for {options.listen_s:g} s{' or more' * options.is_patient}, with one power cut ...")
     before = os.times()
-    capture = use_trial_lab(rig, board_count, options.under_test, lambda lab: TrialRun(lab, options, notify).run())
+    try:
+        capture = use_trial_lab(rig, board_count, options.under_test, lambda lab: TrialRun(lab, options, notify).run())
+    except StoppedWorkingError as error:
+        notify(f"warning: even without any outage, {error}")
+        # The campaign then goes by the time in which the boards did work.
+        brief = replace(options, watches_long=False)
+        capture = use_trial_lab(rig, board_count, options.under_test, lambda lab: TrialRun(lab, brief, notify).run())
     if rig.place.imports_firmware:
         capture.processor_share = sum(activity.spins for activity in options.survey.activities.values())
         return capture
@@ -115,6 +125,7 @@ class TrialRun:
         else:
             self._boot(self._has_shown_rhythm)
         self._require_logins()
+        self._name_errors_and_floods()
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         self._capture.survey = survey
@@ -122,6 +133,28 @@ class TrialRun:
         self._advise_on_idle_boards()
         TrialFaults(self._lab, survey, self._capture, self._find_signs(self._capture.ended_s)).start_apart()
         return self._capture
+
+    def _name_errors_and_floods(self) -> None:
+        capture, survey = self._capture, self._options.survey
+        working_boards = {
+            *survey.pages,
+            *(board for sign in self._find_signs(capture.ended_s) for board in sign.periods_s),
+        }
+        for board, lines in capture.lines.items():
+            if line := find_flood(lines):
+                self._notify(f"warning: {board} prints without a pause, mostly {line!r}, which makes each run slow")
+            if not (error := find_repeated_error(lines)):
+                continue
+            problem = f"{board} keeps raising {error}, even without any outage"
+            if board not in working_boards and not survey.list_peers(board) and self._options.is_patient:
+                raise CannotStartError("\n".join([f"{problem}, and shows no work", *self._advise_on_idleness(board)]))
+            self._notify(f"warning: {problem}")
+
+    def _advise_on_idleness(self, board: str) -> list[str]:
+        if self._is_command:
+            return []
+        stand_ins = self._power.state([board])[board].evidence["stand_ins"]
+        return advise_on_devices(stand_ins) + advise_on_settings(self._load_project(board))
 
     def _note_late_internet_use(self) -> None:
         """A board may call the internet too rarely for the survey to have seen it."""
@@ -136,11 +169,12 @@ class TrialRun:
         survey = self._options.survey
         working_boards = {board for sign in self._find_signs(self._capture.ended_s) for board in sign.periods_s}
         working_boards |= {*survey.pages, *self._capture.clients}
-        for board, state in self._power.state(self._names).items():
-            if self._is_command or board in working_boards or survey.list_peers(board):
-                continue
-            advice = advise_on_devices(state.evidence["stand_ins"]) + advise_on_settings(self._load_project(board))
-            if advice:
+        for board in self._names:
+            if (
+                board not in working_boards
+                and not survey.list_peers(board)
+                and (advice := self._advise_on_idleness(board))
+            ):
                 self._notify(f"note      {board} shows no work. {'. '.join(advice)}")
 
     def _boot_with_requests(self, topics: list[str]) -> None:
@@ -164,17 +198,22 @@ class TrialRun:
         capture = self._capture = deepcopy(first_boot)
         capture.request = PeriodicRequest(command_topics.REQUEST_PERIOD_S, text, topic)
         with suppress(ProgramEndedError):
-            # A program may catch its error and stop working. Only simulated time is cheap enough to wait for that.
-            topics = (
-                self._options.survey.list_recurring_topics()
-                if self._lab.is_simulated and self._options.is_patient
-                else set()
-            )
+            topics = self._list_due_topics()
             self._boot(lambda elapsed_s: (not topics or elapsed_s > 2 * SILENCED_S) and is_enough(elapsed_s))
-            reports = (report for client in capture.clients.values() for report in client.topics)
-            silenced = topics - {name for at_s, name in reports if at_s > capture.ended_s - SILENCED_S}
-            return not (self._has_raised() or silenced)
+            return not (self._has_raised() or self._is_silenced())
         return False
+
+    def _list_due_topics(self) -> set[str]:
+        """A program may catch its error and stop working. Only simulated time is cheap enough to wait for that."""
+        can_wait = self._lab.is_simulated and self._options.is_patient
+        return self._options.survey.list_recurring_topics() if can_wait else set()
+
+    def _is_silenced(self) -> bool:
+        """Whether a topic that recurred without test messages has stopped soon after they began."""
+        capture = self._capture
+        since_s = (capture.powered_s or 0.0) + SILENCED_S
+        topics = {name for client in capture.clients.values() for at_s, name in client.topics if at_s > since_s}
+        return bool(capture.request and self._list_due_topics() - topics)
 
     # When to stop listening. Each takes the seconds since the power came.
 
@@ -243,18 +282,18 @@ class TrialRun:
         self._power.on(self._names)
         started_digest = self._digest_flash()
         try:
-            for poll_number in count(1):
-                self._sleep(POLL_INTERVAL_S)
-                self._send_due_request()
-                if poll_number % POLLS_PER_LOOK:
-                    continue
-                capture.on_link_events(self._lab.request("link", "events"))
-                elapsed_s = capture.elapsed_s - powered_s
-                self._require_running_program(previous_exits)
+            while True:
+                self._listen(previous_exits)
+                elapsed_s = capture.uptime_s
                 if elapsed_s < min(STARTUP_S, options.listen_s / 4):
                     started_digest = self._digest_flash()
                 if elapsed_s >= options.listen_s / 2 and (not options.is_patient or self._should_stop(is_enough)):
                     break
+            if self._should_watch():
+                has_written = self._digest_flash() != started_digest
+                self._watch(previous_exits)
+                if not has_written:  # no cut could wait for a write that comes so rarely
+                    started_digest = self._digest_flash()
             capture.record_end_time()
             if len(capture.start_times_s) > 1:
                 faults = TrialFaults(self._lab, options.survey, capture, self._find_signs())
@@ -266,8 +305,33 @@ class TrialRun:
                 self._lab.finish_output(name)
         capture.has_written_flash = self._digest_flash() != started_digest
 
+    def _listen(self, previous_exits: dict[str, str]) -> None:
+        poll_count = POLLS_PER_LOOK if self._capture.request else 1
+        for _ in range(poll_count):
+            self._sleep(POLL_INTERVAL_S * POLLS_PER_LOOK / poll_count)
+            self._send_due_request()
+        self._capture.on_link_events(self._lab.request("link", "events"))
+        self._require_running_program(previous_exits)
+
+    def _should_watch(self) -> bool:
+        """Only in the last boot: one that ends early, for a test message that did not suit, is followed by another."""
+        capture, options = self._capture, self._options
+        if not (self._lab.is_simulated and options.is_patient and options.watches_long and capture.start_times_s[1:]):
+            return False
+        return not (self._has_raised() or self._is_silenced()) and self._has_shown_rhythm(capture.uptime_s)
+
+    def _watch(self, previous_exits: dict[str, str]) -> None:
+        try:
+            watch_without_faults(self._lab, self._capture, self._find_signs, lambda: self._listen(previous_exits))
+        except CannotStartError as error:
+            if isinstance(error, BudgetSpentError):
+                raise
+            raise StoppedWorkingError(f"after {self._capture.uptime_s:.0f} s {error}") from None
+
     def _should_stop(self, is_enough: Callable[[float], bool]) -> bool:
-        elapsed_s = self._capture.elapsed_s - (self._capture.powered_s or 0.0)
+        elapsed_s = self._capture.uptime_s
+        if self._lab.read_budget_s() < MIN_BUDGET_S:
+            return True
         if elapsed_s > REPORT_TIMEOUT_S and not self._has_announced_wait:
             self._has_announced_wait = True
             self._notify(

@@ -34,6 +34,15 @@ BACKOFF_S = 120.0
 MAX_MISSES = 2  # each takes its `back_within_s` and more, so slow boards get only one
 MAX_TIME_S = 3600.0  # the limit of the times in [under_test]
 SEARCH_S = 600.0
+# For boards that talk to each other, in place of the keys that only their author can know.
+STATE_EXAMPLE = """\
+# If the boards must agree on something, name the line that shows it:
+# state = { line = '^colour (?P<value>.+)' }
+"""
+INPUTS_EXAMPLE = """\
+# Unless their state changes by itself, name what changes it, such as a button:
+# inputs = [{ each_fault = true, pin = 0 }]
+"""
 FILE_HEADER = """\
 Power and network fail and return, while the boards run their firmware unchanged.
 docs/guides/own-firmware.md explains the keys. Run it with: brownout run {file} --rig {rig}
@@ -466,4 +475,9 @@ def _can_nemesis_use(kind: str, targets: FaultTargets) -> bool:
 
 
 def format_campaign_file(campaign: Campaign, file: str, rig: str) -> str:
-    return format_campaign(campaign, FILE_HEADER.format(file=file, rig=rig))
+    text = format_campaign(campaign, FILE_HEADER.format(file=file, rig=rig))
+    under_test = campaign.under_test
+    if under_test is None or not any(fault.kind == "split" for fault in campaign.faults):
+        return text
+    examples = (STATE_EXAMPLE if under_test.state is None else "") + ("" if under_test.inputs else INPUTS_EXAMPLE)
+    return text.replace("\n[under_test]\n", f"\n[under_test]\n{examples}", 1)

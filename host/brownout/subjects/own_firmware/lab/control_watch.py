@@ -1,0 +1,84 @@
+"""Watches simulated boards without any fault, for `new outage`. The first minute says little about a rhythm."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+
+from ....config.rig.health_checks import TOPIC
+from ....history.consoles.tracebacks import TracebackFinder
+from ..checks.code_places import describe_traceback
+from .listening import MAX_ENTRIES, OutputCapture, TimedTexts
+from .observer import FLOOD_S, MAX_LINES_PER_S
+from .suggestions import Suggestion
+from .trial_labs import TrialLab
+
+MAX_WATCH_S = 1800.0
+USUAL_STEPS = 15_000  # of the simulator, about a second of a processor; an unclear rhythm gets more
+CLEAR_PERIODS = 10  # a rhythm that has lasted for this many periods is clear
+BUDGET_SHARE = 0.6  # of the processor time that is left
+LOOK_GROWTH = 1.25  # looking for signs takes longer as the output grows, so it gets rarer
+MIN_REPEATED_ERRORS = 3
+
+
+class StoppedWorkingError(Exception):
+    """The boards had worked, and then stopped without a fault. The message says when and how."""
+
+
+def watch_without_faults(
+    lab: TrialLab, capture: OutputCapture, find_signs: Callable[[], list[Suggestion]], listen: Callable[[], None]
+) -> None:
+    """Goes on with the present boot. listen: lets a little time pass. Raises StoppedWorkingError."""
+    early_signs = find_signs()
+    last_usual_step = lab.count_steps() + USUAL_STEPS
+    reserve_s = (1 - BUDGET_SHARE) * lab.read_budget_s()
+    next_look_s = 0.0
+    while capture.uptime_s < MAX_WATCH_S and lab.read_budget_s() >= reserve_s and not _is_half_full(capture):
+        listen()
+        if lab.count_steps() > last_usual_step and capture.uptime_s > next_look_s:
+            if _is_rhythm_clear(capture, early_signs, find_signs()):
+                break
+            next_look_s = LOOK_GROWTH * capture.uptime_s
+    if stopped := _find_stopped_signs(early_signs, find_signs()):
+        raise StoppedWorkingError(
+            f"{stopped[0].example!r} no longer came after {capture.uptime_s:.0f} s. If the program is meant to pause"
+            " that long, raise `every_s` and `back_within_s`"
+        )
+
+
+def _is_half_full(capture: OutputCapture) -> bool:
+    """What a capture no longer keeps would look like a silence."""
+    outputs = (*capture.lines.values(), *(client.topics for client in capture.clients.values()))
+    return any(2 * len(entries) > MAX_ENTRIES for entries in outputs)
+
+
+def _find_stopped_signs(early_signs: Sequence[Suggestion], signs: Sequence[Suggestion]) -> list[Suggestion]:
+    """Those for which a board now has no other that shows as much. A line does not replace a topic."""
+    working = {board for sign in signs for board in sign.periods_s}
+    reporting = {board for sign in signs if sign.health_check[0] == TOPIC for board in sign.periods_s}
+    return [
+        sign for sign in early_signs if {*sign.periods_s} - (reporting if sign.health_check[0] == TOPIC else working)
+    ]
+
+
+def _is_rhythm_clear(capture: OutputCapture, early_signs: Sequence[Suggestion], signs: Sequence[Suggestion]) -> bool:
+    if _find_stopped_signs(early_signs, signs):
+        return False
+    if not signs:  # a board that has published once may do so again
+        return not any(client.topics for client in capture.clients.values())
+    return capture.uptime_s > CLEAR_PERIODS * max(signs[0].periods_s.values())
+
+
+def find_repeated_error(lines: TimedTexts) -> str:
+    """The exception that a board keeps printing, with its place; empty if there is none."""
+    finder = TracebackFinder()
+    errors = [describe_traceback(found[1]) for _, text in lines if (found := finder.feed(text))]
+    return Counter(errors).most_common(1)[0][0] if len(errors) >= MIN_REPEATED_ERRORS else ""
+
+
+def find_flood(lines: TimedTexts) -> str:
+    """The commonest line of a board that prints more than a run records, for seconds on end. Else empty."""
+    counts = Counter(int(at_s) for at_s, _ in lines)
+    if sum(count > MAX_LINES_PER_S for count in counts.values()) < FLOOD_S:
+        return ""
+    return Counter(text for _, text in lines).most_common(1)[0][0]
