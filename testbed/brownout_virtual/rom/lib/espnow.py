@@ -17,6 +17,7 @@ from stock import (
     rest,
     schedule,
     sockets,
+    stepped,
     surroundings,
     timers,
     use,
@@ -29,6 +30,8 @@ RATE_LORA_250K, RATE_LORA_500K = 41, 42
 _ERRORS = ("NOT_INIT", "ARG", "NO_MEM", "FULL", "NOT_FOUND", "INTERNAL", "EXIST", "IF", "CHAN")  # from 0x3065 on
 _HEADER_BYTES = 13  # what a message takes in the receive buffer besides its data
 _MAX_UNANSWERED = 16  # frames; with more, `send` waits
+_EMPTY_LOOK_US = 470  # as long as the full look takes in simulated time
+_turns = stepped and stepped.turns
 _DEFAULT_TIMEOUT_MS = 300000
 _POLL, _EINVAL, _MAX_CHANNEL = 3, 22, 14
 
@@ -244,8 +247,11 @@ class ESPNow(io.IOBase):
 
     def any(self):
         _driver.require_active()
-        rest()
-        _driver.receive()
+        if _turns and not _turns.readable:  # the simulator knows that nothing has arrived
+            rest(_EMPTY_LOOK_US)
+        else:
+            rest()
+            _driver.receive()
         return bool(_driver.messages)
 
     def recvinto(self, buffers, timeout_ms=None):

@@ -2,6 +2,7 @@
 
 Time passes when the program waits, and by a fixed amount at each branch of its code, so that even `while True: pass`
 lets timers and other boards run. Branches can be counted because the interpreter runs one scheduled callback at each.
+That callback takes the host far longer than the branch, so what programs call in a tight loop has few branches here.
 """
 
 import os
@@ -17,6 +18,7 @@ FOREVER = const(1 << 60)
 _BRANCH_US = const(10)  # about what an ESP32 needs from one branch to the next
 _TURN_US = const(5000)  # the longest time that a board computes before the others get their turn
 _SPINNING_TURNS = const(400)
+_REST_US = const(260)  # what a call of `rest` in lib/stock takes a virtual board on average
 _CALLBACK_US = const(50)
 _MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
 _SHOW_STACKS = const(-1)  # in place of the horizon
@@ -89,17 +91,18 @@ def spend(duration_us):
 def compute(duration_us):
     """Like `spend`, but also ends a turn that is over. No branch is counted in a callback that has interrupted one."""
     global now_us
-    if not _is_held:
-        now_us += duration_us
-        if now_us >= _turn_end_us:
-            pause()
+    now_us += (duration_us + _BRANCH_US) * (not _is_held)
+    if now_us >= _turn_end_us and not _is_held:
+        pause()
 
 
-def rest(duration_us):
+def rest(duration_us=_REST_US):
     """Like `compute`, for a short time in which a virtual board would leave the host's processor alone."""
-    global _spun_turns
+    global now_us, _spun_turns
     _spun_turns = 0
-    compute(duration_us)
+    now_us += (duration_us + _BRANCH_US) * (not _is_held)
+    if now_us >= _turn_end_us and not _is_held:
+        pause()
 
 
 def schedule(function, argument):

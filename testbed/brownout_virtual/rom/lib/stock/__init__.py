@@ -90,16 +90,16 @@ def _build_class(body, name, *bases):
     return built
 
 
-def rest():
+def _rest_in_real_time():
     """For what programs call in a loop without a pause, which would otherwise take a whole processor."""
-    if stepped:
-        stepped.turns.rest(1000 * _REST_MS // _BUSY_CALLS)
-        return
     now_ms = host_time.ticks_ms()
     _busy[1] = _busy[1] + 1 if now_ms == _busy[0] else 0
     _busy[0] = now_ms
     if _busy[1] >= _BUSY_CALLS:
         host_time.sleep_ms(_REST_MS)
+
+
+rest = stepped.turns.rest if stepped else _rest_in_real_time
 
 
 def require_int(value):

@@ -32,7 +32,7 @@ def begin(is_spinning):
 
 
 def _replace_waits(function):
-    _turns.wait = _turns.compute = _turns.end_turn = _turns.switch_thread = _turns.ask_lab = function
+    _turns.wait = _turns.compute = _turns.rest = _turns.end_turn = _turns.switch_thread = _turns.ask_lab = function
 
 
 def _refuse_wait(*_arguments):
