@@ -103,6 +103,8 @@ class Explainer:
     # Whether the outage is to blame.
 
     def _acquit_outage(self, finding: FindingDocument, stall: Stall | None) -> FindingDocument:
+        if not date_finding_ns(finding):  # such as that a board never worked, which blames no outage
+            return finding | {"acquittal": WITHOUT_OUTAGE} if self._is_in_control(finding) else finding
         happened = finding.get("happened", finding["detail"])
         if stall and (twin := self._find_silence_in_control(stall)):
             return _reword(finding, self._describe_own_silence(twin, stall)) | {"acquittal": WITHOUT_OUTAGE}
@@ -113,7 +115,7 @@ class Explainer:
             diagnosis = Diagnosis(f"{stall.board} had stopped before the outage, and did not work after it either")
             return _reword(finding, diagnosis) | {"acquittal": BEFORE_OUTAGE}
         failed_ns = stall.due_ns if stall else date_finding_ns(finding)
-        if 0 < failed_ns < min(self._starts_ns, default=0):
+        if failed_ns < min(self._starts_ns, default=0):
             return finding | {"acquittal": BEFORE_OUTAGE}
         return finding
 

@@ -93,11 +93,8 @@ def _list_state_choices(
         is_line_steady = capture.request is None and any(choice.sign in known_signs for choice in shared[:1])
         shared.insert(len(shared) if is_line_steady else 0, StateChoice(mirror.sign, mirror.description, True))
         choices = [choice for choice in choices if choice.sign != mirror.sign]
-    # A value that never changed may be anything, whatever its line calls it.
-    others = [choice for choice in choices if choice not in shared]
-    others = [one._replace(is_likely=one.is_likely and bool(survey.find_changes(one.sign))) for one in others]
     likely = [choice._replace(is_likely=True) for choice in shared]
-    return likely + others
+    return likely + [choice for choice in choices if choice not in shared]
 
 
 def _suggest_pressed_states(under_test: UnderTest, capture: OutputCapture) -> list[StateChoice]:

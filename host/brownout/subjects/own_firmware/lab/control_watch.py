@@ -14,7 +14,7 @@ from .suggestions import Suggestion
 from .trial_labs import TrialLab
 
 MAX_WATCH_S = 1800.0
-USUAL_STEPS = 15_000  # of the simulator, about a second of a processor; an unclear rhythm gets more
+USUAL_STEPS = 6000  # of the simulator, about a second of a processor; an unclear rhythm gets more
 CLEAR_PERIODS = 10  # a rhythm that has lasted for this many periods is clear
 BUDGET_SHARE = 0.6  # of the processor time that is left
 LOOK_GROWTH = 1.25  # looking for signs takes longer as the output grows, so it gets rarer
