@@ -48,7 +48,7 @@ from .reproduce.own_firmware import aim_outages_at_rig
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
-from .steps.for_rig import can_run_on, shrink_to_steps
+from .steps.for_rig import shrink_to_steps
 from .windows import Window, cut_window, iter_beginnings, iter_windows
 
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
@@ -185,8 +185,8 @@ def _shrink_steps(
             saved_count = len(campaign.steps)
             on_smallest(name_boards_for_rig(campaign, target), oracle.check)
 
-    campaign = shrink_to_steps(run_plan, noise, oracle, on_smaller)
-    if campaign is None or not can_run_on(campaign, target):
+    campaign = shrink_to_steps(run_plan, noise, oracle, target, on_smaller)
+    if campaign is None:
         return None
     campaign = name_boards_for_rig(campaign, target)
     on_smallest(campaign, oracle.check)

@@ -5,8 +5,11 @@ import shutil
 
 import brownout
 import pytest
+from brownout.config.campaign.plan_file import read_plan
 from brownout.history.causes import CAUSES_FILE
+from brownout.history.folder import load_history
 from brownout.output.story import read_story
+from brownout.search.steps.causes import find_causes
 from sim_runner import SIM_RIG
 from small_election import ONE_VOTE, write_election
 
@@ -37,6 +40,13 @@ def test_story_has_the_two_votes_and_the_restart_between_them(failure):
     assert own_steps[2].text == "gets poll_ask(term 1) from b2: voted 0 → 2"
     assert sum(step.label == "restarts" for step in story.steps) == 1
     assert own_steps[1].text in (failure.folder / "report.html").read_text(encoding="utf-8")
+
+
+def test_own_error_while_shrinking_is_told_and_spares_the_run(failure, monkeypatch):
+    monkeypatch.setattr("brownout.search.steps.causes.Recording", lambda *_arguments: 1 / 0)
+    history = load_history(failure.folder)
+    with pytest.warns(UserWarning, match="ZeroDivisionError"):
+        assert find_causes(read_plan(dict(history.plan)), SIM_RIG, None, failure.document, history.manifest) is None
 
 
 def test_without_steps_a_small_campaign_shows_every_fault(failure, tmp_path):

@@ -147,7 +147,8 @@ def test_result_uses_only_the_faults_of_the_rig(tmp_path):
 
     rig = replace(VIRTUAL_RIG, support={**VIRTUAL_RIG.support, "cut": Support.ABSENT})
     result = shrink_run(record_failure(exact, check), SIM_RIG, target=rig)
-    assert not result.needs and result.campaign.faults and not result.campaign.steps
+    assert not result.needs and {step.power for step in plan(result.campaign, rig, 1).steps} == {None, "reset"}
+    assert check in violated_checks(run_on_sim(result.campaign))
 
     rig = replace(rig, support={**rig.support, "reset": Support.ABSENT, "cycle": Support.ABSENT})
     result = shrink_run(record_failure(exact, check), SIM_RIG, target=rig)

@@ -6,6 +6,7 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import brownout
 import pytest
@@ -20,9 +21,10 @@ from brownout.search.explicit import FailedRun
 from brownout.search.explore import plan_seed
 from brownout.search.failure_oracle import violated_checks
 from brownout.search.shrink import shrink_run
-from brownout.search.steps.endings import iter_drafts
+from brownout.search.steps.endings import Draft, iter_drafts
 from brownout.search.steps.recording import Recording
-from brownout.search.steps.trials import BrokenRule, StepTrials
+from brownout.search.steps.shrinker import ENDING_SEEDS, shrink_steps
+from brownout.search.steps.trials import BrokenRule, Failure, StepTrials
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
 from sim_runner import SIM_RIG, find_check, run_on_sim
 
@@ -116,6 +118,21 @@ def test_virtual_boards_follow_the_steps(tmp_path, bug):
     assert mended.verdict == "valid"
 
 
+@pytest.mark.parametrize("seed", range(10))
+def test_result_keeps_the_steps_that_only_some_endings_need(tmp_path, seed):
+    steps = tuple(Step(board="b1", request="put", key=f"k{label}", label=label) for label in range(16))
+    needed_by_seed = dict(zip(ENDING_SEEDS, Random(seed).choices(steps, k=len(ENDING_SEEDS)), strict=True))
+
+    class ModelTrials(StepTrials):
+        def run(self, campaign, seed=1, **_options):
+            fails = needed_by_seed[seed] in campaign.steps
+            return Failure(SimpleNamespace(taken=campaign.steps), None, None) if fails else None
+
+    draft = Draft(replace(write_campaign(tmp_path, "lease"), steps=steps), needs_ending=True)
+    result = shrink_steps([draft], ModelTrials(SIM_RIG, BrokenRule("any", "", "", "b1")))
+    assert set(result.campaign.steps) == set(needed_by_seed.values())
+
+
 def load_sound_campaign(folder, name):
     if name in ("lease", "ticket"):
         return write_campaign(folder, name)
@@ -198,11 +215,13 @@ def test_run_with_steps_tells_them_and_offers_a_replay_of_the_offence(tmp_path, 
 
 @pytest.mark.parametrize("rig", ["sim", pytest.param("virtual", marks=pytest.mark.system)])
 def test_replay_has_the_steps_before_a_power_cut(tmp_path, capsys, rig):
-    restart = '{ board = "b2", power = "off" }, { board = "b2", power = "on" }, { wait_ms = 300 }]\ncampaign'
+    restart = '{ board = "b2", power = "off" }, { board = "b3", power = "reset" }, { wait_ms = 300 }]\ncampaign'
     campaign = write_campaign(tmp_path, "lease", COUNTS_FROM_ARRIVAL, LATE_GRANT.replace("]\ncampaign", restart))
     folder = str(brownout.run(campaign, brownout.load_rig(rig), 1, tmp_path / "runs").folder)
     assert main(["replay", folder, "--json"]) == 0
-    assert json.loads(capsys.readouterr().out)["violated"] == ["invariants"]
+    replay = json.loads(capsys.readouterr().out)
+    assert replay["violated"] == ["invariants"]
+    assert [boot["board"] for boot in replay["boots"] if boot["boot"] == 2 and boot["replayed"] > 5] == ["b2", "b3"]
     assert main(["replay", folder, "--board", "b2", "--break", "lease.holds", "--json"]) == 0
     position = json.loads(capsys.readouterr().out)
     assert (position["boot"], position["now_ms"]) == (1, 500)

@@ -24,8 +24,8 @@ from ...util.toml_reader import TomlTable
 from .workload import OPERATION_KEYS
 
 STEPS_OPTION = "brownout_steps"  # in the `options` of config.json; it makes boards wait for the host's orders
-OFF, TORN, WIPED, ON = "off", "off in a write", "off and wiped", "on"
-FAULT_KIND_BY_POWER = {OFF: "cut", TORN: "cut_mid_write", WIPED: "wipe"}
+OFF, TORN, WIPED, ON, RESET = "off", "off in a write", "off and wiped", "on", "reset"
+FAULT_KIND_BY_POWER = {OFF: "cut", TORN: "cut_mid_write", WIPED: "wipe", RESET: "reset"}
 MAX_WAIT_MS = 3_600_000
 # The key that says what a step does -> the further keys that it must have, and those that it may have.
 KEYS_BY_ACTION = {
@@ -60,8 +60,9 @@ class Step:
     client: int = declare(integer_in(1000, 900_000),
         "the client's id. If it still waits for an answer, a new client takes its place", 1000)
     again: bool = declare(BOOLEAN, "the message or the request may be a copy of one that has arrived before", False)
-    power: str | None = declare(one_of((OFF, TORN, WIPED, ON)),
-        "its power is cut, or comes back. `off in a write` lets later steps go on until that write", None)
+    power: str | None = declare(one_of((OFF, TORN, WIPED, ON, RESET)),
+        "its power is cut, or comes back. `off in a write` lets later steps go on until that write, and"
+        " `reset` restarts it at once, without a switch", None)
     write: int = declare(integer_in(1, 100_000), "which flash write or erase from now on is interrupted", 1)
     byte: int = declare(integer_in(0, 4096), "how far that write gets", 0)
     starts: bool | None = declare(BOOLEAN, "it learns that the campaign has begun, and calls `on_start`", None)

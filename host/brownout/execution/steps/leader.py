@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 from brownout_node import follower, hooks
 from brownout_node.core import codec, schema
 
-from ...config.campaign.led_steps import ON, TORN, Step
+from ...config.campaign.led_steps import ON, RESET, TORN, Step
 from ...config.campaign.planner import Plan
 from ...protocols.registry import single_board_config
 from .clients import LedWorkload
@@ -207,6 +207,8 @@ class Leader:
             return False
         self._cut.add(board)
         self._boards.cut_power(step)
+        if step.power == RESET:
+            return self._switch_on(board)
         if step.power != TORN:
             self._stopped.add(board)
             if self.on_turn is not None:

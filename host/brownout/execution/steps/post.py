@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import math
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from operator import indexOf
 
 from brownout_node.core import codec, schema
 from brownout_node.core.errors import MessageError
@@ -72,25 +75,29 @@ class Post:
 
     def find(self, step: Step) -> Letter | None:
         """The message that this delivery means. If that was not sent in this run, it is the one most like it."""
-        candidates = self._list_candidates(step)
-
-        def rank(older: int) -> tuple[bool, bool, int]:
-            letter = candidates[older]
-            return letter.sent_in != step.sent_in, letter.content != step.content, abs(older - step.older)
-
-        return candidates[min(range(len(candidates)), key=rank)] if candidates else None
+        best, best_rank = None, (True, True, math.inf)
+        for older, letter in enumerate(self._iter_candidates(step)):
+            is_from_other_step = step.sent_in is not None and letter.sent_in != step.sent_in
+            has_other_content = step.content is not None and letter.content != step.content
+            rank = is_from_other_step, has_other_content, abs(older - step.older)
+            if rank < best_rank:
+                best, best_rank = letter, rank
+            # A link may have thousands of messages, and the older ones can only be further off.
+            if older >= step.older and best_rank[:2] == (False, False):
+                break
+        return best
 
     def name(self, letter: Letter, label: int) -> Step:
         """The step that would deliver just this message now."""
         is_copy = letter.delivered_ns is not None
         step = Step(board=letter.receiver, gets=letter.kind, sender=letter.sender, again=is_copy)
-        older = self._list_candidates(step).index(letter)
+        older = indexOf(self._iter_candidates(step), letter)
         return replace(step, older=older, label=label, sent_in=letter.sent_in, content=letter.content)
 
-    def _list_candidates(self, step: Step) -> list[Letter]:
+    def _iter_candidates(self, step: Step) -> Iterator[Letter]:
         """The newest first."""
         letters = self._by_link_and_kind[step.sender, step.board, step.gets]
-        return [letter for letter in reversed(letters) if step.again or letter.delivered_ns is None]
+        return (letter for letter in reversed(letters) if step.again or letter.delivered_ns is None)
 
     def lose_letters_to(self, board: str) -> None:
         for letter in self.letters:

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping
-from contextlib import redirect_stdout, suppress
+from contextlib import redirect_stdout
 from dataclasses import replace
 from io import StringIO
 from typing import Any
 
 from ...checkers import check_to_json, find_violated_check
 from ...checkers.analysis.timebase import TIME_KEYS, TimeConverter
+from ...config.campaign.file import Campaign
 from ...config.campaign.planner import Plan, can_follow_steps
 from ...config.rig.file import Rig, load_rig
+from ...errors import RigError, UsageError
 from ...history.causes import Causes, ShrunkSteps, find_first_check
 from ...history.evidence_types import EvidenceType, evidence_time_s, evidence_type
 from ...history.verdict import VerdictDocument
 from ...labs.simulated.network import NetworkNoise
+from ...protocols.registry import user_code_location
 from .endings import Draft, iter_drafts
 from .narration import Narrator
 from .recording import Recording
@@ -24,7 +28,9 @@ from .trials import BrokenRule, Failure, StepTrials
 
 # Work is counted in calls of the simulator, so that every machine tells the same story. A second has about 15,000.
 MAX_RECORDED_CALLS = 60_000  # a longer run is not simulated again
-MAX_TRIAL_CALLS = 250_000  # for all trials together
+FIRST_TRIAL_CALLS = 80_000  # for all trials together, unless they get the list down to PROMISING_STEPS
+MAX_TRIAL_CALLS = 200_000  # if they do
+PROMISING_STEPS = 150
 MAX_TOLD_STEPS = 60  # more would say less than the check's own proof does
 
 
@@ -39,8 +45,12 @@ def find_causes(
         return None
     shrunk = None
     # The user's code may print, and may fail in any way on a shorter run. The run must still get its report.
-    with redirect_stdout(StringIO()), suppress(Exception):
-        shrunk = _find_steps(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"])
+    try:
+        with redirect_stdout(StringIO()):
+            shrunk = _find_steps(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"])
+    except Exception as error:
+        if not isinstance(error, RigError | UsageError) and user_code_location(error) is None:
+            warnings.warn(f"an error in Brownout has left this run's story without steps: {error!r}", stacklevel=1)
     if shrunk is None:
         return None
     at_s = first["first"]["at_s"]
@@ -60,11 +70,16 @@ def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: st
     recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise)
     if (check := find_violated_check(recording.run.history, check_name)) is None:
         return None
-    trials = StepTrials(rig, BrokenRule.of(check), MAX_TRIAL_CALLS)
+    trials = StepTrials(rig, BrokenRule.of(check), FIRST_TRIAL_CALLS)
     drafts = iter_drafts(recording, check)
     if plan.steps:  # the story is that of the campaign's own steps
         return next(filter(None, (tell_steps(draft, trials) for draft in drafts)), None)
-    draft = shrink_steps(drafts, trials)
+
+    def allow_more_trials(smallest: Campaign) -> None:
+        if len(smallest.steps) <= PROMISING_STEPS:
+            trials.max_calls = MAX_TRIAL_CALLS
+
+    draft = shrink_steps(drafts, trials, allow_more_trials)
     return None if draft is None else tell_steps(draft, trials)
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from ...checkers import find_violated_check
 from ...config.campaign.file import Campaign
-from ...config.campaign.led_steps import list_fault_kinds
+from ...config.campaign.led_steps import OFF, ON, RESET, list_fault_kinds
 from ...config.campaign.plan_part import PlanPart
 from ...config.campaign.planner import Plan, can_follow_steps
 from ...config.rig.file import Rig
@@ -18,16 +18,16 @@ from ...util import resources
 from ..failure_oracle import FailureOracle, ShrinkTimeLimitError
 from .endings import iter_drafts
 from .recording import Recording
-from .shrinker import shrink_steps
+from .shrinker import ENDING_SEEDS, shrink_steps
 from .trials import BrokenRule, StepTrials
 
 MAX_RECORDED_S = 90.0  # a longer run is first cut down by its faults and requests
 
 
 def shrink_to_steps(
-    plan: Plan, noise: NetworkNoise | None, oracle: FailureOracle, on_smaller: Callable[[Campaign], None]
+    plan: Plan, noise: NetworkNoise | None, oracle: FailureOracle, target: Rig, on_smaller: Callable[[Campaign], None]
 ) -> Campaign | None:
-    """None if the plan does not fail in the simulator, or needs more than steps can say, such as a weak supply.
+    """None if the plan does not fail in the simulator, or needs more than steps can say or the target can do.
 
     oracle: has the check, the simulator and the time limit, and counts the trials.
     """
@@ -46,10 +46,24 @@ def shrink_to_steps(
         rig, BrokenRule.of(check), is_out_of_time=lambda: oracle.is_out_of_time, on_trial=oracle.count_simulation
     )
     draft = shrink_steps(iter_drafts(recording, check), trials, on_smaller)
-    return None if draft is None else draft.campaign
+    if draft is None:
+        return None
+    if _can_run_on(draft.campaign, target):
+        return draft.campaign
+    for campaign in _iter_variants_with_resets(draft.campaign):
+        if _can_run_on(campaign, target) and all(trials.run(campaign, seed) for seed in ENDING_SEEDS):
+            return campaign
+    return None
 
 
-def can_run_on(campaign: Campaign, rig: Rig) -> bool:
+def _iter_variants_with_resets(campaign: Campaign) -> Iterator[Campaign]:
+    """For boards without a power switch: each restarts when it would lose its power, or when that would come back."""
+    for replaced, left_out in ((OFF, ON), (ON, OFF)):
+        steps = (replace(step, power=RESET) if step.power == replaced else step for step in campaign.steps)
+        yield replace(campaign, steps=tuple(step for step in steps if step.power != left_out))
+
+
+def _can_run_on(campaign: Campaign, rig: Rig) -> bool:
     """Whether the rig has all the kinds of fault that the campaign and its steps need."""
     support = PlanPart.of(campaign.subject).fault_support(rig)
     kinds = list_fault_kinds(campaign.steps).union(campaign.kinds)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from ...checkers import evidence
-from ...config.campaign.led_steps import OFF, ON, TORN, WIPED
+from ...config.campaign.led_steps import OFF, ON, RESET, TORN, WIPED
 from ...execution.steps.post import Letter
 from ...history.causes import ToldStep
 from ...history.types import History
@@ -21,7 +21,7 @@ ROUTINE_EVENTS = ("boot", "connected", "digest", "metrics", "rejected", "update_
 MAX_EVENTS = 2  # of one line
 MAX_BODY_LENGTH = 80
 ORDER_S = 1e-6  # steps at one time are this far apart in the story, so that sorting keeps their order
-POWER_WORDS = {OFF: "loses power", WIPED: "loses power, and its journal", ON: "restarts"}
+POWER_WORDS = {OFF: "loses power", WIPED: "loses power, and its journal", ON: "restarts", RESET: "restarts"}
 
 
 class Narrator(StepWatch):
@@ -56,7 +56,8 @@ class Narrator(StepWatch):
 
     def _select_lines(self) -> list[Line]:
         selected: list[Line] = []
-        for line in filter(self._is_worth_telling, self.lines):
+        # If the steps only let time pass while all messages are lost, what the boards make of that is the story.
+        for line in list(filter(self._is_worth_telling, self.lines)) or filter(self._list_events, self.lines):
             step, board = line.turn.step, line.turn.board
             earlier = next((other for other in reversed(selected) if other.turn.board == board), None)
             # A power cut is told with the boot that follows it, and all that a board does in one wait together.
@@ -103,7 +104,7 @@ class Narrator(StepWatch):
 
     def _iter_effects(self, line: Line) -> Iterator[str]:
         names = [name for name in line.changed_names if name in self._observed_names | self._state_names]
-        if line.turn.step.power != ON:  # what a restart takes away is often not observed
+        if line.turn.step.power not in (ON, RESET):  # what a restart takes away is often not observed
             names = [name for name in names if name in self._observed_names] or names
         if names:
             yield describe_value_changes(*({name: values[name] for name in names} for values in (line.old, line.new)))

@@ -30,17 +30,9 @@ def shrink_steps(
 ) -> Draft | None:
     """Shrinks the first draft that breaks the rule. None if none does."""
     for draft in drafts:
-        # One seed is nearly always enough to shrink with. If the result fails only with that, all have their say.
-        for seeds in (ENDING_SEEDS[:1], ENDING_SEEDS) if draft.needs_ending else (ENDING_SEEDS[:1],):
-            shrinker = StepShrinker(draft, trials, seeds, on_smaller)
-            if not shrinker.try_campaign(draft.campaign):
-                break
-            shrinker.run()
-            # A check may also object to a run that stops after its steps only because it stops there.
-            last_seeds = ENDING_SEEDS[len(seeds) :] if draft.needs_ending else seeds
-            is_best_in_time = draft.needs_ending and trials.is_exhausted
-            if is_best_in_time or all(trials.run(shrinker.campaign, seed) for seed in last_seeds):
-                return draft._replace(campaign=shrinker.campaign)
+        shrinker = StepShrinker(draft, trials, on_smaller)
+        if shrinker.try_campaign(draft.campaign) and shrinker.run():
+            return draft._replace(campaign=shrinker.campaign)
         if trials.is_exhausted:
             break
     return None
@@ -52,11 +44,11 @@ class StepShrinker:
     `campaign` is the smallest so far.
     """
 
-    def __init__(
-        self, draft: Draft, trials: StepTrials, seeds: Sequence[int], on_smaller: Callable[[Campaign], None]
-    ) -> None:
+    def __init__(self, draft: Draft, trials: StepTrials, on_smaller: Callable[[Campaign], None]) -> None:
         self.campaign, self._needs_ending = draft
-        self._trials, self._seeds, self._on_smaller = trials, seeds, on_smaller
+        self._trials, self._on_smaller = trials, on_smaller
+        self._seeds = [ENDING_SEEDS[0]]  # a smaller campaign has to fail with each of these
+        self._accepted: list[Campaign] = []  # those that have been the smallest, in their order
         self._watched_count = len(draft.campaign.steps)
         self._passing: set[int] = set()  # hashes of the campaigns that have kept the rule
 
@@ -64,7 +56,36 @@ class StepShrinker:
     def _steps(self) -> tuple[Step, ...]:
         return self.campaign.steps
 
-    def run(self) -> None:
+    def run(self) -> bool:
+        """Returns whether the result breaks the rule in a whole run, whatever the seed."""
+        self._shrink()
+        if not self._needs_ending:
+            # A check may object to a run that stops after its steps only because it stops there.
+            return self._trials.run(self.campaign) is not None
+        # One seed is nearly always enough to shrink with. Another that refutes the result has its say from then on.
+        while not self._trials.is_exhausted and (seed := self._find_passing_seed()) is not None:
+            self._seeds.insert(0, seed)
+            if not self._go_back_to_failure():
+                return False
+            self._shrink()
+        return True
+
+    def _find_passing_seed(self) -> int | None:
+        untried = (seed for seed in ENDING_SEEDS if seed not in self._seeds)
+        return next((seed for seed in untried if not self._trials.run(self.campaign, seed)), None)
+
+    def _go_back_to_failure(self) -> bool:
+        """Returns to an earlier campaign that fails with all the seeds, in strides that double."""
+        stride = 1
+        while len(self._accepted) > 1:
+            del self._accepted[max(1, len(self._accepted) - stride) :]
+            if all(self._trials.run(self._accepted[-1], seed) for seed in self._seeds):
+                self.campaign = self._accepted[-1]
+                return True
+            stride *= 2
+        return False
+
+    def _shrink(self) -> None:
         self._remove_beginning()
         self._remove_idle_steps()
         self._cut_power_sooner()
@@ -98,6 +119,7 @@ class StepShrinker:
                 return False
         assert failure is not None
         self.campaign = replace(campaign, steps=tuple(failure.leader.taken) or (NO_STEP,))
+        self._accepted.append(self.campaign)
         self._on_smaller(self.campaign)
         return True
 
