@@ -125,12 +125,14 @@ def test_result_keeps_the_steps_that_only_some_endings_need(tmp_path, seed):
 
     class ModelTrials(StepTrials):
         def run(self, campaign, seed=1, **_options):
-            fails = needed_by_seed[seed] in campaign.steps
+            is_merely_slow = steps[0] in campaign.steps and campaign.checks != draft.campaign.checks
+            fails = needed_by_seed[seed] in campaign.steps or is_merely_slow
             return Failure(SimpleNamespace(taken=campaign.steps), None, None) if fails else None
 
     draft = Draft(replace(write_campaign(tmp_path, "lease"), steps=steps), needs_ending=True)
     result = shrink_steps([draft], ModelTrials(SIM_RIG, BrokenRule("any", "", "", "b1")))
     assert set(result.campaign.steps) == set(needed_by_seed.values())
+    assert result.campaign.checks == draft.campaign.checks
 
 
 def load_sound_campaign(folder, name):

@@ -20,6 +20,7 @@ from .recording import Recording
 
 ENDING_S = 0.5  # the run then goes on by itself for as long as its checks need
 OPERATIONS_PER_S = 5.0
+HURRIED_LIMIT_S = 1.5
 MARGIN_S = 2.0  # a lasting fault outlasts the deadline by so much
 SLACK_NS = 20_000_000  # the time of a violation may be a little before the step that shows it
 
@@ -49,6 +50,7 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
     endings = [replace(bare, workload=workload) for workload in _list_workloads(planned.workload)]
 
     began_ns, ended_ns = history.manifest["began_ns"], history.manifest["ended_ns"]
+    healed_ns = history.manifest.get("healed_ns", ended_ns)
     first = TimeConverter(history).convert_times(check.first or {})
     violation_ns = began_ns + round(first["at_s"] * 1e9) + SLACK_NS if "at_s" in first else ended_ns
     deadlines = [entry for entry in first.get("proof", ()) if evidence_type(entry) is EvidenceType.DEADLINE]
@@ -64,14 +66,25 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
         # The steps go until the time limit began. The faults that lasted through it may have to stay.
         limit_s = deadlines[0]["limit_s"]
         since_ns = violation_ns - round(limit_s * 1e9)
-        yield from iter_until(since_ns, needs_ending=True)
+        # What the boards did after the last fault, they can mostly do by themselves.
+        for until_ns in sorted({min(healed_ns, since_ns), since_ns}):
+            yield from iter_until(until_ns, needs_ending=True)
         for_s = round(FAULT_DELAY_S + limit_s + MARGIN_S, 1)
         lasting = [fault for fault in planned.faults if _lasts_through(fault, first["at_s"] - limit_s / 2)]
         faults = tuple(replace(fault, at_s=0.0, for_s=for_s, when=None) for fault in lasting)
         yield from iter_until(since_ns, needs_ending=True, faults=faults, duration_s=for_s)
-    healed_ns = history.manifest.get("healed_ns", ended_ns)
     for until_ns in sorted({min(healed_ns, violation_ns), violation_ns, ended_ns}):
         yield from iter_until(until_ns, needs_ending=True)
+
+
+def hurry_ending(campaign: Campaign) -> Campaign:
+    """Boards that are stuck for good also miss a short deadline, which is quicker to simulate. Sound ones may, too."""
+    checks = replace(
+        campaign.checks,
+        progress_within_s=min(HURRIED_LIMIT_S, campaign.checks.progress_within_s),
+        converge_within_s=min(HURRIED_LIMIT_S, campaign.checks.converge_within_s),
+    )
+    return replace(campaign, checks=checks)
 
 
 def _list_workloads(original: WorkloadPlan) -> list[WorkloadPlan]:

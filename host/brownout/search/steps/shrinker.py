@@ -11,7 +11,7 @@ from itertools import groupby
 from ...config.campaign.file import Campaign
 from ...config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
 from ...util.ddmin import minimal_failing_subset
-from .endings import Draft
+from .endings import Draft, hurry_ending
 from .trials import StepTrials
 from .watch import StepWatch
 
@@ -58,10 +58,12 @@ class StepShrinker:
 
     def run(self) -> bool:
         """Returns whether the result breaks the rule in a whole run, whatever the seed."""
-        self._shrink()
         if not self._needs_ending:
+            self._shrink()
             # A check may object to a run that stops after its steps only because it stops there.
             return self._trials.run(self.campaign) is not None
+        if not self._shrink_in_a_hurry():
+            self._shrink()
         # One seed is nearly always enough to shrink with. Another that refutes the result has its say from then on.
         while not self._trials.is_exhausted and (seed := self._find_passing_seed()) is not None:
             self._seeds.insert(0, seed)
@@ -69,6 +71,29 @@ class StepShrinker:
                 return False
             self._shrink()
         return True
+
+    def _shrink_in_a_hurry(self) -> bool:
+        """Shrinks with short deadlines, and keeps what also misses the true ones. Returns whether that was all."""
+        hurried = hurry_ending(self.campaign)
+        if hurried == self.campaign:
+            return False
+        if self._trials.run(replace(hurried, steps=(NO_STEP,))):  # the deadlines may be too short for these boards
+            return False
+        is_misled = False
+
+        def confirm(smaller: Campaign) -> bool:
+            return self.try_campaign(replace(smaller, checks=self.campaign.checks), is_free=True)
+
+        def confirm_if_halved(smaller: Campaign) -> None:
+            nonlocal is_misled
+            if not is_misled and FEW_STEPS < 2 * len(smaller.steps) <= len(self._steps):
+                is_misled = not confirm(smaller)
+
+        scout = StepShrinker(Draft(hurried, needs_ending=True), self._trials, confirm_if_halved)
+        if not scout.try_campaign(hurried):
+            return False
+        scout._shrink()
+        return confirm(scout.campaign)
 
     def _find_passing_seed(self) -> int | None:
         untried = (seed for seed in ENDING_SEEDS if seed not in self._seeds)
@@ -108,10 +133,13 @@ class StepShrinker:
             others = tuple(other for other in self.campaign.faults if other is not fault)
             self.try_campaign(replace(self.campaign, faults=others))
 
-    def try_campaign(self, campaign: Campaign) -> bool:
-        """Makes it the smallest if it breaks the rule, without the steps that turned out to be impossible."""
+    def try_campaign(self, campaign: Campaign, *, is_free: bool = False) -> bool:
+        """Makes it the smallest if it breaks the rule, without the steps that turned out to be impossible.
+
+        is_free: it is tried even if the trials are exhausted.
+        """
         key = hash((campaign.steps, campaign.boards, repr(campaign.faults)))
-        if key in self._passing or self._trials.is_exhausted:
+        if key in self._passing or (self._trials.is_exhausted and not is_free):
             return False
         for seed in self._seeds:
             if (failure := self._trials.run(campaign, seed, has_ending=self._needs_ending)) is None:
