@@ -220,6 +220,7 @@ class ProgramBoard(Chip):
         self._booted_us = self._now_us()
         if cause == "power on":
             self._powered_us = self._booted_us
+            self.activity.web_request_count, self.activity.last_web_request_s = 0, 0.0
         self._is_asleep, self._wake_reasons = False, {}
         super()._start_process(cause)
 

@@ -163,3 +163,11 @@ def test_explore_keeps_each_kind_and_varies_the_join(tmp_path, monkeypatch):
     times_s = [fault.parameters["join_s"] for fault in joins]
     assert min(times_s) < 1.2 and 9 < max(times_s) < 10
     assert all(fault.for_s > fault.parameters["join_s"] for fault in joins)
+
+
+def test_rare_requests_and_late_files_are_planned_for(tmp_path, monkeypatch):
+    source = CLIENT.replace("time.sleep(2)", "time.sleep(90)\n    open('late', 'w').close()")
+    faults = write_default_campaign(tmp_path, monkeypatch, source).faults
+    at_work = [fault for fault in faults if "every_s" in fault.parameters]
+    assert len(at_work) == 3 and all(fault.for_s > fault.parameters["every_s"] >= 90 for fault in at_work)
+    assert [fault.parameters["within_s"] > 90 for fault in faults if fault.kind == "cut_new_file"] == [True]

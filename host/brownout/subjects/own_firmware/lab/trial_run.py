@@ -129,7 +129,6 @@ class TrialRun:
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         self._capture.survey = survey
-        self._note_late_internet_use()
         self._advise_on_idle_boards()
         TrialFaults(self._lab, survey, self._capture, self._find_signs(self._capture.ended_s)).start_apart()
         return self._capture
@@ -156,13 +155,11 @@ class TrialRun:
         stand_ins = self._power.state([board])[board].evidence["stand_ins"]
         return advise_on_devices(stand_ins) + advise_on_settings(self._load_project(board))
 
-    def _note_late_internet_use(self) -> None:
-        """A board may call the internet too rarely for the survey to have seen it."""
+    def _note_rare_habits(self) -> None:
+        """A board may call the internet, or create a file, too rarely for the survey to have seen it."""
         states = self._power.state(self._names)
         for board, activity in self._options.survey.activities.items():
-            later = Activity.from_json(states[board].evidence["activity"])
-            activity.uses_web |= later.uses_web
-            activity.internet_after_s = activity.internet_after_s or later.internet_after_s
+            activity.add_habits(Activity.from_json(states[board].evidence["activity"]))
 
     def _advise_on_idle_boards(self) -> None:
         """A program may catch the error that keeps it from working, and then wait, retry or restart."""
@@ -295,6 +292,7 @@ class TrialRun:
                 if not has_written:  # no cut could wait for a write that comes so rarely
                     started_digest = self._digest_flash()
             capture.record_end_time()
+            self._note_rare_habits()
             if len(capture.start_times_s) > 1:
                 faults = TrialFaults(self._lab, options.survey, capture, self._find_signs())
                 faults.listen_apart()

@@ -30,7 +30,7 @@ class Activity:
     has_mqtt_client: bool = False  # it has loaded one
     uses_web: bool = False  # it has sent a request to the internet
     internet_after_s: float = 0.0  # from its boot until it first asked a web server or NTP; 0 if it has not
-    powered_s: float = 0.0  # since its power last came. The next three count from then
+    powered_s: float = 0.0  # since its power last came. The next two count from then
     web_request_count: int = 0
     last_web_request_s: float = 0.0
     web_gap_s: float = 0.0  # the longest time until its next request
@@ -88,11 +88,19 @@ class Activity:
         return self.web_request_count >= MIN_REPEATED_REQUESTS and not is_overdue
 
     def note_web_request(self, powered_s: float) -> None:
-        if powered_s < self.last_web_request_s:  # its power was cut
-            self.web_request_count, self.last_web_request_s = 0, 0.0
         self.web_gap_s = max(self.web_gap_s, powered_s - self.last_web_request_s)
         self.web_request_count += 1
         self.last_web_request_s = powered_s
+
+    def add_habits(self, other: Activity) -> None:
+        """Adds what another look at the board has shown. The rhythm of its requests is that of the longer look."""
+        self.uses_web |= other.uses_web
+        self.internet_after_s = self.internet_after_s or other.internet_after_s
+        self.keeps_stamps |= other.keeps_stamps
+        self.created_files = max(other.created_files, self.created_files, key=len)
+        if other.powered_s > self.powered_s:
+            self.powered_s, self.web_gap_s = other.powered_s, other.web_gap_s
+            self.web_request_count, self.last_web_request_s = other.web_request_count, other.last_web_request_s
 
     def to_json(self) -> dict[str, Any]:
         return {name: sorted(value) if isinstance(value, set) else value for name, value in vars(self).items()}
