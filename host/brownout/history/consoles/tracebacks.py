@@ -20,7 +20,6 @@ FRAME_LOCATION = re.compile(r'  File "(?:.*/)?([^"]+)", line (\d+)')
 # hardware/flashing/short_names.py. Their line numbers still match the sources.
 STRIPPED_FRAME = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy", line \d+), in \S+')
 LAB_FRAME = re.compile(r'  File "(?:[/.]rom/|rom\.mpy")')  # of a virtual board's boot ROM and stand-ins
-STDIN_FRAME = '  File "<stdin>"'
 FRAME = re.compile(r'  File "([^"]+)", line (\d+), in (\S+)')
 # What MicroPython prints before the traceback of a task or a thread that has died.
 DEATH_NOTICE = re.compile(r"Task exception wasn't retrieved|future: <.*> coro= |Unhandled exception in thread")
@@ -32,6 +31,8 @@ class Frame(NamedTuple):
     function: str
 
     def __str__(self) -> str:
+        if self.file.startswith("asyncio/") and self.line == 1:  # it is built in, without its line numbers
+            return self.file
         return f"{self.file.lstrip('/')}:{self.line}"
 
 
@@ -53,7 +54,7 @@ def without_lab_frames(lines: list[str]) -> list[str]:
     return [
         line
         for line, next_line in zip(lines, [*lines[1:], ""], strict=False)
-        if not (LAB_FRAME.match(line) or (line.startswith(STDIN_FRAME) and LAB_FRAME.match(next_line)))
+        if not (LAB_FRAME.match(line) or (line.startswith('  File "<stdin>"') and LAB_FRAME.match(next_line)))
     ]
 
 

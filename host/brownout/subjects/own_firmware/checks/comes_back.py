@@ -23,7 +23,7 @@ from ....checkers.evidence import EvidenceSource, Findings
 from ....checkers.finding import Diagnosis
 from ....config.campaign.under_test import LINE
 from ....config.faults.kinds import FLICKER_KINDS, WRAPS, kind_named
-from ....history.consoles.tracebacks import LAB_FRAME, STDIN_FRAME
+from ....history.consoles.tracebacks import TRACEBACK_HEADER
 from ....history.finding_kinds import FindingKind, Remedy, Rule
 from ....history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ....util.plurals import format_count
@@ -322,10 +322,9 @@ class SilenceReporter:
 
     @cached_property
     def _console_lines(self) -> list[BoardEvent]:
+        """Of a traceback only the exception, since the findings name its place."""
         lines = sorted_board_events(self._run, self._board, "line")
-        return [
-            line for line in lines if not (LAB_FRAME.match(line.fields["text"]) or STDIN_FRAME in line.fields["text"])
-        ]
+        return [line for line in lines if not line.fields["text"].startswith((TRACEBACK_HEADER, '  File "'))]
 
     def _find_absent_peer(self, outage: OutagePeriod | None, silence: WorkSilence) -> str:
         """A board that this one needs, and that had a power cut of its own in this outage. Empty if none had."""
