@@ -12,7 +12,9 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import shutil
 import sys
+import textwrap
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,10 +28,17 @@ if TYPE_CHECKING:
 
     from .rich_output import EscapingConsole
 
+NOTE_LABEL = "note      "
+
 
 def echo_line(text: object, *, err: bool = False, end: str = "\n", raw_prefix: str = "") -> None:
     """Prints one or more lines. err: use standard error, for progress and errors."""
-    click.echo(raw_prefix + escape_for_terminal(text) + end, err=err, nl=False)
+    line = escape_for_terminal(text)
+    # A terminal would break a long note in the middle of a word. In a pipe it stays on one line, for grep.
+    if err and line.startswith(NOTE_LABEL) and "\n" not in line and sys.stderr.isatty():
+        width, indent = shutil.get_terminal_size().columns, " " * len(NOTE_LABEL)
+        line = textwrap.fill(line, width, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False)
+    click.echo(raw_prefix + line + end, err=err, nl=False)
 
 
 def print_path(path: Path | str) -> None:
