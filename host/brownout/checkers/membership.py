@@ -169,6 +169,8 @@ def _is_suspicion_overlong(run: Run, suspicion: BoardEvent, death: BoardEvent) -
     if not any(event.now_ms in overdue_ms for event in run.life_of(death).events):
         return False
     since_ns = run.times.happened_ns(suspicion)
+    if run.led_until_ns and since_ns < run.led_until_ns:
+        return False  # the host has held the board's clock
     is_excused = run.stretches.is_excused(death.board, since_ns, death.received_ns)
     return _is_judged_strictly(run, death, since_ns) and not is_excused
 
@@ -256,6 +258,8 @@ def _find_required_detections(
         until_ns = outage.until_ns if outage.until_ns is not None else run.ended_ns
         if run.manifest.is_in_progress and run.ended_ns - until_ns < 2 * RESEND_NS:
             continue  # the fault may still hold up the observer's events
+        if run.led_until_ns and until_ns <= run.led_until_ns:
+            continue  # it was a step, and the observers' clocks were held while the switch turned
         if outage.kind in POWER_OFF_KINDS and outage.fault not in run.effective:
             continue  # the power may never have gone off: a switch can lie, and an armed cut may not fire
         if outage.kind in POWER_OFF_KINDS:

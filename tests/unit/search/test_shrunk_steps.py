@@ -164,6 +164,21 @@ def test_no_list_of_steps_convicts_sound_code(tmp_path, name, seed):
         assert [(check.name, check.detail) for check in run.found if check.verdict != "valid"] == []
 
 
+@pytest.mark.parametrize("off_ms", [0, 300])
+def test_time_for_which_the_clocks_were_held_is_not_charged_to_the_boards(tmp_path, off_ms):
+    (tmp_path / "slow.toml").write_text(f"""
+        step = [
+          {{ board = "b3", power = "off" }}, {{ wait_ms = {off_ms} }},
+          {{ board = "b3", power = "on" }}, {{ wait_ms = 600 }},
+        ]
+        campaign = {{ name = "slow", duration_s = 0.5, voters = 3, protocols = ["membership", "gossip"] }}
+        timing = {{ probe_period_ms = 100, probe_timeout_ms = 40, suspicion_ms = 400, tick_ms = 20 }}
+        sim = {{ switch_ms = 5000 }}
+    """)
+    check = find_check(run_on_sim(brownout.read_campaign(tmp_path / "slow.toml")), "membership")
+    assert check["verdict"] == "valid", check["detail"]
+
+
 def test_such_lists_do_convict_a_faulty_lease(tmp_path):
     _recording, campaign = record_steps(brownout.plan(write_campaign(tmp_path, "lease"), SIM_RIG, 1))
     faulty, random = (

@@ -252,7 +252,9 @@ class Run(RunIndex):
         return has_clock_fault or self.was_late(from_ns, until_ns, *boards)
 
     def is_time_unsure_for(self, first: BoardEvent, last: BoardEvent) -> bool:
-        """The same for the time between two events, and for their boards."""
+        """The same for the time between two events, and for their boards. During steps, the host holds their clocks."""
+        if self.led_until_ns and self.times.happened_ns(first) < self.led_until_ns:
+            return True
         return self.is_time_unsure_between(first.received_ns, last.received_ns, first.board, last.board)
 
     # Protocol options, and voting weights that the log can change.

@@ -56,8 +56,7 @@ class Narrator(StepWatch):
 
     def _select_lines(self) -> list[Line]:
         selected: list[Line] = []
-        # If the steps only let time pass while all messages are lost, what the boards make of that is the story.
-        for line in list(filter(self._is_worth_telling, self.lines)) or filter(self._list_events, self.lines):
+        for line in filter(self._is_worth_telling, self.lines):
             step, board = line.turn.step, line.turn.board
             earlier = next((other for other in reversed(selected) if other.turn.board == board), None)
             # A power cut is told with the boot that follows it, and all that a board does in one wait together.
