@@ -27,7 +27,7 @@ WRONG = (
     "its watchdog restarted it, or it reported a flash failure or a lack of memory, and "
     "no fault explains that. (The fault `pressure` takes memory away, so running out of it then is excused.) "
     "A board that starts twice with the same boot number fails it too, unless a fault has damaged its journal. "
-    "The check is only `unknown` if a board has too little memory for Wi-Fi, or if firmware on an emulated Pico uses "
+    "The result is `unknown` instead if a board lacks the memory for Wi-Fi, or if firmware on an emulated Pico uses "
     "[hardware that is not emulated](../guides/chips.md#what-is-emulated)"
 )
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted

@@ -38,8 +38,8 @@ from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt
 from .time_limits import Outcome, Spell, judge_spells, measure_spells_ns
 
 WRONG = (
-    "the function `eventually` of your own check did not hold for a group of connected boards that had been left alone"
-    " for `converge_within_s`"
+    "the function `eventually` of your own check did not hold for a group of connected boards that had seen no fault"
+    " and no write for `converge_within_s`"
 )
 METRIC = "eventually_s"
 MAX_SHOWN_BOARDS = 5

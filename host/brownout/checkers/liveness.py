@@ -22,7 +22,7 @@ from .evidence import Findings, step
 WRONG = (
     "after the last fault had ended, no client operation succeeded within `progress_within_s` of the first attempt, or "
     "a voter did not fetch the log entries that it had missed. A board serves the built-in gossip store's writes and "
-    "reads without the others, so they do not count here, and a run that has no other operations is `not tested`. "
+    "reads without the others, so those operations do not count here, and a run with no others is `not tested`. "
     "In a run of `explore`, boards also must not flood each other with messages"
 )
 # a board answers these by itself, whatever happens to the others

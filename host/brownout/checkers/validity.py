@@ -20,7 +20,7 @@ from .sessions import report_expired_clients_served
 
 WRONG = (
     "a board applied a command in the name of a client that never sent it, applied a command twice or for a client "
-    "that had expired, or gave a client the wrong result"
+    "that the boards had already dropped from their table of clients, or gave a client the wrong result"
 )
 
 

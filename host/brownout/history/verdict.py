@@ -19,6 +19,7 @@ class FindingFields(TypedDict, total=False):
     cause: str  # the usual one, in words
     remedy: str
     fault: str  # the id of the fault from which its sentence counts the time
+    acquittal: str  # why the outage before it is not to blame
 
 
 class FindingDocument(FindingFields):
@@ -27,7 +28,6 @@ class FindingDocument(FindingFields):
     happened: NotRequired[str]  # the detail without cause and remedy, if it has those
     outage: NotRequired[str]  # the kind of outage in whose trial it was found
     place: NotRequired[str]  # where the user's program waits or has died, in words
-    acquittal: NotRequired[str]  # why the outage before it is not to blame
 
 
 class FirstFinding(TypedDict, total=False):

@@ -62,7 +62,7 @@ while True:
 
 def measure(workbench: Workbench) -> list[Measurement]:
     rows = []
-    for what, pause_ms, duration_s, target in (("sleep between steps", 100, 200, 30), ("never sleep", 0, 20, 2)):
+    for what, pause_ms, duration_s, target in (("sleep between steps", 100, 200, 30), ("never sleep", 0, 20, 10)):
         campaign = CAMPAIGN.format(kind="cut", outage_s=1, duration_s=duration_s, boards=3, every_s=2)
         name = f"3 MicroPython programs that {what}"
         simulated_s, processor_s = _time_run(workbench, name, campaign, BEACON.format(pause_ms=pause_ms))

@@ -90,7 +90,9 @@ class Story:
     @property
     def headline(self) -> str:
         names_fault = self.finding.get("fault")  # then the sentence says when itself
-        return f"{self.sentence}; {self.when}" if self.when and not names_fault else self.sentence
+        if names_fault or self.finding.get("acquittal") or not self.when:
+            return self.sentence
+        return f"{self.sentence}; {self.when}"
 
 
 def read_story(verdict: VerdictDocument, folder: Path | None) -> Story | None:

@@ -22,7 +22,7 @@ from ...history.types import Check, Operation, Outcome
 from ...util.plurals import format_count
 from .replaced_values import answering_board
 
-WRONG = "no single order of all operations explains the answers, and keeps the order in which each session made its own"
+WRONG = "no single order of all operations explains the answers, and keeps those of each client in their order"
 LEVEL = "strong-session-serializable"
 
 

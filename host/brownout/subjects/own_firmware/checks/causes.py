@@ -94,7 +94,7 @@ def _advise_on_dead_connection(run: Run, board: str, cut_ns: int, deadline_ns: i
     if not any(ping.received_ns <= deadline_ns for ping in pings):
         if not send_times_ns:
             return advise("it does not ping, or ignores a missing answer", PING_REMEDY)
-        cause = f"it sends but never misses an answer, and TCP gives up only after {GIVES_UP_AFTER_S / 60:.0f} min"
+        cause = f"it sends but ignores missing answers, and TCP gives up only after {GIVES_UP_AFTER_S / 60:.0f} min"
         return advise(cause, PING_REMEDY)
     if not send_times_ns:  # what a real board sends into a dead connection is not seen
         return advise(

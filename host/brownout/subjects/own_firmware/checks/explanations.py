@@ -76,6 +76,8 @@ def explain_findings(run: Run, check: Check) -> Check:
                 first={**check.first, "detail": new["detail"]},
                 earliest=check.earliest | {"cause": new["cause"], "remedy": new["remedy"]},
             )
+            if check.earliest and "acquittal" in new:
+                check.earliest["acquittal"] = new["acquittal"]
     return replace(check, findings=findings)
 
 
