@@ -150,6 +150,8 @@ def test_new_file_is_cut_in_real_time_too(tmp_path):
 
 def test_fault_that_meets_nothing_is_not_called_valid(tmp_path, monkeypatch):
     write_default_campaign(tmp_path, monkeypatch, TASKS)
+    campaign_file = tmp_path / "outage.toml"
+    campaign_file.write_text(campaign_file.read_text().replace("calls_every_s", "# calls_every_s"))
     _verdict, row = run_kind(tmp_path, TASKS.replace("asyncio.create_task(report())", "pass"), "web server refuses")
     assert row["result"] == "not tried"
 
@@ -167,7 +169,14 @@ def test_explore_keeps_each_kind_and_varies_the_join(tmp_path, monkeypatch):
 
 def test_rare_requests_and_late_files_are_planned_for(tmp_path, monkeypatch):
     source = CLIENT.replace("time.sleep(2)", "time.sleep(90)\n    open('late', 'w').close()")
-    faults = write_default_campaign(tmp_path, monkeypatch, source).faults
-    at_work = [fault for fault in faults if "every_s" in fault.parameters]
-    assert len(at_work) == 3 and all(fault.for_s > fault.parameters["every_s"] >= 90 for fault in at_work)
+    campaign = write_default_campaign(tmp_path, monkeypatch, source)
+    faults, interval_s = campaign.faults, campaign.under_test.calls_every_s["b1"]
+    assert sum(fault.kind == "web_error" and fault.for_s > interval_s >= 90 for fault in faults) == 3
     assert [fault.parameters["within_s"] > 90 for fault in faults if fault.kind == "cut_new_file"] == [True]
+
+
+def test_requests_must_resume_after_any_outage(tmp_path, monkeypatch):
+    write_default_campaign(tmp_path, monkeypatch, TASKS)
+    for kind in ("Wi-Fi without internet", "Wi-Fi without internet at boot"):
+        assert run_kind(tmp_path, TASKS, kind)[0] == "valid"
+        assert run_kind(tmp_path, TASKS.replace("pass", "return"), kind)[0] == "invalid"

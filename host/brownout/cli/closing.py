@@ -61,7 +61,7 @@ def _fold_screen(
 
     rows = document.get("outages", [])
     told_row = find_told_row(rows, story.outage) if story else None
-    ending = summarise_outages(rows, told_row, layout)
+    ending = summarise_outages(rows, story, layout)
     ending += _fold_checks(document, story, layout)
     ending += _describe_verdict(document, layout, is_folded=True)
     if story is not None and rows:
@@ -77,6 +77,8 @@ def _fold_screen(
     if story is not None:
         return _tell_story(story, layout, SCREEN_LINES - len(ending)) + ending
     if document["verdict"] == "valid":
+        if rows:  # they give the time to recover, with the time to connect, which that check's own metric leaves out
+            document = document | {"checks": [check for check in document["checks"] if check["name"] != "comes back"]}
         return _describe_figures(document, layout, MAX_FOLDED_FAULTS_SHOWN) + ending
     return _explain_unknown(document, layout) + ending
 
@@ -173,7 +175,8 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
     parts.append(format_count(count, f"{other}check holds", f"{other}checks hold"))
     if names[NOT_TESTED]:
         are_counted = story is not None or len(names[NOT_TESTED]) > MAX_IDLE_CHECKS_NAMED
-        parts.append(f"{len(names[NOT_TESTED]) if are_counted else join_names(names[NOT_TESTED])} had nothing to test")
+        idle_names = join_names([f"`{name}`" for name in names[NOT_TESTED]])
+        parts.append(f"{len(names[NOT_TESTED]) if are_counted else idle_names} had nothing to test")
     if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
         parts.append(format_count(count, "anomaly", "anomalies"))
     if count := sum(check.get("metrics", {}).get("lost_frames", 0) for check in document["checks"]):

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ..history.finding_kinds import FindingKind
 from ..history.verdict import OutageRow
 from ..output.report.time_format import format_back_after
+from ..output.story import Story
 from ..util.plurals import format_count
 from .runs import VERDICT_COLOURS
 from .screen import Layout, Line
@@ -23,15 +25,18 @@ def find_told_row(rows: Sequence[OutageRow], outage: str) -> OutageRow | None:
     return failed[0] if len(_group_by_cause(failed)) == 1 else None
 
 
-def summarise_outages(rows: Sequence[OutageRow], told_row: OutageRow | None, layout: Layout) -> list[Line]:
-    """told_row: its cause stands above these lines, and is not repeated."""
+def summarise_outages(rows: Sequence[OutageRow], story: Story | None, layout: Layout) -> list[Line]:
+    """story: it stands above these lines, and what it says is not repeated."""
+    told_row = find_told_row(rows, story.outage) if story else None
     failed = [row for row in rows if row["result"] in ("invalid", "unknown")]
     groups = _group_by_cause(failed)
     groups.sort(key=lambda group: (told_row not in group, group[0]["result"] != "invalid"))
     lines: list[Line] = []
     for group in groups[:MAX_CAUSES_SHOWN]:
         result = group[0]["result"]
-        cause = "the failure above" if told_row in group else group[0]["detail"]
+        cause = group[0]["detail"]
+        if story and told_row and told_row in group:
+            cause = _describe_told_row(told_row, story)
         lines += layout.label(result, f"{_name_kinds(group)}: {cause}", VERDICT_COLOURS[result], MAX_CAUSE_LINES)
     if others := [row for group in groups[MAX_CAUSES_SHOWN:] for row in group]:
         lines += layout.label("", f"for other causes, the report has {_name_kinds(others)}", max_lines=1)
@@ -42,6 +47,13 @@ def summarise_outages(rows: Sequence[OutageRow], told_row: OutageRow | None, lay
     if not failed:
         lines += _list_caveats(rows, layout)
     return lines
+
+
+def _describe_told_row(row: OutageRow, story: Story) -> str:
+    """A story tells the first violation. Its row may know more, such as the line of a crash that caused it."""
+    if story.later_checks or story.kind is FindingKind.CRASH:
+        return row["detail"].replace(f"; {row['remedy']}", "") if row.get("remedy") else row["detail"]
+    return "the failure above"
 
 
 def _group_by_cause(rows: Sequence[OutageRow]) -> list[list[OutageRow]]:

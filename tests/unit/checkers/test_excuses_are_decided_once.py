@@ -12,7 +12,8 @@ FAULT_LISTS = ("run.outages", "run.outages_in", "run.outages_in_piece", "run.fau
 SOURCES_OF_THE_TIMELINE = {"find_fault_excuses", "find_link_faults", "find_mishaps", "find_incidents", "find_uptimes"}
 # The files that read the faults for another purpose.
 READERS = {
-    "they judge or describe the faults themselves": "faults fault_timing lasting kind_results reconnects",
+    "they judge or describe the faults themselves": "faults fault_timing lasting kind_results reconnects"
+    " blind_spots causes world_faults",
     "a proven fault makes boards owe something": "voting sites promises membership majority leaks lockstep wraps"
     " retained_commands check_breaker check_hand_over lost_values",
     "they ask whether the run had, or still has, any fault": "convergence liveness",

@@ -179,3 +179,20 @@ def test_untried_outages_share_a_line(capsys):
     print_outage_table([*rows, asdict(KindResult("split", "valid", back_after_s=1.0))])
     _header, result, untried = capsys.readouterr().out.strip().splitlines()
     assert result.startswith("split") and untried == "not tried: 18 kinds, listed in the report (not in the campaign)"
+
+
+def test_outages_with_one_cause_get_one_line_and_one_piece_of_advice(monkeypatch, capsys, tmp_path):
+    """The first violation is a consequence of the crash, so its usual cause would mislead."""
+    sentence = "b1 did not join; usual cause: it gives up; to fix: retry"
+    earliest = {"board": "b1", "peers": [], "cause": "it gives up", "remedy": "retry"}
+    checks = [{"name": name, "verdict": "invalid", "detail": "", "evidence": []} for name in ("reconnects", "crashes")]
+    checks[0]["earliest"] = earliest
+    crash = {"detail": "ValueError at main.py:14; catch it", "cause": "ValueError at main.py:14", "remedy": "catch it"}
+    rows = [asdict(KindResult(f"kind {number}", "invalid", **crash)) for number in range(30)]
+    first = {"check": "reconnects", "detail": sentence, "outage": "kind 3"}
+    (tmp_path / "manifest.json").write_text("{}")
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    print_verdict({"verdict": "invalid", "checks": checks, "first": first, "outages": rows}, tmp_path)
+    text = " ".join(capsys.readouterr().out.split())
+    assert text.count("main.py:14") == text.count("catch it") == 1 and "28 more kinds" in text
+    assert "gives up" not in text and "retry" not in text

@@ -149,6 +149,7 @@ class UnderTest:
     needs: Mapping[str, Sequence[str]] = field(default_factory=dict)
     heap_kib: int = 0
     own_networks: tuple[str, ...] = ()
+    calls_every_s: Mapping[str, float] = field(default_factory=dict)
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -253,6 +254,7 @@ class UnderTest:
         tables = {"program": self.programs, "needs": self.needs}
         tables |= {f"files.{name}": texts for name, texts in self.board_files.items()}
         named = [(key, name) for key, table in tables.items() for name in table if name != OTHERS]
+        named += [("calls_every_s", name) for name in self.calls_every_s]
         named += [("needs", name) for names in self.needs.values() for name in names]
         named += [(f"{key}.boards", name) for key, sign in self.state_signs.items() for name in sign.boards]
         named += [("inputs.boards", name) for entry in self.inputs for name in entry.boards]
@@ -369,6 +371,9 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         "the memory that `program` finds free on a virtual board, in KiB; by default that of `board`", None),
     "own_networks": Key(TEXTS,
         "the names of Wi-Fi networks that virtual boards open themselves, and that the router therefore lacks", None),
+    "calls_every_s": Key(TABLE,
+        "for virtual MicroPython boards that keep calling a web server: the longest usual time between two requests,"
+        " as in `{ b1 = 60 }`. After each outage, these boards must call again", None),
     "backoff_s": Key(seconds_in(0, 3600),
         "extra recovery time for firmware that waits longer after each failed connection attempt. The length of a"
         " network outage, but at most this value, is added to `back_within_s`. Only the time since the board's last"
@@ -420,6 +425,7 @@ def read_under_test(table: TomlTable) -> UnderTest:
     by_board = {name: files.get_table(name) for name, texts in files.values.items() if isinstance(texts, dict)}
     not_applicable = table.get_table("not_applicable", {})
     not_applicable.reject_unknown_keys(*OUTAGE_KINDS)
+    calls = table.get_table("calls_every_s", {})
     tls_keys = [name for name in ("certificate", "key") if name in table]
     if len(tls_keys) == 1:
         raise table.make_error(tls_keys[0], "`certificate` and `key` must be given together", "both, as PEM files")
@@ -428,6 +434,7 @@ def read_under_test(table: TomlTable) -> UnderTest:
         works=works,
         alone=alone,
         programs=_read_programs(table),
+        calls_every_s={board: calls.get_seconds(board, 0.1, 86_400) for board in calls.values},
         files=_read_file_texts(files, (name for name in files.values if name not in by_board)),
         board_files={name: _read_file_texts(texts, texts.values) for name, texts in by_board.items()},
         ask=_read_periodic_request(table.get_table("ask")) if "ask" in table else None,

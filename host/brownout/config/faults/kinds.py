@@ -326,9 +326,6 @@ _ALL_KINDS = (
                   FaultParameter("way", "choice", default=WEB_ERRORS[0], choices=WEB_ERRORS,
                                  meaning="whether a server refuses the connection, never answers the request, or"
                                  " answers with that status and a text that is not JSON"),
-                  FaultParameter("every_s", "number", 0.1, 86_400, unit="seconds",
-                                 meaning="the longest usual time between two requests. With this key, a board must"
-                                 " send another after the fault"),
               )),
     FaultKind("broker_kill", "broker", "the broker is killed, and restarts without its state",
               BROKER, stops_broker=True, allowed_in_nemesis=True,

@@ -74,7 +74,7 @@ def _slow_down_join(active: ActiveFault, world: WorldGroup) -> None:
 
 
 def _fail_web_server(active: ActiveFault, world: WorldGroup) -> None:
-    way, every_s = active.fault.parameters["way"], active.fault.parameters.get("every_s")
+    way = active.fault.parameters["way"]
     _take_setting(active, world, WEB_SERVER, "web_error", WEB_ERRORS.index(way) + 1)
     before = _prove_setting(active, world, "web_error")
     _hold_as_network_outage(active, world)
@@ -83,18 +83,13 @@ def _fail_web_server(active: ActiveFault, world: WorldGroup) -> None:
     counts = {board: world.look(board)["requests"] for board in active.boards}
     failed_boards = [board for board in active.boards if counts[board] > before[board]["requests"]]
 
-    def wait_for_request(board: str) -> bool:
-        def has_requested() -> bool:
-            return bool(world.look(board)["requests"] > counts[board])
+    def wait_for_request(board: str) -> None:
+        world.record_network([board], DEAD_CONNECTION, is_there=False)
+        _wait_until(active, lambda: world.look(board)["requests"] > counts[board], world.notice_s)
+        world.record_network([board], DEAD_CONNECTION, is_there=True)
 
-        if way == "silent":  # the board may still be waiting, and its time to recover begins after its timeout
-            world.record_network([board], DEAD_CONNECTION, is_there=False)
-            _wait_until(active, has_requested, world.notice_s)
-            world.record_network([board], DEAD_CONNECTION, is_there=True)
-        return not every_s or _wait_until(active, has_requested, world.patience_s + 2 * every_s)
-
-    has_resumed = active.run_concurrently(wait_for_request, failed_boards)
-    evidence[NOT_RESUMED] = _list_not_resumed(active, has_resumed, "call its web server")
+    if way == "silent":  # a board may still be waiting, and its time to recover begins after its timeout
+        active.run_concurrently(wait_for_request, failed_boards)
     evidence[NOT_MET] = "" if failed_boards else "no request came while the web server failed"
     active.record_stage(FaultStage.HEALED, evidence)
 

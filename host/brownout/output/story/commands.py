@@ -41,9 +41,15 @@ def advise_on_violation(story: Story) -> str:
 
 
 def move_remedy_to_advice(story: Story, outage_remedy: str) -> Story:
-    """Takes the remedy out of the sentence, so that `advise_on_violation` gives it. outage_remedy: if it has none."""
-    remedy = story.finding.get("remedy") or outage_remedy
+    """Takes the remedy out of the sentence, so that `advise_on_violation` gives it.
+
+    outage_remedy: it rests on all findings of the outage, and so replaces that of the first.
+    """
+    remedy = story.finding.get("remedy", "")
     sentence = story.sentence.removesuffix(str(Diagnosis(remedy=remedy)))
+    if outage_remedy not in ("", remedy):
+        remedy = outage_remedy
+        sentence = sentence.removesuffix(str(Diagnosis(cause=story.finding.get("cause", ""))))
     return replace(story, sentence=sentence, finding=story.finding | {"cause": "", "remedy": remedy})
 
 

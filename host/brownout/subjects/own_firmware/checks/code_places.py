@@ -28,6 +28,11 @@ def describe_stacks(stacks: Sequence[Stack]) -> str:
     return "; ".join(f"a task {text}" for text in texts[:MAX_STACKS]) + others_text
 
 
+def keep_own_lines(description: str) -> str:
+    """Drops what this module puts in parentheses: a library's line and an error's message, which vary for one bug."""
+    return re.sub(r" \([^;]*\)", "", description)
+
+
 def _select_own_frames(frames: Sequence[Frame]) -> list[Frame]:
     return [frame for frame in frames if not LIBRARY_FILE.search(frame.file)]
 

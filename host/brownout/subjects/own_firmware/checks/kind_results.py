@@ -34,7 +34,7 @@ from ..projects import chip_facts
 from ..projects.imitated_links import list_possible_bus_links
 from .agreement import SETTLED_KEY
 from .causes import list_outage_starts, list_planned_faults
-from .code_places import describe_uncaught_exception
+from .code_places import describe_uncaught_exception, keep_own_lines
 from .company import PARTITION_KINDS
 from .expectations import CONNECT, JOIN, BoardExpectations
 from .explanations import TASK_REMEDY
@@ -253,7 +253,8 @@ def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> Explanat
         text = place
     remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check, "")
     # What happened names boards, values and times, which differ between outages with one cause.
-    cause = place or finding.get("cause") or f"{check}: {finding.get('rule') or finding.get('kind', '')}"
+    rule = f"{check}: {finding.get('rule') or finding.get('kind', '')}"
+    cause = keep_own_lines(place) if place else finding.get("cause") or rule
     return Explanation(f"{text}; {remedy}" if remedy else text, cause, remedy)
 
 

@@ -112,7 +112,7 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
     if not targets.sleeps:  # the counters wrap once the boards have worked for a while
         outages.append([_make_fault("uptime", targets.connect_s + 2 * targets.period_s + OUTAGE_S, "all")])
     if targets.activities:
-        outages += [*_plan_slow_joins(targets), *_plan_web_errors(targets, campaign.under_test)]
+        outages += [*_plan_slow_joins(targets), *_plan_web_errors(targets)]
         outages += [*_plan_silent_visitors(targets), *_plan_old_stamps(targets), *_plan_new_file_cuts(targets)]
     # Last, since firmware that fails here has lost its settings.
     on_s = min(MAX_FLICKER_ON_S, max(1.0, round(targets.connect_s + 0.5, 1)))
@@ -244,17 +244,22 @@ def _plan_slow_joins(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
         yield [slow_join, _make_fault("blackout", POWER_OFF_S, "all")]
 
 
-def _plan_web_errors(targets: FaultTargets, under_test: UnderTest) -> Iterator[list[FaultSpec]]:
+def find_call_intervals_s(targets: FaultTargets, under_test: UnderTest) -> dict[str, float]:
+    """For `calls_every_s`. Requests that the host brings about need not go on after a fault."""
+    if under_test.inputs or under_test.ask:
+        return {}
+    return {board: float(ceil(one.web_gap_s)) for board, one in targets.activities.items() if one.repeats_web_requests}
+
+
+def _plan_web_errors(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
     clients = {board: activity for board, activity in targets.activities.items() if activity.uses_web}
     regular = tuple(board for board, activity in clients.items() if activity.repeats_web_requests)
     early = tuple(board for board, activity in clients.items() if activity.internet_after_s < ROUTER_OUTAGE_S)
     gap_s = ceil(max((activity.web_gap_s for activity in clients.values()), default=0))
-    # Requests that the host brings about need not go on after the fault.
-    rhythm = {"every_s": float(gap_s)} if regular and not (under_test.inputs or under_test.ask) else {}
     at_work = regular or (tuple(clients) if gap_s >= ROUTER_OUTAGE_S else ())
     for way in WEB_ERRORS:
         if at_work:
-            yield [_make_fault("web_error", ROUTER_OUTAGE_S + gap_s, at_work, way=way, **rhythm)]
+            yield [_make_fault("web_error", ROUTER_OUTAGE_S + gap_s, at_work, way=way)]
         if early:
             web_error = _make_fault("web_error", POWER_OFF_S + ROUTER_OUTAGE_S, early, way=way)
             yield [web_error, _make_fault("blackout", POWER_OFF_S, "all")]

@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 from ....config.faults.kinds import KINDS, POWERS_OFF, WORLD_KINDS
 from ....config.faults.planned import PlannedFault
+from ....errors import RigError
 from ....execution.faults.injector import POLL_INTERVAL_S, FaultInjector
 from ....execution.script.moments import counts_tries
 from ....history.types import FaultRecord
@@ -22,6 +24,7 @@ from ..checks.work_timeline import DISTURBING_KINDS
 from .agreement_monitor import AgreementMonitor
 from .contact_monitor import ContactMonitor
 from .recovery_monitor import RecoveryMonitor
+from .web_call_monitor import WebCallMonitor
 
 POWER_OFF_TIMEOUT_NS = 5_000_000_000
 
@@ -44,6 +47,7 @@ class RecoveryAwareInjector(FaultInjector):
         self.next_write_timeout_s = self.testbed.under_test.writes_within_s
         self.recovery = RecoveryMonitor(self.testbed.observer, self.testbed.names, self.testbed.under_test)
         self.contacts = ContactMonitor(self.testbed.observer, self.testbed.under_test)
+        self.web_calls = WebCallMonitor(self.testbed)
         self._lock = threading.Lock()
 
     def skip_pending_faults(self) -> None:
@@ -57,6 +61,10 @@ class RecoveryAwareInjector(FaultInjector):
         kinds = ("cut_mid_write", *(() if self.no_new_faults.is_set() else waiting_kinds))
         with self._lock:
             return any(fault.kind in kinds for fault in self._active_faults)
+
+    def is_any_link_undecided(self) -> bool:
+        """Whether a board still has time to get back to its peers or to its web server."""
+        return self.contacts.is_undecided() or self.web_calls.is_undecided()
 
     def wait_for_start_time(self, fault: PlannedFault) -> None:
         try:
@@ -102,7 +110,7 @@ class RecoveryAwareInjector(FaultInjector):
             if healthy_since_ns is None:
                 healthy_since_ns = self.testbed.now_ns() - int(self.testbed.under_test.every_s * 1e9)
             must_wait = bool(self.watch.obstacle) or self._is_blocked_by_overdue_step(fault)
-            must_wait = must_wait or (not self._active_faults and self.contacts.is_undecided())
+            must_wait = must_wait or (not self._active_faults and self.is_any_link_undecided())
             if self.agreement is None or self._active_faults or must_wait:
                 must_wait = must_wait or self.recovery.is_any_board_undecided(boards, healthy_since_ns)
             elif not (must_wait := self.recovery.is_any_board_undecided(self.testbed.names, healthy_since_ns)):
@@ -153,6 +161,8 @@ class RecoveryAwareInjector(FaultInjector):
             if fault.kind in DISTURBING_KINDS:
                 self.recovery.expect_recovery(fault.boards, self._started_ns[fault.id])
             self.recovery.expect_recovery(self._list_dependants(fault), self._started_ns[fault.id])
+            with suppress(RigError):  # the run notices a lab that has gone
+                self.web_calls.expect_calls(fault.id)
             with self._lock:
                 first_fault_ns = min(self._started_ns.values())
                 self.contacts.expect_contacts(first_fault_ns, is_partition=fault.kind in PARTITION_KINDS)

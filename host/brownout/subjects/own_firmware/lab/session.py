@@ -6,7 +6,7 @@ that the campaign allows them to recover. Must not judge.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
 from functools import partial
@@ -17,8 +17,8 @@ from ....execution.base_session import BaseSession
 from ....execution.faults.injector import FaultInjector
 from ....util.clock import Signal
 from ....util.plurals import format_count
+from ..checks.world_faults import MISSED_CALLS_KEY
 from .agreement_monitor import AgreementMonitor
-from .contact_monitor import ContactMonitor
 from .health import require_capable_broker
 from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
 from .inputs import InputGiver, iter_due_inputs, start_endless_inputs
@@ -36,7 +36,7 @@ class OutageSession(BaseSession):
     announces_end = False
     was_interrupted = False  # whether Ctrl-C ended the campaign early
     _recovery: RecoveryMonitor
-    _contacts: ContactMonitor
+    _is_any_link_undecided: Callable[[], bool]
     _inputs: InputGiver | None = None
     _agreement: AgreementMonitor | None = None
 
@@ -138,7 +138,9 @@ class OutageSession(BaseSession):
     def end_faults(self, injector: FaultInjector) -> None:
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
         assert isinstance(injector, RecoveryAwareInjector)
-        self._recovery, self._contacts = injector.recovery, injector.contacts
+        self._recovery, self._is_any_link_undecided = injector.recovery, injector.is_any_link_undecided
+        if self.testbed.under_test.calls_every_s and self.testbed.groups.world:
+            self.manifest[MISSED_CALLS_KEY] = injector.web_calls.missed_calls  # which may still grow
         while injector.pending_fault_count or injector.has_open_ended_fault or injector.has_steps_left:
             with self._catch_first_interrupt():
                 if self.was_interrupted:
@@ -195,7 +197,7 @@ class OutageSession(BaseSession):
                 self._wait_for_recovery(since_ns=0)
 
     def _wait_for_recovery(self, since_ns: int) -> None:
-        while self._recovery.is_any_board_undecided(self.testbed.names, since_ns) or self._contacts.is_undecided():
+        while self._recovery.is_any_board_undecided(self.testbed.names, since_ns) or self._is_any_link_undecided():
             self.raise_background_error()
             self.testbed.clock.sleep(POLL_INTERVAL_S)
 

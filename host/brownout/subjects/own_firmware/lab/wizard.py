@@ -432,6 +432,7 @@ def _choose_value_pair(line: Suggestion | str, prompt: PromptFunction, key: str)
 
 def build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool = False) -> Campaign:
     """Returns every kind of outage, or `endurance` for a night, limited to the faults that these boards support."""
+    under_test = replace(under_test, calls_every_s=field_outages.find_call_intervals_s(targets, under_test))
     bundled = load_campaign("endurance" if night else "outage")
     campaign = replace(bundled, voters=len(targets.boards), under_test=under_test)
     if campaign.nemesis is not None:
