@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 from brownout import load_rig
-from brownout.config.faults.kinds import kinds_where
+from brownout.config.faults.kinds import WORLD_KINDS, kinds_where
 from namespace_bench import NamespaceBench
 from witnessed_figures import WitnessedRun, describe_comparisons
 from witnessed_runs import FAULTS, make_lab_environment, run_witnessed
@@ -45,7 +45,8 @@ def assert_share_is_true(comparisons, share):
 
 
 def test_every_kind_of_power_and_link_fault_is_witnessed():
-    assert set(FAULTS) == {*LINK_KINDS, *kinds_where(lambda kind: kind.group == "power")}
+    """Replicas cannot meet the faults of a project's world."""
+    assert set(FAULTS) == {*LINK_KINDS, *kinds_where(lambda kind: kind.group == "power")} - {*WORLD_KINDS}
 
 
 @pytest.mark.system

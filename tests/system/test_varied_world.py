@@ -7,7 +7,9 @@ import io
 import pytest
 from brownout.config.campaign.file import load_campaign
 from brownout.config.faults.outage_kinds import PROJECT_KINDS, group_into_outages, name_outage
+from brownout.errors import RigError
 from brownout.search.outage_variations import draw_outage_campaign
+from brownout.subjects.own_firmware.lab.world import ProjectWorld
 from cli_runner import run_brownout_json, run_in_process
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
@@ -180,3 +182,27 @@ def test_requests_must_resume_after_any_outage(tmp_path, monkeypatch):
     for kind in ("Wi-Fi without internet", "Wi-Fi without internet at boot"):
         assert run_kind(tmp_path, TASKS, kind)[0] == "valid"
         assert run_kind(tmp_path, TASKS.replace("pass", "return"), kind)[0] == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("operation", "fault"),
+    [
+        ("change", '"slow_join"'),
+        ("look", '"web_error"'),
+        ("restore_fresh_flash", '"cut_new_file"'),
+        ("visit_silently", '"silent_visitor", port = 8000'),
+        ("is_serving", '"silent_visitor", port = 8000'),
+    ],
+)
+def test_error_of_the_lab_convicts_no_program(tmp_path, monkeypatch, operation, fault):
+    def fail(*_arguments):
+        raise RigError("the lab does not answer")
+
+    monkeypatch.setattr(ProjectWorld, operation, fail)
+    (tmp_path / "main.py").write_text(STAMPS)
+    (tmp_path / "outage.toml").write_text(f"""
+        campaign = {{ name = "errors", duration_s = 15, boards = 1 }}
+        under_test = {{ program = "main.py", works = {{ line = "^tick" }}, every_s = 3 }}
+        fault = [{{ kind = {fault}, at_s = 3, for_s = 10 }}]
+    """)
+    assert run_brownout_json(tmp_path, "run", "outage.toml", "--rig", "sim", "--seed", "1")["verdict"] == "unknown"

@@ -347,7 +347,8 @@ def summarise_check(check: Check) -> Finding:
     finding = Finding(detail, list(check.evidence), check.remedy, kind, other_count=max(0, check.finding_count - 1))
     if check.earliest is None:
         return finding._replace(board=find_offending_board(map(dict, check.evidence)))
-    return finding._replace(**check.earliest)
+    fields: dict[str, Any] = {name: value for name, value in check.earliest.items() if name in Finding._fields}
+    return finding._replace(**fields)
 
 
 def finding_to_json(finding: Finding) -> FindingDocument:

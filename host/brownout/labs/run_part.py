@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan
@@ -34,7 +33,7 @@ class RunPart(SubjectPart):
     def store_program(self, rig: Rig, folder: Path) -> None:
         """Copies into a new run's folder what its boards will run, if the plan has only a path for that."""
 
-    def recall_program(self, plan_json: dict[str, Any], folder: Path) -> dict[str, Any]:
+    def recall_program(self, plan_json: dict[str, object], folder: Path) -> dict[str, object]:
         """Returns the plan of the run in this folder. It names that copy if the original has changed or gone."""
         return plan_json
 

@@ -44,6 +44,7 @@ LEFT_OUT = {
     "only drivers call them, whose errors come out of the parts above": "Gateway Outlets Adjustable",
     "test_failing_equipment.py makes them fail in real time": "DeviceGroup DeviceBroker JournalGroup OpenJournal"
     " set_uptime uptimes_us",
+    "test_varied_world.py makes them fail for a project": "WorldGroup",
     "it has a test of its own below": "Meter",
     "they answer from what the host has noted, or come before the campaign": "Progress ObservedBoards RunRecorder"
     " support narrow_change drive facts last_facts",

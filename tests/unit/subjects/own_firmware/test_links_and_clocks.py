@@ -62,8 +62,9 @@ def test_lone_program_that_merely_runs_counts_as_working_only_beside_a_state():
     campaign = parse_campaign_text(HEAD + quiet + "state = { expression = 'x' }")
     assert campaign.under_test.alone is None
     assert parse_campaign_text(format_campaign(campaign)).under_test == campaign.under_test
+    outage = "[[fault]]\nkind = 'isolate'\nat_s = 0\nfor_s = 1\n"
     with pytest.raises(UsageError, match="`state` or `leads`"):
-        require_rig_support(make_plan("boards = 1\n" + quiet), load_rig("virtual"), trust_switches=False)
+        require_rig_support(make_plan("boards = 1\n" + quiet + outage), load_rig("virtual"), trust_switches=False)
 
 
 def test_unknown_peer_names_the_key_that_would_make_it_known():
