@@ -109,3 +109,11 @@ def test_erases_of_a_resumed_run_count_once(tmp_path):
     for run_id, total in ("first", 5), ("first", 5), ("first", 8), ("second", 2):
         ledger.record_erases({"b1": total}, run_id)
     assert json.loads(ledger.path.read_text())["boards"]["b1"]["erased"] == 10
+
+
+@pytest.mark.rest
+def test_downtime_is_uncertain_only_for_the_fault_in_which_the_host_died(tmp_path):
+    plan = make_plan(NIGHT.replace("at_s = 4, for_s = 1", "at_s = 3, for_s = 3.5"), 1)
+    folder = simulate_break(plan, tmp_path, Random(1), lambda operation: operation.invoked_ns > 5.5 * SECOND)
+    rows = check_run_folder(folder)["metrics"]["faults"]
+    assert [row["during"]["outage"]["log"]["uncertain"] for row in rows] == [False, True, False, False]

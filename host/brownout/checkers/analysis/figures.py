@@ -27,6 +27,7 @@ from .holdings import LOG_KEY, Holdings
 from .latency import DecisionTiming, measure_vote_delays_ms, time_decisions
 from .leaders import measure_leader_changes
 from .link_faults import SLOWED
+from .mishaps import Mishap, is_stall_of_host
 from .recovery import measure_boots, measure_joins
 from .run import Run
 from .verdict_part import VerdictPart
@@ -194,7 +195,18 @@ class RunFigures:
 
     def _measure_downtime(self, fault: Outage, name: str) -> Duration | None:
         """A fault's downtime of the operations of LOG or GOSSIP."""
-        return self.run.waits[name].measure_fault_downtime(self.run.date_beginning(fault), self.run.date_end(fault))
+        beginning, end = self.run.date_beginning(fault), self.run.date_end(fault)
+        downtime = self.run.waits[name].measure_fault_downtime(beginning, end)
+        if downtime and any(away.overlaps(beginning.at_ns, end.at_ns) for away in self._absences_of_host):
+            return Duration(downtime.ms, downtime.is_unfinished, is_uncertain=True)
+        return downtime
+
+    @cached_property
+    def _absences_of_host(self) -> list[Mishap]:
+        """The clients run on the host. While it is dead or asleep, nobody sees whether the boards would serve."""
+        stalls = filter(is_stall_of_host, self.run.timeline.mishaps)
+        timeout_ns = self.run.plan.workload.operation_timeout_s * 1e9
+        return [stall for stall in stalls if stall.is_break or stall.until_ns - stall.from_ns > timeout_ns]
 
     def _unavailable(self, fault: Outage) -> Duration | None:
         """A fault's downtime: of the log's operations, or of gossip's if there are no others."""
