@@ -120,7 +120,8 @@ class DeviceModel:
         self._is_writing = self._is_reloading = False
         self._previous_values = {}
         # The truth.
-        self.has_misbehaved = self._was_failing_before_fault = False
+        self.misbehaved_s = None  # when it first did
+        self._was_failing_before_fault = False
         self.heartbeats_s, self.local_heartbeats_s = [], []
         self.disruptions = []  # [from_s, until_s, kind]: "power", "network", "bad network", "cable", "dead", "command"
         self.reboots_s = []
@@ -370,6 +371,15 @@ class DeviceModel:
             self.dead_since_s is not None and self.rig.now_s - self.dead_since_s > self.firmware.every_s + MARGIN_S
         )
         self._was_failing_before_fault |= is_dead or self.session.has_shown_bug()
+
+    @property
+    def has_misbehaved(self):
+        return self.misbehaved_s is not None
+
+    @has_misbehaved.setter
+    def has_misbehaved(self, is_true):
+        if is_true and self.misbehaved_s is None:
+            self.misbehaved_s = self.rig.now_s
 
     def has_shown_bug(self, start_s, healed_s, ended_s):
         firmware = self.firmware

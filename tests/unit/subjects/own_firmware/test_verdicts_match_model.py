@@ -101,6 +101,9 @@ def describe_row_error(case):
     writes = (proof.evidence.get(board, {}).get("wrote", True) for proof in proofs for board in proof.boards)
     if (case.rig.under_test.only, case.verdict) == ("power cut in a write", "valid") and not any(writes):
         return f"no cut met a write, but the trial has the rows {rows}" if rows else None
+    if not rows and case.verdict == "invalid":
+        failed_s = min(device.misbehaved_s for device in case.rig.devices.values() if device.has_misbehaved)
+        return None if failed_s * 1e9 < case.history.faults[0].at_ns else "its outage was acquitted, but came first"
     (row,) = rows
     if (row["outage"], row["result"]) != (case.rig.under_test.only, case.verdict):
         return f"a trial that is {case.verdict} has the row {row}"
