@@ -66,14 +66,16 @@ class RunCommand:
 
     def __init__(self, options: RunOptions) -> None:
         self._options = options
+        from ..config.campaign.settings import load_campaign_with_settings
         from .expectations import Expectations
         from .news import NewsPrinter
 
         # A user's protocol may print, both when it is loaded and when it is simulated.
         self._protect_json = redirect_stdout(sys.stderr) if options.as_json else nullcontext()
         with self._protect_json:
-            self._campaigns = {name: self._load_campaign(name) for name in options.campaign}
+            self._campaigns = {name: load_campaign_with_settings(name, options.settings) for name in options.campaign}
         self._rig = self._load_rig()
+        self._campaigns = {name: self._apply_options(campaign) for name, campaign in self._campaigns.items()}
         self._seeds = self._choose_seeds()
         self._print_warnings()
         self._expectations = Expectations()
@@ -84,12 +86,10 @@ class RunCommand:
 
     # Loading.
 
-    def _load_campaign(self, name: str) -> Campaign:
+    def _apply_options(self, campaign: Campaign) -> Campaign:
         from ..config.campaign.fit import with_duration
-        from ..config.campaign.settings import load_campaign_with_settings
 
         options = self._options
-        campaign = load_campaign_with_settings(name, options.settings)
         if options.how_long is not None:
             campaign = with_duration(campaign, parse_positive_duration(options.how_long, "--for"))
         if options.outage is not None:

@@ -73,7 +73,8 @@ def test_event_time_is_identical_in_all_outputs(run: Path, capsys: pytest.Captur
         assert main(argv) == code
         return capsys.readouterr().out
 
-    assert re.search(rf"^> +{formatted_time}  b2  ", run_cli("check", str(run), code=1), re.MULTILINE)
+    # The story's steps have the times of a shorter run, so this line is where the terminal dates the violation.
+    assert f"first     told at {formatted_time}, " in run_cli("check", str(run), code=1)
     page = (run / "report.html").read_text()
     finding = page[page.index('id="finding-told"') :]
     assert formatted_time in finding[: finding.index("</table>")]

@@ -225,7 +225,9 @@ def _list_files(folder: Path) -> list[Path]:
     """Leaves out hidden folders, virtual environments, and runs, lest one run change the flash of the next."""
     files: list[Path] = []
     for parent, folders, names in os.walk(folder):
-        is_foreign = ({PLAN, MANIFEST} <= set(names) or "pyvenv.cfg" in names) and parent != str(folder)
+        # A run copies its project before it has written its manifest.
+        is_run = PLAN in names and (MANIFEST in names or "serial" in folders)
+        is_foreign = (is_run or "pyvenv.cfg" in names) and parent != str(folder)
         folders[:] = [name for name in folders if not (is_foreign or name.startswith(".") or name == "__pycache__")]
         files += () if is_foreign else (Path(parent, name) for name in names)
     return sorted(filter(Path.is_file, files))
