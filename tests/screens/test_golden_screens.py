@@ -72,6 +72,10 @@ def unpack_run(name, folder):
     shutil.unpack_archive(HERE / "recorded" / f"{name}.tar.gz", folder / "runs")
 
 
+def list_words_without_times(text):
+    return re.sub(r"-?[\d.]+( ± [\d.]+)?\s+m?s\b", "TIME", text).split()
+
+
 ON_SIM = "--rig sim --seed 1"
 # The name of a screen -> what prepares its folder, its command, and its exit code.
 SCREENS = {
@@ -109,4 +113,9 @@ def test_last_screen(name, tmp_path, request):
 
     assert exit_code == expected_code, text
     assert len(lines) < LINES and max(map(len, lines)) <= COLUMNS, text
-    assert text == golden_file.read_text(encoding="utf-8")
+    expected_text = golden_file.read_text(encoding="utf-8")
+    # The times of a MicroPython project are not the same in every checkout, so only the words around them count.
+    if "outage" in command:
+        assert list_words_without_times(text) == list_words_without_times(expected_text), text
+    else:
+        assert text == expected_text
