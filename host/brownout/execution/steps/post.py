@@ -6,7 +6,7 @@ import json
 import math
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from operator import indexOf
 
 from brownout_node.core import codec, schema
@@ -76,7 +76,8 @@ class Post:
     def find(self, step: Step) -> Letter | None:
         """The message that this delivery means. If that was not sent in this run, it is the one most like it."""
         best, best_rank = None, (True, True, math.inf)
-        for older, letter in enumerate(self._iter_candidates(step)):
+        candidates = self._iter_candidates(step.sender, step.board, step.gets, may_be_copy=step.again)
+        for older, letter in enumerate(candidates):
             is_from_other_step = step.sent_in is not None and letter.sent_in != step.sent_in
             has_other_content = step.content is not None and letter.content != step.content
             rank = is_from_other_step, has_other_content, abs(older - step.older)
@@ -90,14 +91,24 @@ class Post:
     def name(self, letter: Letter, label: int) -> Step:
         """The step that would deliver just this message now."""
         is_copy = letter.delivered_ns is not None
-        step = Step(board=letter.receiver, gets=letter.kind, sender=letter.sender, again=is_copy)
-        older = indexOf(self._iter_candidates(step), letter)
-        return replace(step, older=older, label=label, sent_in=letter.sent_in, content=letter.content)
+        candidates = self._iter_candidates(letter.sender, letter.receiver, letter.kind, may_be_copy=is_copy)
+        return Step(
+            board=letter.receiver,
+            gets=letter.kind,
+            sender=letter.sender,
+            again=is_copy,
+            older=indexOf(candidates, letter),
+            label=label,
+            sent_in=letter.sent_in,
+            content=letter.content,
+        )
 
-    def _iter_candidates(self, step: Step) -> Iterator[Letter]:
+    def _iter_candidates(
+        self, sender: str | None, receiver: str | None, kind: str | None, *, may_be_copy: bool
+    ) -> Iterator[Letter]:
         """The newest first."""
-        letters = self._by_link_and_kind[step.sender, step.board, step.gets]
-        return (letter for letter in reversed(letters) if step.again or letter.delivered_ns is None)
+        letters = self._by_link_and_kind[sender, receiver, kind]
+        return (letter for letter in reversed(letters) if may_be_copy or letter.delivered_ns is None)
 
     def lose_letters_to(self, board: str) -> None:
         for letter in self.letters:

@@ -20,7 +20,7 @@ from .recording import Recording
 
 ENDING_S = 0.5  # the run then goes on by itself for as long as its checks need
 OPERATIONS_PER_S = 5.0
-HURRIED_LIMIT_S = 1.5
+HURRIED_LIMIT_S, HURRIED_TIMEOUT_S = 1.5, 0.5
 MARGIN_S = 2.0  # a lasting fault outlasts the deadline by so much
 SLACK_NS = 20_000_000  # the time of a violation may be a little before the step that shows it
 
@@ -84,7 +84,10 @@ def hurry_ending(campaign: Campaign) -> Campaign:
         progress_within_s=min(HURRIED_LIMIT_S, campaign.checks.progress_within_s),
         converge_within_s=min(HURRIED_LIMIT_S, campaign.checks.converge_within_s),
     )
-    return replace(campaign, checks=checks)
+    # The run also waits for each open request, and goes on for longer under a load that does not slow down.
+    timeout_s = min(HURRIED_TIMEOUT_S, campaign.workload.operation_timeout_s)
+    workload = replace(campaign.workload, operation_timeout_s=timeout_s, full_s=campaign.duration_s)
+    return replace(campaign, checks=checks, workload=workload)
 
 
 def _list_workloads(original: WorkloadPlan) -> list[WorkloadPlan]:

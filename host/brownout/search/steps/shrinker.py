@@ -82,7 +82,8 @@ class StepShrinker:
         is_misled = False
 
         def confirm(smaller: Campaign) -> bool:
-            return self.try_campaign(replace(smaller, checks=self.campaign.checks), is_free=True)
+            unhurried = replace(smaller, checks=self.campaign.checks, workload=self.campaign.workload)
+            return self.try_campaign(unhurried, is_free=True)
 
         def confirm_if_halved(smaller: Campaign) -> None:
             nonlocal is_misled
@@ -152,6 +153,8 @@ class StepShrinker:
         return True
 
     def _try_steps(self, steps: Iterable[Step]) -> bool:
+        if self._trials.is_exhausted:
+            return False
         candidate = tuple(steps) or (NO_STEP,)
         return candidate == self._steps or self.try_campaign(replace(self.campaign, steps=candidate))
 
@@ -181,6 +184,7 @@ class StepShrinker:
     def _remove_sorts(self) -> None:
         """Most failures need few types of message, few keys and few boards. One trial rules out each of the others."""
         sorters: Sequence[Callable[[Step], Hashable]] = (
+            lambda step: step.gets is not None,
             lambda step: step.again,
             lambda step: step.gets or step.request,
             lambda step: step.key,
