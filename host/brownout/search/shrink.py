@@ -369,7 +369,7 @@ def _first_failing_campaign(
     If the plain campaign does not fail, the operations after the last heal are added, since some runs fail only then.
     If that is not enough, they are spread over many clients, so that a missing answer delays few of them.
 
-    lists_noise: as a last resort, each message that the noise hit gets a fault. Restating for a rig does that better.
+    lists_noise: as a last resort, each message that the noise hit gets a fault. That is of no use on a rig.
     """
     simulated = _resimulate_run(run, run_plan, rig, oracle)
     if simulated is not None and oracle.check in violated_checks(simulated):

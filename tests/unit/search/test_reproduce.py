@@ -1,9 +1,7 @@
-"""Restating a simulated failure for a rig: its phases, its filters, and the whole way for bugs that need instants."""
+"""Carrying a simulated failure over to a rig, for bugs that need instants."""
 
 from dataclasses import replace
-from itertools import permutations, product
 from pathlib import Path
-from random import Random
 
 import pytest
 from brownout import load_rig, plan, read_campaign
@@ -18,22 +16,16 @@ from brownout.on_gateway.links.rules import RuleBook
 from brownout.protocols.registry import MESSAGE_IDS
 from brownout.search.calibrate import format_saved_delays
 from brownout.search.explicit import FailedRun
-from brownout.search.failure_oracle import FailureOracle, violated_checks
-from brownout.search.reproduce.aim import aim_at_rig
-from brownout.search.reproduce.cover import cover_channels
-from brownout.search.reproduce.drafts import SLOWDOWNS, STYLES, iter_drafts
-from brownout.search.reproduce.model_oracle import ModelOracle, ModelRun
+from brownout.search.failure_oracle import violated_checks
+from brownout.search.reproduce.model_oracle import ModelOracle
 from brownout.search.reproduce.needs import PRECISION, find_needed_speed
-from brownout.search.reproduce.phases import DROP, HOLD, PASS, divide_into_phases
 from brownout.search.reproduce.rig_model import RigModel, model_rig
-from brownout.search.reproduce.trace import Channel, TracedMessage
 from brownout.search.shrink import shrink_run
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
 from patched_firmware import copy_firmware_with_bug, run_with_firmware
 from sim_runner import SIM_RIG, run_on_sim
 
 VIRTUAL_RIG = load_rig("virtual")
-CHANNELS = [Channel(*pair, kind) for pair in permutations(("b1", "b2", "b3"), 2) for kind in ("ask", "tell")]
 QUICK_BOARDS = "sim = { boot_ms = 5.0, connect_ms = 10.25, latency_ms = 0.501, switch_ms = 0.0 }\n"
 ENDING = """workload = { is_brief = true, until_served = true }
 checks = { operations_at_least = 0, allow_idle_faults = true, file = "check.py" }
@@ -64,35 +56,6 @@ EXACT_FAILURES = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_phases_give_each_message_its_fate(seed):
-    random, messages, free_from_ns = Random(seed), [], {}
-    for sent_ns in sorted(random.sample(range(1, 300), 80)):
-        channel = random.choice(CHANNELS)
-        if sent_ns > free_from_ns.get(channel, 0):
-            free_from_ns[channel] = sent_ns + random.randint(1, 9)
-            delivered_ns = free_from_ns[channel] if random.random() < 0.8 else None
-            messages.append(TracedMessage(channel, str(sent_ns).encode(), sent_ns, delivered_ns))
-    steps_ns = random.sample(range(1, 300), 3)
-    phases = divide_into_phases(messages, steps_ns, 400)
-    assert set(steps_ns) <= {phase.from_ns for phase in phases}
-    for message in messages:
-        last_ns = message.delivered_ns or message.sent_ns
-        crossed = [phase for phase in phases if phase.from_ns <= last_ns and message.sent_ns < phase.until_ns]
-        expected_fates = [HOLD] * (len(crossed) - 1) + [PASS if message.delivered_ns else DROP]
-        assert [phase.fates[message.channel] for phase in crossed] == expected_fates
-
-
-@pytest.mark.parametrize("seed", range(20))
-def test_filters_match_all_needed_and_nothing_forbidden(seed):
-    random = Random(seed)
-    forbidden = {channel: random.getrandbits(8) & random.getrandbits(8) for channel in CHANNELS}
-    needed = {channel: random.getrandbits(8) & ~forbidden[channel] for channel in CHANNELS}
-    matched = {cell for message_filter in cover_channels(needed, forbidden) for cell in product(*message_filter)}
-    for channel, phase in product(CHANNELS, range(8)):
-        assert needed[channel] >> phase & 1 <= ((*channel, phase) in matched) <= 1 - (forbidden[channel] >> phase & 1)
-
-
 def read_with_protocol(folder, bug_name, text, **options):
     write_protocol(next(bug for bug in list_published_bugs() if bug.name == bug_name), folder, **options)
     (folder / "script.toml").write_text(text)
@@ -118,13 +81,11 @@ def test_restated_failure_needs_no_instants_and_passes_once_mended(bug_name, tmp
     check, exact = read_exact_failure(tmp_path, bug_name)
     assert not all(check in violated_checks(run) for run in run_on_model(replace(exact, chance={}, sim={}), range(3)))
 
-    aim = aim_at_rig(exact, FailureOracle(SIM_RIG, check, [1]), VIRTUAL_RIG, lambda _stage, _size: None)
-    text = format_campaign(aim.campaign, is_compact=True)
+    result = shrink_run(record_failure(exact, check), SIM_RIG, target=VIRTUAL_RIG)
+    text = format_campaign(result.campaign, is_compact=True)
     faulty = read_with_protocol(tmp_path, bug_name, text)
-    assert not (aim.needs or faulty.chance or faulty.sim or list_ineffective_settings(faulty, rig=VIRTUAL_RIG))
-    assert len(faulty.faults) <= len(exact.faults) + 2
-    failures = [check in violated_checks(run) for run in run_on_model(faulty, range(1000, 1010))]
-    assert sum(failures) / 10 == pytest.approx(aim.rate, abs=0.11)
+    assert not (result.needs or faulty.chance or faulty.sim or list_ineffective_settings(faulty, rig=VIRTUAL_RIG))
+    assert all(check in violated_checks(run) for run in run_on_model(faulty, range(1000, 1010)))
     assert check in violated_checks(run_on_sim(faulty))
     mended = read_with_protocol(tmp_path, bug_name, text, is_planted=False)
     assert {run.verdict for run in run_on_model(mended, range(3))} == {"valid"}
@@ -173,7 +134,7 @@ def test_each_campaign_on_the_way_repeats_its_failure(tmp_path):
 def test_needed_boot_time_is_close_below_the_true_bound(bound_ms):
     class QuickBootOracle(ModelOracle):
         def _simulate(self, _campaign, _seed):
-            return ModelRun(self.model.boot_ms[1] + self.model.connect_ms[1] <= bound_ms)
+            return self.model.boot_ms[1] + self.model.connect_ms[1] <= bound_ms
 
     phrase = find_needed_speed(QuickBootOracle(SIM_RIG, "", [], target=VIRTUAL_RIG, model=RigModel()), ["a draft"])
     assert bound_ms / PRECISION <= float(phrase.removeprefix("a boot within ").removesuffix(" ms")) <= 1.05 * bound_ms
@@ -228,16 +189,3 @@ def test_one_check_alone_gives_what_it_gives_among_all(bug_name, tmp_path):
     run = run_on_sim(read_exact_failure(tmp_path, bug_name)[1])
     names = [*(check.name for check in run.found), "no such check"]
     assert [name for name in names if is_check_violated(run.history, name)] == violated_checks(run) != []
-
-
-def test_script_that_has_failed_is_tried_on_slower_boards_next(tmp_path):
-    class NamingRestatement:
-        def write_script(self, campaign, slowdown, style):
-            return replace(campaign, description=(self, style, slowdown))
-
-    exact, restatements = read_exact_failure(tmp_path, "decision-not-logged")[1], [NamingRestatement() for _ in "abc"]
-    failing = restatements[2], STYLES[4], 5.0
-    drafts = iter_drafts(exact, restatements, [], 1, lambda draft: float(draft.description == failing))
-    recipes = [draft.description for draft in drafts if draft.description]
-    assert recipes[recipes.index(failing) :][1:3] == [(*failing[:2], 15.0), (*failing[:2], 50.0)]
-    assert len(set(recipes)) == len(recipes) == 3 * len(STYLES) * len(SLOWDOWNS)

@@ -1,7 +1,6 @@
 """Turns a campaign that fails in the simulator into one that fails on a rig, for nearly any seed.
 
-    trace.py    what became of each message
-    drafts.py   scripts that give each message the same fate, at several paces and in several styles
+    drafts.py   the same faults at several paces, or many times over
     this file   finds a draft that fails on the rig's model, shrinks it, and measures how often the result fails
 
 Must not touch the rig, or write files.
@@ -23,13 +22,12 @@ from ...contracts import Support
 from ...labs.simulated.runs import simulate
 from ..failure_oracle import FailureOracle, violated_checks
 from ..shrinker import campaign_size
-from .drafts import iter_drafts, iter_variants, list_restatements, restrict_to_kinds
+from .drafts import iter_drafts, iter_variants, restrict_to_kinds
 from .model_oracle import PLAIN_SIMULATOR, ModelOracle
 from .needs import find_needed_speed
 from .rig_model import ScriptOnlySession, model_rig
 from .script_shrinker import ScriptShrinker
 from .slower_boards import SEARCH_HASTE, SLOW_CLOCK, slow_down_boards
-from .trace import trace_failure
 
 SAMPLE_SIZE = 20  # the seeds with which a failure rate is measured
 MAX_PASSING = 1  # of those, for a draft that counts as reliable
@@ -40,7 +38,6 @@ MIN_SAMPLE_SIZE = 8  # if the time limit leaves fewer seeds, they say too little
 RELIABLE_RATE = 0.9  # of a result; a draft needs more, because it is the best of many
 EXACT_TIMING = "a coincidence of timers or messages for which no script was found"
 MORE_TIME = "a script that was not found within --time-limit"
-BATCH_SIZE = 20  # after so many drafts, variants of the best among them are tried
 SEARCH_SHARE, SHRINK_SHARE = 0.6, 0.75  # of the time that is left; the rest is for measuring and explaining
 Progress = Callable[[str, dict[str, int]], None]
 
@@ -90,8 +87,6 @@ class _Aimer:
             target=rig,
             model=model_rig(rig),
         )
-        trace = trace_failure(campaign, sim_oracle.rig, self._seed, sim_oracle.check)
-        self._restatements = [] if trace is None else list_restatements(trace)
         run_plan = plan(campaign, sim_oracle.rig, self._seed)
         without_ending = simulate(run_plan, sim_oracle.rig, traced=False, course=ScriptOnlySession)
         self.oracle.stops_after_script = sim_oracle.check in violated_checks(without_ending)
@@ -119,31 +114,15 @@ class _Aimer:
     # Finding a draft.
 
     def _iter_drafts(self) -> Iterator[Campaign]:
-        drafts = iter_drafts(self._campaign, self._restatements, self._larger, self._seed, self._measure_closeness)
+        drafts = iter_drafts(self._campaign, self._larger, self._seed)
         return filter(None, (restrict_to_kinds(draft, self._kinds) for draft in drafts))
-
-    def _measure_closeness(self, draft: Campaign) -> float:
-        """The share of its waits that were met before it went astray. Meeting all without a failure says nothing."""
-        if (restricted := restrict_to_kinds(draft, self._kinds)) is None:
-            return 0.0
-        run = self.oracle.run_seed(restricted, 1)
-        met_count = next((index for index, wait in enumerate(run.waits) if not wait["is_met"]), 0)
-        return 1.0 if run.fails else met_count / max(1, len(run.waits))
 
     def _find_best_draft(self) -> tuple[Campaign | None, int]:
         """Returns the first reliable draft, or else the best, with the number of seeds with which it has failed."""
-        drafts = self._iter_drafts()
-        best: tuple[Campaign | None, int] = None, 0
-        while best[1] < RELIABLE_COUNT and (first := next(drafts, None)):
-            batch = itertools.chain([first], itertools.islice(drafts, BATCH_SIZE - 1))
-            leader, failure_count = self._choose_best(batch)
-            if leader is not None and failure_count < RELIABLE_COUNT:
-                leader, failure_count = self._choose_best([leader, *iter_variants(leader)])
-            if failure_count > best[1]:
-                best = leader, failure_count
-            if self.oracle.is_out_of_time:
-                break
-        return best
+        best, failure_count = self._choose_best(self._iter_drafts())
+        if best is not None and failure_count < RELIABLE_COUNT:
+            return self._choose_best([best, *iter_variants(best)])
+        return best, failure_count
 
     def _choose_best(self, drafts: Iterable[Campaign]) -> tuple[Campaign | None, int]:
         """Stops at a reliable one."""
@@ -159,7 +138,7 @@ class _Aimer:
 
     def _count_failures(self, draft: Campaign) -> int:
         """Counts until the draft has passed too often. Most drafts never fail, so the first seed must."""
-        if not self.oracle.run_seed(draft, 1).fails:
+        if not self.oracle.fails_on_model(draft, 1):
             return 0
         passing_seeds = self.oracle.list_passing_seeds(draft, range(1, SAMPLE_SIZE + 1), MAX_PASSING)
         tried_count = passing_seeds[-1] if len(passing_seeds) > MAX_PASSING else SAMPLE_SIZE
@@ -184,12 +163,12 @@ class _Aimer:
         oracle = self.oracle
         self._allow_time(1.0)
         # The result is a regression test for the plain simulator too, which keeps a script's order once it has a wait.
-        if not (draft.waits or oracle.run_seed(draft, PLAIN_SIMULATOR).fails):
+        if not (draft.waits or oracle.fails_on_model(draft, PLAIN_SIMULATOR)):
             waiting = replace(draft, waits=(Wait(0.0, UP),))
             draft = waiting if self._count_failures(waiting) >= failure_count else draft
-        failing_seeds = (seed for seed in range(1, SAMPLE_SIZE + 1) if oracle.run_seed(draft, seed).fails)
+        failing_seeds = (seed for seed in range(1, SAMPLE_SIZE + 1) if oracle.fails_on_model(draft, seed))
         oracle.seeds, oracle.accepted = list(itertools.islice(failing_seeds, SHRINKING_SEED_COUNT)), [draft]
-        oracle.seeds += [PLAIN_SIMULATOR] if oracle.run_seed(draft, PLAIN_SIMULATOR).fails else []
+        oracle.seeds += [PLAIN_SIMULATOR] if oracle.fails_on_model(draft, PLAIN_SIMULATOR) else []
         best = draft, failure_count / SAMPLE_SIZE if failure_count >= RELIABLE_COUNT else 0.0
         for attempt in range(MAX_ATTEMPTS):
             if attempt < MAX_SHRINKING_ATTEMPTS:
@@ -204,7 +183,7 @@ class _Aimer:
             rate = sum(results.values()) / len(results)
             if rate >= min(best[1], RELIABLE_RATE) or smallest is draft:
                 best = smallest, rate
-            refuting_seeds = [seed for seed in results if not results[seed] and oracle.run_seed(draft, seed).fails]
+            refuting_seeds = [seed for seed in results if not results[seed] and oracle.fails_on_model(draft, seed)]
             if not refuting_seeds:
                 return smallest, rate
             oracle.seeds[:0] = refuting_seeds = refuting_seeds[:SHRINKING_SEED_COUNT]
@@ -217,7 +196,7 @@ class _Aimer:
         self._progress("how often it fails", campaign_size(campaign))
         results = {}
         for seed in itertools.islice(self._fresh_seeds, SAMPLE_SIZE):
-            fails = self.oracle.run_seed(campaign, seed).fails
+            fails = self.oracle.fails_on_model(campaign, seed)
             if not self.oracle.is_out_of_time:
                 results[seed] = fails
         return results
@@ -228,7 +207,5 @@ class _Aimer:
         self._progress("what it needs", campaign_size(self._campaign))
         if next(self._iter_drafts(), None) is None:
             return f"faults that this rig lacks: {', '.join(sorted({*self._campaign.kinds} - self._kinds))}"
-        if best_draft is None and not {"drop", "hold"} <= self._kinds:
-            return "exact timing, or the faults drop and hold, which this rig lacks"
         drafts = itertools.chain([best_draft] if best_draft else [], self._iter_drafts())
         return find_needed_speed(self.oracle, drafts)

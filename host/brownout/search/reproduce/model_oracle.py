@@ -13,25 +13,11 @@ from ...config.campaign.planner import plan
 from ...config.rig.file import Rig
 from ...errors import RigError, UsageError
 from ...execution.session import RunSession
-from ...history.manifest import Manifest, WaitRecord
-from ...history.types import NOTHING_TO_ACT_ON
 from ...labs.simulated.runs import simulate
 from ..failure_oracle import UNEXAMINED_CHECKS, FailureOracle, ShrinkTimeLimitError
 from .rig_model import RigModel, ScriptOnlySession
 
 PLAIN_SIMULATOR = 0  # this seed is simulated with the simulator's own times, as `--rig sim` has them
-
-
-@dataclass(frozen=True)
-class ModelRun:
-    """What one simulation has shown. waits: those of its script, as they went.
-
-    idle_faults: the places in the plan of the faults that found nothing to act on.
-    """
-
-    fails: bool
-    waits: tuple[WaitRecord, ...] = ()
-    idle_faults: frozenset[int] = frozenset()
 
 
 @dataclass
@@ -45,11 +31,11 @@ class ModelOracle(FailureOracle):
     model: RigModel = field(kw_only=True)
     stops_after_script: bool = False
     accepted: list[Campaign] = field(default_factory=list)  # each smaller than the one before
-    _runs: dict[tuple[int, int, bool], ModelRun] = field(default_factory=dict)
+    _runs: dict[tuple[int, int, bool], bool] = field(default_factory=dict)
 
     def still_violates(self, campaign: Campaign) -> bool:
         for seed in self.seeds:
-            if not self.run_seed(campaign, seed).fails:
+            if not self.fails_on_model(campaign, seed):
                 # A seed that has refuted one candidate is likely to refute the next, so it is tried first.
                 self.seeds = [seed, *(other for other in self.seeds if other != seed)]
                 return False
@@ -61,25 +47,25 @@ class ModelOracle(FailureOracle):
         """The seeds with which the campaign does not fail. Stops once it has more than `most`."""
         passing_seeds = []
         for seed in seeds:
-            if not self.run_seed(campaign, seed).fails:
+            if not self.fails_on_model(campaign, seed):
                 passing_seeds.append(seed)
                 if len(passing_seeds) > most:
                     break
         return passing_seeds
 
-    def run_seed(self, campaign: Campaign, seed: int) -> ModelRun:
+    def fails_on_model(self, campaign: Campaign, seed: int) -> bool:
         """After the time limit, only what has been seen to fail before still fails."""
         key = hash(repr((campaign, self.model))), seed, self.stops_after_script
         if key not in self._runs and not self.is_out_of_time:
             try:
                 self._runs[key] = self._simulate(campaign, seed)
             except (RigError, UsageError):
-                self._runs[key] = ModelRun(fails=False)
+                self._runs[key] = False
             except ShrinkTimeLimitError:
-                return ModelRun(fails=False)
-        return self._runs.get(key, ModelRun(fails=False))
+                return False
+        return self._runs.get(key, False)
 
-    def _simulate(self, campaign: Campaign, seed: int) -> ModelRun:
+    def _simulate(self, campaign: Campaign, seed: int) -> bool:
         self.simulation_count += 1
         self.on_simulation(self.simulation_count)
         run_plan = plan(fit_times_to_pace(campaign, self.target, []), self.rig, seed)
@@ -91,10 +77,4 @@ class ModelOracle(FailureOracle):
         else:
             simulated = self.model.simulate(run_plan, self.rig, stops_after_script=self.stops_after_script, **options)
         self.call_count += simulated.calls
-        script = Manifest.of(simulated.history).script
-        idle_ids = {record.id for record in simulated.history.faults if NOTHING_TO_ACT_ON in record.evidence}
-        return ModelRun(
-            fails=is_check_violated(simulated.history, self.check),
-            waits=tuple(script["waits"] if script else ()),
-            idle_faults=frozenset(index for index, fault in enumerate(run_plan.faults) if fault.id in idle_ids),
-        )
+        return is_check_violated(simulated.history, self.check)
