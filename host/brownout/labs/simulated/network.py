@@ -151,8 +151,6 @@ class SimNetwork:
         self.on_broker_change: Callable[[str, bool], None] | None = None
         # Called with (source, target, data, deliver) for each message that reaches the rules, whatever they do to it.
         self.arrival_listener: Callable[[str, str, bytes, Callable[[bytes], None]], None] | None = None
-        # Called with (source, target, data, deliver) for each message that is sent. Returns what delivers it instead.
-        self.trace_delivery: Callable[[str, str, bytes, Callable[[bytes], None]], Callable[[bytes], None]] | None = None
         self.sent_count = 0
         self.lost_count = 0
         self.records_affected_messages = True  # False if `affected_messages` is not needed
@@ -205,8 +203,6 @@ class SimNetwork:
             self.lost_count += len(targets)
             return
         self.sent_count += len(targets)
-        if self.trace_delivery is not None:
-            targets = [(target, self.trace_delivery(source, target, data, deliver)) for target, deliver in targets]
         engine, on_arrival, deaths = self.engine, self._on_arrival, path.deaths
         heap = engine.heap
         sample_latency_ns = self._sample_two_hops_ns if hop_count == 2 else self._sample_hop_ns
