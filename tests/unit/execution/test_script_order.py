@@ -9,8 +9,8 @@ from brownout.checkers import run_checks
 from brownout.config.campaign.plan_file import read_plan
 from brownout.errors import UsageError
 from brownout.labs.simulated.counterpart import list_simulated_violations
+from brownout.labs.simulated.rig_model import RigModel
 from brownout.search.explore import try_seed
-from brownout.search.reproduce.rig_model import RigModel
 from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 

@@ -10,6 +10,7 @@ from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.contracts import Support
 from brownout.labs.simulated.network import NetworkNoise
+from brownout.labs.simulated.rig_model import RigModel
 from brownout.labs.virtual.switches import describe_rule
 from brownout.on_gateway.links.rule import LinkRule
 from brownout.on_gateway.links.rules import RuleBook
@@ -19,7 +20,7 @@ from brownout.search.explicit import FailedRun
 from brownout.search.failure_oracle import violated_checks
 from brownout.search.reproduce.model_oracle import ModelOracle
 from brownout.search.reproduce.needs import PRECISION, find_needed_speed
-from brownout.search.reproduce.rig_model import RigModel, model_rig
+from brownout.search.reproduce.rig_times import model_rig
 from brownout.search.shrink import shrink_run
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
 from patched_firmware import copy_firmware_with_bug, run_with_firmware

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import brownout
 import pytest
+from brownout.labs.simulated.counterpart import list_simulated_violations
 from brownout.search.explore import explore_seeds
 from brownout.search.swarm import draw_swarm_run
 from sim_runner import SIM_RIG, find_check, run_on_sim
@@ -69,3 +70,12 @@ def test_search_leaves_its_last_cut_in_place(tmp_path):
     (find,) = explore_seeds(faulty, range(3, 100, 3), SIM_RIG, jobs=1).violations
     assert find.violated == ("eventually",)
     assert explore_seeds(copy_campaign(tmp_path), [find.seed], SIM_RIG, jobs=1).verdict == "valid"
+
+
+@pytest.mark.parametrize(("needed", "checks"), [("self.synced", ["invariants"]), ("self.synced | self.wanted", [])])
+def test_script_that_fails_only_with_the_times_of_boards_is_known_to_fail(tmp_path, needed, checks):
+    copy_campaign(tmp_path, ("needed = self.synced | self.wanted", f"needed = {needed}"))
+    campaign = brownout.read_campaign(tmp_path / "needs_slow_links.toml")
+    assert brownout.simulate(brownout.plan(campaign, SIM_RIG, 1), SIM_RIG).verdict == "valid"
+    on_boards = brownout.plan(campaign, brownout.load_rig("virtual"), 1)
+    assert list_simulated_violations(campaign, on_boards, None) == checks

@@ -6,6 +6,8 @@ import json
 import subprocess
 import sys
 import tempfile
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,9 +17,12 @@ from ...config.campaign.toml_format import format_campaign
 from ...config.rig.file import load_rig
 from ...errors import RigError, UsageError
 from ...execution.recording.firmware import is_imported
+from ...history.verdict import CheckDocument
+from .rig_model import RigModel
 from .runs import simulate
 
 MAX_DURATION_S = 300.0  # a longer campaign would take too long to simulate
+MODEL_SEEDS = (1, 2, 3)
 
 
 def has_counterpart(campaign: Campaign, rung: str) -> bool:
@@ -34,18 +39,31 @@ def list_simulated_violations(campaign: Campaign, run_plan: Plan, firmware: Path
     campaign = replace(campaign, names=campaign.names or tuple(board.name for board in run_plan.boards))
     seed = 1 if campaign.steps else run_plan.seed  # `shrink` has seen each list of steps fail with that one
     if firmware is None or is_imported(firmware):
-        rig = load_rig("sim")
         try:
-            checks = simulate(plan(campaign, rig, seed), rig, traced=False).checks
+            return _simulate_here(campaign, seed)
         except (RigError, UsageError):
             return []
-    else:
-        # A process can import only one firmware, so another needs a process of its own.
-        with tempfile.TemporaryDirectory(prefix="brownout-") as folder:
-            for name, text in {**campaign.sources, "campaign.toml": format_campaign(campaign)}.items():
-                Path(folder, name).write_text(text, encoding="utf-8")
-            command = [sys.executable, "-m", "brownout", "run", str(Path(folder, "campaign.toml")), "--rig", "sim"]
-            command += ["--seed", str(seed), "--firmware", str(firmware), "--out", folder, "--json"]
-            output = subprocess.run(command, capture_output=True, check=False).stdout
-        checks = json.loads(output or "{}").get("checks", [])
+    # A process can import only one firmware, so another needs a process of its own.
+    with tempfile.TemporaryDirectory(prefix="brownout-") as folder:
+        for name, text in {**campaign.sources, "campaign.toml": format_campaign(campaign)}.items():
+            Path(folder, name).write_text(text, encoding="utf-8")
+        command = [sys.executable, "-m", "brownout", "run", str(Path(folder, "campaign.toml")), "--rig", "sim"]
+        command += ["--seed", str(seed), "--firmware", str(firmware), "--out", folder, "--json"]
+        output = subprocess.run(command, capture_output=True, check=False).stdout
+    return _list_violated(json.loads(output or "{}").get("checks", []))
+
+
+def _simulate_here(campaign: Campaign, seed: int) -> list[str]:
+    rig = load_rig("sim")
+    names = _list_violated(simulate(plan(campaign, rig, seed), rig, traced=False).checks)
+    if names or campaign.steps or not (campaign.waits or campaign.workload.operations):
+        return names
+    # A script that was shrunk for boards may need their slower boots and switches. It then fails with most seeds.
+    failure_counts = Counter[str]()
+    for model_seed in MODEL_SEEDS:
+        failure_counts.update(_list_violated(RigModel().simulate(plan(campaign, rig, model_seed), rig).checks))
+    return [name for name, count in failure_counts.items() if 2 * count > len(MODEL_SEEDS)]
+
+
+def _list_violated(checks: Sequence[CheckDocument]) -> list[str]:
     return [check["name"] for check in checks if check["verdict"] == "invalid"]

@@ -19,13 +19,14 @@ from ...config.campaign.planner import plan
 from ...config.campaign.waits import UP, Wait
 from ...config.rig.file import Rig
 from ...contracts import Support
+from ...labs.simulated.rig_model import ScriptOnlySession
 from ...labs.simulated.runs import simulate
 from ..failure_oracle import FailureOracle, violated_checks
 from ..shrinker import campaign_size
 from .drafts import iter_drafts, iter_variants, restrict_to_kinds
 from .model_oracle import PLAIN_SIMULATOR, ModelOracle
 from .needs import find_needed_speed
-from .rig_model import ScriptOnlySession, model_rig
+from .rig_times import model_rig
 from .script_shrinker import ScriptShrinker
 from .slower_boards import SEARCH_HASTE, SLOW_CLOCK, slow_down_boards
 

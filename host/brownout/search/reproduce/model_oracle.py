@@ -13,9 +13,9 @@ from ...config.campaign.planner import plan
 from ...config.rig.file import Rig
 from ...errors import RigError, UsageError
 from ...execution.session import RunSession
+from ...labs.simulated.rig_model import RigModel, ScriptOnlySession
 from ...labs.simulated.runs import simulate
 from ..failure_oracle import UNEXAMINED_CHECKS, FailureOracle, ShrinkTimeLimitError
-from .rig_model import RigModel, ScriptOnlySession
 
 PLAIN_SIMULATOR = 0  # this seed is simulated with the simulator's own times, as `--rig sim` has them
 

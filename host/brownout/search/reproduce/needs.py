@@ -9,8 +9,8 @@ from math import sqrt
 from typing import Any
 
 from ...config.campaign.file import Campaign
+from ...labs.simulated.rig_model import RigModel
 from .model_oracle import ModelOracle
-from .rig_model import RigModel
 
 # What can be too slow -> the times of the model that make it up.
 PARTS = {

@@ -13,9 +13,10 @@ from ...config.campaign.waits import MAX_WAIT_S, UP, Wait
 from ...config.faults.kinds import POWER_FAULTS
 from ...config.faults.outage_kinds import fault_end_s
 from ...config.rig.file import Rig
+from ...labs.simulated.rig_model import RigModel
 from ..failure_oracle import FailureOracle
 from .aim import EXACT_TIMING, MORE_TIME, Aim
-from .rig_model import RigModel, model_rig
+from .rig_times import model_rig
 
 SLOWNESSES = (1.0, 0.0, 0.5, 0.75, 0.25)  # each try lies this far between the rig's least and its most
 
