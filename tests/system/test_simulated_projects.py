@@ -16,6 +16,7 @@ from brownout.history.folder import load_history
 from brownout.labs.run_part import RunPart
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.search.outage_variations import draw_outage_campaign
+from brownout_virtual.flash_image import ROM
 from cli_runner import run_brownout, run_brownout_json
 
 pytestmark = pytest.mark.system
@@ -279,3 +280,35 @@ def test_study_has_figures_although_kinds_are_tried_apart(tmp_path):
     assert 2000 < float(row["longest_spread_ms"]) < 2700  # from the middle of the partition until just after it
     assert 450 <= float(row["longest_recovery_ms"]) < 650  # a boot, and one period of the timer
     assert not row.get("messages_sent")
+
+
+def test_place_of_the_installation_changes_no_run(tmp_path, monkeypatch):
+    source = "import gc, time\nwhile True:\n    print('alive', gc.mem_free())\n    time.sleep(1)\n"
+    campaign = write_campaign(tmp_path, source, boards=1, duration_s=2)
+    usual = simulate_campaign(campaign)
+    elsewhere = tmp_path / ("long-name-" * 10)
+    elsewhere.symlink_to(ROM)
+    for module in ("program_board", "simulated.lab"):
+        monkeypatch.setattr(f"brownout_virtual.{module}.ROM", elsewhere)
+    assert list_lines(simulate_campaign(campaign).history, "alive") == list_lines(usual.history, "alive")
+
+
+BUSY = """
+import machine, time
+started_us = time.ticks_us()
+for _ in range(20000):
+    pass
+print("took", time.ticks_diff(time.ticks_us(), started_us))
+place, places = 0, set()
+machine.Timer(0, period=7, callback=lambda _: places.add(place))
+while True:
+    for count in range(9000):
+        place = count % 4
+    print("alive", sorted(places))
+"""
+
+
+def test_each_branch_of_a_busy_program_takes_its_time_and_can_be_interrupted(tmp_path):
+    history = simulate_campaign(write_campaign(tmp_path, BUSY, boards=1, duration_s=1)).history
+    assert int(list_lines(history, "took")[0].split()[1]) == pytest.approx(20000 * 10, rel=0.01)
+    assert list_lines(history, "alive")[-1] == "alive [0, 1, 2, 3]"

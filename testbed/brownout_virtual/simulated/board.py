@@ -134,6 +134,11 @@ class SimulatedBoard(ProgramBoard):
         heap_bytes = super()._heap_bytes()[0] + STEPPED_HEAP_BYTES
         return heap_bytes, heap_bytes
 
+    def _environment(self) -> dict[str, str]:
+        """The place where Brownout is installed must not reach the board's heap either."""
+        paths = {"MICROPYPATH": f".frozen:{ROM_LINK}", "STAND_INS": f"/proc/self/cwd/{ROM_LINK}/lib"}
+        return super()._environment() | paths
+
     def _boot_code_with_clock(self) -> str:
         return '__import__("stepped")\n' + super()._boot_code_with_clock()
 
@@ -160,7 +165,7 @@ class SimulatedBoard(ProgramBoard):
             self._random.getrandbits(30),
             int(self.keeps_tasks),
         )
-        variables = {"STEPPED": " ".join(f"{number:016}" for number in numbers), "MICROPYPATH": f".frozen:{ROM_LINK}"}
+        variables = {"STEPPED": " ".join(f"{number:016}" for number in numbers)}
         argv = [word for word in self._interpreter_argv(flash_fd, control_fd, files.requests_fd, cause) if word != "-i"]
         argv[-2] = ",".join(number.zfill(8) for number in argv[-2].split(","))  # of one length, like the paths
         try:

@@ -3,6 +3,7 @@
 Time passes when the program waits, and by a fixed amount at each branch of its code, so that even `while True: pass`
 lets timers and other boards run. Branches can be counted because the interpreter runs one scheduled callback at each.
 That callback takes the host far longer than the branch, so what programs call in a tight loop has few branches here.
+Once a program has computed for a whole turn, a function in C takes the callback's place at three branches of four.
 """
 
 import os
@@ -16,6 +17,7 @@ from micropython import const
 
 FOREVER = const(1 << 60)
 _BRANCH_US = const(10)  # about what an ESP32 needs from one branch to the next
+_STRIDE_US = const(4 * _BRANCH_US)  # the interpreter's queue holds four callbacks
 _TURN_US = const(5000)  # the longest time that a board computes before the others get their turn
 _SPINNING_TURNS = const(400)
 _REST_US = const(260)  # what a call of `rest` in lib/stock takes a virtual board on average
@@ -28,9 +30,10 @@ _to_lab, _from_lab, requests, now_us, SEED, KEEPS_TASKS = map(int, os.getenv("ST
 _to_lab, _from_lab, requests, _console = open(_to_lab, "wb"), open(_from_lab, "rb"), open(requests, "wb"), open(1, "wb")
 _message, _answer = array("q", (0, 0, 0, 0)), array("q", (0, 0, 0, 0, 0))
 _fetched = memoryview(bytearray(4096))  # allocated once, so that a MemoryError leaves nothing in the pipe
-_schedule = micropython.schedule
+_schedule, _do_nothing = micropython.schedule, id
 _turn_us = now_us  # when this turn began
 _turn_end_us = now_us + _TURN_US
+_strides_until_us = 0  # before this time, branches are counted four at a time
 _horizon_us = 0  # before this time, nothing happens outside the board
 readable = writable = failed = 0  # with a bit for each file descriptor
 descriptors = select.poll()  # those of the sockets; it reports the ones that have been closed
@@ -52,13 +55,20 @@ class _Escape:
         raise self._error
 
 
-def _count_branch(_argument):
+def _count_branches(duration_us):
     global now_us, _is_counting
     if _is_held:
         _is_counting = False
         return
-    now_us += _BRANCH_US
-    _schedule(_count_branch, None)
+    now_us += duration_us
+    if now_us < _strides_until_us:
+        enqueue, do_nothing = _schedule, _do_nothing  # looking up a global takes longer than these calls
+        enqueue(do_nothing, None)
+        enqueue(do_nothing, None)
+        enqueue(do_nothing, None)
+        enqueue(_count_branches, _STRIDE_US)
+        return
+    _schedule(_count_branches, _BRANCH_US)
     if now_us >= _turn_end_us and not flash_guard.is_busy:
         try:
             pause()
@@ -78,7 +88,7 @@ def release(was_held):
     _is_held = was_held
     if not (was_held or _is_counting):
         _is_counting = True
-        _schedule(_count_branch, None)
+        _schedule(_count_branches, _BRANCH_US)
 
 
 def spend(duration_us):
@@ -106,21 +116,26 @@ def rest(duration_us=_REST_US):
 
 
 def schedule(function, argument):
-    """Stands for micropython.schedule. The callback runs at the next branch or wait."""
-    global _turn_end_us
+    """Stands for micropython.schedule. The callback runs at the next wait, or when branches are next counted."""
+    global _turn_end_us, _strides_until_us
     if len(_callbacks) >= _MAX_CALLBACKS:
         raise RuntimeError("schedule queue full")
     _callbacks.append((function, argument))
-    _turn_end_us = 0
+    _turn_end_us = _strides_until_us = 0
 
 
 def pause():
     """Ends this turn, and goes on as soon as the lab has caught up."""
-    global _spun_turns
+    global _spun_turns, _strides_until_us
+    if now_us < _turn_end_us:  # it has already ended, at the caller's last branch
+        return
+    is_whole_turn = now_us >= _turn_us + _TURN_US
     _spun_turns += 1
     if _spun_turns == _SPINNING_TURNS:
         requests.write("spins\n")
     wait(now_us)
+    # The last branches of a turn are counted singly, so that a timer can still interrupt the program at any of them.
+    _strides_until_us = (_turn_end_us - _STRIDE_US) * is_whole_turn
 
 
 def wait(until_us, is_ready=None):
