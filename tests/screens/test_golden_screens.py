@@ -114,7 +114,7 @@ def test_last_screen(name, tmp_path, request):
     assert exit_code == expected_code, text
     assert len(lines) < LINES and max(map(len, lines)) <= COLUMNS, text
     expected_text = golden_file.read_text(encoding="utf-8")
-    # The times of a MicroPython project are not the same in every checkout, so only the words around them count.
+    # The times of a MicroPython project move with each change to a stand-in, so only the words around them count.
     if "outage" in command:
         assert list_words_without_times(text) == list_words_without_times(expected_text), text
     else:

@@ -86,6 +86,14 @@ def _fold_screen(
 # The story.
 
 
+def print_story(document: VerdictDocument, folder: Path, max_lines: int) -> None:
+    """Prints only the story of the run's first violation, if it has one."""
+    from ..output.story import read_story
+
+    if (story := read_story(document, folder)) is not None:
+        print_lines(_tell_story(story, create_layout(), max_lines))
+
+
 def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
     from ..output.story.steps import rank_steps, select_steps
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -13,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 from click.core import ParameterSource
 
-from ..errors import UsageError, require_writable_file
+from ..errors import RigError, UsageError, require_writable_file
 from ..util.atomic_write import write_text
 from ..util.earlier_files import write_and_keep_earlier
 from ..util.plurals import format_count
@@ -22,6 +24,7 @@ from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_op
 from .firmware import prepare_to_execute, recorded_firmware_source
 from .printing import echo_line, print_result, rich_console
 from .progress import LiveProgress
+from .screen import SCREEN_LINES, is_screen_folded
 
 if TYPE_CHECKING:
     from ..config.campaign.file import Campaign
@@ -33,6 +36,7 @@ if TYPE_CHECKING:
     RunOnRig = Callable[[Campaign, int], list[CheckDocument]]  # takes a seed
 
 DEFAULT_TIME_LIMIT = "5m"
+SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
 
 
 @click.command()
@@ -289,11 +293,14 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     from ..execution.recording import rerun_command
 
     console = rich_console()
+    rates = list(_describe_failure_rates(result, rig, verified))
+    if is_screen_folded() and result.ended == "smallest" and not result.runs_on_rig:
+        _print_story_of(result.campaign, SCREEN_LINES - SUMMARY_LINES - len(rates))
     window = "" if result.window_s is None else ", from {:.0f} s to {:.0f} s of the run".format(*result.window_s)
     console.print(f"from      {_format_campaign_size(result.before)}{window}")
     duration = "" if result.campaign.steps else f", {result.campaign.duration_s:g} s"
     console.print(f"to        {_format_campaign_size(result.after)}{duration} ({result.ended})")
-    first_line, *further_lines = _describe_failure_rates(result, rig, verified)
+    first_line, *further_lines = rates
     console.print(f"violates  {result.check}, {first_line}")
     for line in further_lines:
         console.print(f"          {line}")
@@ -302,6 +309,18 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     # Use the run's firmware, since the campaign may pass with the installed firmware.
     fails_on_rig = result.rig and not result.campaign.chance
     console.print(f"run it    {rerun_command.command_for_campaign(file, run, rig if fails_on_rig else 'sim')}")
+
+
+def _print_story_of(campaign: Campaign, max_lines: int) -> None:
+    """Simulates the result once more, and tells how it fails."""
+    from .. import runner as runner
+    from ..config.rig.file import load_rig
+    from .closing import print_story
+
+    # The result is written by now, so a simulation that cannot run only leaves out the story.
+    with tempfile.TemporaryDirectory(prefix="brownout-") as folder, suppress(RigError, UsageError):
+        run = runner.run(campaign, load_rig("sim"), campaign.chance.get("seed", 1), Path(folder))
+        print_story(run.document, run.folder, max_lines)
 
 
 def _describe_failure_rates(result: ShrinkResult, rig: str, verified: Verification) -> Iterator[str]:

@@ -168,6 +168,7 @@ def _describe_byzantine_vote(event: Entry) -> str:
 
 PHRASES: Mapping[str, Callable[[Entry], str]] = {
     "boot": _describe_boot,
+    "line": lambda event: f'printed "{event["text"]}"',
     "proposed": lambda event: f"proposed {_value(event)} {_place(event)}",
     "prevoted": lambda event: f"prevoted {_value(event)} {_place(event)}",
     "precommitted": lambda event: f"precommitted {_value(event)} {_place(event)}",

@@ -348,7 +348,8 @@ class SilenceReporter:
         # A pause that another board's fault has caused began just before that fault, so it is dated by its limit.
         is_caused_elsewhere = not silence.follows_outage and self._suggest_needs(silence)
         at_ns = silence.from_ns + (silence.allowed_ns if is_caused_elsewhere else 0)
-        return lines or [*last_line, {"board": self._board, "at_s": at_ns / 1e9}]
+        note = "its time to recover begins" if silence.follows_outage else "shows no work"
+        return lines or [*last_line, {"board": self._board, "at_s": at_ns / 1e9, "note": note}]
 
 
 def _report_unplanned_restarts(run: Run, timelines: dict[str, WorkTimeline], findings: Findings) -> None:
