@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import io
+from dataclasses import replace
 
 import pytest
 from brownout.config.campaign.file import load_campaign
 from brownout.config.faults.outage_kinds import PROJECT_KINDS, group_into_outages, name_outage
 from brownout.errors import RigError
 from brownout.search.outage_variations import draw_outage_campaign
+from brownout.subjects.own_firmware.lab.wizard import format_campaign_file
 from brownout.subjects.own_firmware.lab.world import ProjectWorld
 from cli_runner import run_brownout_json, run_in_process
 
@@ -206,3 +208,47 @@ def test_error_of_the_lab_convicts_no_program(tmp_path, monkeypatch, operation, 
         fault = [{{ kind = {fault}, at_s = 3, for_s = 10 }}]
     """)
     assert run_brownout_json(tmp_path, "run", "outage.toml", "--rig", "sim", "--seed", "1")["verdict"] == "unknown"
+
+
+# It also answers each message from its broker, so its campaign gets `ask`.
+LISTENER = TASKS.replace(
+    "asyncio.run(main())",
+    r"""async def listen():
+    while True:
+        try:
+            reader, writer = await asyncio.open_connection("broker.example", 1883)
+            await writer.awrite(b"\x10\x10\0\4MQTT\4\2\0\0\0\4shed")
+            await reader.read(4)
+            await writer.awrite(b"\x82\x0e\0\1\0\x09shed/ping\0")
+            while await asyncio.wait_for(reader.read(99), 20):
+                print("heard a message")
+        except (OSError, asyncio.TimeoutError):
+            await asyncio.sleep(1)
+asyncio.create_task(listen())
+asyncio.run(main())""",
+)
+
+
+def test_requests_must_resume_beside_test_messages(tmp_path, monkeypatch):
+    assert write_default_campaign(tmp_path, monkeypatch, LISTENER).under_test.ask
+    assert run_kind(tmp_path, LISTENER, "Wi-Fi without internet")[0] == "valid"
+    assert run_kind(tmp_path, LISTENER.replace("pass", "return"), "Wi-Fi without internet")[0] == "invalid"
+
+
+def test_interval_that_the_survey_cannot_know_is_written_as_a_comment(tmp_path, monkeypatch):
+    campaign = write_default_campaign(tmp_path, monkeypatch, TASKS)
+    assert "# calls_every_s" not in (tmp_path / "outage.toml").read_text()
+    unknown = replace(campaign, under_test=replace(campaign.under_test, calls_every_s={}))
+    assert "\n# calls_every_s = { b1 = 60 }\n" in format_campaign_file(unknown, "outage.toml", "sim")
+
+
+def test_rig_that_cannot_count_requests_refuses_to_watch_them(tmp_path):
+    (tmp_path / "rig.toml").write_text(
+        '[rig]\nname = "own"\nrung = "virtual"\n[virtual]\nrun = ["true"]\n[[board]]\nname = "b1"\n'
+    )
+    (tmp_path / "outage.toml").write_text("""
+        campaign = { name = "calls", duration_s = 2, boards = 1 }
+        under_test = { works = { line = "^tick" }, every_s = 3, calls_every_s = { b1 = 5 } }
+    """)
+    result = run_in_process("run", "outage.toml", "--rig", "rig.toml", folder=tmp_path)
+    assert result.returncode == 2 and "remove `calls_every_s`" in result.stderr

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -44,47 +44,60 @@ def interview_with_notes(observations: OutputCapture, given_patterns: PatternOpt
     for protocol in sorted(observations.unsupported_protocols):
         echo_line(f"note      {describe_unsupported_protocol(protocol)}", err=True)
     interview = interview_user(observations, given_patterns, _prompt_for_choice)
-    notes = list(describe_stored_value_coverage(interview.under_test, observations.distinct_lines))
-    if notice_s := interview.under_test.notice_within_s:
-        notes.append(f"a board gets {notice_s:g} s to notice a dead connection; `notice_within_s` changes that")
-    if any(client.keep_alive_s > MAX_WATCHED_KEEP_ALIVE_S for client in observations.clients.values()):
-        notes.append("the pauses around `isolate` are too short to show endless reconnects at this keep-alive")
-    if observations.stand_ins:
-        notes.append(f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}")
-    # The boards of a cluster may just have had nothing to tell each other yet.
-    links = [
-        link
-        for link in list_imitated_links(observations.stand_ins)
-        if not (interview.is_cluster and link in (ESP_NOW, UDP, TCP))
-        and not (observations.survey.pages and link == TCP)
-        and (link != WEB or len(set(map(interview.under_test.program_for_board, observations.lines))) > 1)
+    notes = [
+        *describe_stored_value_coverage(interview.under_test, observations.distinct_lines),
+        *_describe_links(interview, observations),
+        *_describe_signs_of_work(interview, observations),
+        *_describe_cluster(interview),
     ]
-    if links:
-        consequence = (
-            ""
-            if observations.clients or interview.is_cluster or observations.survey.pages
-            else ". With no other link, a run cannot be valid"
-        )
-        notes.append(f"not tested: {' and '.join(links)} {IMITATED_LINK_NOTE}{consequence}")
+    for note in notes:
+        echo_line(f"note      {note}", err=True)
+    return interview
+
+
+def _describe_links(interview: Interview, observations: OutputCapture) -> Iterator[str]:
+    under_test, survey = interview.under_test, observations.survey
+    if notice_s := under_test.notice_within_s:
+        yield f"a board gets {notice_s:g} s to notice a dead connection; `notice_within_s` changes that"
+    if any(client.keep_alive_s > MAX_WATCHED_KEEP_ALIVE_S for client in observations.clients.values()):
+        yield "the pauses around `isolate` are too short to show endless reconnects at this keep-alive"
+    if observations.stand_ins:
+        yield f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}"
+    if under_test.inputs and any(activity.repeats_web_requests for activity in survey.activities.values()):
+        yield "an input may stop a board's web requests; if they must go on after every outage, set `calls_every_s`"
+    if links := _list_untested_links(interview, observations):
+        has_other_link = observations.clients or interview.is_cluster or survey.pages
+        consequence = "" if has_other_link else ". With no other link, a run cannot be valid"
+        yield f"not tested: {' and '.join(links)} {IMITATED_LINK_NOTE}{consequence}"
+
+
+def _list_untested_links(interview: Interview, observations: OutputCapture) -> list[str]:
+    # The boards of a cluster may just have had nothing to tell each other yet.
+    tested_links = {ESP_NOW, UDP, TCP} if interview.is_cluster else set()
+    if observations.survey.pages:
+        tested_links.add(TCP)
+    if len(set(map(interview.under_test.program_for_board, observations.lines))) <= 1:
+        tested_links.add(WEB)
+    return [link for link in list_imitated_links(observations.stand_ins) if link not in tested_links]
+
+
+def _describe_signs_of_work(interview: Interview, observations: OutputCapture) -> Iterator[str]:
+    under_test = interview.under_test
     if line := interview.possible_local_work:
-        notes.append(
+        yield (
             f"no line was seen to go on without a network; if {line.example!r} should, add"
             f" --alone {shlex.quote(line.health_check[1])}"
         )
     if observations.is_harmed_by_requests:
-        notes.append("each test message made the program raise or stop; put a message that it accepts in `ask`")
-    if any(map(interview.under_test.works_by_delivery, observations.lines)):
-        notes.append("a board shows no work, so the run checks only that the broker can pass it a message")
-    if interview.under_test.works == RUNNING_SIGN and len(observations.lines) == 1:
-        notes.append("the board repeats no line, so a run can find a crash, but cannot rule out a hang")
-    if request := interview.under_test.ask:
-        notes.append(f"the run sends {request.text!r} to {request.topic} every {request.every_s:g} s")
+        yield "each test message made the program raise or stop; put a message that it accepts in `ask`"
+    if any(map(under_test.works_by_delivery, observations.lines)):
+        yield "a board shows no work, so the run checks only that the broker can pass it a message"
+    if under_test.works == RUNNING_SIGN and len(observations.lines) == 1:
+        yield "the board repeats no line, so a run can find a crash, but cannot rule out a hang"
+    if request := under_test.ask:
+        yield f"the run sends {request.text!r} to {request.topic} every {request.every_s:g} s"
     if command := interview.retained_command:
-        notes.append(f"for a while, it leaves {command[1]!r} retained on {command[0]}")
-    notes += _describe_cluster(interview)
-    for note in notes:
-        echo_line(f"note      {note}", err=True)
-    return interview
+        yield f"for a while, it leaves {command[1]!r} retained on {command[0]}"
 
 
 def _describe_cluster(interview: Interview) -> list[str]:

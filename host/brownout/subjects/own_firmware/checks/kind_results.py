@@ -276,7 +276,8 @@ def _advise_on_crash(run: Run, kind: str, crash: Mapping[str, Any], from_ns: int
     if crash["error"].startswith("MemoryError") and kind == MANY_RECONNECTS:
         return f"probably {LEAK_CAUSE}; {LEAK_REMEDY}"
     if kind in PROJECT_KINDS:
-        return PROJECT_KINDS[kind].remedy
+        remedy = PROJECT_KINDS[kind].remedy
+        return f"catch it, and {remedy}" if crash["error"].startswith("OSError") else remedy
     if kind in POWER_KINDS:
         return _advise_on_crash_in_power_cut(run, crash["board"], crash["at_ns"], from_ns)
     boots = sorted_board_events(run, crash["board"], "boot")

@@ -245,8 +245,8 @@ def _plan_slow_joins(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
 
 
 def find_call_intervals_s(targets: FaultTargets, under_test: UnderTest) -> dict[str, float]:
-    """For `calls_every_s`. Requests that the host brings about need not go on after a fault."""
-    if under_test.inputs or under_test.ask:
+    """For `calls_every_s`. An input may start or stop a board's requests, which only its author can know."""
+    if under_test.inputs:
         return {}
     return {board: float(ceil(one.web_gap_s)) for board, one in targets.activities.items() if one.repeats_web_requests}
 

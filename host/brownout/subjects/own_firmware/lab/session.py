@@ -139,7 +139,7 @@ class OutageSession(BaseSession):
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
         assert isinstance(injector, RecoveryAwareInjector)
         self._recovery, self._is_any_link_undecided = injector.recovery, injector.is_any_link_undecided
-        if self.testbed.under_test.calls_every_s and self.testbed.groups.world:
+        if self.testbed.under_test.calls_every_s:
             self.manifest[MISSED_CALLS_KEY] = injector.web_calls.missed_calls  # which may still grow
         while injector.pending_fault_count or injector.has_open_ended_fault or injector.has_steps_left:
             with self._catch_first_interrupt():

@@ -14,7 +14,7 @@ LOOK_INTERVAL_NS = 500_000_000
 
 
 class WebCallMonitor:
-    """Watches the boards of `calls_every_s`, if their lab can count requests."""
+    """Watches the boards of `calls_every_s`."""
 
     def __init__(self, testbed: Any) -> None:
         self.missed_calls: list[MissedCall] = []

@@ -34,7 +34,7 @@ BACKOFF_S = 120.0
 MAX_MISSES = 2  # each takes its `back_within_s` and more, so slow boards get only one
 MAX_TIME_S = 3600.0  # the limit of the times in [under_test]
 SEARCH_S = 600.0
-# For boards that talk to each other, in place of the keys that only their author can know.
+# These stand in place of the keys that only the program's author can know.
 STATE_EXAMPLE = """\
 # If the boards must agree on something, name the line that shows it:
 # state = { line = '^colour (?P<value>.+)' }
@@ -42,6 +42,10 @@ STATE_EXAMPLE = """\
 INPUTS_EXAMPLE = """\
 # Unless their state changes by itself, name what changes it, such as a button:
 # inputs = [{ each_fault = true, pin = 0 }]
+"""
+CALLS_EXAMPLE = """\
+# If a board must keep calling its web server, give the longest usual time between two requests:
+# calls_every_s = { b1 = 60 }
 """
 FILE_HEADER = """\
 Power and network fail and return, while the boards run their firmware unchanged.
@@ -478,7 +482,13 @@ def _can_nemesis_use(kind: str, targets: FaultTargets) -> bool:
 def format_campaign_file(campaign: Campaign, file: str, rig: str) -> str:
     text = format_campaign(campaign, FILE_HEADER.format(file=file, rig=rig))
     under_test = campaign.under_test
-    if under_test is None or not any(fault.kind == "split" for fault in campaign.faults):
+    if under_test is None:
         return text
-    examples = (STATE_EXAMPLE if under_test.state is None else "") + ("" if under_test.inputs else INPUTS_EXAMPLE)
+    kinds, examples = {fault.kind for fault in campaign.faults}, ""
+    if "split" in kinds and under_test.state is None:
+        examples += STATE_EXAMPLE
+    if "split" in kinds and not under_test.inputs:
+        examples += INPUTS_EXAMPLE
+    if "web_error" in kinds and not under_test.calls_every_s:
+        examples += CALLS_EXAMPLE
     return text.replace("\n[under_test]\n", f"\n[under_test]\n{examples}", 1)
