@@ -243,9 +243,7 @@ def test_interval_that_the_survey_cannot_know_is_written_as_a_comment(tmp_path, 
 
 
 def test_rig_that_cannot_count_requests_refuses_to_watch_them(tmp_path):
-    (tmp_path / "rig.toml").write_text(
-        '[rig]\nname = "own"\nrung = "virtual"\n[virtual]\nrun = ["true"]\n[[board]]\nname = "b1"\n'
-    )
+    (tmp_path / "rig.toml").write_text('[virtual]\nrun = "true"\n')
     (tmp_path / "outage.toml").write_text("""
         campaign = { name = "calls", duration_s = 2, boards = 1 }
         under_test = { works = { line = "^tick" }, every_s = 3, calls_every_s = { b1 = 5 } }
