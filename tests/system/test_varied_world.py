@@ -190,7 +190,7 @@ def test_requests_must_resume_after_any_outage(tmp_path, monkeypatch):
     ("operation", "fault"),
     [
         ("change", '"slow_join"'),
-        ("look", '"web_error"'),
+        ("read_state", '"web_error"'),
         ("restore_fresh_flash", '"cut_new_file"'),
         ("visit_silently", '"silent_visitor", port = 8000'),
         ("is_serving", '"silent_visitor", port = 8000'),

@@ -10,7 +10,12 @@ from pathlib import Path
 
 from ..config.rig.file import Rig, parse_rig
 from ..config.rig.health_checks import RUNNING_SIGN
-from ..subjects.own_firmware.lab.field_outages import MAX_WATCHED_KEEP_ALIVE_S, FaultTargets
+from ..subjects.own_firmware.lab.field_outages import (
+    MAX_WATCHED_KEEP_ALIVE_S,
+    FaultTargets,
+    find_holding_time_s,
+    find_watching_time_s,
+)
 from ..subjects.own_firmware.lab.health import describe_unsupported_protocol
 from ..subjects.own_firmware.lab.listening import OutputCapture
 from ..subjects.own_firmware.lab.storage_patterns import describe_stored_value_coverage
@@ -59,8 +64,12 @@ def _describe_links(interview: Interview, observations: OutputCapture) -> Iterat
     under_test, survey = interview.under_test, observations.survey
     if notice_s := under_test.notice_within_s:
         yield f"a board gets {notice_s:g} s to notice a dead connection; `notice_within_s` changes that"
-    if any(client.keep_alive_s > MAX_WATCHED_KEEP_ALIVE_S for client in observations.clients.values()):
-        yield "the pauses around `isolate` are too short to show endless reconnects at this keep-alive"
+    keep_alive_s = max((client.keep_alive_s for client in observations.clients.values()), default=0)
+    if keep_alive_s > MAX_WATCHED_KEEP_ALIVE_S:
+        yield (
+            f"to show endless reconnects at this keep-alive, `isolate` needs {find_holding_time_s(keep_alive_s):g} s"
+            f" without a fault before it, and {find_watching_time_s(keep_alive_s):g} s after it"
+        )
     if observations.stand_ins:
         yield f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}"
     if under_test.inputs and any(activity.repeats_web_requests for activity in survey.activities.values()):

@@ -158,10 +158,24 @@ def sweep(
     return combine_exit_codes(verdict for cell in summary["cells"] for verdict in cell["unexpected"])
 
 
+def _print_study_notes(study: Study, store: ResultStore) -> None:
+    from ..search.sweep.grid import list_study_warnings
+
+    if other_count := store.count_other_rows({cell.fingerprint for cell in study.cells}):
+        echo_line(
+            f"{format_count(other_count, 'earlier run is', 'earlier runs are')} left out: their campaign, firmware,"
+            " rig or Brownout version differs",
+            err=True,
+        )
+    for note in dict.fromkeys(f"{cell.rig_name}: {note}" for cell in study.cells for note in cell.notes):
+        echo_line(note, err=True)
+    for warning in list_study_warnings(study):
+        echo_line(f"warning: {warning}", err=True)
+
+
 def _execute_with_progress(
     study: Study, runs: Sequence[StudyRun], store: ResultStore, jobs: int | None, dask: str | None
 ) -> None:
-    from ..search.sweep.grid import list_study_warnings
     from ..search.sweep.runs import estimate_run_s, execute_runs
 
     estimates_s = {cell.fingerprint: estimate_run_s(cell, jobs) for cell in study.cells}
@@ -173,16 +187,7 @@ def _execute_with_progress(
     # A simulation's speed depends on the machine and on the user's code, so it is not known before it is measured.
     is_pace_known = bool(runs) and not any(run.cell.is_simulated for run in runs)
     echo_line(plan_text + (f", roughly {_format_estimate(total_s)}" if is_pace_known else ""), err=True)
-    if other_count := store.count_other_rows(set(estimates_s)):
-        echo_line(
-            f"{format_count(other_count, 'earlier run is', 'earlier runs are')} left out: their campaign, firmware,"
-            " rig or Brownout version differs",
-            err=True,
-        )
-    for note in dict.fromkeys(f"{cell.rig_name}: {note}" for cell in study.cells for note in cell.notes):
-        echo_line(note, err=True)
-    for warning in list_study_warnings(study):
-        echo_line(f"warning: {warning}", err=True)
+    _print_study_notes(study, store)
     if not runs:
         return
     started_s, done_s = time.monotonic(), 0.0

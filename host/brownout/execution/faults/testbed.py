@@ -200,7 +200,7 @@ class WorldGroup(Protocol):
 
     def change(self, boards: Sequence[str], name: str, value: int) -> None: ...
 
-    def look(self, board: str) -> dict[str, Any]:
+    def read_state(self, board: str) -> dict[str, Any]:
         """The settings, the count of `requests` to web servers, and the `file` whose creation was cut."""
 
     def restore_fresh_flash(self, boards: Sequence[str]) -> None: ...

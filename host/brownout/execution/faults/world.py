@@ -46,7 +46,7 @@ def _take_setting(active: ActiveFault, world: WorldGroup, resource: Resource, na
 def _prove_setting(active: ActiveFault, world: WorldGroup, name: str) -> dict[str, Any]:
     """Reads the setting back from where the boards take it. Returns the state of each board's world."""
     active.record_stage(FaultStage.APPLIED, dict(active.fault.parameters))
-    states = {board: world.look(board) for board in active.boards}
+    states = {board: world.read_state(board) for board in active.boards}
     active.record_proof(all(state[name] for state in states.values()), states)
     return states
 
@@ -80,12 +80,12 @@ def _fail_web_server(active: ActiveFault, world: WorldGroup) -> None:
     _hold_as_network_outage(active, world)
     active.release(WEB_SERVER)
     evidence: dict[str, Any] = {UNDONE_NS: active.testbed.now_ns()}
-    counts = {board: world.look(board)["requests"] for board in active.boards}
+    counts = {board: world.read_state(board)["requests"] for board in active.boards}
     failed_boards = [board for board in active.boards if counts[board] > before[board]["requests"]]
 
     def wait_for_request(board: str) -> None:
         world.record_network([board], DEAD_CONNECTION, is_there=False)
-        _wait_until(active, lambda: world.look(board)["requests"] > counts[board], world.notice_s)
+        _wait_until(active, lambda: world.read_state(board)["requests"] > counts[board], world.notice_s)
         world.record_network([board], DEAD_CONNECTION, is_there=True)
 
     if way == "silent":  # a board may still be waiting, and its time to recover begins after its timeout
@@ -136,9 +136,9 @@ def _cut_new_file(active: ActiveFault, world: WorldGroup) -> None:
     active.power_on(active.boards)
 
     def restart_after_cut(board: str) -> dict[str, str]:
-        _wait_until(active, lambda: bool(world.look(board)["file"]), parameters["within_s"])
+        _wait_until(active, lambda: bool(world.read_state(board)["file"]), parameters["within_s"])
         active.release(ARMED_FILE, [board])
-        if file := world.look(board)["file"]:
+        if file := world.read_state(board)["file"]:
             active.power_off([board])
             active.shared.stop.wait(active.fault.for_s)
             boot_numbers.update(testbed.cluster_state.boot_numbers([board]))

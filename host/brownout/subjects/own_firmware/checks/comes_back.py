@@ -56,6 +56,7 @@ from .wraps import explain_by_wrap, report_rushes
 WRONG = "a board did not work again in time after an outage, or stopped working without one"
 CAUSE_LABELS = {POWER: "power cut", NETWORK: "network outage", BAD_NETWORK: "bad network"}
 BACK_AFTER_KEY = "back_after_s"  # among the metrics; unlike `slowest_s`, it includes connecting again
+NOT_JUDGED = "the next fault or the end of the run came before the board had worked steadily, or run out of time"
 MAX_EVIDENCE_LINES = 3
 
 
@@ -161,6 +162,25 @@ def _find_powered_network_outages(run: Run, board: str) -> Iterator[OutagePeriod
             missing.add(POWER if is_power else supply)
 
 
+def _report_unjudged_outages(run: Run, recoveries: Sequence[OutageRecovery], findings: Findings) -> None:
+    proven = [recovery for recovery in recoveries if recovery.is_proven]
+    for cause in (POWER, NETWORK):
+        of_cause = [recovery for recovery in proven if recovery.cause == cause]
+        # Earlier releases began the next fault after a board's first sign of work.
+        if of_cause and not any(recovery.is_conclusive or recovery.has_resumed for recovery in of_cause):
+            detail = f"none of {_format_outage_counts(of_cause)} could be judged: {NOT_JUDGED}"
+            findings.open(detail, {"board": of_cause[0].board})
+    if not any(recovery.is_conclusive for recovery in proven) and not _has_worked_through_trial(run, recoveries):
+        findings.open("the run did not see the end of any outage")
+    for recovery in recoveries:
+        if recovery.until_ns >= run.ended_ns and not recovery.is_conclusive:
+            restored_at = run.moment(recovery.restored_ns)
+            detail = (
+                f"the run ended before {recovery.board} had worked steadily after its last outage, at {restored_at}"
+            )
+            findings.open(detail, {"board": recovery.board})
+
+
 def _report_recovery_coverage(run: Run, recoveries: Sequence[OutageRecovery], findings: Findings) -> str:
     """Reports where evidence is missing, and returns a description of the outages that boards recovered from."""
     conclusive = [recovery for recovery in recoveries if recovery.is_proven and recovery.is_conclusive]
@@ -175,36 +195,16 @@ def _report_recovery_coverage(run: Run, recoveries: Sequence[OutageRecovery], fi
     }
     if conclusive and not any(recovery.has_failed for recovery in conclusive):
         findings.measure("longest_recovery_ms", round(1000 * slowest_s), "ms")
-    reason = "the next fault or the end of the run came before the board had worked steadily, or run out of time"
     for cause in (POWER, NETWORK):
         findings.metrics[cause] = sum(recovery.cause == cause for recovery in conclusive)
-        inconclusive_for_cause = [recovery for recovery in inconclusive if recovery.cause == cause]
-        # Earlier releases began the next fault after a board's first sign of work.
-        if (
-            inconclusive_for_cause
-            and not findings.metrics[cause]
-            and not any(recovery.has_resumed for recovery in inconclusive_for_cause)
-        ):
-            findings.open(
-                f"none of {_format_outage_counts(inconclusive_for_cause)} could be judged: {reason}",
-                {"board": inconclusive_for_cause[0].board},
-            )
-    if not conclusive and not _has_worked_through_trial(run, recoveries):
-        findings.open("the run did not see the end of any outage")
-    for recovery in recoveries:
-        if recovery.until_ns >= run.ended_ns and not recovery.is_conclusive:
-            restored_at = run.moment(recovery.restored_ns)
-            detail = (
-                f"the run ended before {recovery.board} had worked steadily after its last outage, at {restored_at}"
-            )
-            findings.open(detail, {"board": recovery.board})
+    _report_unjudged_outages(run, recoveries, findings)
     rows = find_kind_results(run, ())
     back_after_s = findings.metrics[BACK_AFTER_KEY] = max(
         [round(slowest_s, 2), *(row.back_after_s or 0.0 for row in rows)]
     )
     board_count = len({recovery.board for recovery in conclusive})
     boards_text = format_count(board_count, "board")
-    skipped_text = f"; not judged: {_format_outage_counts(inconclusive)}, since {reason}" if inconclusive else ""
+    skipped_text = f"; not judged: {_format_outage_counts(inconclusive)}, since {NOT_JUDGED}" if inconclusive else ""
     return f"{_format_outage_counts(conclusive)} on {boards_text}, recovered within {back_after_s:.1f} s{skipped_text}"
 
 

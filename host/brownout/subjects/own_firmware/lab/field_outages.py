@@ -122,8 +122,8 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
         if outage and all(targets.supports(fault.kind) for fault in outage):
             faults += [replace(fault, at_s=at_s) for fault in outage]
             is_watched = outage[0].kind == "isolate" and not outage[0].parameters and _may_be_restless(targets)
-            # Time to notice the dead connection, and then to give up three further ones.
-            at_s += round(max(map(fault_end_s, outage)) + (5 * targets.keep_alive_s + 7 if is_watched else PAUSE_S))
+            pause_s = find_watching_time_s(targets.keep_alive_s) if is_watched else PAUSE_S
+            at_s += round(max(map(fault_end_s, outage)) + pause_s)
     under_test = replace(campaign.under_test, by_kind=bool(faults), not_applicable=_find_inapplicable_kinds(targets))
     return replace(campaign, faults=tuple(faults), duration_s=at_s, under_test=under_test)
 
@@ -131,7 +131,7 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
 def _warm_up_s(under_test: UnderTest, targets: FaultTargets) -> float:
     """How long boards need to show what they do if nothing happens: answer, store, talk, and hold a connection."""
     answering_s = WARM_UP_REQUESTS * under_test.ask.every_s if under_test.ask else 0
-    holding_s = 2 * targets.keep_alive_s + 4 if _may_be_restless(targets) else 0
+    holding_s = find_holding_time_s(targets.keep_alive_s) if _may_be_restless(targets) else 0
     talking_s = 0.0
     if targets.is_cluster and not under_test.state_signs:
         period_s = max(targets.period_s, targets.contact_period_s, *(entry.every_s for entry in under_test.inputs))
@@ -152,6 +152,16 @@ def plan_long_outage(targets: FaultTargets, for_s: float) -> list[FaultSpec]:
     if targets.supports("broker_refuse"):
         return [_make_fault("broker_refuse", for_s, reason="unavailable", tries=LONG_OUTAGE_TRIES)]
     return [_make_fault("broker_kill", for_s)] if targets.supports("broker_kill") else []
+
+
+def find_holding_time_s(keep_alive_s: float) -> float:
+    """How long a board needs to show that it holds a connection if nothing happens."""
+    return 2 * keep_alive_s + 4
+
+
+def find_watching_time_s(keep_alive_s: float) -> float:
+    """How long it needs to notice a dead connection, and then to give up three further ones."""
+    return 5 * keep_alive_s + 7
 
 
 def _may_be_restless(targets: FaultTargets) -> bool:

@@ -258,33 +258,40 @@ class BoardObserver(Telemetry):
             if not isinstance(text, PartialLine):  # a partial line may be noise from a floating wire
                 self.last_alive_ns[board] = self._now_ns()
                 self._emit_events(board, self._state_signs.read_line(text), SERIAL_CHANNEL)
-            if self._forgot_pattern is not None and self._forgot_pattern.search(text):
-                self._emit_event(board, "forgot", {"text": str(text)}, SERIAL_CHANNEL)
-            if self._restart_pattern is not None and self._restart_pattern.search(text):
-                self._emit_event(board, "restarting", {"text": str(text)}, SERIAL_CHANNEL)
-                state.restart_due_ns = self._now_ns() + int(self._under_test.back_within_s * 1e9)
-            for kind, pattern in self._storage_patterns.items():
-                if match := pattern.search(text):
-                    if isinstance(text, PartialLine):
-                        kind = f"half {kind}"
-                    for key, value in captured_key_values(match):
-                        self._emit_event(board, kind, {"key": key, "value": value}, SERIAL_CHANNEL)
-            if self._reason_pattern is not None and (reason_match := self._reason_pattern.search(text)):
-                power_fits = self._console_parsers[board].is_consistent_with_power_loss(reason_match["reason"])
-                self._emit_event(
-                    board, "reason", {"reason": reason_match["reason"], "power_fits": power_fits}, SERIAL_CHANNEL
-                )
-            is_admitted = self._admit_within_rate_limit(board, state)
-            if state.dropped_line_count == 1:
-                self.on_flood(board, text)
-            for name, check_pattern in self._line_checks[board].items():
-                # In a flood, a sign says nothing new so soon after the last.
-                is_due = is_admitted or self._now_ns() - state.last_signs_ns.get(name, 0) >= FLOOD_SIGN_GAP_NS
-                if is_due and check_pattern.search(text):
-                    state.last_signs_ns[name] = self._now_ns()
-                    self._emit_event(board, name, {}, SERIAL_CHANNEL)
-            if is_admitted:
-                self._emit_event(board, "line", {"text": str(text)}, SERIAL_CHANNEL)
+            self._match_reports(board, state, text)
+            self._record_line_and_signs(board, state, text)
+
+    def _match_reports(self, board: str, state: BootState, text: str) -> None:
+        """Emits what the line says about stored values and restarts."""
+        if self._forgot_pattern is not None and self._forgot_pattern.search(text):
+            self._emit_event(board, "forgot", {"text": str(text)}, SERIAL_CHANNEL)
+        if self._restart_pattern is not None and self._restart_pattern.search(text):
+            self._emit_event(board, "restarting", {"text": str(text)}, SERIAL_CHANNEL)
+            state.restart_due_ns = self._now_ns() + int(self._under_test.back_within_s * 1e9)
+        for kind, pattern in self._storage_patterns.items():
+            if match := pattern.search(text):
+                if isinstance(text, PartialLine):
+                    kind = f"half {kind}"
+                for key, value in captured_key_values(match):
+                    self._emit_event(board, kind, {"key": key, "value": value}, SERIAL_CHANNEL)
+        if self._reason_pattern is not None and (reason_match := self._reason_pattern.search(text)):
+            power_fits = self._console_parsers[board].is_consistent_with_power_loss(reason_match["reason"])
+            self._emit_event(
+                board, "reason", {"reason": reason_match["reason"], "power_fits": power_fits}, SERIAL_CHANNEL
+            )
+
+    def _record_line_and_signs(self, board: str, state: BootState, text: str) -> None:
+        is_admitted = self._admit_within_rate_limit(board, state)
+        if state.dropped_line_count == 1:
+            self.on_flood(board, text)
+        for name, check_pattern in self._line_checks[board].items():
+            # In a flood, a sign says nothing new so soon after the last.
+            is_due = is_admitted or self._now_ns() - state.last_signs_ns.get(name, 0) >= FLOOD_SIGN_GAP_NS
+            if is_due and check_pattern.search(text):
+                state.last_signs_ns[name] = self._now_ns()
+                self._emit_event(board, name, {}, SERIAL_CHANNEL)
+        if is_admitted:
+            self._emit_event(board, "line", {"text": str(text)}, SERIAL_CHANNEL)
 
     def record_console_gap(self, board: str, byte_count: int, reason: str = notices.OVERFLOW) -> None:
         """Records that console output of this board has been lost since its last line."""

@@ -73,12 +73,12 @@ def take_stacks(plan: Plan, rig: Rig, board: str, at_ns: int) -> list[Stack]:
     testbed.inspected_board = board
     stacks: list[Stack] = []
 
-    def look() -> None:
+    def take_stacks_and_stop() -> None:
         stacks.extend(testbed.boards[board].take_stacks())
         testbed.boards[board].power_off()
         raise RunStoppedError("its program was taken apart")
 
-    testbed.engine.call_at(at_ns, look)
+    testbed.engine.call_at(at_ns, take_stacks_and_stop)
     with suppress(NotSimulatedError, RigError):
         OutageSession(plan, rig, InMemoryRunRecorder(plan), testbed).run()
     return stacks

@@ -88,17 +88,10 @@ class Suggestion:
         return list(KEY_VALUE_PAIR.finditer(self.example)) if self.health_check[0] == LINE else []
 
 
-def build_suggestions(
-    lines: Mapping[str, TimedTexts],
-    clients: Mapping[str, ObservedMqttClient],
-    start_times_s: Sequence[float] = (),
-    ended_s: float = 0.0,
-    request_times_s: Sequence[float] = (),
-) -> list[Suggestion]:
-    """Returns all choices, with the best sign of work first and failures last.
-
-    clients: board -> its MQTT client. The times: as in OutputCapture.
-    """
+def _collect_signs(
+    lines: Mapping[str, TimedTexts], clients: Mapping[str, ObservedMqttClient]
+) -> tuple[dict[HealthCheckSpec, Suggestion], dict[HealthCheckSpec, dict[str, list[float]]]]:
+    """Returns a suggestion for each kind of line and each topic, and the times at which each board showed it."""
     arrival_times_by_check: dict[HealthCheckSpec, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     suggestions_by_check: dict[HealthCheckSpec, Suggestion] = {}
     expressions = patterns_for_lines([text for board_lines in lines.values() for _, text in board_lines])
@@ -119,6 +112,21 @@ def build_suggestions(
             )
             arrival_times_by_check[health_check][board].append(at_s)
             suggestions_by_check.setdefault(health_check, Suggestion(health_check, topic)).topic_names[board] = name
+    return suggestions_by_check, arrival_times_by_check
+
+
+def build_suggestions(
+    lines: Mapping[str, TimedTexts],
+    clients: Mapping[str, ObservedMqttClient],
+    start_times_s: Sequence[float] = (),
+    ended_s: float = 0.0,
+    request_times_s: Sequence[float] = (),
+) -> list[Suggestion]:
+    """Returns all choices, with the best sign of work first and failures last.
+
+    clients: board -> its MQTT client. The times: as in OutputCapture.
+    """
+    suggestions_by_check, arrival_times_by_check = _collect_signs(lines, clients)
     end_s = max(
         [ended_s, *(times_s[-1] for by_board in arrival_times_by_check.values() for times_s in by_board.values())]
     )

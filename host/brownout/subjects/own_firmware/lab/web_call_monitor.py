@@ -54,4 +54,4 @@ class WebCallMonitor:
         if self._world is None:
             return {}
         boards = [board for board in self._testbed.names if board in self._intervals_s]
-        return {board: self._world.look(board)["requests"] for board in boards}
+        return {board: self._world.read_state(board)["requests"] for board in boards}

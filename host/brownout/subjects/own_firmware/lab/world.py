@@ -26,7 +26,7 @@ class ProjectWorld:
     def change(self, boards: Sequence[str], name: str, value: int) -> None:
         self._ask_lab("world", "set", name, str(value), *boards)
 
-    def look(self, board: str) -> dict[str, Any]:
+    def read_state(self, board: str) -> dict[str, Any]:
         return dict(self._ask_lab("world", "state", board)[board])
 
     def restore_fresh_flash(self, boards: Sequence[str]) -> None:
