@@ -7,9 +7,10 @@ import subprocess
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from ...config.campaign.file import Campaign
 from ...config.campaign.planner import Plan, plan
@@ -17,7 +18,6 @@ from ...config.campaign.toml_format import format_campaign
 from ...config.rig.file import load_rig
 from ...errors import RigError, UsageError
 from ...execution.recording.firmware import is_imported
-from ...history.verdict import CheckDocument
 from .rig_model import RigModel
 from .runs import simulate
 
@@ -65,5 +65,5 @@ def _simulate_here(campaign: Campaign, seed: int) -> list[str]:
     return [name for name, count in failure_counts.items() if 2 * count > len(MODEL_SEEDS)]
 
 
-def _list_violated(checks: Sequence[CheckDocument]) -> list[str]:
+def _list_violated(checks: Sequence[Mapping[str, Any]]) -> list[str]:
     return [check["name"] for check in checks if check["verdict"] == "invalid"]
