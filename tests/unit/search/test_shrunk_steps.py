@@ -4,6 +4,8 @@ import json
 import shlex
 import shutil
 from dataclasses import replace
+from functools import partial
+from itertools import chain, repeat
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -133,6 +135,12 @@ def test_result_keeps_the_steps_that_only_some_endings_need(tmp_path, seed):
     result = shrink_steps([draft], ModelTrials(SIM_RIG, BrokenRule("any", "", "", "b1")))
     assert set(result.campaign.steps) == set(needed_by_seed.values())
     assert result.campaign.checks == draft.campaign.checks
+
+    # A time limit leaves more steps, but the result still fails with every seed.
+    for allowed_count in (5, 20, 60):
+        is_late = chain(repeat(False, allowed_count), repeat(True))
+        trials = ModelTrials(SIM_RIG, BrokenRule("any", "", "", "b1"), is_out_of_time=partial(next, is_late))
+        assert set(shrink_steps([draft], trials).campaign.steps) >= set(needed_by_seed.values())
 
 
 def load_sound_campaign(folder, name):

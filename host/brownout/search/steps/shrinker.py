@@ -65,7 +65,8 @@ class StepShrinker:
         if not self._shrink_in_a_hurry():
             self._shrink()
         # One seed is nearly always enough to shrink with. Another that refutes the result has its say from then on.
-        while not self._trials.is_exhausted and (seed := self._find_passing_seed()) is not None:
+        # This is done even after the time limit, since boards would miss a failure that depends on the seed.
+        while not self._trials.is_out_of_calls and (seed := self._find_passing_seed()) is not None:
             self._seeds.insert(0, seed)
             if not self._go_back_to_failure():
                 return False

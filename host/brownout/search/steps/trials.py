@@ -109,8 +109,12 @@ class StepTrials:
     call_count: int = 0
 
     @property
+    def is_out_of_calls(self) -> bool:
+        return self.call_count >= self.max_calls
+
+    @property
     def is_exhausted(self) -> bool:
-        return self.call_count >= self.max_calls or self.is_out_of_time()
+        return self.is_out_of_calls or self.is_out_of_time()
 
     def run(
         self,
