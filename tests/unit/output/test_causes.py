@@ -1,6 +1,7 @@
 """A simulated failure's story is the few steps that break the same rule."""
 
 import json
+import re
 import shutil
 
 import brownout
@@ -10,6 +11,8 @@ from brownout.history.causes import CAUSES_FILE
 from brownout.history.folder import load_history
 from brownout.output.story import read_story
 from brownout.search.steps.causes import find_causes
+from cli_runner import run_brownout
+from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG
 from small_election import ONE_VOTE, write_election
 
@@ -71,3 +74,14 @@ def test_damaged_causes_leave_the_plain_story(failure, tmp_path):
     (tmp_path / "manifest.json").write_bytes((failure.folder / "manifest.json").read_bytes())
     (tmp_path / CAUSES_FILE).write_text('{"check": "inv', encoding="utf-8")
     assert read_story(failure.document, tmp_path).board == "b3"
+
+
+@pytest.mark.rest
+def test_failure_that_needs_only_a_silence_has_a_story_in_the_order_of_time(tmp_path):
+    firmware = copy_firmware_with_bug(tmp_path / "firmware", "suspect-never-refuted")
+    arguments = ("split-brain", "--firmware", str(firmware), "--seed", "1")
+    output = run_brownout("explore", *arguments, folder=tmp_path, code=1).stdout
+    story = output.partition("these steps alone break the same rule")[2]
+    assert "the boards start, and no message arrives" in story
+    times_s = [float(text) for text in re.findall(r"^[ >]+([\d.]+) s  ", story, re.MULTILINE)]
+    assert len(times_s) >= 4 and times_s == sorted(times_s)

@@ -16,10 +16,13 @@ def build_shrunk_steps(shrunk: ShrunkSteps, board: str, board_names: Mapping[int
     """The steps, what the check cites of the time after them, and the violation. board: the offending one."""
     told = shrunk["steps"]
     steps = [_build_told_step(step, len(told) - index) for index, step in enumerate(told)]
+    if not told:
+        steps.append(Step(Role.EVENT, 0.0, (), "the boards start, and no message arrives", "no message arrives"))
     ended_s = max([shrunk["ended_s"], *(step.last_s for step in steps)]) + AFTER_S
     if shrunk["ending"]:
         steps.append(Step(Role.EVENT, ended_s, (), shrunk["ending"], "the boards run freely"))
-        steps += [replace(build_step(entry, board_names), distance=1) for entry in shrunk["proof"]]
+        proof = [replace(build_step(entry, board_names), distance=1) for entry in shrunk["proof"]]
+        steps += sorted(proof, key=lambda step: step.last_s)
     at_s = max((step.last_s for step in steps), default=0.0) + AFTER_S
     boards = (board,) if board else ()
     sentence = shrunk["sentence"].removeprefix(f"{board} ")  # the line begins with that name

@@ -93,7 +93,9 @@ def tell_steps(draft: Draft, trials: StepTrials) -> ShrunkSteps | None:
     proof = document.get("first", {}).get("proof", [])
     events = [entry for entry in proof if evidence_type(entry) is EvidenceType.EVENT]
     steps = narrator.tell(failure.history, {(one["board"], one.get("boot"), one.get("sequence")) for one in events})
-    if not 0 < len(steps) <= MAX_TOLD_STEPS:
+    # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
+    is_only_silence = draft.needs_ending and failure.leader.now_ns > 0
+    if len(steps) > MAX_TOLD_STEPS or not (steps or is_only_silence):
         return None
     return ShrunkSteps(
         steps=steps,
