@@ -3,6 +3,8 @@
 import json
 import re
 import shutil
+import subprocess
+import sys
 
 import brownout
 import pytest
@@ -11,7 +13,6 @@ from brownout.history.causes import CAUSES_FILE
 from brownout.history.folder import load_history
 from brownout.output.story import read_story
 from brownout.search.steps.causes import find_causes
-from cli_runner import run_brownout
 from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG
 from small_election import ONE_VOTE, write_election
@@ -80,7 +81,8 @@ def test_damaged_causes_leave_the_plain_story(failure, tmp_path):
 def test_failure_that_needs_only_a_silence_has_a_story_in_the_order_of_time(tmp_path):
     firmware = copy_firmware_with_bug(tmp_path / "firmware", "suspect-never-refuted")
     arguments = ("split-brain", "--firmware", str(firmware), "--seed", "1")
-    output = run_brownout("explore", *arguments, folder=tmp_path, code=1).stdout
+    command = [sys.executable, "-m", "brownout", "explore", *arguments]  # a process can import only one firmware
+    output = subprocess.run(command, cwd=tmp_path, capture_output=True, encoding="utf-8", check=False).stdout
     story = output.partition("these steps alone break the same rule")[2]
     assert "the boards start, and no message arrives" in story
     times_s = [float(text) for text in re.findall(r"^[ >]+([\d.]+) s  ", story, re.MULTILINE)]
