@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from brownout import load_rig, plan, read_campaign
 from brownout.subjects.own_firmware.checks.code_places import describe_stacks
-from brownout.subjects.own_firmware.lab.second_runs import take_stacks
+from brownout.subjects.own_firmware.lab.second_runs import inspect_board
 from cli_runner import run_brownout_json
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
@@ -89,7 +89,7 @@ def write_project(folder, source):
 def test_each_task_shows_where_it_is(tmp_path, source, places):
     write_project(tmp_path, source)
     rig = load_rig("sim")
-    stacks = take_stacks(plan(read_campaign(tmp_path / "small.toml"), rig, 1), rig, "b1", 2_000_000_000)
+    stacks = inspect_board(plan(read_campaign(tmp_path / "small.toml"), rig, 1), rig, "b1", 2_000_000_000).stacks
     assert len(stacks) == len(places)
     for place in places:
         assert place in describe_stacks(stacks)
@@ -126,6 +126,7 @@ def run_reporter(folder, condition, failure, start="await "):
     [
         ("time.sleep(999)", "await ", "it waits in main.py:7, called from main.py:12"),
         ("1 / 0", "asyncio.create_task", "a task died of ZeroDivisionError at main.py:7"),
+        ("return", "asyncio.create_task", "the task `report` returned after its wait in main.py:6"),
         ("recurse()", "await ", "uncaught RuntimeError at main.py:2"),
     ],
 )

@@ -179,6 +179,25 @@ def test_rare_requests_and_late_files_are_planned_for(tmp_path, monkeypatch):
     assert [fault.parameters["within_s"] > 90 for fault in faults if fault.kind == "cut_new_file"] == [True]
 
 
+@pytest.mark.parametrize(("period_s", "interval_s"), [(400, 403), (86400, 0)])
+def test_watch_goes_on_until_it_knows_how_often_a_board_calls(tmp_path, monkeypatch, period_s, interval_s):
+    source = TASKS.replace("pass\n", f"pass\n        await asyncio.sleep({period_s})\n")
+    assert write_default_campaign(tmp_path, monkeypatch, source).under_test.calls_every_s == {"b1": interval_s}
+
+    result = run_in_process(
+        "run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "web server refuses at boot", folder=tmp_path
+    )
+    assert result.returncode == 0
+    assert ("whether the web requests of b1 resume" in result.stdout) == (not interval_s)
+
+
+def test_task_that_dies_of_its_first_answer_is_not_taken_for_one_that_has_finished(tmp_path, monkeypatch):
+    source = TASKS.replace("pass\n", "pass\n        {}['weather']\n")
+    assert not write_default_campaign(tmp_path, monkeypatch, source).under_test.calls_every_s
+    verdict, row = run_kind(tmp_path, source, "Wi-Fi lost")
+    assert verdict != "valid" and "KeyError at main.py:21" in row["detail"]
+
+
 def test_requests_must_resume_after_any_outage(tmp_path, monkeypatch):
     write_default_campaign(tmp_path, monkeypatch, TASKS)
     for kind in ("Wi-Fi without internet", "Wi-Fi without internet at boot"):

@@ -72,8 +72,6 @@ def _describe_links(interview: Interview, observations: OutputCapture) -> Iterat
         )
     if observations.stand_ins:
         yield f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}"
-    if under_test.inputs and any(activity.repeats_web_requests for activity in survey.activities.values()):
-        yield "an input may stop a board's web requests; if they must go on after every outage, set `calls_every_s`"
     if links := _list_untested_links(interview, observations):
         has_other_link = observations.clients or interview.is_cluster or survey.pages
         consequence = "" if has_other_link else ". With no other link, a run cannot be valid"

@@ -20,6 +20,7 @@ class Rule(StrEnum):
     HANG = "hang"  # a program did not finish a step
     LEAK = "leak"  # free memory falls with each reconnect
     IDLE_AFTER_LOGIN = "idle after login"  # a board is connected again, but does not work
+    NO_WEB_CALL = "no web call"  # a board no longer calls its web server
 
 
 class Remedy(StrEnum):

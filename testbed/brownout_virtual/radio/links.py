@@ -93,6 +93,7 @@ class DirectLinks:
         board.on_radio, board.used_links = partial(air.set_radio, board.name), air.used_links
         board.on_read = partial(air.note_frame_read, board.name)
         board.on_missing_uplink = partial(air.rules.count_affected_connection, "offline", board.name, HOST)
+        board.on_web_call = partial(air.witness.note_web_call, board.name)
         board.on_stream_read = partial(self._note_stream_read, board.name)
         self._proxy.has_unread_messages[board.name] = False
         if len(air.rules.boards) > 1:

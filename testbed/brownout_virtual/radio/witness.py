@@ -1,4 +1,4 @@
-"""Tells the host when a board joins or loses the router, and when it hears another board. Must not judge."""
+"""Tells the host when a board joins or loses the router, hears another board, or calls a web server. Must not judge."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from brownout.subjects.own_firmware.projects.activity import HEARD, JOINED_WIFI, LOST_WIFI
+from brownout.subjects.own_firmware.projects.activity import CALLED_WEB, HEARD, JOINED_WIFI, LOST_WIFI
 
 # A station works out its state only when its program asks. One that is still trying after this time has joined.
 MAX_JOIN_S = 3.5
@@ -20,6 +20,7 @@ class Witness:
         self._join_timers: dict[str, asyncio.TimerHandle] = {}
         self._residents: set[str] = set()  # those that have stayed, and have not left by themselves since
         self._heard_second: dict[tuple[str, str], int] = {}
+        self._called_tenth: dict[str, int] = {}
         self._stream_senders: dict[tuple[str, str], str] = {}  # by receiver, and the address that it sees
 
     def note_arrival(self, board: str) -> None:
@@ -58,3 +59,10 @@ class Witness:
         if receiver != sender and self._heard_second.get((receiver, sender)) != second:
             self._heard_second[receiver, sender] = second
             self.record(receiver, HEARD, {"sender": sender})
+
+    def note_web_call(self, board: str) -> None:
+        """Records at most one call in each tenth of a second."""
+        tenth = int(10 * asyncio.get_running_loop().time())
+        if self._called_tenth.get(board) != tenth:
+            self._called_tenth[board] = tenth
+            self.record(board, CALLED_WEB, {})

@@ -24,7 +24,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from brownout.history.consoles.tracebacks import Stack
+from brownout.history.consoles.tracebacks import Inspection
 
 from ..chip import RESTART_AFTER_S, ChipModel
 from ..process import LabError, processor_time_s, spawn
@@ -33,7 +33,7 @@ from ..radio.datagrams import DatagramSwitch
 from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
 from .interpreter import EndlessTurnError, InterpreterFiles, fixed_addresses
 from .loop import ORIGIN_US, SimulatedLoop
-from .stacks import parse_stacks
+from .stacks import parse_inspection
 
 ROM_LINK = ".rom"  # in the folder of the flash files; tracebacks show the simulator's frames under this name
 WAIT, HALT = 0, 1
@@ -59,7 +59,7 @@ class SimulatedBoard(ProgramBoard):
     boot_code = PROGRAM_BOOT.replace(
         '__import__("stock").run(globals())', '__import__("stepped").run(__import__("stock").run, globals())'
     )
-    keeps_tasks = False  # set it before the boot, for `take_stacks` to include the tasks of asyncio
+    keeps_tasks = False  # set it before the boot, for `inspect` to include the tasks of asyncio
     overflow_ns = 0  # when `ticks_diff` first overflowed, in the last boot in which it did
     cable: Any
     _loop: SimulatedLoop
@@ -112,15 +112,15 @@ class SimulatedBoard(ProgramBoard):
         """What its present interpreter has used."""
         return processor_time_s(self._process.pid) if self._process else 0.0
 
-    def take_stacks(self) -> list[Stack]:
+    def inspect(self) -> Inspection:
         """Where the program is. That ends it, so the run cannot go on."""
         files = self._files
         if files is None or self._process is None:
-            return []
+            return Inspection()
         files.answer(self._now_us(), SHOW_STACKS, *self._masks)
         with suppress(EndlessTurnError):
             files.receive(self._process.pid)
-        return parse_stacks(files.take_contents(files.requests_fd).decode(errors="replace"))
+        return parse_inspection(files.take_contents(files.requests_fd).decode(errors="replace"))
 
     # Starts and stops.
 

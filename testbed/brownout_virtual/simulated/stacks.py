@@ -4,19 +4,30 @@ from __future__ import annotations
 
 import re
 
-from brownout.history.consoles.tracebacks import TRACEBACK_HEADER, Frame, Stack, list_frames
+from brownout.history.consoles.tracebacks import TRACEBACK_HEADER, Frame, Inspection, ReturnedTask, Stack, list_frames
 
-STACK_HEADER = re.compile(r"^stack (task|waits|spins)$", re.MULTILINE)
+from .loop import ORIGIN_US
+
+STACK_HEADER = re.compile(r"^stack (task|waits|spins) ?(\d*)$", re.MULTILINE)
+RETURNED_TASK = re.compile(r"^returned (\d+) (\d+) (\w+)$", re.MULTILINE)
 
 
-def parse_stacks(text: str) -> list[Stack]:
+def parse_inspection(text: str) -> Inspection:
+    returned_tasks = [
+        ReturnedTask(int(number), function, 1000 * (1000 * int(woken_ms) - ORIGIN_US))
+        for number, woken_ms, function in RETURNED_TASK.findall(text)
+    ]
+    return Inspection(_parse_stacks(text), sorted(returned_tasks))
+
+
+def _parse_stacks(text: str) -> list[Stack]:
     """Threads come before tasks. The list is empty if the program has ended, since its tasks then wait for nothing."""
     parts = STACK_HEADER.split(text)
     threads: list[Stack] = []
     tasks: list[Stack] = []
-    for kind, tracebacks in zip(parts[1::2], parts[2::2], strict=True):
+    for kind, number, tracebacks in zip(parts[1::3], parts[2::3], parts[3::3], strict=True):
         if frames := _join_tracebacks(tracebacks):
-            (tasks if kind == "task" else threads).append(Stack(kind == "spins", frames))
+            (tasks if kind == "task" else threads).append(Stack(kind == "spins", frames, int(number or 0)))
     # A thread that is in asyncio's own loop only waits for the tasks.
     busy_threads = [stack for stack in threads if not (tasks and stack.frames[-1].file == "asyncio/core.py")]
     return busy_threads + tasks if threads else []

@@ -372,8 +372,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "own_networks": Key(TEXTS,
         "the names of Wi-Fi networks that virtual boards open themselves, and that the router therefore lacks", None),
     "calls_every_s": Key(TABLE,
-        "for virtual MicroPython boards that keep calling a web server: the longest usual time between two requests,"
-        " as in `{ b1 = 60 }`. After each outage, these boards must call again", None),
+        "for virtual MicroPython boards that call a web server: the longest usual time between two requests,"
+        " as in `{ b1 = 60 }`. After each outage, these boards must call again; a board with 0 need not", None),
     "backoff_s": Key(seconds_in(0, 3600),
         "extra recovery time for firmware that waits longer after each failed connection attempt. The length of a"
         " network outage, but at most this value, is added to `back_within_s`. Only the time since the board's last"
@@ -434,7 +434,7 @@ def read_under_test(table: TomlTable) -> UnderTest:
         works=works,
         alone=alone,
         programs=_read_programs(table),
-        calls_every_s={board: calls.get_seconds(board, 0.1, 86_400) for board in calls.values},
+        calls_every_s={board: calls.get_seconds(board, 0, 86_400) for board in calls.values},
         files=_read_file_texts(files, (name for name in files.values if name not in by_board)),
         board_files={name: _read_file_texts(texts, texts.values) for name, texts in by_board.items()},
         ask=_read_periodic_request(table.get_table("ask")) if "ask" in table else None,

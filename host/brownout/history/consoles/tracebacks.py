@@ -8,7 +8,7 @@ program does.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 TRACEBACK_HEADER = "Traceback (most recent call last):"
@@ -37,10 +37,26 @@ class Frame(NamedTuple):
 
 
 class Stack(NamedTuple):
-    """Where a task or a thread is. frames: the outermost first."""
+    """Where a task or a thread is. frames: the outermost first. task: its number in this boot; 0 for a thread."""
 
     is_spinning: bool
     frames: list[Frame]
+    task: int = 0
+
+
+class ReturnedTask(NamedTuple):
+    """A task whose function has returned, and was not started again. woken_ns: when its last wait ended."""
+
+    number: int
+    function: str
+    woken_ns: int
+
+
+class Inspection(NamedTuple):
+    """What a board's program was doing at some moment. returned_tasks: the oldest first."""
+
+    stacks: Sequence[Stack] = ()
+    returned_tasks: Sequence[ReturnedTask] = ()
 
 
 def list_frames(lines: Iterable[str]) -> list[Frame]:

@@ -6,7 +6,28 @@ while it runs, a queue or a callback if others wait for it, and at its end False
 
 from . import turns
 
-known_tasks = []  # only in a run that will be asked where they wait, since the list keeps them from being collected
+# These are filled only in a run that will be asked for its stacks, since they keep tasks from being collected.
+known_tasks = []  # (its number, the task), in the order of their creation
+returned_tasks = {}  # a function that has not been started again -> (its task's number, its last turn in ms)
+
+
+def _name_function(task):
+    """A coroutine prints as <generator object 'report' at 7f00>."""
+    return repr(task.coro).partition("'")[2].partition("'")[0]
+
+
+def drop_ended_tasks():
+    for number, task in known_tasks:
+        if task.done() and isinstance(task.data, StopIteration):
+            returned_tasks[_name_function(task)] = number, task.ph_key
+    known_tasks[:] = [entry for entry in known_tasks if not entry[1].done()]
+
+
+def _keep_task(task):
+    number = known_tasks[-1][0] + 1 if known_tasks else 1
+    drop_ended_tasks()
+    returned_tasks.pop(_name_function(task), None)
+    known_tasks.append((number, task))
 
 
 class TaskQueue:
@@ -42,7 +63,7 @@ class Task:
         self.data, self.state, self.ph_key = None, True, 0
         was_held = turns.hold()
         if turns.KEEPS_TASKS:
-            known_tasks[:] = [task for task in known_tasks if not task.done()] + [self]
+            _keep_task(self)
         turns.release(was_held)
 
     def done(self):

@@ -12,6 +12,7 @@ from ....history.types import History, MqttEventKind
 from ....util.plurals import join_names
 from ..projects.activity import CONTROLS_KEY, HEARD, LARGER_HEAP_KEY, NETWORK_USERS_KEY, SPARED_SERVERS_KEY
 from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, NTP_SERVER, WEB, list_imitated_links
+from .web_calls import WebCallLog
 
 
 class BlindSpots:
@@ -25,6 +26,7 @@ class BlindSpots:
         self._network_users: set[str] = set()
         self._spared_servers: set[str] = set()
         self._boards_with_controls: set[str] = set()
+        self._unwatched_callers: set[str] = set()  # of a web server
         self._bus_users: dict[str, set[str]] = {}
         self._imitated_links: list[set[str]] = []  # of each trial
         self._has_larger_heap = self._has_card = self._has_contacts = self._uses_ntp = self._has_web_faults = False
@@ -44,6 +46,9 @@ class BlindSpots:
         self._uses_ntp |= NTP_SERVER in manifest["stand_ins"]
         for bus, boards in manifest[BUS_USERS_KEY].items():
             self._bus_users.setdefault(bus, set()).update(boards)
+        web_calls = WebCallLog(self._under_test, (record.kind for record in history.faults))
+        web_calls.feed(history.events)
+        self._unwatched_callers.update(board for board in web_calls.list_callers() if not web_calls.is_watched(board))
         for event in history.events:
             self._boards.add(event.board)
             if event.kind == HEARD:
@@ -67,6 +72,11 @@ class BlindSpots:
         if self._has_web_faults:
             links.discard(WEB)
             yield "what the real web server answers, since the stand-in's only good answer is `{}`"
+        if WEB not in links and (boards := sorted(self._unwatched_callers)):
+            yield (
+                f"whether the web requests of {join_names(boards)} resume after every outage, which takes an interval"
+                " in `calls_every_s`"
+            )
         if links:
             yield f"{join_names(sorted(links))}, which {IMITATED_LINK_NOTE}"
         if boards := self._list_unheard_roles():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from ....checkers.analysis.run import Run
 from ....history.consoles.tracebacks import DEATH_NOTICE, TRACEBACK_HEADER, Frame, Stack, TracebackFinder, list_frames
@@ -18,14 +18,20 @@ MIN_RECURSIONS = 5
 MAX_CALLERS, MAX_STACKS = 3, 6  # that a sentence names; the manifest has all
 
 
-def describe_stacks(stacks: Sequence[Stack]) -> str:
+def describe_stacks(stacks: Sequence[Stack], *, has_other_tasks: bool = False) -> str:
     """Such as "it waits in link.py:15, called from main.py:13". Tasks that are all a library's come last."""
-    ordered = sorted(stacks, key=lambda stack: not _select_own_frames(stack.frames))
+    ordered = sorted(stacks, key=lambda stack: not select_own_frames(stack.frames))
     texts = list(dict.fromkeys(map(_describe_stack, ordered)))
-    if len(texts) == 1:
+    if len(texts) == 1 and not has_other_tasks:
         return f"it {texts[0]}"
     others_text = f"; {len(texts) - MAX_STACKS} more are in manifest.json" if len(texts) > MAX_STACKS else ""
     return "; ".join(f"a task {text}" for text in texts[:MAX_STACKS]) + others_text
+
+
+def describe_returned_task(function: str, frames: Sequence[Frame]) -> str:
+    """frames: of its last wait, if it had one."""
+    place_text = f" after its wait in {describe_frames(frames)}" if frames else ""
+    return f"the task `{function}` returned{place_text}"
 
 
 def keep_own_lines(description: str) -> str:
@@ -33,7 +39,7 @@ def keep_own_lines(description: str) -> str:
     return re.sub(r" \([^;]*\)", "", description)
 
 
-def _select_own_frames(frames: Sequence[Frame]) -> list[Frame]:
+def select_own_frames(frames: Sequence[Frame]) -> list[Frame]:
     return [frame for frame in frames if not LIBRARY_FILE.search(frame.file)]
 
 
@@ -43,7 +49,7 @@ def _describe_stack(stack: Stack) -> str:
 
 def describe_frames(frames: Sequence[Frame]) -> str:
     """The innermost line of the user's own code and its callers, and then the place in a library."""
-    place, *callers = dict.fromkeys(reversed(_select_own_frames(frames) or frames))
+    place, *callers = dict.fromkeys(reversed(select_own_frames(frames) or frames))
     text = f"{place}, called from {', '.join(map(str, callers[:MAX_CALLERS]))}" if callers else str(place)
     return text if place == frames[-1] else f"{text} (inside {frames[-1]})"
 
@@ -79,17 +85,22 @@ def _describe_exception(error: str, frames: Sequence[Frame]) -> str:
 
 def describe_dead_task(run: Run, board: str, from_ns: int, until_ns: int) -> str:
     """Names the exception of the first task or thread that died in that time, and in its last boot. Else empty."""
-    finder, description, is_dying = TracebackFinder(), "", False
+    lines: list[str] = []
     for event in sorted_board_events(run, board, "line", "boot"):
         if not from_ns <= event.received_ns <= until_ns:
             continue
         if event.kind == "boot":
-            description, is_dying = "", False
-            continue
-        text = event.fields["text"]
+            lines.clear()
+        else:
+            lines.append(event.fields["text"])
+    return describe_first_death(lines)
+
+
+def describe_first_death(lines: Iterable[str]) -> str:
+    """Names the exception of the first task or thread whose death these console lines report. Else empty."""
+    finder, is_dying = TracebackFinder(), False
+    for text in lines:
         is_dying = is_dying or bool(DEATH_NOTICE.match(text))
-        if found := finder.feed(text):
-            if is_dying and not description:
-                description = f"a task died of {describe_traceback(found[1])}"
-            is_dying = False
-    return description
+        if (found := finder.feed(text)) and is_dying:
+            return f"a task died of {describe_traceback(found[1])}"
+    return ""

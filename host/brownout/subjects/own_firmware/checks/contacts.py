@@ -59,7 +59,7 @@ class ContactLog:
         habits = set()
         for link, all_times_ns in self._times_ns.items():
             times_ns = all_times_ns[: bisect_left(all_times_ns, first_fault_ns)]
-            if self._has_ending_inputs or not (pause_ns := _find_longest_pause_ns(times_ns, first_fault_ns)):
+            if self._has_ending_inputs or not (pause_ns := find_longest_pause_ns(times_ns, first_fault_ns)):
                 continue
             pauses_ns[link] = pause_ns
             if times_ns[-1] - times_ns[0] >= MIN_HABIT_S * SECOND_NS:
@@ -86,7 +86,7 @@ class ContactLog:
         return None
 
 
-def _find_longest_pause_ns(times_ns: Sequence[int], now_ns: int) -> int:
+def find_longest_pause_ns(times_ns: Sequence[int], now_ns: int) -> int:
     """Returns 0 if these contacts are too few for a rhythm, or have ended."""
     if len(times_ns) < MIN_HABIT_CONTACTS:
         return 0

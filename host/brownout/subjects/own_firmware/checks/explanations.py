@@ -7,7 +7,7 @@ gets the first and the last from lab/second_runs.py. Must not change a verdict.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TypedDict
+from typing import Any, TypedDict
 
 from ....checkers.analysis.run import Run
 from ....checkers.finding import Diagnosis
@@ -16,12 +16,12 @@ from ....history.consoles.tracebacks import Frame, Stack
 from ....history.types import Check, Verdict
 from ....history.verdict import FindingDocument
 from .causes import list_outage_starts
-from .code_places import describe_dead_task, describe_stacks
+from .code_places import describe_dead_task, describe_returned_task, describe_stacks
 from .stalls import Stall, StallFinder, date_finding_ns
 from .uptime import max_work_pause_ns, sorted_board_events, under_test_config
 from .world_faults import find_overflow_ns
 
-CONTROL_KEY, STACKS_KEY = "control", "stacks"  # in the manifest
+CONTROL_KEY, STACKS_KEY, RETURNED_TASKS_KEY = "control", "stacks", "returned_tasks"  # in the manifest
 WITHOUT_OUTAGE = "the same failure comes without any outage"
 BEFORE_OUTAGE = "the program had failed before the outage"
 PAUSE_REMEDY = "if it is meant to pause that long, raise `every_s` and `back_within_s`"
@@ -181,7 +181,9 @@ class Explainer:
         if place := self._describe_dead_task(stall):
             cause, remedy = "", TASK_REMEDY
         elif stacks := self._find_stacks(stall.board, stall.due_ns):
-            place = self._describe_overflow(stall) + describe_stacks(stacks)
+            returns_text = self._describe_returned_tasks(stall)
+            stacks_text = describe_stacks(stacks, has_other_tasks=bool(returns_text))
+            place = self._describe_overflow(stall) + returns_text + stacks_text
         else:
             return finding
         happened = finding.get("happened", finding["detail"])
@@ -202,9 +204,18 @@ class Explainer:
         is_in_this_boot = self._find_last_ns(stall, "boot") < at_ns <= stall.due_ns
         return f"`ticks_diff` overflowed in {stacks[0].frames[-1]}; " if stacks and is_in_this_boot else ""
 
+    def _describe_returned_tasks(self, stall: Stall) -> str:
+        entries = self._list_entries(RETURNED_TASKS_KEY, stall.board, stall.due_ns)
+        return "".join(f"{describe_returned_task(entry['function'], _read_frames(entry))}; " for entry in entries)
+
     def _find_stacks(self, board: str, at_ns: int) -> list[Stack]:
-        return [
-            Stack(entry["is_spinning"], [Frame(**frame) for frame in entry["frames"]])
-            for entry in self._run.history.manifest.get(STACKS_KEY, ())
-            if (entry["board"], entry["at_ns"]) == (board, at_ns)
-        ]
+        entries = self._list_entries(STACKS_KEY, board, at_ns)
+        return [Stack(entry["is_spinning"], _read_frames(entry)) for entry in entries]
+
+    def _list_entries(self, key: str, board: str, at_ns: int) -> list[dict[str, Any]]:
+        entries = self._run.history.manifest.get(key, ())
+        return [entry for entry in entries if (entry["board"], entry["at_ns"]) == (board, at_ns)]
+
+
+def _read_frames(entry: dict[str, Any]) -> list[Frame]:
+    return [Frame(**frame) for frame in entry["frames"]]

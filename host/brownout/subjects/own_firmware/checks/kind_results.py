@@ -251,6 +251,9 @@ def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> Explanat
         text = f"{place}; {text}"
     elif place and finding.get("remedy") == TASK_REMEDY:
         text = place
+    if finding.get("rule") == Rule.NO_WEB_CALL and finding.get("cause"):
+        # The board's sign of work may have gone on, so nothing else in its row says what is wrong.
+        text = f"its web requests stopped; {text}"
     remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check, "")
     # What happened names boards, values and times, which differ between outages with one cause.
     rule = f"{check}: {finding.get('rule') or finding.get('kind', '')}"

@@ -34,9 +34,11 @@ from .causes import (
 )
 from .expectations import ALL_CONNECTIONS, CONNECT, BoardExpectations, Expectation
 from .leaks import report_leak
+from .missed_calls import read_web_calls, report_missed_calls
 from .overdue import report_if_overdue
 from .restless import report_restless_connections
 from .uptime import NETWORK, event_time_ns, sorted_board_events, under_test_config
+from .web_calls import WebCallLog
 from .world_faults import report_unresumed_work
 
 WRONG = (
@@ -75,21 +77,29 @@ def _describe_untested_link(run: Run, imitated_links: str, peers_note: str) -> s
     return "; ".join(filter(None, [detail, peers_note]))
 
 
+def _list_untested_links(run: Run, web_calls: WebCallLog) -> list[str]:
+    """A web server is a link that faults can break. But one of several programs may have meant to call another."""
+    under_test = under_test_config(run)
+    has_roles = len(set(map(under_test.program_for_board, run.boards))) > 1
+    is_web_judged = under_test.calls_every_s or any(map(web_calls.is_watched, web_calls.list_callers()))
+    return [
+        link for link in list_imitated_links(run.manifest.stand_ins) if link != WEB or has_roles or not is_web_judged
+    ]
+
+
 def check(run: Run) -> Check:
     findings = Findings("reconnects")
     in_touch.report_missing_joins(run, findings)
     in_touch.report_lost_contacts(run, findings)
     report_unresumed_work(run, findings)
+    web_calls = read_web_calls(run)
+    report_missed_calls(run, web_calls, findings)
     attempts_by_board = {
         board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
         for board in run.boards
     }
     _report_unused_clients(run, attempts_by_board, findings)
-    # A web server is a link that faults can break. But one of several programs may have meant to call another.
-    has_roles = len(set(map(under_test_config(run).program_for_board, run.boards))) > 1
-    imitated_links = " and ".join(
-        link for link in list_imitated_links(run.manifest.stand_ins) if link != WEB or has_roles
-    )
+    imitated_links = " and ".join(_list_untested_links(run, web_calls))
     peers_note = describe_unknown_peers(run.manifest.unknown_peers)
     if not any(attempts_by_board.values()) and (doubt := _describe_untested_link(run, imitated_links, peers_note)):
         findings.open(doubt)

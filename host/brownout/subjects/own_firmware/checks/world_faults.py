@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
-
 from ....checkers.analysis.excuses import FAULTS
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
@@ -16,16 +14,6 @@ from .uptime import under_test_config
 
 OVERFLOW_MARGIN_NS = 1_000_000  # half the time for which it waits there
 ERASING_KINDS = kinds_where(lambda kind: kind.erases_files)
-MISSED_CALLS_KEY = "missed_calls"  # in the manifest, if the boards' requests were watched
-
-
-class MissedCall(TypedDict):
-    """A time after a fault in which a board did not call its web server, or did not serve its page."""
-
-    board: str
-    fault: str
-    from_ns: int
-    until_ns: int
 
 
 def _list_ends(run: Run) -> list[FaultRecord]:
@@ -56,22 +44,19 @@ def find_overflow_ns(run: Run, board: str) -> int:
 
 
 def report_unresumed_work(run: Run, findings: Findings) -> None:
-    """Reports a board that no longer calls its web server, or serves its page, whatever its sign of work says."""
+    """Reports a board that no longer serves its page, whatever its sign of work says."""
     for end in _list_ends(run):
         for board, what in end.evidence.get(NOT_RESUMED, {}).items():
-            missed = MissedCall(board=board, fault=end.id, from_ns=end.evidence[UNDONE_NS], until_ns=end.at_ns)
-            _report_missed_call(run, missed, what, findings)
-    for missed in run.history.manifest.get(MISSED_CALLS_KEY, ()):
-        _report_missed_call(run, missed, "call its web server", findings)
+            _report_unresumed_board(run, end, board, what, findings)
 
 
-def _report_missed_call(run: Run, missed: MissedCall, what: str, findings: Findings) -> None:
-    board, from_ns, until_ns = missed["board"], missed["from_ns"], missed["until_ns"]
+def _report_unresumed_board(run: Run, end: FaultRecord, board: str, what: str, findings: Findings) -> None:
+    from_ns, until_ns = end.evidence[UNDONE_NS], end.at_ns
     detail = f"{board} did not {what} again in {(until_ns - from_ns) / 1e9:.0f} s, from {run.moment(from_ns)}"
     evidence = {"board": board, "at_s": from_ns / 1e9}
-    others = [one for one in run.stretches.excuses(board, from_ns, until_ns, FAULTS) if one.fault != missed["fault"]]
+    others = [one for one in run.stretches.excuses(board, from_ns, until_ns, FAULTS) if one.fault != end.id]
     if any(other.in_place[0] < until_ns and other.in_place[1] > from_ns for other in others):
         findings.open(f"{detail}; another fault may have kept it from that", evidence)
     else:
-        advice = explain_outage([fault for fault in list_planned_faults(run) if fault.id == missed["fault"]])
+        advice = explain_outage([fault for fault in list_planned_faults(run) if fault.id == end.id])
         findings.wrong(detail + advice, evidence, kind=FindingKind.REFUSAL)

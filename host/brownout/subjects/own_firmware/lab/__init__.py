@@ -83,7 +83,7 @@ def _require_projects_where_needed(under_test: UnderTest, rig: Rig) -> None:
         return
     if any(sign.expression for sign in under_test.state_signs.values()):
         raise UsageError("only virtual MicroPython boards can report an `expression`; name a line or a topic instead")
-    if under_test.calls_every_s:
+    if any(under_test.calls_every_s.values()):
         raise UsageError("only the requests of virtual MicroPython boards can be counted; remove `calls_every_s`")
     if any(entry.pin is not None for entry in under_test.inputs):
         raise UsageError("only on virtual MicroPython boards can an input drive a `pin`; give it a `text` instead")

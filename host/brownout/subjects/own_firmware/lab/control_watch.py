@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from ....config.rig.health_checks import TOPIC
 from ....history.consoles.tracebacks import TracebackFinder
 from ..checks.code_places import describe_traceback
+from ..projects.activity import Activity
 from .listening import MAX_ENTRIES, OutputCapture, TimedTexts
 from .observer import FLOOD_S, MAX_LINES_PER_S
 from .suggestions import Suggestion
@@ -36,7 +37,7 @@ def watch_without_faults(
     while capture.uptime_s < MAX_WATCH_S and lab.read_budget_s() >= reserve_s and not _is_half_full(capture):
         listen()
         if lab.count_steps() > last_usual_step and capture.uptime_s > next_look_s:
-            if _is_rhythm_clear(capture, early_signs, find_signs()):
+            if _is_rhythm_clear(capture, early_signs, find_signs()) and _are_web_intervals_known(lab):
                 break
             next_look_s = LOOK_GROWTH * capture.uptime_s
     if stopped := _find_stopped_signs(early_signs, find_signs()):
@@ -67,6 +68,12 @@ def _is_rhythm_clear(capture: OutputCapture, early_signs: Sequence[Suggestion], 
     if not signs:  # a board that has published once may do so again
         return not any(client.topics for client in capture.clients.values())
     return capture.uptime_s > CLEAR_PERIODS * max(signs[0].periods_s.values())
+
+
+def _are_web_intervals_known(lab: TrialLab) -> bool:
+    states = lab.switches.power.state(lab.names).values()
+    activities = [Activity.from_json(state.evidence["activity"]) for state in states]
+    return all(activity.web_interval_s is not None for activity in activities if activity.uses_web)
 
 
 def find_repeated_error(lines: TimedTexts) -> str:

@@ -254,11 +254,10 @@ def _plan_slow_joins(targets: FaultTargets) -> Iterator[list[FaultSpec]]:
         yield [slow_join, _make_fault("blackout", POWER_OFF_S, "all")]
 
 
-def find_call_intervals_s(targets: FaultTargets, under_test: UnderTest) -> dict[str, float]:
-    """For `calls_every_s`. An input may start or stop a board's requests, which only its author can know."""
-    if under_test.inputs:
-        return {}
-    return {board: float(ceil(one.web_gap_s)) for board, one in targets.activities.items() if one.repeats_web_requests}
+def find_call_intervals_s(targets: FaultTargets) -> dict[str, float]:
+    """For `calls_every_s`, as far as the survey knows them."""
+    intervals_s = {board: one.web_interval_s for board, one in targets.activities.items() if one.uses_web}
+    return {board: interval_s for board, interval_s in intervals_s.items() if interval_s is not None}
 
 
 def _plan_web_errors(targets: FaultTargets) -> Iterator[list[FaultSpec]]:

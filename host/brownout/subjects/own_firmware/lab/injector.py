@@ -10,16 +10,15 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from typing import Any
 
 from ....config.faults.kinds import KINDS, POWERS_OFF, WORLD_KINDS
 from ....config.faults.planned import PlannedFault
-from ....errors import RigError
 from ....execution.faults.injector import POLL_INTERVAL_S, FaultInjector
 from ....execution.script.moments import counts_tries
 from ....history.types import FaultRecord
 from ..checks.company import PARTITION_KINDS
+from ..checks.web_calls import WebCallLog
 from ..checks.work_timeline import DISTURBING_KINDS
 from .agreement_monitor import AgreementMonitor
 from .contact_monitor import ContactMonitor
@@ -47,7 +46,8 @@ class RecoveryAwareInjector(FaultInjector):
         self.next_write_timeout_s = self.testbed.under_test.writes_within_s
         self.recovery = RecoveryMonitor(self.testbed.observer, self.testbed.names, self.testbed.under_test)
         self.contacts = ContactMonitor(self.testbed.observer, self.testbed.under_test)
-        self.web_calls = WebCallMonitor(self.testbed)
+        call_log = WebCallLog(self.testbed.under_test, (fault.kind for fault in self.faults))
+        self.web_calls = WebCallMonitor(self.testbed.observer, self.testbed.names, call_log)
         self._lock = threading.Lock()
 
     def skip_pending_faults(self) -> None:
@@ -161,8 +161,7 @@ class RecoveryAwareInjector(FaultInjector):
             if fault.kind in DISTURBING_KINDS:
                 self.recovery.expect_recovery(fault.boards, self._started_ns[fault.id])
             self.recovery.expect_recovery(self._list_dependants(fault), self._started_ns[fault.id])
-            with suppress(RigError):  # the run notices a lab that has gone
-                self.web_calls.expect_calls(fault.id)
+            self.web_calls.expect_calls()
             with self._lock:
                 first_fault_ns = min(self._started_ns.values())
                 self.contacts.expect_contacts(first_fault_ns, is_partition=fault.kind in PARTITION_KINDS)

@@ -6,6 +6,7 @@ checks/explanations.py does, from the manifest.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -17,37 +18,68 @@ from ....config.rig.file import Rig
 from ....contracts import quiet
 from ....errors import NotSimulatedError, RigError
 from ....execution.base_session import RunStoppedError
-from ....history.consoles.tracebacks import Stack
+from ....history.consoles.tracebacks import Frame, Inspection
 from ....history.types import Check, History, Verdict
 from ....labs.simulated.runs import InMemoryRunRecorder, simulate
-from ..checks.explanations import CONTROL_KEY, STACKS_KEY, ControlFinding, list_control_findings
+from ..checks.causes import list_outage_starts
+from ..checks.code_places import select_own_frames
+from ..checks.explanations import CONTROL_KEY, RETURNED_TASKS_KEY, STACKS_KEY, ControlFinding, list_control_findings
+from ..checks.missed_calls import iter_missed_calls, list_calls_missed_anyway, read_web_calls
 from ..checks.stalls import Stall, StallFinder
 from ..checks.world_faults import find_overflow_ns
 from .session import OutageSession
 from .simulated import SimulatedProjectTestbed
 
 MAX_LOOKS = 2  # each costs up to as much as the run itself
+MAX_RETURNED_TASKS = 2  # that are looked into, for each of those
+TURN_NS = 6_000_000  # a board that computes is less than this ahead of the simulator's clock
 
 
 def investigate_failure(plan: Plan, rig: Rig, history: History) -> dict[str, Any]:
-    """Returns entries for the manifest; none if the run has found no violation."""
+    """Returns entries for the manifest; none if the run has left nothing to explain."""
     run = Run(history)
     violated = [check for check in run_checks(history, run) if check.verdict is Verdict.INVALID]
-    if not violated or run.never_began:
+    if run.never_began or not (violated or any(iter_missed_calls(run, read_web_calls(run)))):
         return {}
-    moments = [(stall.board, stall.due_ns) for stall in _choose_stalls(run, violated)]
-    moments += {board: at_ns for board, _ in moments if (at_ns := find_overflow_ns(run, board))}.items()
-    stacks = [
-        {
-            "board": board,
-            "at_ns": at_ns,
-            "is_spinning": stack.is_spinning,
-            "frames": [frame._asdict() for frame in stack.frames],
-        }
-        for board, at_ns in moments
-        for stack in take_stacks(plan, rig, board, at_ns)
-    ]
-    return {CONTROL_KEY: _run_control(plan, rig, run) if plan.faults else [], STACKS_KEY: stacks}
+    stalls = _choose_stalls(run, violated)
+    stacks: list[dict[str, Any]] = []
+    returned_tasks: list[dict[str, Any]] = []
+    for stall in stalls:
+        inspection = inspect_board(plan, rig, stall.board, stall.due_ns)
+        stacks += _list_stack_entries(stall.board, stall.due_ns, inspection)
+        returned_tasks += _iter_returned_tasks(plan, rig, run, stall, inspection)
+    for board in sorted({stall.board for stall in stalls}):
+        if at_ns := find_overflow_ns(run, board):
+            stacks += _list_stack_entries(board, at_ns, inspect_board(plan, rig, board, at_ns))
+    control = _run_control(plan, rig, run) if plan.faults else []
+    return {CONTROL_KEY: control, STACKS_KEY: stacks, RETURNED_TASKS_KEY: returned_tasks}
+
+
+def _make_entry(board: str, at_ns: int, frames: Iterable[Frame]) -> dict[str, Any]:
+    return {"board": board, "at_ns": at_ns, "frames": [frame._asdict() for frame in frames]}
+
+
+def _list_stack_entries(board: str, at_ns: int, inspection: Inspection) -> list[dict[str, Any]]:
+    return [_make_entry(board, at_ns, stack.frames) | {"is_spinning": stack.is_spinning} for stack in inspection.stacks]
+
+
+def _iter_returned_tasks(
+    plan: Plan, rig: Rig, run: Run, stall: Stall, inspection: Inspection
+) -> Iterator[dict[str, Any]]:
+    """The user's tasks that have returned since the first fault, and that do not return without faults."""
+    first_fault_ns = min((start.at_ns for start in list_outage_starts(run)), default=run.ended_ns)
+    tasks = [task for task in inspection.returned_tasks if task.woken_ns >= first_fault_ns]
+    if not (tasks and inspection.stacks):
+        return
+    control = inspect_board(_remove_faults(plan, run), rig, stall.board, stall.due_ns)
+    usual_functions = {task.function for task in control.returned_tasks}
+    suspects = [task for task in tasks if task.function not in usual_functions]
+    for task in suspects[:MAX_RETURNED_TASKS]:
+        # A function that has returned has no frames, so another run stops while it waits for the last time.
+        earlier = inspect_board(plan, rig, stall.board, task.woken_ns - TURN_NS)
+        frames = next((stack.frames for stack in earlier.stacks if stack.task == task.number), [])
+        if select_own_frames(frames) or not frames:
+            yield _make_entry(stall.board, stall.due_ns, frames) | {"function": task.function}
 
 
 def _choose_stalls(run: Run, checks: list[Check]) -> list[Stall]:
@@ -57,28 +89,33 @@ def _choose_stalls(run: Run, checks: list[Check]) -> list[Stall]:
     return list(dict.fromkeys(filter(None, stalls)))[:MAX_LOOKS]
 
 
+def _remove_faults(plan: Plan, run: Run) -> Plan:
+    """The new plan lasts as long as the run did, which has also waited for its boards."""
+    return replace(plan, faults=(), waits=(), duration_s=(run.ended_ns - run.zero_ns) / 1e9)
+
+
 def _run_control(plan: Plan, rig: Rig, run: Run) -> list[ControlFinding]:
-    """It lasts as long as the run did, which has also waited for its boards."""
-    duration_s = (run.ended_ns - run.zero_ns) / 1e9
     try:
-        control = simulate(replace(plan, faults=(), waits=(), duration_s=duration_s), rig)
-    except (NotSimulatedError, RigError):  # the run's own result does not depend on this one
+        result = simulate(_remove_faults(plan, run), rig)
+    except (NotSimulatedError, RigError):  # the run's own findings then stand as they are
         return []
-    return list_control_findings(Run(control.history), control.found)
+    control = Run(result.history)
+    return list_control_findings(control, result.found) + list_calls_missed_anyway(run, control)
 
 
-def take_stacks(plan: Plan, rig: Rig, board: str, at_ns: int) -> list[Stack]:
+def inspect_board(plan: Plan, rig: Rig, board: str, at_ns: int) -> Inspection:
     """Where the board's tasks and threads are at that moment of the plan's run."""
     testbed = SimulatedProjectTestbed(rig, plan, None, quiet)
     testbed.inspected_board = board
-    stacks: list[Stack] = []
+    inspection = Inspection()
 
-    def take_stacks_and_stop() -> None:
-        stacks.extend(testbed.boards[board].take_stacks())
+    def inspect_and_stop() -> None:
+        nonlocal inspection
+        inspection = testbed.boards[board].inspect()
         testbed.boards[board].power_off()
         raise RunStoppedError("its program was taken apart")
 
-    testbed.engine.call_at(at_ns, take_stacks_and_stop)
+    testbed.engine.call_at(at_ns, inspect_and_stop)
     with suppress(NotSimulatedError, RigError):
         OutageSession(plan, rig, InMemoryRunRecorder(plan), testbed).run()
-    return stacks
+    return inspection

@@ -17,7 +17,6 @@ from ....execution.base_session import BaseSession
 from ....execution.faults.injector import FaultInjector
 from ....util.clock import Signal
 from ....util.plurals import format_count
-from ..checks.world_faults import MISSED_CALLS_KEY
 from .agreement_monitor import AgreementMonitor
 from .health import require_capable_broker
 from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
@@ -139,8 +138,6 @@ class OutageSession(BaseSession):
         """First waits for the remaining faults, which run later than planned if they had to wait for boards."""
         assert isinstance(injector, RecoveryAwareInjector)
         self._recovery, self._is_any_link_undecided = injector.recovery, injector.is_any_link_undecided
-        if self.testbed.under_test.calls_every_s:
-            self.manifest[MISSED_CALLS_KEY] = injector.web_calls.missed_calls  # which may still grow
         while injector.pending_fault_count or injector.has_open_ended_fault or injector.has_steps_left:
             with self._catch_first_interrupt():
                 if self.was_interrupted:

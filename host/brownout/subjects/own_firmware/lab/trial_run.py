@@ -21,6 +21,7 @@ from ....errors import CannotStartError, RigError, UsageError
 from ....history.consoles import notices
 from ....history.consoles.tracebacks import TRACEBACK_HEADER, without_lab_frames
 from ....labs.virtual.kind import VirtualKind
+from ..checks.code_places import describe_first_death
 from ..projects.activity import Activity
 from ..projects.missing import explain_missing_part
 from ..projects.project import Project, load_project
@@ -142,7 +143,12 @@ class TrialRun:
         for board, lines in capture.lines.items():
             if line := find_flood(lines):
                 self._notify(f"warning: {board} prints without a pause, mostly {line!r}, which makes each run slow")
+            death = describe_first_death(text for _, text in lines)
+            if death and board in survey.activities:
+                survey.activities[board].has_lost_task = True
             if not (error := find_repeated_error(lines)):
+                if death:
+                    self._notify(f"warning: on {board}, {death}")
                 continue
             problem = f"{board} keeps raising {error}, even without any outage"
             if board not in working_boards and not survey.list_peers(board) and self._options.is_patient:

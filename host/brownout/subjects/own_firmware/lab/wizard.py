@@ -44,7 +44,7 @@ INPUTS_EXAMPLE = """\
 # inputs = [{ each_fault = true, pin = 0 }]
 """
 CALLS_EXAMPLE = """\
-# If a board must keep calling its web server, give the longest usual time between two requests:
+# The longest usual time between two calls of a board to its web server, or 0 if it need not call again:
 # calls_every_s = { b1 = 60 }
 """
 FILE_HEADER = """\
@@ -436,7 +436,7 @@ def _choose_value_pair(line: Suggestion | str, prompt: PromptFunction, key: str)
 
 def build_campaign(under_test: UnderTest, targets: FaultTargets, *, night: bool = False) -> Campaign:
     """Returns every kind of outage, or `endurance` for a night, limited to the faults that these boards support."""
-    under_test = replace(under_test, calls_every_s=field_outages.find_call_intervals_s(targets, under_test))
+    under_test = replace(under_test, calls_every_s=field_outages.find_call_intervals_s(targets))
     bundled = load_campaign("endurance" if night else "outage")
     campaign = replace(bundled, voters=len(targets.boards), under_test=under_test)
     if campaign.nemesis is not None:

@@ -6,12 +6,11 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from ....config.campaign.under_test import UnderTest
-from ..checks.expectations import MIN_RECONNECT_TIMEOUT_S
+from ..checks.web_calls import find_patience_s
 from .observer import BoardObserver
 from .page_visits import USUAL_MAX_TIMEOUT_S
 
 DEFAULT_NOTICE_S = 60.0
-MARGIN_S = 5.0
 
 
 class ProjectWorld:
@@ -20,8 +19,7 @@ class ProjectWorld:
     def __init__(self, ask_lab: Callable[..., Any], observer: BoardObserver, under_test: UnderTest) -> None:
         self._ask_lab, self._observer = ask_lab, observer
         self.notice_s = under_test.notice_within_s or DEFAULT_NOTICE_S
-        recovery_s = under_test.back_within_s + under_test.backoff_s
-        self.patience_s = max(MIN_RECONNECT_TIMEOUT_S, recovery_s, 2 * under_test.every_s) + MARGIN_S
+        self.patience_s = find_patience_s(under_test)
 
     def change(self, boards: Sequence[str], name: str, value: int) -> None:
         self._ask_lab("world", "set", name, str(value), *boards)

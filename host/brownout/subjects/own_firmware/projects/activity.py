@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from math import ceil
 from typing import Any
 
 # Kinds of event. HEARD has the field `sender`, which is another board.
 JOINED_WIFI, LOST_WIFI, HEARD = "joined_wifi", "lost_wifi", "heard"
+CALLED_WEB = "called_web"  # it has opened a connection to a web server, or was refused one
 READ_FROM_BROKER = "read_from_broker"  # for the first time since a message was delivered; not stored
 MQTT_ONLY_KEY = "mqtt_only_boards"  # in the manifest: they have loaded a client, and had neither peers nor visitors
 ASSUMED_KIND_KEY = "board_kind_assumed"  # in the manifest: neither the campaign nor the project names the hardware
@@ -19,6 +21,7 @@ PEERS_KEY = "direct_peers"  # in the manifest: board -> its `peers`
 LARGER_HEAP_KEY = "has_larger_heap"  # in the manifest: `heap_kib` is more than some board really has
 OVERFLOWS_KEY = "overflows_ns"  # in the manifest: simulated board -> when an old stamp made `ticks_diff` overflow
 MIN_REPEATED_REQUESTS = 3
+MIN_FINAL_PAUSE_S = 1000  # after which its web requests count as ended; many programs send one every 15 minutes
 
 
 @dataclass
@@ -34,6 +37,7 @@ class Activity:
     web_request_count: int = 0
     last_web_request_s: float = 0.0
     web_gap_s: float = 0.0  # the longest time until its next request
+    has_lost_task: bool = False  # to an exception; only `new outage` notes this
     keeps_stamps: bool = False  # it has compared ticks that lay seconds apart
     created_files: dict[str, float] = field(default_factory=dict)  # the first few -> how long it had had power
     broadcasts: bool = False
@@ -86,6 +90,14 @@ class Activity:
         """Whether it is still sending them at intervals, and did not just send a few when it started."""
         is_overdue = self.powered_s - self.last_web_request_s > 2 * self.web_gap_s
         return self.web_request_count >= MIN_REPEATED_REQUESTS and not is_overdue
+
+    @property
+    def web_interval_s(self) -> float | None:
+        """For `calls_every_s`: 0 if it has ended its requests, and None if that is not known."""
+        if self.repeats_web_requests:
+            return float(ceil(self.web_gap_s))
+        is_quiet = self.powered_s - self.last_web_request_s > MIN_FINAL_PAUSE_S
+        return 0.0 if is_quiet and not self.has_lost_task else None
 
     def note_web_request(self, powered_s: float) -> None:
         self.web_gap_s = max(self.web_gap_s, powered_s - self.last_web_request_s)

@@ -24,8 +24,11 @@ def begin(is_spinning):
     """Reports the tasks, and raises in the thread that calls it."""
     _other_threads.extend(stepped.threads.list_others())
     _replace_waits(_refuse_wait)
-    for task in stepped.tasks.known_tasks:
-        _report_task(task)
+    stepped.tasks.drop_ended_tasks()
+    for function, (number, last_turn_ms) in stepped.tasks.returned_tasks.items():
+        _turns.requests.write("returned %d %d %s\n" % (number, last_turn_ms, function))
+    for number, task in stepped.tasks.known_tasks:
+        _report_task(number, task)
     _replace_waits(_throw)
     _turns.unwind, _turns.on_thread_end = _begin_thread, _end_thread
     _begin_thread(is_spinning)
@@ -39,14 +42,14 @@ def _refuse_wait(*_arguments):
     raise Stop
 
 
-def _report_task(task):
+def _report_task(number, task):
     """The task that runs just now refuses the exception. It is part of its thread's stack."""
     stop = Stop()
     try:
         task.coro.throw(stop)
     except BaseException:  # whatever the task has made of it
         pass
-    _turns.requests.write("stack task\n")
+    _turns.requests.write("stack task %d\n" % number)
     sys.print_exception(stop, _turns.requests)
 
 

@@ -1,0 +1,101 @@
+"""A board whose uploads end with an outage is never valid, although its sign of work goes on."""
+
+from __future__ import annotations
+
+import pytest
+from cli_runner import run_brownout_json
+
+pytestmark = [pytest.mark.system, pytest.mark.rest]
+
+PROGRAM = """import asyncio, machine, network, requests, time
+wlan = network.WLAN(network.STA_IF)
+wlan.active(True)
+wlan.connect("home", "example")
+time.sleep(1)
+presses = []
+machine.Pin(4, machine.Pin.IN, machine.Pin.PULL_UP).irq(presses.append)
+async def greet():
+    await asyncio.sleep(7)
+async def upload():
+    while {condition}:
+        try:
+            requests.get("http://collector.example/", timeout=1).close()
+        except OSError:
+            {on_error}
+        await asyncio.sleep({period_s})
+async def main():
+    asyncio.create_task(greet())
+    asyncio.create_task(upload())
+    while True:
+        print("tick")
+        await asyncio.sleep(1)
+asyncio.run(main())
+"""
+FAULTS = ['"web_error"', '"roaming", select = "all"', '"isolate", select = "all", way = "no internet"']
+INTERVAL = "calls_every_s = { b1 = 2 }\n"
+PRESS = "inputs = [{ each_fault = true, pin = 4, level = 0 }]\n"
+ONLY_AT_FIRST = "time.ticks_ms() < 2500"
+
+
+def run_client(folder, fault=FAULTS[0], at_s=4, keys="", rig="sim", **program):
+    """Returns the verdict, and the sentence of `reconnects`."""
+    program = {"condition": True, "on_error": "pass", "period_s": 2} | program
+    (folder / "main.py").write_text(PROGRAM.format(**program))
+    (folder / "calls.toml").write_text(f"""
+        campaign = {{ name = "calls", duration_s = {at_s + 11}, boards = 1 }}
+        fault = [{{ kind = {fault}, at_s = {at_s}, for_s = 10 }}]
+        [under_test]
+        program = "main.py"
+        board = "esp32"
+        works = {{ line = "^tick" }}
+        alone = false
+        every_s = 15
+        {keys}
+    """)
+    document = run_brownout_json(folder, "run", "calls.toml", "--rig", rig, "--seed", "1")
+    return document["verdict"], next(check["detail"] for check in document["checks"] if check["name"] == "reconnects")
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_uploads_must_resume_although_the_campaign_does_not_mention_them(tmp_path, fault):
+    assert run_client(tmp_path, fault)[0] == "valid"
+
+    verdict, detail = run_client(tmp_path, fault, on_error="raise")
+    assert verdict == "invalid" and "a task died of OSError at main.py:13" in detail
+
+    verdict, detail = run_client(tmp_path, fault, at_s=20, on_error="return")
+    assert verdict == "invalid" and "the task `upload` returned after its wait in main.py:16" in detail
+
+
+def test_calls_that_were_too_few_for_a_habit_need_the_interval(tmp_path):
+    verdict, detail = run_client(tmp_path, on_error="return")
+    assert verdict == "unknown" and "may have had nothing to send" in detail
+
+    verdict, detail = run_client(tmp_path, on_error="return", keys=INTERVAL)
+    assert verdict == "invalid" and "`upload`" in detail
+    assert "`greet`" not in detail  # which also returns without an outage
+
+    assert run_client(tmp_path, on_error="return", keys="calls_every_s = { b1 = 0 }")[0] == "valid"
+
+
+@pytest.mark.parametrize("program", [{"condition": ONLY_AT_FIRST}, {"period_s": 100}, {"period_s": 3600}])
+def test_board_that_has_nothing_to_send_is_valid(tmp_path, program):
+    assert run_client(tmp_path, FAULTS[1], **program)[0] == "valid"
+
+
+def test_required_calls_that_end_anyway_are_not_blamed_on_the_outage(tmp_path):
+    verdict, detail = run_client(tmp_path, FAULTS[1], keys=INTERVAL, condition=ONLY_AT_FIRST)
+    assert verdict == "invalid" and "also happens without any outage" in detail
+
+
+def test_input_may_stop_the_calls_but_excuses_no_exception(tmp_path):
+    keys = INTERVAL + PRESS
+    assert run_client(tmp_path, keys=keys)[0] == "valid"
+    assert run_client(tmp_path, keys=keys, on_error="raise")[0] == "invalid"
+
+    verdict, detail = run_client(tmp_path, keys=keys, condition="not presses")
+    assert verdict == "unknown" and "an input may have told it to stop" in detail
+
+
+def test_calls_are_seen_in_real_time_too(tmp_path):
+    assert run_client(tmp_path, keys=INTERVAL, rig="virtual")[0] == "valid"
