@@ -19,7 +19,11 @@ def ticks_us():
 
 
 def ticks_ms():
-    return (host_time.ticks_us() - _origin_us) // 1000 & _MASK
+    return to_ticks_ms(host_time.ticks_us())
+
+
+def to_ticks_ms(host_us):
+    return (host_us - _origin_us) // 1000 & _MASK
 
 
 def ticks_diff(end, start):

@@ -6,9 +6,9 @@ fault `jump` steps the date, and leaves the ticks alone, as setting a board's cl
 
 import struct
 
-import wrapping_ticks
+from micropython import const
 from utime import sleep_us, ticks_cpu  # noqa: F401
-from wrapping_ticks import ticks_add, ticks_us  # noqa: F401
+from wrapping_ticks import ticks_add, ticks_us, to_ticks_ms  # noqa: F401
 
 from . import chip, host_files, host_time, keep, require_int, rest, settings, stepped, timers
 from .old_stamps import ticks_diff  # noqa: F401
@@ -16,6 +16,7 @@ from .stack import check_stack
 
 EPOCH_S = chip["epoch_s"]
 _NAP_MS, _NAP_S = 50, 0.05
+_TICKS_US = const(290)  # of simulated time, for a rest and a look at the clock
 _steps_file = host_files.open(settings["clock_file"], "rb")
 
 
@@ -54,9 +55,19 @@ def mktime(date):
     return host_time.mktime(tuple(date[:6]) + (0, 0, 0)) - EPOCH_S  # the process's zone is UTC
 
 
-def ticks_ms():
-    rest()
-    return wrapping_ticks.ticks_ms()
+if stepped:
+    _turns = stepped.turns
+
+    def ticks_ms():
+        """Nearly every loop without a pause calls this, so it takes the shortest way to the simulator's clock."""
+        rest(_TICKS_US)
+        return to_ticks_ms(_turns.now_us)
+
+else:
+
+    def ticks_ms():
+        rest()
+        return to_ticks_ms(host_time.ticks_us())
 
 
 def sleep_ms(duration_ms):
