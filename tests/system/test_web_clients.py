@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from cli_runner import run_brownout_json
+from cli_runner import run_brownout, run_brownout_json
 
 pytestmark = [pytest.mark.system, pytest.mark.rest]
 
@@ -67,14 +67,25 @@ def test_uploads_must_resume_although_the_campaign_does_not_mention_them(tmp_pat
     assert verdict == "invalid" and "the task `upload` returned after its wait in main.py:16" in detail
 
 
-def test_calls_that_were_too_few_for_a_habit_need_the_interval(tmp_path):
+def test_run_without_faults_shows_the_interval_to_the_check_and_to_shrink(tmp_path):
     verdict, detail = run_client(tmp_path, on_error="return")
-    assert verdict == "unknown" and "may have had nothing to send" in detail
-
-    verdict, detail = run_client(tmp_path, on_error="return", keys=INTERVAL)
     assert verdict == "invalid" and "`upload`" in detail
     assert "`greet`" not in detail  # which also returns without an outage
 
+    (run_folder,) = (tmp_path / "runs").iterdir()
+    result = run_brownout("shrink", str(run_folder), "--out", "small.toml", folder=tmp_path, code=1)
+    assert "has changed" not in result.stderr
+    assert "calls_every_s = { b1 = 3" in (tmp_path / "small.toml").read_text()
+
+
+def test_calls_that_are_too_rare_for_a_habit_need_the_interval(tmp_path):
+    rare = {"on_error": "return", "period_s": 300, "at_s": 295, "fault": FAULTS[1]}
+    verdict, detail = run_client(tmp_path, **rare)
+    assert verdict == "unknown" and "may have had nothing to send" in detail
+    assert run_client(tmp_path, keys="calls_every_s = { b1 = 300 }", **rare)[0] == "invalid"
+
+
+def test_campaign_can_say_that_no_call_is_owed(tmp_path):
     assert run_client(tmp_path, on_error="return", keys="calls_every_s = { b1 = 0 }")[0] == "valid"
 
 

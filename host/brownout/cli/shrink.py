@@ -143,10 +143,10 @@ def _recall_program(run: FailedRun) -> FailedRun:
     from ..subject_table import find_subject
 
     assert run.folder is not None
-    plan_json = RunPart.of(find_subject(run.plan_json)).recall_program(run.plan_json, run.folder)
-    if plan_json != run.plan_json:
-        note = "the project has changed or gone, so the result names the run's copy; to test a fix, change `program`"
-        echo_line(f"note      {note}", err=True)
+    run_part = RunPart.of(find_subject(run.plan_json))
+    plan_json = run_part.recall_program(
+        run.plan_json, run.folder, lambda note: echo_line(f"note      {note}", err=True)
+    )
     return replace(run, plan_json=plan_json)
 
 

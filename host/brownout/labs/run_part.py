@@ -33,7 +33,9 @@ class RunPart(SubjectPart):
     def store_program(self, rig: Rig, folder: Path) -> None:
         """Copies into a new run's folder what its boards will run, if the plan has only a path for that."""
 
-    def recall_program(self, plan_json: dict[str, object], folder: Path) -> dict[str, object]:
+    def recall_program(
+        self, plan_json: dict[str, object], folder: Path, notify: Callable[[str], None]
+    ) -> dict[str, object]:
         """Returns the plan of the run in this folder. It names that copy if the original has changed or gone."""
         return plan_json
 

@@ -15,6 +15,7 @@ from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ...history.folder import MANIFEST, RunFolder, load_history, read_json_object
 from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart
+from .checks.missed_calls import INTERVALS_KEY
 from .checks.power_cuts import MANIFEST_KEY
 from .lab import create_testbed, require_rig_support
 from .lab.lab_needs import runs_projects
@@ -37,8 +38,15 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         if runs_projects(rig):
             store_projects(self.under_test, folder)
 
-    def recall_program(self, plan_json: dict[str, Any], folder: Path) -> dict[str, Any]:
-        return plan_json | {"under_test": plan_json["under_test"] | unpack_if_changed(self.under_test, folder)}
+    def recall_program(self, plan_json: dict[str, Any], folder: Path, notify: Callable[[str], None]) -> dict[str, Any]:
+        """A search makes no run without faults, so it is also told what that run has shown of the program."""
+        if keys := unpack_if_changed(self.under_test, folder):
+            notify(
+                "the project has changed or gone, so the result names the run's copy; to test a fix, change `program`"
+            )
+        if intervals_s := read_json_object(folder, MANIFEST).get(INTERVALS_KEY):
+            keys["calls_every_s"] = {**intervals_s, **self.under_test.calls_every_s}
+        return plan_json | {"under_test": plan_json["under_test"] | keys}
 
     def create_testbed(self, rig: Rig, setup: RunSetup) -> SessionTestbed:
         return create_testbed(setup.plan, rig, setup.directory, setup.progress)

@@ -26,6 +26,7 @@ WITHOUT_OUTAGE = "the same failure comes without any outage"
 BEFORE_OUTAGE = "the program had failed before the outage"
 PAUSE_REMEDY = "if it is meant to pause that long, raise `every_s` and `back_within_s`"
 TASK_REMEDY = "avoid that exception, or catch it inside the task's loop"
+RETURN_REMEDY = "stay in that task's loop after an error, or start the task again"
 MAX_EXPLAINED_FINDINGS = 50  # of one check, since each takes a pass over the board's console
 
 
@@ -184,6 +185,8 @@ class Explainer:
             returns_text = self._describe_returned_tasks(stall)
             stacks_text = describe_stacks(stacks, has_other_tasks=bool(returns_text))
             place = self._describe_overflow(stall) + returns_text + stacks_text
+            if returns_text:
+                cause, remedy = "", RETURN_REMEDY
         else:
             return finding
         happened = finding.get("happened", finding["detail"])

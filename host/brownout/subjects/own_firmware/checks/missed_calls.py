@@ -12,11 +12,14 @@ from ....history.finding_kinds import FindingKind, Rule
 from ..projects.activity import CALLED_WEB
 from .causes import explain_outage, list_planned_faults
 from .code_places import describe_dead_task
+from .contacts import SECOND_NS
 from .explanations import CONTROL_KEY, ControlFinding
 from .shown_states import INPUT
 from .uptime import under_test_config
 from .web_calls import OTHER_LINK_KINDS, WebCallLog
 from .work_timeline import OutagePeriod, merge_periods
+
+INTERVALS_KEY = "control_calls_every_s"  # in the manifest: what `find_intervals_s` gives for the run without its faults
 
 
 class MissedCall(NamedTuple):
@@ -71,6 +74,13 @@ def list_calls_missed_anyway(run: Run, control: Run) -> list[ControlFinding]:
     ]
 
 
+def find_intervals_s(control: Run) -> dict[str, int]:
+    """For the boards that kept calling until the end of this run."""
+    log = read_web_calls(control)
+    intervals_s = {board: log.find_habit_s(board, control.ended_ns) for board in log.list_callers()}
+    return {board: interval_s for board, interval_s in intervals_s.items() if interval_s}
+
+
 def report_missed_calls(run: Run, log: WebCallLog, findings: Findings) -> None:
     for missed in iter_missed_calls(run, log):
         _report_missed_call(run, log, missed, findings)
@@ -90,7 +100,7 @@ def _report_missed_call(run: Run, log: WebCallLog, missed: MissedCall, findings:
     evidence = {"board": board, "at_s": outage.until_ns / 1e9}
     if run.fair_ns(outage.until_ns, until_ns, board) < timeout_ns:
         findings.open(f"{detail}; it was not watched for long enough", evidence)
-    elif not has_dead_task and not log.has_habit(board, outage.from_ns):
+    elif not has_dead_task and not _was_call_due(run, log, missed):
         remedy = f"set `calls_every_s = {{ {board} = SECONDS }}`, with 0 if it need not call again"
         earlier_death = describe_dead_task(run, board, last_call_ns, outage.from_ns)
         doubt = f"{earlier_death} before the outage" if earlier_death else "it may have had nothing to send"
@@ -102,6 +112,15 @@ def _report_missed_call(run: Run, log: WebCallLog, missed: MissedCall, findings:
         fault_ids = {one.fault for one in run.stretches.excuses(None, outage.from_ns, outage.until_ns, FAULTS)}
         advice = explain_outage([fault for fault in list_planned_faults(run) if fault.id in fault_ids])
         findings.wrong(detail + advice, evidence, kind=FindingKind.REFUSAL, rule=Rule.NO_WEB_CALL)
+
+
+def _was_call_due(run: Run, log: WebCallLog, missed: MissedCall) -> bool:
+    """By the campaign, by the board's calls before the outage, or by its calls without any faults."""
+    board, outage = missed.board, missed.outage
+    if board in under_test_config(run).calls_every_s or log.find_habit_s(board, outage.from_ns):
+        return True
+    interval_s: int = run.history.manifest.get(INTERVALS_KEY, {}).get(board, 0)
+    return interval_s > 0 and log.to_timeout_ns(interval_s * SECOND_NS) <= missed.timeout_ns
 
 
 def _had_nothing_to_send(run: Run, missed: MissedCall, last_call_ns: int) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterable
 from itertools import pairwise
+from math import ceil
 
 from ....config.campaign.under_test import HTTP, PORT, UnderTest
 from ....history.types import BoardEvent, MqttEventKind
@@ -18,6 +19,7 @@ from .expectations import MIN_RECONNECT_TIMEOUT_S
 from .uptime import event_time_ns
 
 OTHER_LINK_KINDS = (MqttEventKind.ATTEMPT, HEARD)  # of event
+MIN_OBSERVED_INTERVAL_NS = 75 * SECOND_NS  # a board that has called only once may do so about every minute
 MAX_OBSERVED_INTERVAL_NS = 1800 * SECOND_NS  # a pause between two calls may hold a long outage
 RECENT_CALLS = 20  # from which the interval is taken, if the campaign gives none
 MARGIN_S = 5.0
@@ -67,14 +69,15 @@ class WebCallLog:
             return 0
         if not interval_ns:
             pauses_ns = [later - earlier for earlier, later in pairwise(earlier_calls_ns[-RECENT_CALLS:])]
-            interval_ns = min(max(pauses_ns, default=0), MAX_OBSERVED_INTERVAL_NS)
+            interval_ns = min(max([MIN_OBSERVED_INTERVAL_NS, *pauses_ns]), MAX_OBSERVED_INTERVAL_NS)
+        return self.to_timeout_ns(interval_ns)
+
+    def to_timeout_ns(self, interval_ns: int) -> int:
         return int(find_patience_s(self._under_test) * SECOND_NS) + 2 * interval_ns
 
-    def has_habit(self, board: str, at_ns: int) -> bool:
-        """Whether the board kept calling by itself until then, as the campaign says or as was seen."""
-        if self._under_test.calls_every_s.get(board):
-            return True
+    def find_habit_s(self, board: str, at_ns: int) -> int:
+        """The interval at which the board was seen to keep calling by itself until then; 0 if it was not."""
         times_ns = self.list_calls_ns(board, 0, at_ns)
-        if self._under_test.inputs or not find_longest_pause_ns(times_ns, at_ns):
-            return False
-        return times_ns[-1] - times_ns[0] >= MIN_HABIT_S * SECOND_NS
+        if self._under_test.inputs or not times_ns or times_ns[-1] - times_ns[0] < MIN_HABIT_S * SECOND_NS:
+            return 0
+        return ceil(find_longest_pause_ns(times_ns, at_ns) / SECOND_NS)

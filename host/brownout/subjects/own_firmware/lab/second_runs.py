@@ -1,7 +1,7 @@
 """Simulates a run that has failed again: without its faults, and up to the moment at which a board was stuck.
 
 A seed repeats exactly, so the second run can be stopped and taken apart. Must not draw conclusions:
-checks/explanations.py does, from the manifest.
+checks/explanations.py and checks/missed_calls.py do, from the manifest.
 """
 
 from __future__ import annotations
@@ -23,8 +23,14 @@ from ....history.types import Check, History, Verdict
 from ....labs.simulated.runs import InMemoryRunRecorder, simulate
 from ..checks.causes import list_outage_starts
 from ..checks.code_places import select_own_frames
-from ..checks.explanations import CONTROL_KEY, RETURNED_TASKS_KEY, STACKS_KEY, ControlFinding, list_control_findings
-from ..checks.missed_calls import iter_missed_calls, list_calls_missed_anyway, read_web_calls
+from ..checks.explanations import CONTROL_KEY, RETURNED_TASKS_KEY, STACKS_KEY, list_control_findings
+from ..checks.missed_calls import (
+    INTERVALS_KEY,
+    find_intervals_s,
+    iter_missed_calls,
+    list_calls_missed_anyway,
+    read_web_calls,
+)
 from ..checks.stalls import Stall, StallFinder
 from ..checks.world_faults import find_overflow_ns
 from .session import OutageSession
@@ -38,9 +44,14 @@ TURN_NS = 6_000_000  # a board that computes is less than this ahead of the simu
 def investigate_failure(plan: Plan, rig: Rig, history: History) -> dict[str, Any]:
     """Returns entries for the manifest; none if the run has left nothing to explain."""
     run = Run(history)
-    violated = [check for check in run_checks(history, run) if check.verdict is Verdict.INVALID]
+    violated = _find_violated_checks(run)
     if run.never_began or not (violated or any(iter_missed_calls(run, read_web_calls(run)))):
         return {}
+    control = _run_control(plan, rig, run) if plan.faults else {}
+    if control.get(INTERVALS_KEY):  # which may turn a doubt about a missing web call into a violation
+        run = Run(replace(history, manifest={**history.manifest, **control}))
+        violated = _find_violated_checks(run)
+
     stalls = _choose_stalls(run, violated)
     stacks: list[dict[str, Any]] = []
     returned_tasks: list[dict[str, Any]] = []
@@ -51,8 +62,11 @@ def investigate_failure(plan: Plan, rig: Rig, history: History) -> dict[str, Any
     for board in sorted({stall.board for stall in stalls}):
         if at_ns := find_overflow_ns(run, board):
             stacks += _list_stack_entries(board, at_ns, inspect_board(plan, rig, board, at_ns))
-    control = _run_control(plan, rig, run) if plan.faults else []
-    return {CONTROL_KEY: control, STACKS_KEY: stacks, RETURNED_TASKS_KEY: returned_tasks}
+    return {CONTROL_KEY: [], STACKS_KEY: stacks, RETURNED_TASKS_KEY: returned_tasks} | control
+
+
+def _find_violated_checks(run: Run) -> list[Check]:
+    return [check for check in run_checks(run.history, run) if check.verdict is Verdict.INVALID]
 
 
 def _make_entry(board: str, at_ns: int, frames: Iterable[Frame]) -> dict[str, Any]:
@@ -66,20 +80,19 @@ def _list_stack_entries(board: str, at_ns: int, inspection: Inspection) -> list[
 def _iter_returned_tasks(
     plan: Plan, rig: Rig, run: Run, stall: Stall, inspection: Inspection
 ) -> Iterator[dict[str, Any]]:
-    """The user's tasks that have returned since the first fault, and that do not return without faults."""
+    """The user's tasks that have returned since the first fault, and that would still be running without faults."""
     first_fault_ns = min((start.at_ns for start in list_outage_starts(run)), default=run.ended_ns)
     tasks = [task for task in inspection.returned_tasks if task.woken_ns >= first_fault_ns]
     if not (tasks and inspection.stacks):
         return
     control = inspect_board(_remove_faults(plan, run), rig, stall.board, stall.due_ns)
-    usual_functions = {task.function for task in control.returned_tasks}
-    suspects = [task for task in tasks if task.function not in usual_functions]
+    running_functions = {frame.function for stack in control.stacks for frame in select_own_frames(stack.frames)}
+    suspects = [task for task in tasks if task.function in running_functions]
     for task in suspects[:MAX_RETURNED_TASKS]:
         # A function that has returned has no frames, so another run stops while it waits for the last time.
         earlier = inspect_board(plan, rig, stall.board, task.woken_ns - TURN_NS)
         frames = next((stack.frames for stack in earlier.stacks if stack.task == task.number), [])
-        if select_own_frames(frames) or not frames:
-            yield _make_entry(stall.board, stall.due_ns, frames) | {"function": task.function}
+        yield _make_entry(stall.board, stall.due_ns, frames) | {"function": task.function}
 
 
 def _choose_stalls(run: Run, checks: list[Check]) -> list[Stall]:
@@ -94,13 +107,14 @@ def _remove_faults(plan: Plan, run: Run) -> Plan:
     return replace(plan, faults=(), waits=(), duration_s=(run.ended_ns - run.zero_ns) / 1e9)
 
 
-def _run_control(plan: Plan, rig: Rig, run: Run) -> list[ControlFinding]:
+def _run_control(plan: Plan, rig: Rig, run: Run) -> dict[str, Any]:
     try:
         result = simulate(_remove_faults(plan, run), rig)
     except (NotSimulatedError, RigError):  # the run's own findings then stand as they are
-        return []
+        return {}
     control = Run(result.history)
-    return list_control_findings(control, result.found) + list_calls_missed_anyway(run, control)
+    findings = list_control_findings(control, result.found) + list_calls_missed_anyway(run, control)
+    return {CONTROL_KEY: findings, INTERVALS_KEY: find_intervals_s(control)}
 
 
 def inspect_board(plan: Plan, rig: Rig, board: str, at_ns: int) -> Inspection:
