@@ -10,6 +10,7 @@ from brownout.config.campaign.file import load_campaign
 from brownout.config.faults.outage_kinds import PROJECT_KINDS, group_into_outages, name_outage
 from brownout.errors import RigError
 from brownout.search.outage_variations import draw_outage_campaign
+from brownout.subjects.own_firmware.checks.explanations import RETURN_REMEDY
 from brownout.subjects.own_firmware.lab.wizard import format_campaign_file
 from brownout.subjects.own_firmware.lab.world import ProjectWorld
 from cli_runner import run_brownout_json, run_in_process
@@ -137,7 +138,7 @@ def test_bug_is_found_and_its_fix_is_valid(tmp_path, monkeypatch, source):
         assert (verdict, row["result"]) == ("valid", "valid"), row
         verdict, row = run_kind(tmp_path, source.replace(sound, faulty), kind)
         assert (verdict, row["result"]) == ("invalid", "invalid"), row
-        assert PROJECT_KINDS[kind].remedy in row["detail"]
+        assert (RETURN_REMEDY if faulty == "return" else PROJECT_KINDS[kind].remedy) in row["detail"]
         assert ("`ticks_diff` overflowed in main.py:4" in row["detail"]) == (source == STAMPS)
 
 
@@ -202,7 +203,8 @@ def test_requests_must_resume_after_any_outage(tmp_path, monkeypatch):
     write_default_campaign(tmp_path, monkeypatch, TASKS)
     for kind in ("Wi-Fi without internet", "Wi-Fi without internet at boot"):
         assert run_kind(tmp_path, TASKS, kind)[0] == "valid"
-        assert run_kind(tmp_path, TASKS.replace("pass", "return"), kind)[0] == "invalid"
+        verdict, row = run_kind(tmp_path, TASKS.replace("pass", "return"), kind)
+        assert (verdict, row["back_after_s"]) == ("invalid", None)
 
 
 @pytest.mark.parametrize(

@@ -94,6 +94,12 @@ def test_board_that_has_nothing_to_send_is_valid(tmp_path, program):
     assert run_client(tmp_path, FAULTS[1], **program)[0] == "valid"
 
 
+def test_call_that_was_not_due_in_the_run_is_named_as_untested(tmp_path):
+    assert run_client(tmp_path, period_s=3600)[0] != "invalid"
+    result = run_brownout("run", "calls.toml", "--rig", "sim", "--seed", "1", folder=tmp_path)
+    assert "not tested: whether the web requests of b1 resume" in result.stdout
+
+
 def test_required_calls_that_end_anyway_are_not_blamed_on_the_outage(tmp_path):
     verdict, detail = run_client(tmp_path, FAULTS[1], keys=INTERVAL, condition=ONLY_AT_FIRST)
     assert verdict == "invalid" and "also happens without any outage" in detail

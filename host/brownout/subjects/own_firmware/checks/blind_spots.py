@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ....config.campaign.under_test import UnderTest
+from ....history.finding_kinds import Rule
 from ....history.types import History, MqttEventKind
 from ....util.plurals import join_names
 from ..projects.activity import CONTROLS_KEY, HEARD, LARGER_HEAP_KEY, NETWORK_USERS_KEY, SPARED_SERVERS_KEY
 from ..projects.imitated_links import BUS_USERS_KEY, IMITATED_LINK_NOTE, NTP_SERVER, WEB, list_imitated_links
+from .explanations import CONTROL_KEY
 from .web_calls import WebCallLog
 
 
@@ -46,9 +48,7 @@ class BlindSpots:
         self._uses_ntp |= NTP_SERVER in manifest["stand_ins"]
         for bus, boards in manifest[BUS_USERS_KEY].items():
             self._bus_users.setdefault(bus, set()).update(boards)
-        web_calls = WebCallLog(self._under_test, (record.kind for record in history.faults))
-        web_calls.feed(history.events)
-        self._unwatched_callers.update(board for board in web_calls.list_callers() if not web_calls.is_watched(board))
+        self._add_unwatched_callers(history)
         for event in history.events:
             self._boards.add(event.board)
             if event.kind == HEARD:
@@ -58,6 +58,15 @@ class BlindSpots:
                     self._linked_boards.update(pair)
             elif event.kind == MqttEventKind.ATTEMPT:
                 self._network_users.add(event.board)
+
+    def _add_unwatched_callers(self, history: History) -> None:
+        web_calls = WebCallLog(self._under_test, (record.kind for record in history.faults))
+        web_calls.feed(history.events)
+        self._unwatched_callers.update(board for board in web_calls.list_callers() if not web_calls.is_watched(board))
+        # A board that is as quiet without the faults has passed, but its next call may only be far off.
+        for finding in history.manifest.get(CONTROL_KEY, ()):
+            if finding["rule"] == Rule.NO_WEB_CALL and finding["board"] not in self._under_test.calls_every_s:
+                self._unwatched_callers.add(finding["board"])
 
     def describe(self) -> list[str]:
         return [f"not tested: {text}" for text in self._iter_texts()]

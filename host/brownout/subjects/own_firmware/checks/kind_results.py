@@ -154,14 +154,7 @@ def _add_findings(
     """Gives a measured recovery its result and its detail, from what the checks found in that time."""
     is_trial = under_test_config(run).is_trial
     if violations := _find_findings(checks, Verdict.INVALID, from_ns, until_ns, with_undated=is_trial):
-        acquittals = [finding["acquittal"] for finding in violations.values() if "acquittal" in finding]
-        violations = {check: finding for check, finding in violations.items() if "acquittal" not in finding}
-        if not violations:
-            return KindResult(result.outage, NOT_TRIED, acquittals[0])
-        fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
-        fact = chip_facts.describe_likeliest_fact(run.history.manifest.get(chip_facts.MANIFEST_KEY, {}), fault_kinds)
-        detail, cause, remedy = _explain_violations(run, result, violations, from_ns, until_ns)
-        return replace(result, result="invalid", detail=detail + fact, cause=cause, remedy=remedy)
+        return _add_violations(run, result, violations, from_ns, until_ns)
     if doubts := _find_findings(checks, Verdict.UNKNOWN, from_ns, until_ns, with_undated=is_trial):
         return replace(result, result="unknown", detail=next(iter(doubts.values()))["detail"])
     if untested := _explain_untested_partition(run, checks, result.outage):
@@ -178,6 +171,21 @@ def _add_findings(
     if (buses := list_possible_bus_links(run.history.manifest)) and _has_partition(run, from_ns, until_ns):
         details.append(f"any link over {' or '.join(buses)} was not tested")
     return replace(result, detail="; ".join(filter(None, details)))
+
+
+def _add_violations(
+    run: Run, result: KindResult, violations: dict[str, FindingDocument], from_ns: int, until_ns: int
+) -> KindResult:
+    acquittals = [finding["acquittal"] for finding in violations.values() if "acquittal" in finding]
+    violations = {check: finding for check, finding in violations.items() if "acquittal" not in finding}
+    if not violations:
+        return KindResult(result.outage, NOT_TRIED, acquittals[0])
+    fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
+    fact = chip_facts.describe_likeliest_fact(run.history.manifest.get(chip_facts.MANIFEST_KEY, {}), fault_kinds)
+    detail, cause, remedy = _explain_violations(run, result, violations, from_ns, until_ns)
+    if any(finding.get("rule") == Rule.NO_WEB_CALL for finding in violations.values()):
+        result = replace(result, back_after_s=None)  # only its sign of work has come back
+    return replace(result, result="invalid", detail=detail + fact, cause=cause, remedy=remedy)
 
 
 def _has_partition(run: Run, from_ns: int, until_ns: int) -> bool:
