@@ -16,7 +16,7 @@ presses = []
 machine.Pin(4, machine.Pin.IN, machine.Pin.PULL_UP).irq(presses.append)
 async def greet():
     await asyncio.sleep(7)
-async def upload():
+async def upload(is_spare=False):
     while {condition}:
         try:
             requests.get("http://collector.example/", timeout=1).close()
@@ -25,7 +25,8 @@ async def upload():
         await asyncio.sleep({period_s})
 async def main():
     asyncio.create_task(greet())
-    asyncio.create_task(upload())
+    for number in range({uploaders}):
+        asyncio.create_task(upload(is_spare=number > 0))
     while True:
         print("tick")
         await asyncio.sleep(1)
@@ -39,7 +40,7 @@ ONLY_AT_FIRST = "time.ticks_ms() < 2500"
 
 def run_client(folder, fault=FAULTS[0], at_s=4, keys="", rig="sim", **program):
     """Returns the verdict, and the sentence of `reconnects`."""
-    program = {"condition": True, "on_error": "pass", "period_s": 2} | program
+    program = {"condition": True, "on_error": "pass", "period_s": 2, "uploaders": 1} | program
     (folder / "main.py").write_text(PROGRAM.format(**program))
     (folder / "calls.toml").write_text(f"""
         campaign = {{ name = "calls", duration_s = {at_s + 11}, boards = 1 }}
@@ -83,6 +84,12 @@ def test_calls_that_are_too_rare_for_a_habit_need_the_interval(tmp_path):
     verdict, detail = run_client(tmp_path, **rare)
     assert verdict == "unknown" and "may have had nothing to send" in detail
     assert run_client(tmp_path, keys="calls_every_s = { b1 = 300 }", **rare)[0] == "invalid"
+
+
+def test_task_that_still_calls_does_not_hide_one_that_died(tmp_path):
+    assert run_client(tmp_path, uploaders=2)[0] == "valid"
+    verdict, detail = run_client(tmp_path, uploaders=2, on_error="assert is_spare")
+    assert verdict == "unknown" and "a task died of AssertionError at main.py:15" in detail
 
 
 def test_campaign_can_say_that_no_call_is_owed(tmp_path):

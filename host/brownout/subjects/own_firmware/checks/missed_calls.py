@@ -8,14 +8,15 @@ from typing import NamedTuple
 from ....checkers.analysis.excuses import FAULTS
 from ....checkers.analysis.run import Run
 from ....checkers.evidence import Findings
+from ....history.consoles.tracebacks import DEATH_NOTICE
 from ....history.finding_kinds import FindingKind, Rule
 from ..projects.activity import CALLED_WEB
 from .causes import explain_outage, list_planned_faults
 from .code_places import describe_dead_task
 from .contacts import SECOND_NS
-from .explanations import CONTROL_KEY, ControlFinding
+from .explanations import CONTROL_KEY, TASK_REMEDY, ControlFinding
 from .shown_states import INPUT
-from .uptime import under_test_config
+from .uptime import sorted_board_events, under_test_config
 from .web_calls import OTHER_LINK_KINDS, WebCallLog
 from .work_timeline import OutagePeriod, merge_periods
 
@@ -49,11 +50,16 @@ def read_web_calls(run: Run) -> WebCallLog:
     return log
 
 
-def iter_missed_calls(run: Run, log: WebCallLog) -> Iterator[MissedCall]:
+def _iter_outages(run: Run) -> Iterator[tuple[OutagePeriod, int]]:
+    """Each with the time at which the next one began, or the run ended."""
     faults = run.stretches.excuses(None, causes=FAULTS)
     outages = merge_periods(OutagePeriod(one.from_ns, one.in_place[1], frozenset([one.cause])) for one in faults)
     next_starts_ns = [*(outage.from_ns for outage in outages), run.ended_ns][1:]
-    for outage, next_ns in zip(outages, next_starts_ns, strict=True):
+    return zip(outages, next_starts_ns, strict=True)
+
+
+def iter_missed_calls(run: Run, log: WebCallLog) -> Iterator[MissedCall]:
+    for outage, next_ns in _iter_outages(run):
         for board in run.boards:
             if outage.until_ns >= run.ended_ns or log.list_calls_ns(board, outage.until_ns, next_ns):
                 continue
@@ -84,6 +90,19 @@ def find_intervals_s(control: Run) -> dict[str, int]:
 def report_missed_calls(run: Run, log: WebCallLog, findings: Findings) -> None:
     for missed in iter_missed_calls(run, log):
         _report_missed_call(run, log, missed, findings)
+    for board in filter(log.is_watched, log.list_callers()):
+        _report_death_beside_calls(run, log, board, findings)
+
+
+def _report_death_beside_calls(run: Run, log: WebCallLog, board: str, findings: Findings) -> None:
+    """A call does not show which task has made it, so it is no evidence that a dead task's work goes on."""
+    if not any(DEATH_NOTICE.match(event.fields["text"]) for event in sorted_board_events(run, board, "line")):
+        return  # which saves a pass over its console for each outage
+    for outage, next_ns in _iter_outages(run):
+        death = describe_dead_task(run, board, outage.from_ns, next_ns)
+        if death and log.list_calls_ns(board, outage.until_ns, next_ns):
+            detail = f"{board} still calls a web server, but {death}, and its work may have ended with it"
+            findings.open(detail, {"board": board, "at_s": outage.until_ns / 1e9}, remedy=TASK_REMEDY)
 
 
 def _report_missed_call(run: Run, log: WebCallLog, missed: MissedCall, findings: Findings) -> None:
