@@ -105,6 +105,46 @@ def test_seed_decides_everything_with_or_without_a_folder(tmp_path):
     assert document["trace_hash"] == first.trace_hash != other.trace_hash
 
 
+WRITER = """
+import hashlib, io, machine, os, time, vfs
+{preparation}
+machine.RTC().datetime((2030, 5, 6, 0, 7, 8, 9, 0))
+start_s = time.time()
+for name, mode, opener in (("a", "w", open), ("b", "ab", io.open), ("c", "w", open), ("c", "r+", open)):
+    with opener(name, mode) as file:
+        file.write("x" * 2000)
+    time.sleep(1)
+open("a").read()
+os.rename("b", "renamed")
+print("dates", [os.stat(name)[8] - start_s for name in ("a", "renamed", "c")])
+block, digest = bytearray(4096), hashlib.sha256()
+for number in range(bdev.ioctl(4, 0)):
+    bdev.readblocks(number, block, 0)
+    digest.update(block)
+print("flash", digest.digest().hex())
+while True:
+    print("alive")
+    time.sleep(1)
+"""
+
+
+@pytest.mark.parametrize(
+    "preparation",
+    [
+        "",
+        "vfs.umount('/'); vfs.VfsLfs2.mkfs(bdev); vfs.mount(vfs.VfsLfs2(bdev), '/')",
+        "os.umount('/'); os.VfsLfs2.mkfs(bdev); os.mount(os.VfsLfs2(bdev), '/')",
+        "os.umount('/'); os.VfsLfs2.mkfs(bdev); os.mount(bdev, '/')",
+    ],
+    ids=["as booted", "formatted with vfs", "formatted with os", "mounted as a device"],
+)
+def test_files_have_the_boards_dates_and_the_flash_repeats_exactly(tmp_path, preparation):
+    campaign = write_campaign(tmp_path, WRITER.format(preparation=preparation), boards=1, duration_s=2)
+    first, second = (simulate_campaign(campaign).history for _ in range(2))
+    assert list_lines(first, "flash")[0] == list_lines(second, "flash")[0]
+    assert list_lines(first, "dates") == ["dates [0, 1, 3]"]
+
+
 @pytest.mark.parametrize(
     "fault",
     [

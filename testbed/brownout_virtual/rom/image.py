@@ -70,7 +70,8 @@ def main(action, path, blocks):
     device = Device(path, blocks)
     if action == "make":
         vfs.VfsLfs2.mkfs(device, progsize=256, readsize=256)
-    vfs.mount(vfs.VfsLfs2(device, progsize=256, readsize=256), "/image")
+    # The files get no dates, so that the same files always give the same image.
+    vfs.mount(vfs.VfsLfs2(device, progsize=256, readsize=256, mtime=False), "/image")
     if action == "make":
         write(json.loads(sys.stdin.read()))
         vfs.umount("/image")

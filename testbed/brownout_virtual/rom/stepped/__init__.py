@@ -1,14 +1,14 @@
 """Puts the interpreter on the simulator's clock. Only a simulated board imports this, before its boot ROM.
 
-The stand-ins of lib/ are the same on every rig. They reach the host through the interpreter's own `time`, `select` and
-`socket`, and this package replaces those. Must not imitate anything of a board: that is the stand-ins' job.
+The stand-ins of lib/ are the same on every rig. They reach the host through the interpreter's own `time`, `select`,
+`socket` and `vfs`, and this package replaces those. Must not imitate anything of a board: that is the stand-ins' job.
 """
 
 import builtins
 import random
 import sys
 
-from . import clock, polling, sockets, tasks, threads, turns
+from . import clock, filesystems, polling, sockets, tasks, threads, turns
 
 stdin = sockets.Console()
 _BLOCK_DEVICE_CALL_US = 50
@@ -67,6 +67,7 @@ def _replace_modules():
     for name, module in (("time", clock), ("select", polling), ("socket", sockets), ("random", seeded_random)):
         sys.modules[name] = sys.modules["u" + name] = module
     sys.modules["_asyncio"], sys.modules["_thread"] = tasks, threads
+    sys.modules["vfs"] = filesystems
     builtins.input = _read_input
 
 

@@ -33,9 +33,13 @@ def set_time(seconds):
     keep("clock_ahead_ns", seconds * 1000000000 - _read_stepped_time_ns())
 
 
+def _read_date_ns():
+    return _read_stepped_time_ns() + settings["clock_ahead_ns"]
+
+
 def time_ns():
     rest()
-    return _read_stepped_time_ns() + settings["clock_ahead_ns"]
+    return _read_date_ns()
 
 
 def time():
@@ -57,6 +61,7 @@ def mktime(date):
 
 if stepped:
     _turns = stepped.turns
+    stepped.filesystems.read_date_ns = _read_date_ns
 
     def ticks_ms():
         """Nearly every loop without a pause calls this, so it takes the shortest way to the simulator's clock."""

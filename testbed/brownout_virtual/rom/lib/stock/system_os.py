@@ -3,6 +3,8 @@
 import sys
 from collections import namedtuple
 
+from vfs import VfsLfs2, mount  # noqa: F401 - the simulator replaces these
+
 from . import MACHINE, host_os, settings, stepped
 
 urandom = (stepped or host_os).urandom
