@@ -134,7 +134,7 @@ class ProgramBoard(Chip):
         self.on_read: Callable[[str], None] = lambda _mac: None  # the program has read a frame from there
         self.on_stream_read: Callable[[str], None] = lambda _address: None  # likewise by TCP; empty for the broker
         self.on_missing_uplink: Callable[[], object] = lambda: None  # a call of the program has failed for that
-        self.on_web_call: Callable[[], None] = lambda: None
+        self.on_web_call: Callable[[str], None] = lambda _tasks: None
         self.used_links: set[str] = set()  # those that have had another board at their far end
         self._stand_ins: set[str] = set()
         self.platform: str = settings["platform"]
@@ -260,7 +260,7 @@ class ProgramBoard(Chip):
         elif request == "requests":
             self.world.request_count += 1
             self.activity.note_web_request(self._read_powered_s())
-            self.on_web_call()
+            self.on_web_call(argument)
         elif request == "compares":
             self.activity.keeps_stamps = True
         elif request == "interrupts":

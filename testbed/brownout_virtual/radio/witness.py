@@ -20,7 +20,8 @@ class Witness:
         self._join_timers: dict[str, asyncio.TimerHandle] = {}
         self._residents: set[str] = set()  # those that have stayed, and have not left by themselves since
         self._heard_second: dict[tuple[str, str], int] = {}
-        self._called_tenth: dict[str, int] = {}
+        self._called_tenth = 0
+        self._recent_callers: set[tuple[str, str]] = set()  # in that tenth of a second
         self._stream_senders: dict[tuple[str, str], str] = {}  # by receiver, and the address that it sees
 
     def note_arrival(self, board: str) -> None:
@@ -60,9 +61,11 @@ class Witness:
             self._heard_second[receiver, sender] = second
             self.record(receiver, HEARD, {"sender": sender})
 
-    def note_web_call(self, board: str) -> None:
-        """Records at most one call in each tenth of a second."""
+    def note_web_call(self, board: str, tasks: str) -> None:
+        """Records at most one call of a task in each tenth of a second."""
         tenth = int(10 * asyncio.get_running_loop().time())
-        if self._called_tenth.get(board) != tenth:
-            self._called_tenth[board] = tenth
-            self.record(board, CALLED_WEB, {})
+        if self._called_tenth != tenth:
+            self._called_tenth, self._recent_callers = tenth, set()
+        if (board, tasks) not in self._recent_callers:
+            self._recent_callers.add((board, tasks))
+            self.record(board, CALLED_WEB, {"tasks": tasks.split()})

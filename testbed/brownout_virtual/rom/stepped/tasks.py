@@ -6,8 +6,10 @@ while it runs, a queue or a callback if others wait for it, and at its end False
 
 from . import turns
 
+_MAX_CREATORS = 3  # that a task knows; one that keeps starting its successor would otherwise fill the heap
+_task_count = 0
 # These are filled only in a run that will be asked for its stacks, since they keep tasks from being collected.
-known_tasks = []  # (its number, the task), in the order of their creation
+known_tasks = []  # in the order of their creation
 returned_tasks = {}  # a function that has not been started again -> (its task's number, its last turn in ms)
 
 
@@ -17,17 +19,16 @@ def _name_function(task):
 
 
 def drop_ended_tasks():
-    for number, task in known_tasks:
+    for task in known_tasks:
         if task.done() and isinstance(task.data, StopIteration):
-            returned_tasks[_name_function(task)] = number, task.ph_key
-    known_tasks[:] = [entry for entry in known_tasks if not entry[1].done()]
+            returned_tasks[_name_function(task)] = task.number, task.ph_key
+    known_tasks[:] = [task for task in known_tasks if not task.done()]
 
 
 def _keep_task(task):
-    number = known_tasks[-1][0] + 1 if known_tasks else 1
     drop_ended_tasks()
     returned_tasks.pop(_name_function(task), None)
-    known_tasks.append((number, task))
+    known_tasks.append(task)
 
 
 class TaskQueue:
@@ -59,12 +60,21 @@ class Task:
     """core: the globals of asyncio.core."""
 
     def __init__(self, coro, core):
+        global _task_count
         self.coro, self._core = coro, core
         self.data, self.state, self.ph_key = None, True, 0
         was_held = turns.hold()
+        _task_count += 1
+        self.number = _task_count
+        creator = core.get("cur_task")
+        self._creators = creator.list_names()[:_MAX_CREATORS] if creator else ()
         if turns.KEEPS_TASKS:
             _keep_task(self)
         turns.release(was_held)
+
+    def list_names(self):
+        """Its own, then that of the task which created it, and so on."""
+        return ("%s#%d" % (_name_function(self), self.number),) + self._creators
 
     def done(self):
         return self.state is None or self.state is False

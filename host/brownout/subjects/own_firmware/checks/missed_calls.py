@@ -50,7 +50,7 @@ def read_web_calls(run: Run) -> WebCallLog:
     return log
 
 
-def _iter_outages(run: Run) -> Iterator[tuple[OutagePeriod, int]]:
+def iter_outages(run: Run) -> Iterator[tuple[OutagePeriod, int]]:
     """Each with the time at which the next one began, or the run ended."""
     faults = run.stretches.excuses(None, causes=FAULTS)
     outages = merge_periods(OutagePeriod(one.from_ns, one.in_place[1], frozenset([one.cause])) for one in faults)
@@ -59,7 +59,7 @@ def _iter_outages(run: Run) -> Iterator[tuple[OutagePeriod, int]]:
 
 
 def iter_missed_calls(run: Run, log: WebCallLog) -> Iterator[MissedCall]:
-    for outage, next_ns in _iter_outages(run):
+    for outage, next_ns in iter_outages(run):
         for board in run.boards:
             if outage.until_ns >= run.ended_ns or log.list_calls_ns(board, outage.until_ns, next_ns):
                 continue
@@ -95,10 +95,10 @@ def report_missed_calls(run: Run, log: WebCallLog, findings: Findings) -> None:
 
 
 def _report_death_beside_calls(run: Run, log: WebCallLog, board: str, findings: Findings) -> None:
-    """A call does not show which task has made it, so it is no evidence that a dead task's work goes on."""
+    """A task may die before its first call, or may have fed the one that calls."""
     if not any(DEATH_NOTICE.match(event.fields["text"]) for event in sorted_board_events(run, board, "line")):
         return  # which saves a pass over its console for each outage
-    for outage, next_ns in _iter_outages(run):
+    for outage, next_ns in iter_outages(run):
         death = describe_dead_task(run, board, outage.from_ns, next_ns)
         if death and log.list_calls_ns(board, outage.until_ns, next_ns):
             detail = f"{board} still calls a web server, but {death}, and its work may have ended with it"

@@ -37,6 +37,7 @@ from .leaks import report_leak
 from .missed_calls import read_web_calls, report_missed_calls
 from .overdue import report_if_overdue
 from .restless import report_restless_connections
+from .silent_tasks import report_silent_tasks
 from .uptime import NETWORK, event_time_ns, sorted_board_events, under_test_config
 from .web_calls import WebCallLog
 from .world_faults import report_unresumed_work
@@ -94,6 +95,7 @@ def check(run: Run) -> Check:
     report_unresumed_work(run, findings)
     web_calls = read_web_calls(run)
     report_missed_calls(run, web_calls, findings)
+    report_silent_tasks(run, web_calls, findings)
     attempts_by_board = {
         board: sorted(map(event_time_ns, sorted_board_events(run, board, MqttEventKind.ATTEMPT)))
         for board in run.boards

@@ -67,10 +67,12 @@ class WebCallLog:
         earlier_calls_ns = self.list_calls_ns(board, 0, healed_ns)
         if not (self.is_watched(board) and (interval_ns or earlier_calls_ns)):
             return 0
-        if not interval_ns:
-            pauses_ns = [later - earlier for earlier, later in pairwise(earlier_calls_ns[-RECENT_CALLS:])]
-            interval_ns = min(max([MIN_OBSERVED_INTERVAL_NS, *pauses_ns]), MAX_OBSERVED_INTERVAL_NS)
-        return self.to_timeout_ns(interval_ns)
+        return self.to_timeout_ns(interval_ns) if interval_ns else self.find_observed_timeout_ns(earlier_calls_ns)
+
+    def find_observed_timeout_ns(self, calls_ns: list[int]) -> int:
+        """For the call after these, where the campaign gives no interval."""
+        pauses_ns = [later - earlier for earlier, later in pairwise(calls_ns[-RECENT_CALLS:])]
+        return self.to_timeout_ns(min(max([MIN_OBSERVED_INTERVAL_NS, *pauses_ns]), MAX_OBSERVED_INTERVAL_NS))
 
     def to_timeout_ns(self, interval_ns: int) -> int:
         return int(find_patience_s(self._under_test) * SECOND_NS) + 2 * interval_ns

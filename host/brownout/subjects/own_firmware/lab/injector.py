@@ -17,6 +17,7 @@ from ....config.faults.planned import PlannedFault
 from ....execution.faults.injector import POLL_INTERVAL_S, FaultInjector
 from ....execution.script.moments import counts_tries
 from ....history.types import FaultRecord
+from ....util.clock import WallClock
 from ..checks.company import PARTITION_KINDS
 from ..checks.web_calls import WebCallLog
 from ..checks.work_timeline import DISTURBING_KINDS
@@ -47,7 +48,8 @@ class RecoveryAwareInjector(FaultInjector):
         self.recovery = RecoveryMonitor(self.testbed.observer, self.testbed.names, self.testbed.under_test)
         self.contacts = ContactMonitor(self.testbed.observer, self.testbed.under_test)
         call_log = WebCallLog(self.testbed.under_test, (fault.kind for fault in self.faults))
-        self.web_calls = WebCallMonitor(self.testbed.observer, self.testbed.names, call_log)
+        is_simulated = not isinstance(self.testbed.clock, WallClock)
+        self.web_calls = WebCallMonitor(self.testbed.observer, self.testbed.names, call_log, is_simulated=is_simulated)
         self._lock = threading.Lock()
 
     def skip_pending_faults(self) -> None:

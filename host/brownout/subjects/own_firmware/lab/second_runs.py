@@ -31,6 +31,7 @@ from ..checks.missed_calls import (
     list_calls_missed_anyway,
     read_web_calls,
 )
+from ..checks.silent_tasks import PAUSES_KEY, find_pauses_s, iter_silent_tasks
 from ..checks.stalls import Stall, StallFinder
 from ..checks.world_faults import find_overflow_ns
 from .session import OutageSession
@@ -45,7 +46,7 @@ def investigate_failure(plan: Plan, rig: Rig, history: History) -> dict[str, Any
     """Returns entries for the manifest; none if the run has left nothing to explain."""
     run = Run(history)
     violated = _find_violated_checks(run)
-    if run.never_began or not (violated or any(iter_missed_calls(run, read_web_calls(run)))):
+    if run.never_began or not (violated or _lacks_web_calls(run)):
         return {}
     control = _run_control(plan, rig, run) if plan.faults else {}
     if control.get(INTERVALS_KEY):  # which may turn a doubt about a missing web call into a violation
@@ -63,6 +64,11 @@ def investigate_failure(plan: Plan, rig: Rig, history: History) -> dict[str, Any
         if at_ns := find_overflow_ns(run, board):
             stacks += _list_stack_entries(board, at_ns, inspect_board(plan, rig, board, at_ns))
     return {CONTROL_KEY: [], STACKS_KEY: stacks, RETURNED_TASKS_KEY: returned_tasks} | control
+
+
+def _lacks_web_calls(run: Run) -> bool:
+    log = read_web_calls(run)
+    return any(iter_missed_calls(run, log)) or any(iter_silent_tasks(run, log))
 
 
 def _find_violated_checks(run: Run) -> list[Check]:
@@ -114,7 +120,7 @@ def _run_control(plan: Plan, rig: Rig, run: Run) -> dict[str, Any]:
         return {}
     control = Run(result.history)
     findings = list_control_findings(control, result.found) + list_calls_missed_anyway(run, control)
-    return {CONTROL_KEY: findings, INTERVALS_KEY: find_intervals_s(control)}
+    return {CONTROL_KEY: findings, INTERVALS_KEY: find_intervals_s(control), PAUSES_KEY: find_pauses_s(control)}
 
 
 def inspect_board(plan: Plan, rig: Rig, board: str, at_ns: int) -> Inspection:

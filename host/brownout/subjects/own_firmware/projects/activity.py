@@ -9,7 +9,9 @@ from typing import Any
 
 # Kinds of event. HEARD has the field `sender`, which is another board.
 JOINED_WIFI, LOST_WIFI, HEARD = "joined_wifi", "lost_wifi", "heard"
-CALLED_WEB = "called_web"  # it has opened a connection to a web server, or was refused one
+# It has opened a connection to a web server, or was refused one. The field `tasks` has the caller and then its
+# creators, each as FUNCTION or FUNCTION#NUMBER.
+CALLED_WEB = "called_web"
 READ_FROM_BROKER = "read_from_broker"  # for the first time since a message was delivered; not stored
 MQTT_ONLY_KEY = "mqtt_only_boards"  # in the manifest: they have loaded a client, and had neither peers nor visitors
 ASSUMED_KIND_KEY = "board_kind_assumed"  # in the manifest: neither the campaign nor the project names the hardware

@@ -8,7 +8,8 @@ from .stack import call_with_stack
 
 _RESERVED_STACK_BYTES = 512  # both chips keep at least this much of a thread's stack for themselves
 running = []  # the function of each
-_stack_bytes = 0
+names = {}  # by a thread's identifier, as FUNCTION#NUMBER
+_stack_bytes = _thread_count = 0
 
 
 def start_new_thread(function, arguments, options=None):
@@ -23,9 +24,13 @@ def start_new_thread(function, arguments, options=None):
 
 
 def _run(function, arguments, options, stack_bytes):
+    global _thread_count
+    _thread_count += 1
+    names[get_ident()] = "%s#%d" % (getattr(function, "__name__", "thread"), _thread_count)
     try:
         call_with_stack(stack_bytes, lambda: function(*arguments, **options))
     finally:
+        names.pop(get_ident(), None)
         running.remove(function)
 
 

@@ -27,8 +27,8 @@ def begin(is_spinning):
     stepped.tasks.drop_ended_tasks()
     for function, (number, last_turn_ms) in stepped.tasks.returned_tasks.items():
         _turns.requests.write("returned %d %d %s\n" % (number, last_turn_ms, function))
-    for number, task in stepped.tasks.known_tasks:
-        _report_task(number, task)
+    for task in stepped.tasks.known_tasks:
+        _report_task(task.number, task)
     _replace_waits(_throw)
     _turns.unwind, _turns.on_thread_end = _begin_thread, _end_thread
     _begin_thread(is_spinning)

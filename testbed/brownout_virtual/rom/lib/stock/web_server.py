@@ -2,10 +2,11 @@
 
 import errno
 import io
+from asyncio import core
 
 import brownout_rom
 
-from . import host_time, use, world
+from . import host_time, stepped, threads, use, world
 from .errors import chip_error
 
 _MAX_LINE_BYTES = 300  # that are kept of a request
@@ -13,12 +14,35 @@ REFUSED, _SILENT, _UNAVAILABLE = 1, 2, 3  # the ways of the fault `web_error`
 _NAP_MS = 100
 
 
+def _is_running(task):
+    """asyncio's current task stays set while its loop waits, which is when a timer's callback may run."""
+    try:
+        task.coro.pend_throw(None)
+    except ValueError:  # "generator already executing"
+        return True
+    except AttributeError:  # there is no task, or it is not a generator
+        pass
+    return False
+
+
+def _name_caller():
+    if thread_name := threads.names.get(threads.get_ident()):
+        return thread_name
+    task = core.cur_task
+    if not _is_running(task):
+        return "main.py"
+    if stepped:
+        return " ".join(task.list_names())
+    # The interpreter's own tasks have no numbers. A coroutine prints as <generator object 'report' at 7f00>.
+    return repr(task.coro).split("'")[1]
+
+
 class WebServer:
     """Takes the place of the host's socket. Raises OSError while the server refuses connections."""
 
     def __init__(self):
         use("web server")
-        brownout_rom.power.write("requests\n")
+        brownout_rom.power.write("requests %s\n" % _name_caller())
         self._error = world.read(world.WEB_ERROR)
         if self._error == REFUSED:
             raise chip_error(errno.ECONNRESET)  # as lwIP reports a refusal
