@@ -45,6 +45,8 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 # Tests start programs as `python3` thousands of times. Use this interpreter: pyenv's takes ten times as long.
 os.environ["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
+# `make setup` may have installed conda-forge's mosquitto.
+os.environ["PATH"] += "".join(f"{os.pathsep}{Path(sys.prefix, 'conda', folder)}" for folder in ("sbin", "bin"))
 
 ROOT = Path(__file__).resolve().parent
 deselected_counts: Counter[str] = Counter()  # make command -> number of deselected tests that it runs

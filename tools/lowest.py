@@ -114,6 +114,8 @@ def main() -> int:
     tests = sorted(set(TEST_BY_DEPENDENCY.values()) - {FULL_RUN})
     command = [BIN_FOLDER / "python", "-m", "pytest", "-o", f"cache_dir={ENVIRONMENT / 'cache'}"]
     environment = {**os.environ, "LABGRID_PYTHON": str(LABGRID_ENVIRONMENT / "bin" / "python")}
+    if (BIN_FOLDER / "micropython").exists():  # or an interpreter on the PATH would be taken instead of the wheel
+        environment["BROWNOUT_MICROPYTHON"] = str(BIN_FOLDER / "micropython")
     second_try = f"--second-try={ENVIRONMENT / 'retried.txt'}"
     return subprocess.run([*command, second_try, *tests], cwd=ROOT, env=environment, check=False).returncode
 

@@ -28,7 +28,7 @@ fi
 echo "not on this machine:$missing. As a result:"
 for program in $missing; do
     case $program in
-        mosquitto) echo "  mosquitto: the virtual lab uses iotcore as its broker; tests of mosquitto itself are not run" ;;
+        mosquitto) echo "  mosquitto: the virtual lab uses conda-forge's or iotcore; tests of the system's mosquitto are not run" ;;
         sshd) echo "  sshd: the gateway is this machine itself, not one behind SSH; tests of the SSH gateway are not run" ;;
         chromium) echo "  chromium: tests that look at reports in a browser are not run" ;;
         /usr/bin/python3) echo "  /usr/bin/python3: the links' proxy is not tested under the distribution's own Python" ;;

@@ -15,4 +15,6 @@ jobs:
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends build-essential ca-certificates git npm python3-venv
       - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2  # for conda-forge's MicroPython
+        with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - run: bash .ci/run

@@ -21,6 +21,8 @@ jobs:
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends build-essential ca-certificates curl git npm python3-venv
       - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2  # for conda-forge's MicroPython
+        with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - if: vars.PICO_IMAGE_URL != ''
         run: |
           curl --fail --location --output "$RUNNER_TEMP/pico.uf2" "$PICO_IMAGE_URL"

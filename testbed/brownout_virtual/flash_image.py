@@ -19,7 +19,7 @@ from typing import Any
 from brownout.errors import micropython_install_advice
 from brownout_chip.torn import torn_cells
 
-from .process import LabError, find_program, run_program
+from .process import LabError, find_micropython, run_program
 
 BLOCK_BYTES = 4096
 PAGE_BYTES = 256
@@ -27,7 +27,7 @@ ROM = Path(__file__).parent / "rom"
 BUILD_WITHIN_S = 60.0
 WAYS = ("none", "full", "fails", "sticks")  # how erases and programs can fail; rom.py uses their indexes
 NO_SPACE = "OSError: 28"  # MicroPython's message for ENOSPC
-MICROPYTHON_ADVICE = micropython_install_advice()
+MICROPYTHON_ADVICE = micropython_install_advice()  # a name that the preview offered
 
 
 # The parts of the control page, in order, as `struct` formats.
@@ -68,7 +68,7 @@ class Geometry:
 
 def _run_image_tool(action: str, image: Path, geometry: Geometry, stdin: str = "") -> str:
     """Runs rom/image.py with the boards' own interpreter, which is sure to match their file system."""
-    micropython = find_program("micropython", MICROPYTHON_ADVICE)
+    micropython = find_micropython().path
     args = (str(ROM / "image.py"), action, str(image), str(geometry.filesystem_blocks))
     try:
         result = run_program([micropython, "-X", "heapsize=64M", *args], BUILD_WITHIN_S, stdin)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -19,12 +17,12 @@ from brownout.hardware.flashing.board_image import (
 )
 from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.session import build_config_file
+from brownout.util.interpreter import require_interpreter
 from brownout_node.core import codec, schema
 from brownout_node.storage.journal import Journal
 
 pytestmark = pytest.mark.system
 BLOCK_COUNT = 128
-MICROPYTHON = str(Path(sys.executable).with_name("micropython"))
 MOUNT_SCRIPT = """\
 import sys, vfs
 class Ram:
@@ -72,7 +70,7 @@ def test_image_round_trips_and_mounts_in_micropython(tmp_path: Path) -> None:
     assert image == build_littlefs_image(files, BLOCK_COUNT)
     (tmp_path / "image").write_bytes(image)
     (tmp_path / "mount.py").write_text(MOUNT_SCRIPT)
-    micropython = MICROPYTHON if Path(MICROPYTHON).exists() else str(shutil.which("micropython"))
+    micropython = require_interpreter().path
     result = subprocess.run(
         [micropython, str(tmp_path / "mount.py"), str(tmp_path / "image")],
         capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path,

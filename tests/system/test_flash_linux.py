@@ -18,6 +18,7 @@ from brownout.hardware.flashing.flash import flash_boards
 from brownout.hardware.flashing.prompt import BoardPrompt
 from brownout.hardware.flashing.session import FlashResult, FlashTarget
 from brownout.hardware.gateway.setup import ON_GATEWAY_FOLDER
+from brownout.util.interpreter import require_interpreter
 from mpremote.transport import TransportExecError
 from mqtt_helpers import wait_until
 
@@ -35,7 +36,7 @@ install_files(LocalGateway(), [GatewayFile(sys.argv[1] + "/new/bin/tool", b"x")]
 def traced_board(folder: Path, *strace_options: str) -> Iterator[None]:
     """Runs the program of a Raspberry Pi in `folder`/board, and logs its system calls to `folder`/calls."""
     agent_command = [sys.executable, "-IS", str(ON_GATEWAY_FOLDER / "board_agent.py"), str(folder / "board")]
-    agent_command.append(str(Path(sys.executable).with_name("micropython")))
+    agent_command.append(require_interpreter().path)
     environment = {"XDG_RUNTIME_DIR": str(folder), "PATH": os.defpath}
     command = [*STRACE_COMMAND, *strace_options, "-o", str(folder / "calls"), *agent_command]
     process = subprocess.Popen(command, env=environment, start_new_session=True)

@@ -19,6 +19,7 @@ from brownout.labs import doctor
 from brownout.labs.bench.lab import BenchLab
 from brownout.labs.desk import discover
 from brownout.labs.open_rig import OpenRig
+from brownout.util.interpreter import require_interpreter
 from cli_runner import run_brownout
 from mqtt_helpers import wait_until
 from namespace_bench import NamespaceBench, bench_fixture
@@ -173,7 +174,7 @@ def test_unreachable_pi_exits_with_4(bench: NamespaceBench) -> None:
 
 @pytest.fixture
 def agent(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
-    micropython = Path(sys.executable).with_name("micropython")
+    micropython = Path(require_interpreter().path)
     command = [
         sys.executable,
         "-IS",

@@ -131,6 +131,7 @@ class Manifest:
     firmware_flashed: Entries = field(default_factory=dict)
     boots_within_s: Mapping[str, float] = field(default_factory=dict)  # by board: the time allowed for a boot
     broker: Entries = field(default_factory=dict)
+    interpreter: Entries = field(default_factory=dict)  # `path` and `release` of the MicroPython of virtual boards
     gateway: Entries = field(default_factory=dict)  # with the commands that were run over SSH
 
     # The course of the run. A time is None if the run did not get that far.

@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
-import sys
-from pathlib import Path
 
 import mpy_cross
 
 from ..errors import RigError
+from .interpreter import find_interpreter
 
 COMPILE_TIMEOUT_S = 30.0
 
 
 def locate_micropython() -> str | None:
-    """Looks beside python, where `pip install` puts it, and then on the PATH."""
-    beside_python = Path(sys.executable).with_name("micropython")
-    return str(beside_python) if beside_python.exists() else shutil.which("micropython")
+    """Returns the path of the interpreter that virtual boards would run, if there is one."""
+    interpreter = find_interpreter()
+    return None if interpreter is None else interpreter.path
 
 
 def run_mpy_cross(*args: str, check: bool = False) -> subprocess.CompletedProcess[str]:

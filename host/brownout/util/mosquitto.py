@@ -10,9 +10,12 @@ import os
 import shutil
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
+
+from .interpreter import CONDA_FOLDER
 
 LOOPBACK = "127.0.0.1"
 CONFIG_NAME = "mosquitto.conf"
@@ -27,6 +30,7 @@ APPARMOR_REMEDY = (
 def find_mosquitto() -> str | None:
     """The path of mosquitto. It is in sbin, which is not on every user's PATH."""
     folders = [os.environ.get("PATH", os.defpath), "/usr/local/sbin", "/usr/sbin", "/sbin"]
+    folders += [str(CONDA_FOLDER / "sbin"), str(Path(sys.prefix, "sbin"))]  # the latter, if that is conda's too
     return shutil.which("mosquitto", path=os.pathsep.join(folders))
 
 

@@ -26,8 +26,8 @@ from .. import directory
 from ..broker import Broker
 from ..chip import Chip, ChipModel
 from ..directory import install_script
-from ..flash_image import MICROPYTHON_ADVICE, create, prepare
-from ..process import BoundedLog, CommandError, LabError, find_program, niceness_of, start_time
+from ..flash_image import create, prepare
+from ..process import BoundedLog, CommandError, LabError, find_micropython, niceness_of, start_time
 from .air import Air
 from .computer import Computer
 from .mishaps import NAME as MISHAP
@@ -78,7 +78,7 @@ class Bench(BenchComponents):
     async def start(self, progress: Callable[[str], None]) -> None:
         if os.geteuid() != 0:
             raise LabError(ROOT_ADVICE)
-        micropython = find_program("micropython", MICROPYTHON_ADVICE)
+        micropython = find_micropython().path
         program("nft")
         self.network.make()
         progress(f"network: {len(self.network.gateways)} gateways, {len(self.network.boards)} boards")

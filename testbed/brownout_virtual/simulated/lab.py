@@ -20,8 +20,8 @@ from brownout.util.clock import Clock
 from ..broker import HOST
 from ..chip import ChipModel
 from ..commands import Commands
-from ..flash_image import MICROPYTHON_ADVICE, ROM, Geometry, read_files
-from ..process import LabError, find_program
+from ..flash_image import ROM, Geometry, read_files
+from ..process import LabError, find_micropython
 from ..program_board import DEFAULT_HEAP_BYTES
 from ..project_boards import ProjectBoards
 from ..radio.links import DirectLinks
@@ -83,7 +83,8 @@ class SimulatedLab:
         boot_s = self._timing.boot_ms / 1000
         simulation = Simulation(self._seed, boot_s, links.datagrams, self._draw_latency_s, self._refuse_run)
         try:
-            micropython = find_program("micropython", MICROPYTHON_ADVICE)
+            self.interpreter = find_micropython()
+            micropython = self.interpreter.path
             model = ChipModel(
                 micropython, ROM, Geometry(), DEFAULT_HEAP_BYTES, real_timings=False, niceness=0, foreign=True
             )

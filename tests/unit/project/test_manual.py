@@ -31,6 +31,7 @@ from brownout.config.campaign.file import read_campaign
 from brownout.config.rig.file import read_rig
 from brownout.errors import UsageError
 from brownout.protocols.hooks import board_source
+from brownout.util.interpreter import require_interpreter
 from brownout_node.core.config import Config
 from manual_examples import (
     CODE_BLOCK_PATTERN,
@@ -385,7 +386,7 @@ def test_tutorial_protocol_runs_on_both_interpreters(interpreter: str, tmp_path:
     protocol = example_files(DOCS / "tutorials/writing-a-protocol.md")["bell.py"]
     (tmp_path / "brownout_node" / "core" / "bell.py").write_text(board_source("bell.py", protocol), encoding="utf-8")
     (tmp_path / "two.py").write_text(TWO_BOARDS_SCRIPT, encoding="utf-8")
-    program = sys.executable if interpreter == "python" else str(Path(sys.executable).parent / "micropython")
+    program = sys.executable if interpreter == "python" else require_interpreter().path
     result = subprocess.run([program, "two.py"], cwd=tmp_path, capture_output=True, text=True, check=False, timeout=60)
     assert result.returncode == 0, result.stdout + result.stderr
 

@@ -12,6 +12,7 @@ from brownout.config.rig.boards import load_board_model
 from brownout.hardware.flashing import build
 from brownout.hardware.flashing.short_names import INTERNED_NAMES, shorten_names
 from brownout.util import resources
+from brownout.util.interpreter import require_interpreter
 
 pytestmark = pytest.mark.rest
 
@@ -249,5 +250,7 @@ def test_class_with_any_base_shares_no_private_name():
 def test_compiled_module_keeps_its_asserts(tmp_path):
     compiled = build._compile_source(Path("own.py"), b"assert 1 > 2, 'the log went back'", build.COMPILER_FLAGS)
     (tmp_path / "own.mpy").write_bytes(compiled)
-    result = subprocess.run(["micropython", "-c", "import own"], cwd=tmp_path, capture_output=True, text=True)
+    result = subprocess.run(
+        [require_interpreter().path, "-c", "import own"], cwd=tmp_path, capture_output=True, text=True
+    )
     assert "AssertionError: the log went back" in result.stdout + result.stderr

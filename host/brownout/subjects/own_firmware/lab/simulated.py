@@ -247,7 +247,13 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
 
     def facts(self) -> dict[str, Any]:
         broker = {"kind": self.lab.broker.kind, "version": self.lab.broker.version}
-        return {"broker": broker, "cut_writes": "torn cells", "counts_connections": True, "counts_syns": True}
+        return {
+            "broker": broker,
+            "interpreter": self.lab.interpreter.to_document(),
+            "cut_writes": "torn cells",
+            "counts_connections": True,
+            "counts_syns": True,
+        }
 
     def describe_surroundings(self) -> dict[str, Any]:
         return {}

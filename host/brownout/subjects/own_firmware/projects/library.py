@@ -7,16 +7,15 @@ frozen into the boards' interpreter. Must not run any of their code.
 from __future__ import annotations
 
 import hashlib
-import shutil
 import subprocess
-import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
 
 from ....config.campaign.under_test import is_index_url
-from ....errors import RigError, micropython_install_advice
+from ....errors import RigError
 from ....util.disk_cache import cache_folder
+from ....util.interpreter import require_interpreter
 
 # Module -> its version in MicroPython 1.29. First those of the stock images, then those that projects often install.
 VERSIONS = {
@@ -62,15 +61,14 @@ def _install_into_cache(module: str, index: str) -> Path:
     folder = cache_folder("micropython-lib") / (package + index_suffix)
     if folder.is_dir():
         return folder
-    micropython = shutil.which("micropython", path=str(Path(sys.executable).parent)) or shutil.which("micropython")
-    if micropython is None:
-        raise RigError(f"no `micropython`: {micropython_install_advice()}")
+    micropython = require_interpreter().path
     folder.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
         draft = Path(scratch, "lib")
-        options = ["--no-mpy", "--target", str(draft), *(["--index", index] if index else [])]
+        # Debian's build lacks the command `-m mip`, but has the module.
+        call = f"mip.install({module!r}, {index or None!r}, {str(draft)!r}, {VERSIONS[module]!r}, mpy=False)"
         try:
-            command = [micropython, "-m", "mip", "install", *options, package]
+            command = [micropython, "-c", f"import mip; {call}"]
             result = subprocess.run(
                 command, capture_output=True, encoding="utf-8", timeout=INSTALL_TIMEOUT_S, check=False, cwd=scratch
             )

@@ -118,12 +118,38 @@ class Inert:
         return 0 if name.isupper() else lambda *arguments, **options: 0
 
 
+class _LateModule:
+    """A stand-in that takes the place of a built-in module. It is loaded on first use, since it takes memory."""
+
+    def __init__(self, name):
+        self._name, self._module = name, None
+
+    def __getattr__(self, attribute):
+        if self._module is None:
+            self._module = __import__("/rom/" + self._name)
+        return getattr(self._module, attribute)
+
+
+def _hide_built_in_btree():
+    """Some builds of the interpreter have a `btree`, which would be found before the stand-in."""
+    folders = sys.path[:]
+    sys.path[:] = [".frozen"]
+    try:
+        __import__("btree")
+        sys.modules["btree"] = _LateModule("btree")
+    except ImportError:
+        pass
+    finally:
+        sys.path[:] = folders
+
+
 def _replace_modules():
     import asyncio  # first, since its C part needs the interpreter's own clock
 
     from . import clock, errors, interpreter, new_files, packing, polling, sockets, stack, system, system_os, threads
 
     asyncio.sleep, asyncio.sleep_ms = stack.check_before(asyncio.sleep), stack.check_before(asyncio.sleep_ms)
+    _hide_built_in_btree()
     builtins.open = new_files.open_file
     sys.modules["errno"] = sys.modules["uerrno"] = errors
     if chip["has_match_spans"]:  # before `struct` is replaced, since it needs the interpreter's sizes
