@@ -7,6 +7,7 @@ resume/logins.json       at a desk: the ports and passwords with which the board
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 from collections.abc import Mapping
@@ -22,6 +23,7 @@ from .types import Gap
 RESUME_FOLDER = "resume"
 CHECKPOINT, OVER, LOGINS = (f"{RESUME_FOLDER}/{name}" for name in ("checkpoint.json", "over", "logins.json"))
 BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
+UNSUPPORTED_ERRORS = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
 COUNTING_KEYS = ("network", "lost_frames", "malformed")  # the entries of a manifest whose numbers add up
 
 
@@ -63,6 +65,10 @@ def sync_path(path: Path) -> None:
         descriptor = os.open(path, os.O_RDONLY)
         try:
             os.fsync(descriptor)
+        except OSError as error:
+            # Some file systems, such as VirtualBox's shared folders, have no way to sync a folder.
+            if error.errno not in UNSUPPORTED_ERRORS or not path.is_dir():
+                raise
         finally:
             os.close(descriptor)
 

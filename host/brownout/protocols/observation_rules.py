@@ -70,6 +70,20 @@ def list_problems(result: object) -> list[Any]:
     return [] if is_empty else [result]
 
 
+def read_tuple_as_list(result: object) -> object:
+    """A tuple of results means what the list of them means.
+
+    The exception is `return condition, "message"` with a true condition. Its message is no complaint, although that of
+    a helper would be, so the pair stays as it is.
+    """
+    if not isinstance(result, tuple):
+        return result
+    begins_with_true = len(result) == 2 and type(result[0]).__name__ in BOOLEAN_TYPE_NAMES and result[0]
+    if begins_with_true and isinstance(result[1], str) and result[1].strip():
+        return result
+    return list(result)
+
+
 def describe_problem(rule: str, problem: object) -> str:
     return problem.strip() if isinstance(problem, str) else f"`{rule}` returned {reprlib.repr(problem)}"
 
@@ -155,7 +169,8 @@ class ObservationRules:
         return self.find_violation(lambda boards, _before: rule(boards, *arguments), group, {}, EVENTUALLY)
 
     def _read_result(self, rule: str, result: object) -> str | None:
-        for verb, value in iter_with_result(result) if inspect.isgenerator(result) else [("returned", result)]:
+        for verb, given_value in iter_with_result(result) if inspect.isgenerator(result) else [("returned", result)]:
+            value = read_tuple_as_list(given_value)
             if type(value).__name__ in BOOLEAN_TYPE_NAMES:
                 if not value:
                     return f"`{rule}` {verb} False"
@@ -168,7 +183,7 @@ class ObservationRules:
                 if problems and (isinstance(problems[0], str | bool) or rule in self._held_rules):
                     return describe_problem(rule, problems[0])
                 if problems:
-                    self._note_unclear_result(rule, verb, value)
+                    self._note_unclear_result(rule, verb, given_value)
                     return None
             elif value is not None:
                 self._note_unclear_result(rule, verb, value)

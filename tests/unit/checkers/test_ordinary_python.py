@@ -30,6 +30,10 @@ STYLES = {
     "list from always": ALWAYS + "return fallen(boards, before)",
     "pairs from always": ALWAYS + "return [(name, 'fell') for name in fallen(boards, before)]",
     "list of rules": NO_LEVEL_FALLS.replace("always", "rule") + ALWAYS + "return [rule(boards, before), None]",
+    "tuple of rules": NO_LEVEL_FALLS.replace("always", "rule") + ALWAYS + "return rule(boards, before), None",
+    "tuple of texts": ALWAYS + "return None, ' '.join(fallen(boards, before)) or None",
+    "tuple of booleans": ALWAYS + "return True, not fallen(boards, before)",
+    "tuple of pairs": ALWAYS + "return tuple((name, 'fell') for name in fallen(boards, before))",
     "text buffer": f"notes = io.StringIO()\n{ALWAYS}print(*fallen(boards, before), file=notes)\n"
     f"{CHECK}return notes.getvalue().split()",
     "database": "db = sqlite3.connect(':memory:'); db.execute('create table falls (name)')\n"
@@ -60,6 +64,11 @@ def test_check_tells_a_bug_from_its_twin(style, tmp_path):
 )
 def test_dropped_violation_is_never_valid(body, tmp_path):
     assert judge_twins(tmp_path, CHECK + body) == ["valid", "unknown"]
+
+
+def test_message_beside_a_true_condition_accuses_nobody(tmp_path):
+    rule = ALWAYS + "return not fallen(boards, before), 'a level fell'"
+    assert judge_twins(tmp_path, rule) == ["unknown", "invalid"]
 
 
 def test_check_may_require_that_a_helper_fails(tmp_path):
