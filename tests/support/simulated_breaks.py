@@ -73,8 +73,8 @@ class MortalSession(RunSession):
             self.is_dead = True
             self.on_death()
             self.injector.abort()
-            self.workload._closed.set()
-            self.workload._timers.clear()
+            self.workload.loop.task._closed.set()
+            self.workload.loop.task._timers.clear()
 
     def raise_background_error(self):
         if self.is_dead:

@@ -75,6 +75,7 @@ MODULES = expand_rows(
         "execution": "course.habits=load_pattern course.oddities=edge_cases course.watch=cluster_state run.clients"
         " run.course=session run.habits=load_pattern run.oddities=edge_cases run.saved_state"
         " run.watch=cluster_state saved_state session watch=cluster_state workload=clients",
+        "execution.load": "execution.program_clients=wire",
         "execution.faults": "conditions=flash_clock_heap course.faults.life=lifecycle course.faults.standing=monitor"
         " faults.brokers faults.flash_clock_heap faults.injector faults.lasting=monitor"
         " faults.life=lifecycle faults.links faults.radio faults.testbed faults.traps=boards"

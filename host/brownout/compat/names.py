@@ -87,9 +87,12 @@ NAMES = expand_rows(
         "execution.faults.power": "injector.GIVEN_BACK_WITHIN_S=RESTORE_TIMEOUT_S injector.SILENCE_S",
         "execution.base_session": "session.FAULTS_WITHIN_S=FAULT_END_TIMEOUT_S",
         "execution.load.background": "workload.GOSSIP_KEYS=GOSSIP_KEY_COUNT",
-        "execution.load.requests": "workload.FINAL_PAUSE_S=FINAL_READ_RETRY_S workload.IDLE_S=IDLE_POLL_INTERVAL_S"
-        " workload.FINAL_READ_S=FINAL_READ_TIMEOUT_S workload.Pending=PendingOperation workload.STATUS_NAMES"
-        " workload.REFUSALS=REJECTION_STATUSES workload.Slot=ClientSlot workload.TRY_S=ATTEMPT_TIMEOUT_S",
+        "execution.load.requests": "workload.FINAL_PAUSE_S=FINAL_READ_RETRY_S"
+        " workload.FINAL_READ_S=FINAL_READ_TIMEOUT_S workload.Pending=PendingOperation"
+        " workload.REFUSALS=REJECTION_STATUSES workload.TRY_S=ATTEMPT_TIMEOUT_S",
+        "execution.load.slots": "workload.Slot=ClientSlot",
+        "execution.load.task": "workload.IDLE_S=IDLE_POLL_INTERVAL_S",
+        "execution.load.wire": "workload.STATUS_NAMES",
         "execution.session": "session.SessionBed=SessionTestbed",
         "hardware.flashing.flash": "flash.RESCUES=MAX_ATTEMPTS",
         "hardware.flashing.ownership": "flash.CONFIG=CONFIG_FILE",

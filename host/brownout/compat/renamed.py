@@ -241,12 +241,13 @@ RENAMED = {
     " describe_disk_error(place=fallback_path) each=run_all_collecting_errors"
     " join_with_cleanup_error(left=cleanup_error) place_for=require_writable_file"
     " refusal=describe_disk_error",
-    "execution.load.requests": "ClientSlot(gossip=is_gossip,requests=request_count,seen=last_values)"
+    "execution.load.slots": "ClientSlot(gossip=is_gossip,requests=request_count,seen=last_values)"
     " ClientSlot.gossip=is_gossip ClientSlot.requests=request_count ClientSlot.seen=last_values"
-    " FINAL_PAUSE_S=FINAL_READ_RETRY_S FINAL_READ_S=FINAL_READ_TIMEOUT_S"
-    " IDLE_S=IDLE_POLL_INTERVAL_S Pending=PendingOperation"
+    " Slot=ClientSlot",
+    "execution.load.requests": "FINAL_PAUSE_S=FINAL_READ_RETRY_S FINAL_READ_S=FINAL_READ_TIMEOUT_S"
+    " Pending=PendingOperation"
     " PendingOperation(done=on_done,sent=send_count) PendingOperation.done=on_done"
-    " PendingOperation.sent=send_count REFUSALS=REJECTION_STATUSES Slot=ClientSlot"
+    " PendingOperation.sent=send_count REFUSALS=REJECTION_STATUSES"
     " TRY_S=ATTEMPT_TIMEOUT_S",
     "execution.clients": "Workload(bed=topic_prefix,numbers=names_by_number,try_s=attempt_timeout_s)"
     " Workload.bed=topic_prefix Workload.final_reads=run_final_reads"

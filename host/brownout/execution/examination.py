@@ -25,7 +25,8 @@ from ..protocols.operations import LOG_OPERATIONS
 from ..protocols.registry import PROTOCOLS, custom_protocols, option_values, protocol_operations, single_board_config
 from ..util.clock import Clock
 from .clients import Workload
-from .load.requests import ATTEMPT_TIMEOUT_S, ClientSlot
+from .load.requests import ATTEMPT_TIMEOUT_S
+from .load.slots import ClientSlot
 from .mishap_watch import MishapWatch
 
 MIN_CLIENTS = 6  # how many boards are examined at a time; in a large cluster, a third of them

@@ -45,10 +45,11 @@ from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.injector import FaultInjector
+from .load.wire import WireFormat
 from .resumption import Resumption
 from .script.client_script import ClientScriptInjector
 from .start_and_end import StartAndEnd, StepObserver
-from .steps.clients import LedWorkload, make_led_class
+from .steps.clients import LedWorkload
 from .steps.injector import StepInjector
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
 
@@ -83,9 +84,9 @@ class ClientsPart(SubjectPart):
 
     file = "run"
 
-    def choose_clients(self) -> type[Workload]:
-        """The class that makes the load."""
-        return Workload
+    def choose_wire_format(self) -> type[WireFormat]:
+        """How its clients' requests and replies look."""
+        return WireFormat
 
     def list_digest_protocols(self, protocols: Sequence[str]) -> Sequence[str]:
         """Those of a plan's protocols whose boards report each change of their digest."""
@@ -227,10 +228,8 @@ class RunSession(BaseSession):
         self.progress(EXAMINING, 1, 1)
 
     def create_workload(self) -> Workload:
-        clients = ClientsPart.of(self.plan.subject).choose_clients()
-        if self.plan.steps:
-            clients = make_led_class(clients)
-        return clients(
+        workload_class = LedWorkload if self.plan.steps else Workload
+        return workload_class(
             WorkloadPlan.from_json(self.plan.workload),
             self.rig.bed,
             cluster_id_for_seed(self.plan.seed),
@@ -243,6 +242,7 @@ class RunSession(BaseSession):
             names_by_number={board.board: board.name for board in self.plan.boards},
             on_invoke=self._on_operation_invoke,
             on_complete=self._on_operation_complete,
+            wire_format=ClientsPart.of(self.plan.subject).choose_wire_format(),
         )
 
     def recall_load(self, resumption: Resumption) -> None:

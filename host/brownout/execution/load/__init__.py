@@ -1,1 +1,1 @@
-"""The parts of a run's clients. execution/clients.py puts them together."""
+"""The request loop of a run's clients, and its sources of requests. execution/clients.py puts them together."""

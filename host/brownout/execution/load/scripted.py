@@ -5,108 +5,120 @@ from __future__ import annotations
 import random
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from ...config.campaign.workload import PlannedOperation
-from ...protocols.operations import (
-    OperationContext,
-)
+from ...protocols.operations import OperationContext
 from ..closing_requests import iter_closing_requests
-from .requests import ClientSlot, PendingOperation, RequestLoop
+from .requests import PendingOperation, RequestLoop
+from .slots import ClientSlot
+from .source import RequestSource
 
 
-class ScriptedClients(RequestLoop):
-    """The part of a Workload that follows a script."""
+@dataclass(eq=False)
+class ClientScript:
+    """A client with the operations that it has yet to make."""
 
-    def _set_up_part(self) -> None:
-        super()._set_up_part()
-        self.on_scripted_start: Callable[[PlannedOperation, PendingOperation], None] = lambda _entry, _pending: None
+    slot: ClientSlot
+    operations: deque[PlannedOperation] = field(default_factory=deque)
+    has_ended: bool = False
+
+
+class ScriptedClients(RequestSource):
+    """The source of the requests that a script lists. Its public methods may be called from any task."""
+
+    def __init__(self, loop: RequestLoop) -> None:
+        super().__init__(loop)
+        self.on_start: Callable[[PlannedOperation, PendingOperation], None] = lambda _entry, _pending: None
         self.times_own_script = True  # False: each scripted request waits for `queue_request`
+        self._script_by_client = {number: ClientScript(slot) for number, slot in loop.pool.campaign_slots.items()}
+        self._scripts = list(self._script_by_client.values())
+        self._start_s = 0.0
+
+    def start(self, now_s: float) -> None:
+        if not self._loop.plan.operations:
+            return
+        self._start_s = now_s
+        timed_operations = self._loop.plan.operations if self.times_own_script else ()
+        for number, script in self._script_by_client.items():
+            client_operations = [entry for entry in timed_operations if entry.client == number]
+            script.operations = deque(sorted(client_operations, key=lambda entry: entry.at_s))
+            self._schedule_next_operation(script)
 
     def go_on_after_script(self) -> None:
-        """Makes new requests like the scripted ones, each as a new client, until `stop` is called."""
-        requests = iter_closing_requests(self.plan, self._boards, self._seed)
-        self.call_later(0.0, partial(self._start_closing_request, requests))
+        """Makes new requests like the scripted ones, each as a new client, until the load is stopped."""
+        loop = self._loop
+        requests = iter_closing_requests(loop.plan, loop.boards, loop.pool.seed)
+        loop.task.call_later(0.0, partial(self._start_closing_request, requests))
 
     # The interface for those who write or time the script while it runs. For an adversary, client n is the nth.
 
     def list_idle_clients(self) -> list[int]:
         """The scripted clients that have finished all their operations."""
-        return [number for number, slot in enumerate(self._slots, 1) if slot.has_ended_script]
+        return [number for number, script in enumerate(self._scripts, 1) if script.has_ended]
 
     def describe_client(self, client: int, random: random.Random, operation: str) -> OperationContext:
         """What the key of the client's next operation depends on."""
-        return replace(self._operation_context(self._slots[client - 1], operation, self.plan.keys), random=random)
+        slot = self._scripts[client - 1].slot
+        return replace(self._loop.pool.describe_next_operation(slot, operation, self._loop.plan.keys), random=random)
 
     def extend_script(self, entry: PlannedOperation) -> None:
         """Gives an idle client one more operation."""
-        slot = self._slots[entry.client - 1]
-        slot.script, slot.has_ended_script = deque([entry]), False
-        self._inbox.put(partial(self._schedule_scripted_operation, slot))
+        script = self._scripts[entry.client - 1]
+        script.operations, script.has_ended = deque([entry]), False
+        self._loop.task.call_soon(partial(self._schedule_next_operation, script))
 
     def repeat_request(self, pending: PendingOperation, board: str, delay_s: float) -> None:
         """Does what `again` in its script would have done."""
-        resend = partial(self._resend_request, pending, board)
-        self._inbox.put(lambda: self._schedule_at(pending.sent_s + delay_s, resend))
+        task, repeat = self._loop.task, partial(self._loop.repeat_request, pending, board)
+        task.call_soon(lambda: task.call_at(pending.sent_s + delay_s, repeat))
 
     def queue_request(self, entry: PlannedOperation) -> None:
         """Has a scripted request sent as soon as its client is free."""
 
         def append_to_script() -> None:
-            slot = self._slot_by_client[entry.client]
-            assert slot.script is not None, "a workload with a script gives one to each client"
-            slot.script.append(entry)
-            if slot.has_ended_script:
-                self._schedule_scripted_operation(slot)
+            script = self._script_by_client[entry.client]
+            script.operations.append(entry)
+            if script.has_ended:
+                self._schedule_next_operation(script)
 
-        self._inbox.put(append_to_script)
+        self._loop.task.call_soon(append_to_script)
 
     # In the task.
 
-    def _start_client_scripts(self, start_s: float) -> None:
-        timed_operations = self.plan.operations if self.times_own_script else ()
-        for number, slot in self._slot_by_client.items():
-            client_operations = [entry for entry in timed_operations if entry.client == number]
-            slot.script = deque(sorted(client_operations, key=lambda entry: entry.at_s))
-            slot.due_s = start_s
-            self._schedule_scripted_operation(slot)
+    def _schedule_next_operation(self, script: ClientScript) -> None:
+        script.has_ended = not script.operations
+        if script.operations:
+            entry, task = script.operations.popleft(), self._loop.task
+            due_s = self._start_s + entry.at_s if self.times_own_script else 0.0
+            task.call_at(max(due_s, task.now_s()), partial(self._start_operation, script, entry))
 
-    def _schedule_scripted_operation(self, slot: ClientSlot) -> None:
-        """Schedules the next scripted operation. In a scripted slot, `due_s` stays at the start of the run."""
-        slot.has_ended_script = not slot.script
-        if slot.script:
-            planned_operation = slot.script.popleft()
-            due_s = slot.due_s + planned_operation.at_s if self.times_own_script else 0.0
-            start = partial(self._start_scripted_operation, slot, planned_operation)
-            self._schedule_at(max(due_s, self._now_s()), start)
-
-    def _start_scripted_operation(self, slot: ClientSlot, planned_operation: PlannedOperation) -> None:
-        if self._is_draining:
+    def _start_operation(self, script: ClientScript, entry: PlannedOperation) -> None:
+        loop, slot = self._loop, script.slot
+        if loop.is_draining:
             return
-        shuffled_boards = slot.random.sample(self._boards, len(self._boards))
-        boards = [
-            *planned_operation.boards,
-            *(board for board in shuffled_boards if board not in planned_operation.boards),
-        ]
-        value, expected = planned_operation.value, planned_operation.expected
-        spec = self._operation_spec(planned_operation.operation)
-        context = self._operation_context(slot, planned_operation.operation, self.plan.keys)
-        if value is None and spec.value is not None and not planned_operation.null:
-            value = spec.value(context, planned_operation.key)
+        shuffled_boards = slot.random.sample(loop.boards, len(loop.boards))
+        boards = [*entry.boards, *(board for board in shuffled_boards if board not in entry.boards)]
+        value, expected = entry.value, entry.expected
+        spec = loop.operation_spec(entry.operation)
+        context = loop.pool.describe_next_operation(slot, entry.operation, loop.plan.keys)
+        if value is None and spec.value is not None and not entry.null:
+            value = spec.value(context, entry.key)
         if expected is None and spec.expected is not None:
-            expected = spec.expected(context, planned_operation.key)
-        request_fields = planned_operation.operation, planned_operation.key, value, expected
-        pending = self._start_operation(slot, request_fields, boards, self.plan.operation_timeout_s)
-        pending.names_one_board = len(planned_operation.boards) == 1
-        for board, delay_s in planned_operation.again.items() if self.times_own_script else ():
-            self._schedule_at(self._now_s() + delay_s, partial(self._resend_request, pending, board))
-        self.on_scripted_start(planned_operation, pending)
+            expected = spec.expected(context, entry.key)
+        request_fields = entry.operation, entry.key, value, expected
+        pending = loop.start_operation(slot, request_fields, boards, loop.plan.operation_timeout_s)
+        pending.on_done = partial(self._schedule_next_operation, script)
+        pending.names_one_board = len(entry.boards) == 1
+        for board, delay_s in entry.again.items() if self.times_own_script else ():
+            loop.task.call_at(loop.task.now_s() + delay_s, partial(loop.repeat_request, pending, board))
+        self.on_start(entry, pending)
 
     def _start_closing_request(self, requests: Iterator[PlannedOperation]) -> None:
-        if self._is_draining or (request := next(requests, None)) is None:
+        loop = self._loop
+        if loop.is_draining or (request := next(requests, None)) is None:
             return
-        slot = self._create_slot(f"closing {len(self.operations)}")
-        slot.script = deque()
-        self._start_scripted_operation(slot, request)
-        self._schedule_at(self._now_s() + request.at_s, partial(self._start_closing_request, requests))
+        slot = loop.pool.create_slot(f"closing {len(loop.operations)}")
+        self._start_operation(ClientScript(slot), request)
+        loop.task.call_at(loop.task.now_s() + request.at_s, partial(self._start_closing_request, requests))

@@ -45,7 +45,7 @@ class ClientScriptInjector(ScriptInjector):
         self._spent_counter_ids: list[str] = []
         self._awaits_proofs = any(wait.until == PROVEN for wait in waits)
         self._late_requests: set[int] = set()
-        workload.defers_retries = bool(self._barrier)
+        workload.loop.defers_retries = bool(self._barrier)
 
     def wait_for_start_time(self, fault: PlannedFault) -> None:
         """Returns at once, since the fault's task is started only at its moment."""
@@ -62,7 +62,7 @@ class ClientScriptInjector(ScriptInjector):
         try:
             super()._run_script()
         finally:
-            self._workload.defers_retries = False
+            self._workload.loop.defers_retries = False
 
     def _carry_out(self, moment: Moment) -> None:
         super()._carry_out(moment)

@@ -20,8 +20,8 @@ class ScriptedRequests:
         self._sent: dict[int, PendingOperation] = {}
         self._awaited: list[int] = []  # those that have come due since the last wait for answers
         self._early_repeats: list[tuple[int, str]] = []  # these came due before their request was sent
-        workload.times_own_script = False
-        workload.on_scripted_start = self._on_sent
+        workload.scripted.times_own_script = False
+        workload.scripted.on_start = self._on_sent
 
     def send(self, index: int) -> None:
         self.unsent.append(index)

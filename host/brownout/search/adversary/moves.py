@@ -86,7 +86,7 @@ class Moves:
         self._request_times_ms = {math.ceil(round(1000 * entry.at_s, 3)) for entry in self._operations}
         self._late_times_ms: set[int] = set()
         self._network.arrival_listener = self._on_arrival
-        self.workload.on_scripted_start = lambda entry, pending: self.started_requests.append((entry, pending))
+        self.workload.scripted.on_start = lambda entry, pending: self.started_requests.append((entry, pending))
 
     @property
     def next_ms(self) -> int:

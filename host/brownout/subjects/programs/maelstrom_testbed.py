@@ -285,7 +285,7 @@ class MaelstromWorld(SimWorld):
         self.network.send(source, target, line, deliver, self.engine.now_ns)
 
     def send_client_request(self, name: str, data: bytes) -> None:
-        """Sends a client's request, given in the format that execution/clients.py uses for programs."""
+        """Sends a client's request, given in the format that execution/load/wire.py has for programs."""
         board = cast(MaelstromBoard, self.boards[name])
         super().send_client_request(
             name, self._maelstrom_clients.build_request(board.node, *json.loads(data)).encoded_line

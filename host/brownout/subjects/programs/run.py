@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ...config.rig.file import Rig
-from ...execution.clients import Workload
-from ...execution.program_clients import ChunkedReplyWorkload, JsonWorkload
+from ...execution.load.wire import ChunkedWireFormat, JsonWireFormat, WireFormat
 from ...execution.session import ClientsPart, ReplicaTestbed
 from ...labs.kinds import RunSetup, lab_kind_for
 from ...labs.run_part import RunPart
@@ -24,8 +23,8 @@ class ProgramRun(Programs, RunPart, ClientsPart):
         testbed_class = MaelstromTestbed if self._is_maelstrom else JsonLinesTestbed
         return testbed_class(self.program, setup.plan, rig, setup.directory)
 
-    def choose_clients(self) -> type[Workload]:
-        return JsonWorkload if self._is_maelstrom else ChunkedReplyWorkload
+    def choose_wire_format(self) -> type[WireFormat]:
+        return JsonWireFormat if self._is_maelstrom else ChunkedWireFormat
 
     def list_digest_protocols(self, protocols: Sequence[str]) -> Sequence[str]:
         return super().list_digest_protocols(protocols) if self.program.same is False else protocols

@@ -21,7 +21,7 @@ from statistics import multimode
 from typing import IO
 
 from ...errors import CannotStartError
-from ...execution.load.requests import ClientReply, RequestFields
+from ...execution.load.wire import ClientReply, RequestFields
 from ...hardware.transport.mqtt import MessageHandler
 from ...protocols.programs.exit_reason import STDERR_TAIL_BYTES, stderr_excerpt
 from .caller import ASKS_OTHERS, ERROR, FIND_LEADER

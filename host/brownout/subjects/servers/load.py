@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import itertools
-import json
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Mapping
 from functools import partial
-from typing import Any
 
-from ...execution.load.requests import FINAL_READ_RETRY_S, ClientReply, ClientSlot, PendingOperation, RequestFields
-from ...execution.program_clients import JsonWorkload
-from ...hardware.transport.mqtt import Connector
+from ...execution.load.requests import FINAL_READ_RETRY_S, RequestLoop
+from ...execution.load.slots import ClientSlot
+from ...execution.load.source import RequestSource
+from ...execution.load.wire import ClientReply, JsonWireFormat, RequestFields
 from ...history.types import WITNESS, Operation
 from .caller import ERROR, REFUSED
 from .catch_up import MARKER_INTERVAL_S, MARKER_KEY
@@ -24,54 +23,61 @@ NEVER_WRITTEN = "never written"
 Script = Generator[RequestFields, Operation, None]
 
 
-class ServerWorkload(JsonWorkload):
-    """has_marker: the client can write and read the marker. shares_writes: see readiness.py.
+class ServerWireFormat(JsonWireFormat):
+    """The format of the program that calls the user's client for a server."""
 
+    mismatch_shows_value = False
+    passing_statuses = (*JsonWireFormat.passing_statuses, ERROR)
+
+    def decode_reply(self, data: bytes) -> ClientReply | None:
+        """An exception is no answer of a board. Its text is in the clients' log."""
+        reply = super().decode_reply(data)
+        if reply is not None and reply.status in (ERROR, REFUSED):
+            return reply._replace(value=None, board=None)
+        return reply
+
+
+class ServerWitnesses(RequestSource):
+    """The source of the requests by which each server is judged.
+
+    has_marker: the client can write and read the marker.
     keeps_keys: it also writes KEPT_KEYS. After a cut, the requests that have waited overwrite all other keys at once,
     and would hide what the cut has lost.
     """
 
-    has_marker = True
-    keeps_keys = False
-    shares_writes = False
-
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
+    def __init__(self, loop: RequestLoop, *, has_marker: bool, keeps_keys: bool) -> None:
+        super().__init__(loop)
+        self.keeps_keys = keeps_keys
+        self._has_marker = has_marker
         self._marker_numbers = itertools.count(1)
-        self._idle_slots_by_board: dict[str, list[ClientSlot]] = {board: [] for board in self._boards}
+        self._idle_slots_by_board: dict[str, list[ClientSlot]] = {board: [] for board in loop.boards}
         self._own_keys: list[str] = []
         self._kept_keys_in_use: set[str] = set()
 
-    def start(self, connect: Connector) -> None:
-        super().start(connect)
-        if self.has_marker and self._has_load:
-            self.call_later(0.0, self._write_and_read_marker)
+    def start(self, now_s: float) -> None:
+        if self._has_marker:
+            self._loop.task.call_at(now_s, self._write_and_read_marker)
 
-    def recall(self, operations: Iterable[Operation]) -> None:
-        for operation in operations:
-            super().recall([operation])
-            if (operation.operation, operation.key) == ("put", MARKER_KEY):
-                self._marker_numbers = itertools.count(int(operation.value or 0) + 1)
-            elif operation.key.startswith((OWN_PUT_PREFIX, OWN_CAS_PREFIX)) and operation.key not in self._own_keys:
-                self._own_keys.append(operation.key)
-
-    def may_leave_to_leader(self, operation: str) -> bool:
-        return self._operation_spec(operation).is_write and not self.shares_writes
+    def recall(self, operation: Operation) -> None:
+        if (operation.operation, operation.key) == ("put", MARKER_KEY):
+            self._marker_numbers = itertools.count(int(operation.value or 0) + 1)
+        elif operation.key.startswith((OWN_PUT_PREFIX, OWN_CAS_PREFIX)) and operation.key not in self._own_keys:
+            self._own_keys.append(operation.key)
 
     def write_through_each_board(self, limit_s: float) -> None:
-        """After `stop`, has each board write keys that nobody else does. The final reads then cover those too.
+        """After the load, has each board write keys that nobody else does. The final reads then cover those too.
 
         The load's keys are overwritten so often that a board could drop all its writes, and leave no trace.
         limit_s: for how long a `cas` may fail to match, since a board need not show its own writes at once.
         """
         if not self._own_keys:
-            self._run_scripts({board: self._write_own_keys(board, limit_s) for board in self._boards})
+            self._run_scripts({board: self._write_own_keys(board, limit_s) for board in self._loop.boards})
 
     def _write_own_keys(self, board: str, limit_s: float) -> Script:
-        if "put" in self.plan.mix:
+        if "put" in self._loop.plan.mix:
             self._own_keys.append(key := OWN_PUT_PREFIX + board)
             yield "put", key, board, None
-        if "cas" not in self.plan.mix:
+        if "cas" not in self._loop.plan.mix:
             return
         self._own_keys.append(key := OWN_CAS_PREFIX + board)
         values = (f"{board}-{number}" for number in itertools.count(1))
@@ -79,8 +85,8 @@ class ServerWorkload(JsonWorkload):
         expected = None
         for _match in range(2):
             cas = yield "cas", key, next(values), expected
-            deadline_s = self._now_s() + limit_s
-            while cas.status == "mismatch" and self._now_s() < deadline_s:
+            deadline_s = self._loop.task.now_s() + limit_s
+            while cas.status == "mismatch" and self._loop.task.now_s() < deadline_s:
                 cas = yield "cas", key, next(values), expected
             if cas.status != "ok":
                 return
@@ -88,17 +94,17 @@ class ServerWorkload(JsonWorkload):
         yield "cas", key, next(values), NEVER_WRITTEN
 
     def read_kept_keys(self) -> None:
-        """After `stop`. The boards share the keys among them."""
+        """After the load. The boards share the keys among them."""
 
         def read_share(index: int) -> Script:
-            for key in KEPT_KEYS[index :: len(self._boards)]:
+            for key in KEPT_KEYS[index :: len(self._loop.boards)]:
                 yield "get", key, None, None
 
-        self._run_scripts({board: read_share(index) for index, board in enumerate(self._boards)})
+        self._run_scripts({board: read_share(index) for index, board in enumerate(self._loop.boards)})
 
     def _run_scripts(self, scripts: Mapping[str, Script]) -> None:
         """Asks one request after the other at each board, since a small server accepts few connections at once."""
-        ended = self._clock.inbox()
+        ended = self._loop.clock.inbox()
 
         def ask_next(board: str, last: Operation | None = None) -> None:
             try:
@@ -110,27 +116,29 @@ class ServerWorkload(JsonWorkload):
 
         def go_on(board: str, last: Operation) -> None:
             if last.finished_ns:
-                self.call_later(FINAL_READ_RETRY_S if last.status == "mismatch" else 0, partial(ask_next, board, last))
+                self._loop.task.call_later(
+                    FINAL_READ_RETRY_S if last.status == "mismatch" else 0, partial(ask_next, board, last)
+                )
             else:
                 ended.put(None)  # a silent board would hold up the run
 
         for board in scripts:
-            self.call_later(0.0, partial(ask_next, board))
+            self._loop.task.call_later(0.0, partial(ask_next, board))
         for _board in scripts:
-            self.wait_for(ended)
+            self._loop.task.wait_for(ended)
 
-    def final_read_keys(self) -> list[tuple[str, str]]:
-        return [*super().final_read_keys(), *(("get", key) for key in self._own_keys)]
+    def list_final_reads(self) -> list[tuple[str, str]]:
+        return [("get", key) for key in self._own_keys]
 
     def _write_and_read_marker(self) -> None:
         """Writes the next number through one board after the other, and reads the marker from every board."""
-        if self._is_draining:
+        if self._loop.is_draining:
             return
-        self._schedule_at(self._now_s() + MARKER_INTERVAL_S, self._write_and_read_marker)
+        self._loop.task.call_at(self._loop.task.now_s() + MARKER_INTERVAL_S, self._write_and_read_marker)
         number = next(self._marker_numbers)
-        for board in self._boards:
+        for board in self._loop.boards:
             self._ask_as_witness(("get", MARKER_KEY, None, None), board)
-        writer = self._boards[number % len(self._boards)]
+        writer = self._loop.boards[number % len(self._loop.boards)]
         self._ask_as_witness(("put", MARKER_KEY, str(number), None), writer)
         if self.keeps_keys:
             self._renew_kept_key(KEPT_KEYS[number % len(KEPT_KEYS)], str(number), writer)
@@ -139,7 +147,7 @@ class ServerWorkload(JsonWorkload):
         """Overwrites the key only once a read has shown what it held."""
 
         def write(read: Operation) -> None:
-            if read.succeeded_ns and not self._is_draining:
+            if read.succeeded_ns and not self._loop.is_draining:
                 self._ask_as_witness(("put", key, value, None), board, lambda _: self._kept_keys_in_use.remove(key))
             else:
                 self._kept_keys_in_use.remove(key)
@@ -153,32 +161,12 @@ class ServerWorkload(JsonWorkload):
     ) -> None:
         """Asks that board, and only once. Such a client stays with its board, as its session does."""
         idle_slots = self._idle_slots_by_board[board]
-        slot = idle_slots.pop() if idle_slots else self._create_slot("marker", is_gossip=True)
-        slot.purpose = WITNESS
-        pending = self._start_operation(slot, request_fields, [board], self.plan.operation_timeout_s)
+        slot = idle_slots.pop() if idle_slots else self._loop.pool.create_slot("marker", is_gossip=True)
+        slot.purpose, slot.asks_once = WITNESS, True
+        pending = self._loop.start_operation(slot, request_fields, [board], self._loop.plan.operation_timeout_s)
 
         def on_done() -> None:
             idle_slots.append(slot)
             then(pending.operation)
 
         pending.on_done = on_done
-
-    def _on_attempt_timeout(self, pending: PendingOperation) -> None:
-        if pending.slot.purpose != WITNESS:
-            super()._on_attempt_timeout(pending)
-
-    def _decode_reply(self, data: bytes) -> ClientReply | None:
-        """An exception is no answer of a board. Its text is in the clients' log."""
-        reply = ClientReply(*json.loads(data))
-        return reply._replace(value=None, board=None) if reply.status in (ERROR, REFUSED) else reply
-
-    def _handle_reply(self, pending: PendingOperation, reply: ClientReply) -> None:
-        if reply.status == ERROR and pending.slot.insists:
-            self._schedule_retry(pending, FINAL_READ_RETRY_S, self._send_request)
-        else:
-            super()._handle_reply(pending, reply)
-
-    def _update_last_value(self, pending: PendingOperation, reply: ClientReply) -> None:
-        """A `cas` that does not match says nothing about the value."""
-        if reply.status == "ok":
-            super()._update_last_value(pending, reply)

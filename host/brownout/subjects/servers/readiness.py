@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from ...config.campaign.planner import Plan
 from ...consistency.workloads.model import SINGLE_KEY
 from ...errors import CannotStartError
-from ...execution.load.requests import ATTEMPT_TIMEOUT_S, ClientReply, RequestFields
+from ...execution.load.requests import ATTEMPT_TIMEOUT_S
+from ...execution.load.wire import ClientReply, RequestFields
 from .board import ServerBoard
 from .caller import FIND_LEADER, SET_UP
 from .campaign import ServerTable

@@ -11,7 +11,7 @@ from ...config.campaign.planner import Plan
 from ...config.campaign.slow_boots import restarts_boards
 from ...config.rig.file import Rig
 from ...execution.base_session import BaseSession
-from ...execution.clients import Workload
+from ...execution.load.wire import WireFormat
 from ...execution.session import ClientsPart, ReplicaTestbed
 from ...labs.kinds import RunSetup, lab_kind_for
 from ...labs.run_part import RunPart
@@ -51,10 +51,10 @@ class ServerRun(Servers, RunPart, ClientsPart):
     def may_not_survive_restart(self, plan: Plan) -> bool:
         return not any(map(restarts_boards, plan.faults))
 
-    def choose_clients(self) -> type[Workload]:
-        from .load import ServerWorkload
+    def choose_wire_format(self) -> type[WireFormat]:
+        from .load import ServerWireFormat
 
-        return ServerWorkload
+        return ServerWireFormat
 
     def list_digest_protocols(self, protocols: Sequence[str]) -> Sequence[str]:
         return ()

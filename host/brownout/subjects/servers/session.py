@@ -9,7 +9,7 @@ from ...execution.session import FINAL_READ_INTERVAL_S, RunSession
 from ...execution.survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
 from .campaign import WEAK_LEVELS
 from .check_final_values import find_disagreements, select_operations
-from .load import ServerWorkload
+from .load import ServerWitnesses
 from .manifest_keys import SHARES_WRITES_KEY
 from .subject import CUT_KINDS
 from .testbed import ServerTestbed
@@ -17,17 +17,24 @@ from .testbed import ServerTestbed
 
 class ServerSession(RunSession):
     testbed: ServerTestbed
+    _witnesses: ServerWitnesses
 
     def initial_manifest(self) -> dict[str, Any]:
         return {**super().initial_manifest(), **self.plan.subject_tables}
 
     def create_workload(self) -> Workload:
         workload = super().create_workload()
-        assert isinstance(workload, ServerWorkload)
-        workload.has_marker, workload.shares_writes = self.testbed.server.has_marker, self.manifest[SHARES_WRITES_KEY]
         is_linearizable = not workload.plan.model and workload.plan.consistency not in WEAK_LEVELS
-        workload.keeps_keys = is_linearizable and any(fault.kind in CUT_KINDS for fault in self.plan.faults)
+        keeps_keys = is_linearizable and any(fault.kind in CUT_KINDS for fault in self.plan.faults)
+        has_marker = self.testbed.server.has_marker
+        self._witnesses = ServerWitnesses(workload.loop, has_marker=has_marker, keeps_keys=keeps_keys)
+        workload.sources.append(self._witnesses)
+        workload.may_leave_to_leader = self._may_leave_to_leader
         return workload
+
+    def _may_leave_to_leader(self, operation: str) -> bool:
+        """Only a write, and only if some boards refused writes from the start (readiness.py)."""
+        return self.workload.loop.operation_spec(operation).is_write and not self.manifest[SHARES_WRITES_KEY]
 
     def raise_background_error(self) -> None:
         super().raise_background_error()
@@ -35,15 +42,14 @@ class ServerSession(RunSession):
 
     def run_final_reads(self, workload: Workload) -> None:
         """Reads every key from every board, until they all agree or their time is up."""
-        assert isinstance(workload, ServerWorkload)
         if workload.plan.model:
             super().run_final_reads(workload)
             return
         clock, limit_s = self.testbed.clock, self.plan.checks["converge_within_s"]
         if workload.plan.consistency in WEAK_LEVELS and not workload.plan.operations:
-            workload.write_through_each_board(limit_s)
-        if workload.keeps_keys:
-            workload.read_kept_keys()
+            self._witnesses.write_through_each_board(limit_s)
+        if self._witnesses.keeps_keys:
+            self._witnesses.read_kept_keys()
         boards = {*self.testbed.names} - {*self.manifest.get(LOST_BOARDS_KEY, ())}
         deadline_ns = clock.now_ns() + int(limit_s * 1e9)
         while True:
