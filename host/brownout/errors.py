@@ -62,6 +62,10 @@ class CannotResumeError(UsageError):
     """A run cannot go on after its break, and trying again will not help. The message says why."""
 
 
+class RunSupersededError(CannotResumeError):
+    """A run cannot go on because somebody has asked for something else since its break."""
+
+
 class NotSimulatedError(UsageError):
     """A user's firmware has done something that needs real time."""
 

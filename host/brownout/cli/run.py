@@ -80,7 +80,17 @@ def demo(
     """
     assert run.callback is not None
     exit_code: int = run.callback(
-        ("demo",), "virtual", seed, folder, firmware, False, False, as_json, live_less, live, live_port
+        campaign=("demo",),
+        rig_name="virtual",
+        seed=seed,
+        folder=folder,
+        firmware=firmware,
+        trust_switches=False,
+        force=False,
+        as_json=as_json,
+        live_less=live_less,
+        live=live,
+        live_port=live_port,
     )
     return exit_code
 
@@ -108,8 +118,13 @@ def demo(
 @click.option(
     "--resume",
     is_flag=True,
-    help="On real boards: continue this campaign's latest run in --out if that is unfinished, or else begin one that "
-    "outlives a power cut of this computer. Give the same options as before.",
+    help="On real boards: continue their last run, wherever its folder is, if that is an unfinished run of this "
+    "campaign. Otherwise begin one that outlives a power cut of this computer. Give the same options as before.",
+)
+@click.option(
+    "--afresh",
+    is_flag=True,
+    help="In place of --resume: give up an unfinished run, and begin a new one that can be resumed.",
 )
 @click.option(
     "--stop-at-violation",
@@ -177,9 +192,9 @@ def run(
     firmware = _firmware_to_flash(firmware, rig_name)  # first, since the next line imports the firmware
     from .run_steps import RunCommand, RunOptions
 
-    first_options = (campaign, rig_name, seed, folder, firmware, trust_switches, force, as_json, live_less)
-    command = RunCommand(RunOptions(*first_options, **options))
-    with serve_live_page(folder, live, live_port):
+    options |= {"trust_switches": trust_switches, "force": force, "as_json": as_json, "live_less": live_less}
+    command = RunCommand(RunOptions(campaign, rig_name, seed=seed, folder=folder, firmware=firmware, **options))
+    with serve_live_page(command.runs_folder, live, live_port):
         command.run()
     return command.report()
 

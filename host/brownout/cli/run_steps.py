@@ -55,6 +55,7 @@ class RunOptions:
     stop_at_violation: bool = False
     outage: str | None = None
     resume: bool = False
+    afresh: bool = False
 
     @property
     def is_series(self) -> bool:
@@ -66,6 +67,7 @@ class RunCommand:
 
     def __init__(self, options: RunOptions) -> None:
         self._options = options
+        self.runs_folder = options.folder  # A run that is resumed may lie in another one.
         from ..config.campaign.settings import load_campaign_with_settings
         from .expectations import Expectations
         from .news import NewsPrinter
@@ -114,7 +116,6 @@ class RunCommand:
 
     def _choose_seeds(self) -> Sequence[int]:
         from ..history.folder import MANIFEST, read_json_object
-        from ..runner.resuming import find_unfinished_run
         from ..util.toml_reader import parse_seed
 
         options = self._options
@@ -122,15 +123,27 @@ class RunCommand:
             raise UsageError("--seed and --seeds: use only one of them")
         if options.resume and options.is_series:
             raise UsageError("--resume continues one run: give one campaign, and no --seeds")
+        if options.afresh and options.is_series:
+            raise UsageError("--afresh begins one run: give one campaign, and no --seeds")
         if options.seeds is not None:
             first_seed, last_seed = parse_seed_range(options.seeds)
             return range(first_seed, last_seed + 1)
-        if options.seed is not None:
-            return [parse_seed(options.seed)]
-        campaign = self._campaigns[options.campaign[0]]
-        if options.resume and (unfinished := find_unfinished_run(options.folder, campaign, self._rig)):
-            return [read_json_object(unfinished, MANIFEST)["seed"]]
-        return [secrets.randbelow(10**6)]
+        seed = None if options.seed is None else parse_seed(options.seed)
+        if options.resume and not options.afresh:
+            campaign = self._campaigns[options.campaign[0]]
+            if unfinished := self._find_run_to_resume(campaign, seed):
+                self.runs_folder = unfinished.parent
+                return [read_json_object(unfinished, MANIFEST)["seed"]]
+        return [secrets.randbelow(10**6) if seed is None else seed]
+
+    def _find_run_to_resume(self, campaign: Campaign, seed: int | None) -> Path | None:
+        from ..runner.last_run import find_last_run
+
+        try:
+            return find_last_run(self._options.folder, campaign, self._rig, seed).to_resume
+        except (UsageError, RigError) as error:
+            self._notify_of_error(self._options.campaign[0], seed or 0, error)
+            raise
 
     def _print_warnings(self) -> None:
         from ..config.campaign.fit import fit_campaign_to_rig
@@ -144,7 +157,7 @@ class RunCommand:
         if not any(campaign.expects for campaign in self._campaigns.values()):
             warn_of_idle_options(["require_expected"], "no campaign has `expects`")
         if not self._rig.place.is_wired:
-            warn_of_idle_options(["resume"], "only a run on real boards can be resumed")
+            warn_of_idle_options(["resume", "afresh"], "only a run on real boards can be resumed")
 
     # Running.
 
@@ -176,8 +189,7 @@ class RunCommand:
             print_result(self._options.as_json, interrupt.result.document, partial(print_run_result, interrupt.result))
             raise
         except (UsageError, RigError) as error:
-            self._rows = [series.failed_run_row(name, seed, error)]
-            self._notify(EXIT_RIG_FAILURE if isinstance(error, RigError) else EXIT_USAGE)
+            self._notify_of_error(name, seed, error)
             raise
         self._rows = [series.run_summary_row(self._single_result)]
         self._exit_code = EXIT_CODES[self._single_result.verdict]
@@ -204,6 +216,7 @@ class RunCommand:
                 on_news=partial(self._news.show, progress.print_above, campaign, seed) if has_news else None,
                 stop_at_violation=options.stop_at_violation,
                 resume=options.resume,
+                afresh=options.afresh,
             )
         self._expectations.add_run(name, campaign.expects, result.document)
         return result
@@ -224,11 +237,15 @@ class RunCommand:
             self._notify(exit_code, missed)
         return exit_code
 
+    def _notify_of_error(self, name: str, seed: int, error: UsageError | RigError) -> None:
+        self._rows = [series.failed_run_row(name, seed, error)]
+        self._notify(EXIT_RIG_FAILURE if isinstance(error, RigError) else EXIT_USAGE)
+
     def _notify(self, exit_code: int, missed: str = "") -> None:
         options = self._options
         if options.notify is not None:
             series.run_notify_command(
-                options.notify, exit_code, self._rows, options.folder, as_json=options.as_json, missed=missed
+                options.notify, exit_code, self._rows, self.runs_folder, as_json=options.as_json, missed=missed
             )
 
 

@@ -12,11 +12,11 @@ import importlib.metadata
 import os
 import queue
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from functools import cache, partial
-from typing import Any, Protocol, Self, cast
+from typing import Any, Protocol, Self
 
 from ..config.campaign.planner import Plan
 from ..config.campaign.slow_boots import SwitchTime, with_boot_pauses
@@ -26,21 +26,19 @@ from ..contracts import Progress
 from ..errors import HealError, RigError, UsageError, join_with_cleanup_error
 from ..hardware.transport.mqtt import Connector
 from ..history.absences import BEGAN_AT_KEY, RESUMES_KEY
-from ..history.folder import RunFolder
+from ..history.manifest_rules import RunPhase
 from ..history.types import (
-    BoardEvent,
-    FaultRecord,
     Gap,
-    Operation,
 )
 from ..util.durations import format_duration
-from .checkpoints import CheckpointWriter
 from .equipment_log import describe_error
 from .faults.campaign_clock import CampaignClock
 from .faults.injector import FaultInjector
 from .faults.testbed import FaultTestbed
 from .mishap_watch import MishapWatch
-from .resumption import ResumableTestbed, Resumption
+from .resumption import Resumption
+from .run_record import RunRecord
+from .run_record import RunRecorder as RunRecorder
 from .survey import RunSurvey
 
 FAULT_END_TIMEOUT_S = 60.0  # how long faults may outlast the campaign, for boards that come back slowly
@@ -58,27 +56,6 @@ def brownout_version() -> str:
 
 class RunStoppedError(Exception):
     """Ends a run early, for a reason that is no failure of the rig. What was recorded until then is judged."""
-
-
-class RunRecorder(Protocol):
-    """Where a run is recorded: history.folder.RunFolder, or the in-memory one of labs.simulated.runs."""
-
-    def write_plan(self, plan: Mapping[str, Any]) -> Any: ...
-
-    def write_manifest(self, manifest: Mapping[str, Any]) -> Any: ...
-
-    def append_events(self, events: Sequence[BoardEvent]) -> None: ...
-
-    def append_fault(self, record: FaultRecord) -> None: ...
-
-    def append_operation_invoke(self, operation: Operation) -> Any: ...
-
-    def append_operation_complete(self, operation: Operation) -> None: ...
-
-    def confirm(self) -> None:
-        """Raises OSError if something that was appended could not be written."""
-
-    def finish(self, manifest: Mapping[str, Any], gaps: Iterable[Gap] = ()) -> None: ...
 
 
 class SessionTestbed(FaultTestbed, Protocol):
@@ -114,23 +91,20 @@ class BaseSession:
     announces_end = True  # False if the faults wait for the boards, so that the end is not known
     injector: FaultInjector  # once the faults have started
     workload: Any  # what `create_workload` has returned
-    resumption: Resumption | None = None  # set if it continues an earlier process's run
     first_s = 0.0  # where on the campaign's clock it begins
-    has_record = True  # False while a resume may still be refused, and must leave the record alone
-    checkpoints: CheckpointWriter | None = None  # on real boards, once the campaign has begun
     _campaign_clock: CampaignClock
 
     def __init__(
         self,
         plan: Plan,
         rig: Rig,
-        record: RunRecorder,
+        record: RunRecord | RunRecorder,
         testbed: SessionTestbed,
         progress: Progress = lambda *_arguments: None,
     ) -> None:
         self.plan = plan
         self.rig = rig
-        self.record = record
+        self.record = RunRecord.of(record)
         self.progress = progress
         self.testbed = testbed
         self.watch = MishapWatch(testbed)
@@ -153,7 +127,7 @@ class BaseSession:
                 self.manifest["unhealed"] = str(error)
             self.manifest["crashes"] = self.survey.list_crashes()
             self.finish_record(finished=False, reason=str(error))
-            if isinstance(error, (OSError, HealError)) or not (self.testbed.crashes and self.has_record):
+            if isinstance(error, (OSError, HealError)) or not (self.testbed.crashes and self.record.is_open):
                 raise
         except RunStoppedError as error:
             self.finish_record(finished=False, reason=str(error))
@@ -166,18 +140,14 @@ class BaseSession:
         else:
             self.finish_record(finished=True)
 
-    def resume(self, resumption: Resumption, on_resumed: Callable[[], None]) -> None:
-        """Has `run` continue an earlier process's run. on_resumed: called just before the record is first changed."""
-        self.resumption, self._on_resumed, self.has_record = resumption, on_resumed, False
+    def resume(self, resumption: Resumption) -> None:
+        """Has `run` continue the run that its record has taken over. The stored plan has its pauses already."""
         self.manifest = resumption.build_open_manifest() | {"host_pid": os.getpid()}
         self.survey.resumption = resumption
-        self.plan = self._with_boot_pauses()
         self.first_s = resumption.find_campaign_s(self.plan)
-        cast("ResumableTestbed", self.testbed).continue_after(resumption)
 
     def _run_phases(self) -> None:
-        if self.has_record:
-            self.record.write_manifest(self.manifest)
+        self.record.write_manifest(self.manifest)
         with self.testbed:
             stop_recording = self._begin_record() if self.resumption is None else self._continue_record(self.resumption)
             self._prepare_load_and_faults()
@@ -185,7 +155,10 @@ class BaseSession:
                 self._run_load_and_faults()
                 self._run_closing_phases()
                 self.manifest["finished"] = True
+                self._note_end_of_use()
             except BaseException as error:
+                if isinstance(error, RunStoppedError):
+                    self._note_end_of_use()
                 self._abort(error)
                 raise
             finally:
@@ -195,6 +168,10 @@ class BaseSession:
                 stop_recording()
                 self._try_to_heal()  # what lasted for the run must not outlast it
             self._note_boards_left_out()
+
+    def _note_end_of_use(self) -> None:
+        if self.rig.use is not None:
+            self.rig.use.is_over = True
 
     def _begin_record(self) -> Callable[[], None]:
         """Records the boards and their events. Returns a function that ends the latter."""
@@ -209,7 +186,7 @@ class BaseSession:
 
     def _continue_record(self, resumption: Resumption) -> Callable[[], None]:
         """The same for a run that is resumed, once its testbed has found the boards unchanged."""
-        self.reopen_record(resumption)
+        self.record.reopen(self.manifest)
         self.on_boards_up()
         self.workload = self.create_workload()
         self.recall_load(resumption)
@@ -220,22 +197,14 @@ class BaseSession:
         self.manifest |= {key: resumption.facts[key] for key in (RESUMES_KEY, "surroundings")}
         return self.testbed.telemetry.subscribe(self.record.append_events, with_earlier=True)
 
-    def reopen_record(self, resumption: Resumption) -> None:
-        self._on_resumed()
-        resumption.reopen(cast("RunFolder", self.record), self.manifest)
-        self.has_record = True
-
     def _prepare_load_and_faults(self) -> None:
+        self.record.prepare_campaign()
         injector = self.injector = self.create_injector(self.workload, self._begin_campaign())
         injector.network = self.plan.network or injector.network
         injector.is_brief = bool(self.plan.workload.get("is_brief"))
         injector.watch = self.watch
         self._campaign_clock = injector.campaign_clock
-        if self.rig.use is not None:
-            self.record.write_manifest(self.manifest)
-            record = cast("RunFolder", self.record)
-            self.checkpoints = CheckpointWriter(record, self.testbed, self.survey, self._campaign_clock.elapsed_s)
-            self.checkpoints.start()
+        self.record.begin_campaign(self.manifest, self.testbed, self.survey, self._campaign_clock.elapsed_s)
 
     def _run_load_and_faults(self) -> None:
         self.workload.start(self.testbed.connect)
@@ -263,27 +232,28 @@ class BaseSession:
             raise RunStoppedError("the host was too slow: its clients stalled in the final reads") from None
 
     def _abort(self, error: BaseException) -> None:
-        if self.checkpoints is not None:
-            self.checkpoints.stop()
+        self.record.begin_break()
         self.injector.abort()
         self.injector.join(FAULT_END_TIMEOUT_S)
         self._note_boards_left_out()
         self._heal_after_error(error)
 
     def _stop_and_sum_up(self) -> None:
-        if self.checkpoints is not None:
-            self.checkpoints.stop()
+        self.record.begin_break()
         self.watch.stop()
         self.workload.close()
         self.gaps = self.survey.list_gaps()
         facts = self.survey.describe_end()
         self.manifest |= facts
-        if self.checkpoints is not None:
-            self.checkpoints.write_last(facts, self.gaps)
+        self.record.sum_up(facts, self.gaps)
+
+    @property
+    def resumption(self) -> Resumption | None:
+        return self.record.resumption
 
     @property
     def only_examines(self) -> bool:
-        return self.resumption is not None and self.resumption.is_in_examination
+        return self.resumption is not None and self.resumption.phase is RunPhase.EXAMINATION
 
     @property
     def coming_faults(self) -> tuple[PlannedFault, ...]:
@@ -360,8 +330,6 @@ class BaseSession:
     def raise_background_error(self) -> None:
         """Raises an error that another thread has met, if the run cannot go on after it."""
         self.record.confirm()
-        if self.checkpoints is not None and self.checkpoints.error is not None:
-            raise self.checkpoints.error
         if self.watch.error is not None:
             raise self.watch.error
 
@@ -380,6 +348,7 @@ class BaseSession:
             self.outlast_mishaps(self._try_to_heal)
         self._close_roster()
         self.manifest["healed_ns"] = self.testbed.now_ns()
+        self.record.end_faults()
         self.progress("healing", 1, 1)
 
     def keep_to_survivors(self) -> None:
@@ -432,7 +401,7 @@ class BaseSession:
 
     def _tick(self) -> None:
         self.raise_background_error()
-        if "healed_ns" not in self.manifest:
+        if self.record.phase < RunPhase.HEALED:
             self.on_tick(self)
 
     def outlast_mishaps(self, phase: Callable[[], object]) -> None:
@@ -447,6 +416,7 @@ class BaseSession:
                 phase()
             except (RigError, queue.Empty) as raised:  # the latter: clients that a stall has held up
                 error = raised
+            self.record.confirm()  # Without a record no request was sent, so the phase has shown nothing.
             self.watch.survey_lab()
             if self.watch.calm_since_ns() <= started_ns or attempt == MAX_PHASE_ATTEMPTS:
                 if error is not None:
@@ -470,8 +440,6 @@ class BaseSession:
 
     def finish_record(self, *, finished: bool, reason: str | None = None) -> None:
         """Writes the final manifest, which completes the record."""
-        if not self.has_record:
-            return
         if not finished:
             self.manifest["finished"] = False
             self.manifest["reason"] = reason

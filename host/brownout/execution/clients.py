@@ -40,6 +40,7 @@ from .load.scripted import ScriptedClients
 from .load.slots import ClientPool, ClientSlot
 from .load.source import RequestSource
 from .load.wire import WireFormat
+from .request_gate import RequestGate
 
 
 class Workload:
@@ -48,6 +49,7 @@ class Workload:
     boards: the boards that clients may ask.
     now_ns: returns the time since the run began.
     on_invoke, on_complete: called in the clients' task with each operation, before it is sent and when it ends.
+    gate: says when a recorded request may be sent. Without it, that is at once.
     sources: a subject may add its own before `start`.
     """
 
@@ -68,6 +70,7 @@ class Workload:
         protocols: Sequence[str] = DEFAULT_PROTOCOLS,
         names_by_number: Mapping[int, str] | None = None,
         wire_format: type[WireFormat] = WireFormat,
+        gate: RequestGate | None = None,
     ) -> None:
         self._clock = clock or WallClock()
         self.topic_prefix = topic_prefix
@@ -82,6 +85,7 @@ class Workload:
             clock=self._clock,
             now_ns=self._now_ns,
             attempt_timeout_s=attempt_timeout_s,
+            gate=gate,
         )
         loop.on_invoke, loop.on_complete = on_invoke, on_complete
         self.operations = loop.operations

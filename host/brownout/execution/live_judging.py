@@ -14,10 +14,11 @@ from contextlib import suppress
 from typing import Any
 
 from ..history.absences import EquipmentFailure, format_time_of_day
-from ..history.folder import VERDICT, RunFolder
+from ..history.folder import VERDICT
 from ..history.in_progress import NEWS, PROGRESS, JsonLinesTail, RunProgress, write_progress
 from ..util.durations import format_duration
 from .base_session import BaseSession, RunStoppedError
+from .run_record import FolderRecord
 
 NewsListener = Callable[[Mapping[str, Any]], None]
 
@@ -33,16 +34,16 @@ class LiveJudging:
     """
 
     def __init__(
-        self, folder: RunFolder, on_news: NewsListener | None, *, stop_at_violation: bool, has_judge: bool
+        self, record: FolderRecord, on_news: NewsListener | None, *, stop_at_violation: bool, has_judge: bool
     ) -> None:
-        self._folder, self._on_news, self._stop_at_violation = (
-            folder,
+        self._record, self._on_news, self._stop_at_violation = (
+            record,
             on_news or (lambda _news: None),
             stop_at_violation,
         )
         self._roles = ["lookout"] * (on_news is not None or stop_at_violation) + ["judge"] * has_judge
         self._workers: dict[str, subprocess.Popen[bytes]] = {}
-        self._news = JsonLinesTail(folder.path / NEWS)
+        self._news = JsonLinesTail(record.path / NEWS)
         self._violated_checks: set[str] = set()
         self._facts: dict[str, Any] = {}
         self._judged_s, self._told_until_s = 0.0, -math.inf
@@ -57,7 +58,7 @@ class LiveJudging:
         for news in self._news.read_new_lines()[0] if self._workers else ():
             at_ns = session.manifest["began_ns"] + round(news["at_s"] * 1e9)
             time_of_day = format_time_of_day({**session.manifest, **self._facts}, at_ns)
-            self._pass_on({"time_of_day": time_of_day, "folder": str(self._folder.path), **news})
+            self._pass_on({"time_of_day": time_of_day, "folder": str(self._record.path), **news})
 
     def tell_failure(self, session: BaseSession, failure: EquipmentFailure) -> None:
         """For a run that is judged only at its end, and so has no lookout that would name the error."""
@@ -69,7 +70,7 @@ class LiveJudging:
                 "type": "mishap",
                 "at_s": round((failure.from_ns - session.manifest["began_ns"]) / 1e9, 3),
                 "time_of_day": format_time_of_day(session.manifest, failure.from_ns),
-                "folder": str(self._folder.path),
+                "folder": str(self._record.path),
                 "subject": failure.step,
                 "text": text,
                 "needs_person": failure.is_given_up,
@@ -87,24 +88,24 @@ class LiveJudging:
                 "type": "resume",
                 "at_s": round((now_ns - began_ns) / 1e9, 3),
                 "time_of_day": format_time_of_day(session.manifest, now_ns),
-                "folder": str(self._folder.path),
+                "folder": str(self._record.path),
                 "text": f"the run is resumed after a break of {break_text}",
             }
         )
 
     def _write_progress(self, session: BaseSession) -> None:
         survey, recorded_ns = session.survey, session.testbed.now_ns()
-        self._folder.flush()
+        self._record.flush()
         self._facts = survey.describe_so_far()
         surveyed_ns = min(recorded_ns, survey.surveyed_ns)
-        write_progress(self._folder.path, RunProgress(recorded_ns, surveyed_ns, self._facts, survey.list_gaps()))
+        write_progress(self._record.path, RunProgress(recorded_ns, surveyed_ns, self._facts, survey.list_gaps()))
 
     def _tend_workers(self, session: BaseSession, now_s: float) -> None:
         at_s = (session.testbed.now_ns() - session.manifest["began_ns"]) / 1e9
         for role in list(self._roles):
             if role not in self._workers:
                 self._workers[role] = subprocess.Popen(
-                    [sys.executable, "-P", "-m", WORKER_MODULE, role, str(self._folder.path.absolute())],
+                    [sys.executable, "-P", "-m", WORKER_MODULE, role, str(self._record.path.absolute())],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.DEVNULL,
                     bufsize=0,
@@ -140,7 +141,7 @@ class LiveJudging:
                 judge.stdin.write(b"\n")
             judge.wait()
         self.close()
-        return (self._folder.path / VERDICT).exists()
+        return (self._record.path / VERDICT).exists()
 
     def _stop_worker(self, role: str) -> None:
         if (worker := self._workers.pop(role, None)) is not None:
@@ -152,4 +153,4 @@ class LiveJudging:
             self._stop_worker(role)
         self._news.close()
         for name in (NEWS, PROGRESS):
-            (self._folder.path / name).unlink(missing_ok=True)
+            (self._record.path / name).unlink(missing_ok=True)

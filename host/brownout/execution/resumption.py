@@ -14,24 +14,22 @@ import time
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 from ..config.campaign.planner import Plan
 from ..history.absences import ABSENCES_KEY, EQUIPMENT_FAILURES_KEY, HOST_AWAY, RESUMES_KEY, STUCK
-from ..history.checkpoint import join_facts, read_checkpoint
-from ..history.folder import MANIFEST, RunFolder, read_faults, read_json_object
-from ..history.integrity import CHECKSUMS_KEY
-from ..history.reopening import iter_operations, summarise_boards, undo_closing
+from ..history.checkpoint import read_checkpoint
+from ..history.folder import MANIFEST, read_faults, read_json_object
+from ..history.manifest import forget_later_phases, join_parts
+from ..history.manifest_rules import RunPhase
+from ..history.reopening import iter_operations, summarise_boards
 from ..history.types import EXAMINATION_KEY, FaultRecord, FaultStage, InfrastructureFailure, Operation
-from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
 
 MIN_BREAK_NS = 1_000_000_000
-# What a manifest says only once its run is closed, and only once its campaign is over.
-CLOSING_KEYS = ("ended_ns", "reason", "unhealed", "damage", "operations", "dead_boards", "crashes", CHECKSUMS_KEY)
-CAMPAIGN_END_KEYS = ("healed_ns", "digests", "not_begun", "ended_early", LOST_BOARDS_KEY, NO_QUORUM_KEY)
 BREAK_EVIDENCE = {"error": "the run broke off"}
 
 
+@runtime_checkable
 class ResumableTestbed(Protocol):
     """A testbed whose boards outlive their host."""
 
@@ -40,7 +38,7 @@ class ResumableTestbed(Protocol):
 
 
 class Resumption:
-    """A run that has broken off, as its folder has it. Only `reopen` writes."""
+    """A run that has broken off, as its folder has it. It writes nothing."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -55,26 +53,27 @@ class Resumption:
         times_ns += [records[-1].at_ns for records in self.faults.values()]
         self.last_ns = max([self.checkpoint.at_ns, *times_ns])
         self.operation_count = 0
-        self._unanswered: dict[int, Operation] = {}
+        self.unanswered: dict[int, Operation] = {}
         self._scan_operations()
         # A computer without a battery for its clock may believe that no time has passed, or less than none.
         by_wall_clock_ns = self.checkpoint.at_ns + int((time.time() - self.checkpoint.wall_s) * 1e9)
         self.restart_ns = max(self.last_ns + MIN_BREAK_NS, by_wall_clock_ns)
-        self.facts = {
-            key: value for key, value in self.checkpoint.facts.items() if key not in ("ended_ns", "dead_boards")
-        }
+        self.facts = forget_later_phases(self.checkpoint.facts, RunPhase.EXAMINATION)
+        self.crashes: list[dict[str, Any]] = self.checkpoint.facts.get("crashes", [])
 
     def _scan_operations(self) -> None:
         for index, operation in iter_operations(self.folder):
             self.operation_count += 1
             self.last_ns = max(self.last_ns, operation.finished_ns or operation.gave_up_ns or operation.invoked_ns)
             if operation.status is None:
-                self._unanswered[index] = operation
+                self.unanswered[index] = operation
 
     @property
-    def is_in_examination(self) -> bool:
-        """Whether the closing examination had begun. No load may follow it, so only the examination is repeated."""
-        return "from_ns" in self.manifest.get(EXAMINATION_KEY, {})
+    def phase(self) -> RunPhase:
+        """The phase in which the run goes on. Short of the examination, the faults are healed once more."""
+        if "from_ns" in self.manifest.get(EXAMINATION_KEY, {}):
+            return RunPhase.EXAMINATION
+        return RunPhase.CAMPAIGN if "began_ns" in self.manifest else RunPhase.STARTING
 
     def find_campaign_s(self, plan: Plan) -> float:
         """From where the campaign goes on."""
@@ -84,15 +83,7 @@ class Resumption:
 
     def build_open_manifest(self) -> dict[str, Any]:
         """The manifest as it was while the run went on."""
-        ended_keys = CLOSING_KEYS if self.is_in_examination else CLOSING_KEYS + CAMPAIGN_END_KEYS
-        manifest = {key: value for key, value in (self.manifest | self.facts).items() if key not in ended_keys}
-        return manifest | {"finished": False}
-
-    def reopen(self, record: RunFolder, manifest: Mapping[str, Any]) -> None:
-        """Makes the record ready for more. The manifest comes first, since a closed one has the files' checksums."""
-        record.write_manifest(manifest)
-        undo_closing(self.folder)
-        record.take_over_operations(self.operation_count, self._unanswered, self.last_ns)
+        return forget_later_phases(self.manifest | self.facts, self.phase) | {"finished": False}
 
     def iter_fault_endings(self, now_ns: int) -> Iterator[FaultRecord]:
         """The records that end the faults which the break has cut short. One that was due may have acted."""
@@ -110,7 +101,7 @@ class Resumption:
         """Adds the break to `facts`. The mishaps that lasted until then end with it."""
         span = {"from_ns": self.checkpoint.at_ns, "until_ns": now_ns}
         failure = InfrastructureFailure("host", HOST_AWAY, **span)
-        self.facts = join_facts(
+        self.facts = join_parts(
             self.facts, {RESUMES_KEY: [{**span, "campaign_s": round(campaign_s, 3)}], "surroundings": [asdict(failure)]}
         )
         for absence in self.facts.get(ABSENCES_KEY, ()):
@@ -134,4 +125,4 @@ class Resumption:
         if processor := facts.get("processor"):
             spells = [spell for spell in processor["spells"] if spell[1] > self.checkpoint.at_ns]
             own_facts["processor"] = processor | {"spells": spells}
-        return join_facts(self.facts, own_facts)
+        return join_parts(self.facts, own_facts)

@@ -40,13 +40,14 @@ from ..protocols.registry import (
     single_board_config,
 )
 from ..subject_table import SubjectPart
-from .base_session import POLL_INTERVAL_S, BaseSession, RunRecorder, SessionTestbed
+from .base_session import POLL_INTERVAL_S, BaseSession, SessionTestbed
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.injector import FaultInjector
 from .load.wire import WireFormat
 from .resumption import Resumption
+from .run_record import RunRecord, RunRecorder
 from .script.client_script import ClientScriptInjector
 from .start_and_end import StartAndEnd, StepObserver
 from .steps.clients import LedWorkload
@@ -101,7 +102,7 @@ class RunSession(BaseSession):
         self,
         plan: Plan,
         rig: Rig,
-        record: RunRecorder,
+        record: RunRecord | RunRecorder,
         testbed: ReplicaTestbed,
         progress: Progress = lambda *_arguments: None,
     ) -> None:
@@ -213,9 +214,7 @@ class RunSession(BaseSession):
         record = self.manifest[EXAMINATION_KEY] = {"from_ns": self.testbed.now_ns(), **self.manifest[EXAMINATION_KEY]}
         if self.plan.subject.counts_messages_of_load:
             record["load_facts"] = self.testbed.last_facts()
-        self.record.write_manifest(self.manifest)
-        if self.checkpoints is not None:  # so that a break from now on leaves the time before it alone
-            self.checkpoints.write()
+        self.record.begin_examination(self.manifest)
         examination = ClosingExamination(
             self.plan, self._cluster, workload, self._roles, self.watch, self.testbed.clock
         )
@@ -229,6 +228,7 @@ class RunSession(BaseSession):
 
     def create_workload(self) -> Workload:
         workload_class = LedWorkload if self.plan.steps else Workload
+        self.survey.gate = self.record.create_gate(self.testbed)
         return workload_class(
             WorkloadPlan.from_json(self.plan.workload),
             self.rig.bed,
@@ -240,9 +240,10 @@ class RunSession(BaseSession):
             protocols=self.plan.protocols,
             first_client=max(schema.FIRST_CLIENT, len(self.plan.boards) + 1),
             names_by_number={board.board: board.name for board in self.plan.boards},
-            on_invoke=self._on_operation_invoke,
+            on_invoke=self.record.append_operation_invoke,
             on_complete=self._on_operation_complete,
             wire_format=ClientsPart.of(self.plan.subject).choose_wire_format(),
+            gate=self.survey.gate,
         )
 
     def recall_load(self, resumption: Resumption) -> None:
@@ -274,14 +275,6 @@ class RunSession(BaseSession):
         )
         self.manifest["script"] = injector.script_record
         return injector
-
-    def _on_operation_invoke(self, operation: Operation) -> None:
-        self.record.append_operation_invoke(operation)
-        if self.checkpoints is not None and self.checkpoints.is_synced:  # the wait for the disk is not the boards' time
-            waited_ns = self.testbed.now_ns() - operation.invoked_ns
-            operation.invoked_ns += waited_ns
-            if operation.planned_ns is not None:
-                operation.planned_ns += waited_ns
 
     def create_step_injector(self, workload: LedWorkload, start_ns: int) -> StepInjector:
         cluster = cluster_id_for_seed(self.plan.seed)

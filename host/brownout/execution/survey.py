@@ -10,6 +10,7 @@ from typing import Any
 from ..history.types import Gap
 from .faults.testbed import ObservedBoards
 from .mishap_watch import MishapWatch
+from .request_gate import RequestGate
 from .resumption import Resumption
 
 SURVEY_INTERVAL_S = 5.0  # asking the lab about its own delays takes a command on the gateway
@@ -21,6 +22,7 @@ class RunSurvey:
     def __init__(self, testbed: ObservedBoards, watch: MishapWatch, last_facts: Callable[[], dict[str, Any]]) -> None:
         self._testbed, self._watch, self._last_facts = testbed, watch, last_facts
         self.resumption: Resumption | None = None
+        self.gate: RequestGate | None = None
         self.surveyed_ns = 0  # when the lab was last asked
         self._surroundings: dict[str, Any] = {}
         self._next_survey_s = 0.0
@@ -40,12 +42,14 @@ class RunSurvey:
 
     def _complete(self, testbed_facts: dict[str, Any]) -> dict[str, Any]:
         facts = self._watch.add_to_facts(testbed_facts) | self._testbed.telemetry.repeated_boots_summary()
+        if self.gate is not None:
+            facts = self.gate.add_to_facts(facts)
         if self.resumption is not None:
             facts = self.resumption.add_earlier_facts(facts)
         return facts | {"crashes": self.list_crashes()}
 
     def list_crashes(self) -> list[dict[str, Any]]:
-        earlier_crashes = self.resumption.facts.get("crashes", ()) if self.resumption else ()
+        earlier_crashes = self.resumption.crashes if self.resumption else ()
         return [*earlier_crashes, *map(asdict, self._testbed.crashes)]
 
     def list_gaps(self) -> list[Gap]:

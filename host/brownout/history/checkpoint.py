@@ -10,7 +10,6 @@ from __future__ import annotations
 import errno
 import json
 import os
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,7 +23,6 @@ RESUME_FOLDER = "resume"
 CHECKPOINT, OVER, LOGINS = (f"{RESUME_FOLDER}/{name}" for name in ("checkpoint.json", "over", "logins.json"))
 BOOT_ID_FILE = Path("/proc/sys/kernel/random/boot_id")
 UNSUPPORTED_ERRORS = (errno.EINVAL, errno.ENOTSUP, errno.ENOSYS)
-COUNTING_KEYS = ("network", "lost_frames", "malformed")  # the entries of a manifest whose numbers add up
 
 
 @dataclass(frozen=True)
@@ -53,10 +51,14 @@ def write_checkpoint(folder: Path, checkpoint: Checkpoint) -> None:
         draft.write_text(text, encoding="utf-8")
         draft.replace(folder / CHECKPOINT)
         return
-    for path in (*folder.glob("*"), *folder.glob("flight/*"), *folder.glob("serial/*"), folder, folder.parent):
-        sync_path(path)
+    sync_run_folder(folder)
     write_text(folder / CHECKPOINT, text)
     sync_path(folder / RESUME_FOLDER)
+
+
+def sync_run_folder(folder: Path) -> None:
+    for path in (*folder.glob("*"), *folder.glob("flight/*"), *folder.glob("serial/*"), folder, folder.parent):
+        sync_path(path)
 
 
 def sync_path(path: Path) -> None:
@@ -68,6 +70,7 @@ def sync_path(path: Path) -> None:
         except OSError as error:
             # Some file systems, such as VirtualBox's shared folders, have no way to sync a folder.
             if error.errno not in UNSUPPORTED_ERRORS or not path.is_dir():
+                error.filename = str(path)
                 raise
         finally:
             os.close(descriptor)
@@ -78,17 +81,3 @@ def read_checkpoint(folder: Path) -> Checkpoint:
     with integrity.translate_read_errors(folder / CHECKPOINT):
         document["gaps"] = [Gap(**gap) for gap in document["gaps"]]
         return Checkpoint(**document)
-
-
-def join_facts(earlier: Mapping[str, Any], later: Mapping[str, Any], *, are_counts: bool = False) -> dict[str, Any]:
-    """The manifest's entries for two parts of a run. Lists are joined, counts add up, and a maximum stays one."""
-    joined = {**earlier, **later}
-    for key in earlier.keys() & later.keys():
-        old, new = earlier[key], later[key]
-        if isinstance(old, dict) and isinstance(new, dict):
-            joined[key] = join_facts(old, new, are_counts=are_counts or key in COUNTING_KEYS)
-        elif isinstance(old, list) and isinstance(new, list) and old != new:
-            joined[key] = old + new
-        elif isinstance(old, int | float) and isinstance(new, int | float):
-            joined[key] = old + new if are_counts else max(old, new)
-    return joined

@@ -79,10 +79,10 @@ class _JsonLinesAppender:
         self._lock = threading.Lock()
         self._file: BinaryIO | None = None
 
-    def append(self, documents: Iterable[Any], *, sync: bool = False) -> None:
-        self.write("".join(encode_json(document) + "\n" for document in documents).encode(), sync=sync)
+    def append(self, documents: Iterable[Any]) -> None:
+        self.write("".join(encode_json(document) + "\n" for document in documents).encode())
 
-    def write(self, data: bytes, *, sync: bool = False) -> None:
+    def write(self, data: bytes) -> None:
         if not data:
             return
         with self._lock:
@@ -94,10 +94,16 @@ class _JsonLinesAppender:
                 written_bytes = 0
                 while written_bytes < len(data):  # a nearly full disk accepts only part of a write
                     written_bytes += self._file.write(data[written_bytes:])
-                if sync:
-                    os.fsync(self._file.fileno())
             except OSError as error:
                 self.error = error
+
+    def sync(self) -> None:
+        """Writes the lines so far to the disk. It takes no lock, so further lines need not wait for it."""
+        try:
+            with self.path.open("ab", buffering=0) as file:
+                os.fsync(file.fileno())
+        except OSError as error:
+            self.error = self.error or error
 
     def close(self) -> None:
         with self._lock:
@@ -125,15 +131,15 @@ class RunFolder:
         self.path = path
         self._index_lock = threading.Lock()
         self._operations_file = _JsonLinesAppender(path / OPERATIONS)
-        self.syncs_faults = True
-        self.syncs_requests = False  # if so, no board can hold a write that a power cut has taken from the record
         self._faults_file = _JsonLinesAppender(path / FAULTS)
         events_file = _JsonLinesAppender(path / EVENTS_LIVE)
         self._event_writer = EventWriter(events_file.write)
         self._gaps_file = _JsonLinesAppender(path / GAPS)
         self._files = (self._operations_file, self._faults_file, self._gaps_file, events_file)
-        self._operation_indexes: dict[tuple[int, int], int] = {}  # of those that have not ended
+        # For each operation that has not ended: its index, and the time in its first line.
+        self._open_operations: dict[tuple[int, int], tuple[int, int]] = {}
         self.operation_count = 0
+        self._other_error: OSError | None = None
 
     @classmethod
     def create(
@@ -174,26 +180,25 @@ class RunFolder:
         with self._index_lock:
             index = self.operation_count
             self.operation_count += 1
-            self._operation_indexes[(operation.client, operation.request)] = index
+            self._open_operations[operation.client, operation.request] = index, operation.invoked_ns
         request_fields = {name: getattr(operation, name) for name in INVOKE_FIELDS}
         if operation.planned_ns is not None:
             request_fields["planned_ns"] = operation.planned_ns
         if operation.purpose:
             request_fields["purpose"] = operation.purpose
         self._operations_file.append(
-            [{"type": "invoke", "index": index, "time_ns": operation.invoked_ns, **request_fields}],
-            sync=self.syncs_requests,
+            [{"type": "invoke", "index": index, "time_ns": operation.invoked_ns, **request_fields}]
         )
         return index
 
     def append_operation_complete(self, operation: Operation) -> None:
         """Records the outcome of an invoked operation. Its `board` may have changed to the last one that was asked."""
         with self._index_lock:
-            index = self._operation_indexes.pop((operation.client, operation.request))
+            index, noted_ns = self._open_operations.pop((operation.client, operation.request))
         completion: dict[str, Any] = {"type": str(operation.outcome), "index": index, "time_ns": operation.finished_ns}
         if len(operation.tried) > 1:
             completion["tried"] = operation.tried
-        if self.syncs_requests:  # the request has left only after its line was synced
+        if operation.invoked_ns != noted_ns:  # the request has left some time after its line was written
             completion |= {"sent_ns": operation.invoked_ns, "planned_ns": operation.planned_ns}
         if operation.repeated:
             completion["repeated"] = operation.repeated
@@ -205,12 +210,23 @@ class RunFolder:
         """Goes on after an earlier process's `count` operations. Gives up those, by index, that it has left open."""
         self.operation_count = count
         for index, operation in unanswered.items():
-            self._operation_indexes[operation.client, operation.request] = index
+            self._open_operations[operation.client, operation.request] = index, operation.invoked_ns
             self.append_operation_complete(replace(operation, status="timeout", gave_up_ns=at_ns))
 
-    def append_fault(self, record: FaultRecord) -> None:
-        """Records one stage of a fault, and syncs it to disk if a crash of the host could leave it in place."""
-        self._faults_file.append([asdict(record)], sync=self.syncs_faults)
+    def sync_operations(self) -> None:
+        """If this fails, `confirm` says so."""
+        self._operations_file.sync()
+
+    def append_fault(self, record: FaultRecord, *, sync: bool = True) -> None:
+        """Records one stage of a fault. sync: also on the disk, since a crash of the host could leave it in place."""
+        self._faults_file.append([asdict(record)])
+        if sync:
+            self._faults_file.sync()
+
+    def create_line_files(self) -> None:
+        """Creates the files that would otherwise appear with their first line."""
+        for name in (OPERATIONS, FAULTS):
+            (self.path / name).touch()
 
     def append_events(self, events: Sequence[BoardEvent]) -> None:
         """Appends a batch of decoded events. Duplicates are allowed, since readers drop them."""
@@ -223,8 +239,14 @@ class RunFolder:
     def append_gap(self, gap: Gap) -> None:
         self._gaps_file.append([asdict(gap)])
 
+    def note_error(self, error: OSError) -> None:
+        """For those who write further parts of the record in a task of their own."""
+        self._other_error = self._other_error or error
+
     def confirm(self) -> None:
         """Raises OSError if any write has failed, because a verdict would then rest on an incomplete record."""
+        if self._other_error is not None:
+            raise self._other_error
         for file in self._files:
             if file.error is not None:
                 raise OSError(file.error.errno, file.error.strerror, str(file.path)) from file.error

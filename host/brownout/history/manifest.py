@@ -11,12 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NotRequired, TypedDict
+from functools import cache
+from typing import Annotated, Any, NotRequired, TypedDict, get_type_hints
 
 from ..protocols.registry import DEFAULT_PROTOCOLS
+from .manifest_rules import Join, RunPhase
 from .types import History
 
 Entries = Mapping[str, Any]
+HEALED, CLOSED, GATHER, ADD = RunPhase.HEALED, RunPhase.CLOSED, Join.GATHER, Join.ADD
 
 
 def select_known_fields(record_class: Any, document: Entries) -> dict[str, Any]:
@@ -107,7 +110,12 @@ class MessageStorm(TypedDict):
 
 @dataclass(frozen=True)
 class Manifest:
-    """All times count on the host's clock, from before the boards were flashed."""
+    """What is known of a run besides its events. Times count on the host's clock, from before the boards were flashed.
+
+    Two marks say what a resume does with a field. A RunPhase is the phase that writes it: a run that goes back before
+    that phase forgets it. A Join says how its values from before and after the break combine; without one, the later
+    value holds.
+    """
 
     # What was run. This is known before the boards start.
     campaign: str | None = None
@@ -132,62 +140,74 @@ class Manifest:
     boots_within_s: Mapping[str, float] = field(default_factory=dict)  # by board: the time allowed for a boot
     broker: Entries = field(default_factory=dict)
     interpreter: Entries = field(default_factory=dict)  # `path` and `release` of the MicroPython of virtual boards
-    gateway: Entries = field(default_factory=dict)  # with the commands that were run over SSH
+    gateway: Annotated[Entries, GATHER] = field(default_factory=dict)  # with the commands that were run over SSH
 
     # The course of the run. A time is None if the run did not get that far.
     began_ns: int | None = None  # the campaign's time zero
-    healed_ns: int | None = None
-    ended_ns: int | None = None
+    healed_ns: Annotated[int | None, HEALED] = None
+    ended_ns: Annotated[int | None, CLOSED] = None
     paused_s: float = 0.0  # what was added to the plan for slow switches and boots
     waited_s: float = 0.0  # how long the campaign's clock stood still while faults waited for real boards
     fails_in_simulator: Sequence[str] = ()  # for a shrunk campaign on boards: the checks that its code fails there
     script: ScriptRecord | None = None  # only if its steps were carried out one by one
     steps: StepsRecord | None = None  # only if the host led the boards through [[step]] tables
     finished: bool = False  # if not, it was stopped or is still going, and the boards may not have settled
-    reason: str | None = None  # why it was stopped
+    reason: Annotated[str | None, CLOSED] = None  # why it was stopped
+    unhealed: Annotated[str | None, CLOSED] = None  # why `brownout heal` has to look after the rig
+    operations: Annotated[int | None, CLOSED] = None  # how many a finished run has recorded
+    files: Annotated[Entries | None, CLOSED] = None  # the checksums of a finished run's files
     examination: Entries = field(default_factory=dict)  # what the closing examination asked of which cluster, and when
 
     # What became of the boards.
-    crashes: Sequence[CrashEntry] = ()
-    console_resets: Sequence[Entries] = ()  # each a ConsoleReset
-    lost_boards: Sequence[str] = ()  # those that were gone for good when the faults had ended
-    dead_boards: str = ""  # a sentence about those that fell silent for good, and may be broken
-    no_quorum: bool = False  # too few voters were left to promise progress
-    digests: Mapping[str, FinalDigests] = field(default_factory=dict)  # by protocol, for those of users
+    crashes: Annotated[Sequence[CrashEntry], CLOSED] = ()
+    console_resets: Annotated[Sequence[Entries], GATHER] = ()  # each a ConsoleReset
+    lost_boards: Annotated[Sequence[str], HEALED] = ()  # those that were gone for good when the faults had ended
+    dead_boards: Annotated[str, CLOSED] = ""  # a sentence about those that fell silent for good, and may be broken
+    no_quorum: Annotated[bool, HEALED] = False  # too few voters were left to promise progress
+    # By protocol, for those of users.
+    digests: Annotated[Mapping[str, FinalDigests], HEALED] = field(default_factory=dict)
     boot_times_ns: Mapping[str, Entries] = field(default_factory=dict)  # simulated: board -> boot -> its clock's zero
     chips: Mapping[str, Entries] = field(default_factory=dict)  # by board: what its emulated chip has noticed
     carried: Entries = field(default_factory=dict)  # the programs that sent any message, to boards or to services
     observed: ObservedRun | None = None
+    network: Annotated[Entries | None, ADD] = None  # what the links of the campaign's [network] did to messages
     were_silent: bool = False  # simulated: no board has sent a message to another
-    ended_early: bool = False  # by the `until` of the user's check; `not_begun` has the faults that were still to come
+    # By the `until` of the user's check; `not_begun` has the faults that were still to come.
+    ended_early: Annotated[bool, HEALED] = False
     storm: MessageStorm | None = None  # it ended a brief run in the simulator
     trace_hash: str | None = None  # of all that happened in a simulation
 
     # How well the run was observed.
-    surroundings: Sequence[Entries] = ()  # failures of the test equipment
-    resumes: Sequence[Entries] = ()  # `from_ns` and `until_ns` of each break, which ended with a restart of the boards
+    surroundings: Annotated[Sequence[Entries], GATHER] = ()  # failures of the test equipment
+    # `from_ns` and `until_ns` of each break, which ended with a restart of the boards.
+    resumes: Annotated[Sequence[Entries], GATHER] = ()
     may_not_survive_restart: bool = False  # a resume has restarted a user's code, which its campaign never does
     lab_failure: Entries | None = None  # `from_ns` and `what` of a failure that changed what boards had stored
-    host_lag: Entries = field(default_factory=dict)  # when the host read events late
-    processor: Entries | None = None  # when virtual boards had to wait for a processor
-    lost_frames: Entries | None = None  # by board: what its serial cable lost
-    malformed: Entries | None = None  # what arrived from boards and could not be read
-    repeated_boots: Sequence[Entries] = ()  # `board`, `boot` and `at_ns` of each board's first boot number used twice
+    host_lag: Annotated[Entries, GATHER] = field(default_factory=dict)  # when the host read events late
+    processor: Annotated[Entries | None, GATHER] = None  # when virtual boards had to wait for a processor
+    disk_waits: Annotated[Sequence[Sequence[int]], GATHER] = ()  # each a DiskWait
+    lost_frames: Annotated[Entries | None, ADD] = None  # by board: what its serial cable lost
+    malformed: Annotated[Entries | None, ADD] = None  # what arrived from boards and could not be read
+    # `board`, `boot` and `at_ns` of each board's first boot number used twice.
+    repeated_boots: Annotated[Sequence[Entries], GATHER] = ()
 
     # Only in outage tests.
-    not_begun: Sequence[str] = ()  # the ids of the faults that were skipped
+    not_begun: Annotated[Sequence[str], HEALED] = ()  # the ids of the faults that were skipped
     missed_too_often: bool = False  # they were skipped because of `stop_after_misses`, not Ctrl-C
-    sign_errors: Mapping[str, str] = field(default_factory=dict)  # by board: why its sign of work could not be read
-    memory: Entries = field(default_factory=dict)  # by board: its heap over time
-    flash_changes: Entries | None = None  # by board: how many were seen, and how many were cut
-    stand_ins: Sequence[str] = ()  # the hardware that virtual boards imitated
-    direct_links: Sequence[str] = ()  # over which virtual boards addressed each other without the broker, such as UDP
-    unknown_peers: Sequence[str] = ()  # the MACs and addresses to which they sent, and which no board had
+    # By board: why its sign of work could not be read.
+    sign_errors: Annotated[Mapping[str, str], GATHER] = field(default_factory=dict)
+    memory: Annotated[Entries, GATHER] = field(default_factory=dict)  # by board: its heap over time
+    flash_changes: Annotated[Entries | None, GATHER] = None  # by board: how many were seen, and how many were cut
+    stand_ins: Annotated[Sequence[str], GATHER] = ()  # the hardware that virtual boards imitated
+    # Over which virtual boards addressed each other without the broker, such as UDP.
+    direct_links: Annotated[Sequence[str], GATHER] = ()
+    # The MACs and addresses to which they sent, and which no board had.
+    unknown_peers: Annotated[Sequence[str], GATHER] = ()
     counts_syns: bool = True  # attempts to connect were seen even while the broker's port was closed
 
     # Added when the folder is loaded, and never stored.
     is_in_progress: bool = False
-    damage: Sequence[str] = ()  # a sentence for each part of the record that could not be read
+    damage: Annotated[Sequence[str], CLOSED] = ()  # a sentence for each part of the record that could not be read
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> Manifest:
@@ -196,3 +216,26 @@ class Manifest:
     @classmethod
     def of(cls, history: History) -> Manifest:
         return cls.from_json(history.manifest)
+
+
+@cache
+def _list_marks() -> dict[str, tuple[object, ...]]:
+    hints = get_type_hints(Manifest, include_extras=True)
+    return {name: getattr(hint, "__metadata__", ()) for name, hint in hints.items()}
+
+
+def forget_later_phases(entries: Entries, phase: RunPhase) -> dict[str, Any]:
+    """The entries without those that are written only after this phase."""
+    later_phases = {later for later in RunPhase if later > phase}
+    return {key: value for key, value in entries.items() if later_phases.isdisjoint(_list_marks().get(key, ()))}
+
+
+def join_parts(earlier: Entries, later: Entries) -> dict[str, Any]:
+    """The entries for a whole run, from those of its parts before and after a break."""
+    joined = {**earlier, **later}
+    for key in earlier.keys() & later.keys():
+        # An entry without a field is a lab's or a subject's own list of what it has seen.
+        marks = _list_marks().get(key, (GATHER,))
+        join = next((mark for mark in marks if isinstance(mark, Join)), Join.REPLACE)
+        joined[key] = join.combine(earlier[key], later[key])
+    return joined

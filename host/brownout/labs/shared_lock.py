@@ -38,7 +38,7 @@ from ..config.rig.lock import (
     user_name,
     wait_for_lock,
 )
-from ..errors import CannotResumeError
+from ..errors import RigError, RunSupersededError
 from ..hardware.gateway.connection import GatewayUnreachableError, SshGateway
 from ..hardware.gateway.lock_session import LockSession, repeat_in_background
 from ..on_gateway.lock_agent import SILENCE_S, was_used_by_another
@@ -113,7 +113,7 @@ def _describe_use(use: dict[str, Any]) -> str:
 
 def _require_no_other_use(rig: Rig, last_use: dict[str, Any] | None, who: dict[str, Any]) -> None:
     if rig.use and rig.use.is_continued and last_use and was_used_by_another(last_use, who):
-        raise CannotResumeError(_describe_use(last_use))
+        raise RunSupersededError(_describe_use(last_use))
 
 
 def _record_local_use(rig: Rig, who: dict[str, Any]) -> None:
@@ -177,14 +177,34 @@ def hold_rig(rig: Rig, purpose: str) -> Iterator[LockGuard]:
         who = _describe_self(purpose, for_process=True)
         if rig.use is not None:
             who["use"] = rig.use.id
+        if rig.use is not None and rig.use.run is not None:
+            who["run"] = rig.use.run
         if session is None:
             if rig.use is not None:
                 _record_local_use(rig, who)
             yield lambda: None
             return
         held_lock = _HeldLock(rig, session, who)
+        stack.callback(_note_end_of_run, rig, session)
         stack.enter_context(repeat_in_background(held_lock.renew, RENEWAL_INTERVAL_S))
         yield held_lock.require_held
+
+
+def _note_end_of_run(rig: Rig, session: LockSession) -> None:
+    """Tells other computers, which cannot look into the run's folder, that nothing is left to resume."""
+    if rig.use is not None and rig.use.is_over:
+        with suppress(RigError):
+            session.request("end_run")
+
+
+def read_last_use(rig: Rig) -> dict[str, Any] | None:
+    """Who has last changed what the boards hold, as `hold_rig` has described them."""
+    with _open_session(rig) as session:
+        if session is not None:
+            last_use: dict[str, Any] | None = session.request("show")["last_use"]
+            return last_use
+    last_uses = WearLedger(rig.source, SafetySpec()).list_last_uses([board.name for board in rig.boards])
+    return next(iter(last_uses), None)
 
 
 def read_holders(rig: Rig) -> tuple[list[BenchLock], list[str]]:

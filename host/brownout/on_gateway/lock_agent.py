@@ -10,6 +10,7 @@ Each line of input is a request in JSON, and is answered by a line with `granted
     {"do": "reserve", "who": WHO, "for_s": S, "wait": B}    with `wait`, repeated until it is granted
     {"do": "unlock", "force": B}                            ends the reservation; with `force`, the process's turn too
     {"do": "guard", "undo": [ARGV...], "after_s": S}        repeated until `release`; see `Session.undo_if_abandoned`
+    {"do": "end_run"}                                       the holder's run no longer awaits a resume
     {"do": "release"}
 
 A process's turn and a place in the queue last as long as this program, which ends with its input, or after SILENCE_S
@@ -156,6 +157,11 @@ class Session:
     def do_guard(self, state: Record, undo: list[list[str]], after_s: float) -> bool:
         self.undo_commands, self.undo_after_s = undo, after_s
         state["guard"] = {"session": self.id}
+        return True
+
+    def do_end_run(self, state: Record) -> bool:
+        if self.is_mine(state["process"]) and "run" in (state["last_use"] or {}):
+            state["last_use"]["run"]["awaits_resume"] = False
         return True
 
     def do_release(self, state: Record) -> bool:

@@ -10,28 +10,29 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager, nullcontext
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.record_size import is_long_plan
 from ..config.rig.file import Rig
 from ..contracts import Progress, quiet
-from ..errors import RigError, UsageError, describe_disk_error
+from ..errors import CannotResumeError, RigError, UsageError, describe_disk_error
 from ..execution.base_session import BaseSession
 from ..execution.live_judging import LiveJudging, NewsListener
 from ..execution.recording import rerun_command, stored_code
-from ..execution.resumption import Resumption
-from ..history.checkpoint import CHECKPOINT, OVER, RESUME_FOLDER
+from ..execution.run_record import FolderRecord
 from ..history.folder import MANIFEST, RunFolder, read_json_object
-from ..history.reopening import mend_tentatively
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
 from . import resuming
 from .healing import heal_killed_runs
+from .identity import describe_identity
 from .judging import RunInterrupted, RunResult, check_and_write_report, judge_and_report, judge_if_broken_off
+from .last_run import IDENTITY_KEY, LastRun, find_last_run
 from .planning import PlannedRun, RunRequest, plan_run
 
 if TYPE_CHECKING:
@@ -59,6 +60,7 @@ def run(
     on_news: NewsListener | None = None,
     stop_at_violation: bool = False,
     resume: bool = False,
+    afresh: bool = False,
 ) -> RunResult:
     """Runs one campaign. Raises UsageError or RigError until the boards are up; after that there is always a verdict.
 
@@ -70,115 +72,182 @@ def run(
     name: of the run's folder, instead of one made of time, campaign and seed.
     on_news: called during the run with each violation and the figures of each fault; it must return at once.
     stop_at_violation: heal the rig and end the run as soon as a violation is found.
-    resume: continue the latest run in `out` with this campaign, rig and seed, if that is unfinished.
+    resume: continue the rig's last run if it is an unfinished one of this campaign and seed, or else act as `afresh`.
+    afresh: begin a run that can be resumed even after a power cut of this computer.
 
     On KeyboardInterrupt it heals the rig, keeps the folder with what was recorded, and raises the interrupt again.
     """
     conserve_address_space()
     rig = rig.forced(force)
-    request = RunRequest(campaign, rig, seed, out, progress, firmware, weather, trust_switches, force, drawn, resume)
-    unfinished = resuming.find_unfinished_run(out, campaign, rig, seed) if resume else None
-    with ExitStack() as stack:
-        # Plan.
-        if unfinished is None:
-            planned = plan_run(request)
-            folder = RunFolder.create(out, planned.campaign.name, planned.plan.seed, name=name)
-        else:
-            stack.enter_context(resuming.explain_refusal(unfinished))
-            planned, folder = resuming.plan_again(request, unfinished), RunFolder(unfinished)
+    request = RunRequest(
+        campaign,
+        rig,
+        seed,
+        out,
+        progress=progress,
+        firmware=firmware,
+        weather=weather,
+        trust_switches=trust_switches,
+        force=force,
+        drawn=drawn,
+        resume=resume or afresh,
+    )
+    conduct = _Conduct(course, on_news, stop_at_violation)
 
+    last_run = find_last_run(out, campaign, rig, seed) if resume and not afresh else LastRun()
+    if (folder := last_run.to_resume) is not None:
+        try:
+            return _resume_run(request, folder, conduct)
+        except CannotResumeError as error:
+            if not resuming.is_given_up(folder, error):
+                raise resuming.explain_refusal(folder, error) from None
+            progress(f"a new run begins; the unfinished one in {folder} is not continued, since {error}", 1, 1)
+    if last_run.displaced is not None:
+        progress(f"warning: a new run begins, so the unfinished {last_run.displaced} can no longer be resumed", 1, 1)
+    return _begin_run(request, name, conduct)
+
+
+@dataclass(frozen=True)
+class _Conduct:
+    """The arguments of `run` that say how a run is carried out and watched, and have no part in its plan."""
+
+    course: Course | None
+    on_news: NewsListener | None
+    stop_at_violation: bool
+
+    def create_judging(self, planned: PlannedRun, record: FolderRecord) -> LiveJudging:
+        has_judge = is_long_plan(planned.plan)
+        return LiveJudging(record, self.on_news, stop_at_violation=self.stop_at_violation, has_judge=has_judge)
+
+
+def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
+    planned = plan_run(request)
+    folder = RunFolder.create(request.out, planned.campaign.name, planned.plan.seed, name=name)
+    with _open_record(planned, folder) as record, closing(conduct.create_judging(planned, record)) as judging:
         # Prepare.
-        stack.enter_context(_guard_folder(planned, folder))
-        if (folder.path / OVER).exists():  # its host has died while it was judged
-            is_finished = read_json_object(folder.path, MANIFEST)["finished"]
-            return judge_and_report(planned, folder.path, None, is_finished=is_finished)
-        judging = LiveJudging(
-            folder, on_news, stop_at_violation=stop_at_violation, has_judge=is_long_plan(planned.plan)
-        )
-        if unfinished is None:
-            session = _prepare_new_run(stack, planned, folder, course, judging)
-        else:
-            session = _prepare_resumed_run(stack, planned, folder, course, judging)
+        record.create()
+        manifest = _describe_request(planned, folder.path)
+        record.write_plan(planned.plan.to_document())
+        planned.subject.store_program(planned.rig, folder.path)
+        stored_code.remember_code(stored_code.list_planned_code(folder.path))
+        session = _create_session(planned, record, conduct.course, judging)
+        session.manifest |= manifest
+        if planned.rig.use is not None:  # This process may not see the run's end.
+            stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
 
         # Run.
-        _run_session(session, folder.path, judging)
+        _run_session(session, record, judging)
+        stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
 
         # Judge and report.
         return judge_and_report(planned, folder.path, judging, is_finished=session.manifest["finished"])
 
 
+def _resume_run(request: RunRequest, path: Path, conduct: _Conduct) -> RunResult:
+    """Raises CannotResumeError, and then leaves the folder as it was."""
+    planned, folder = resuming.plan_again(request, path), RunFolder(path)
+    with _open_record(planned, folder) as record, ExitStack() as stack:
+        if record.is_over:  # Its host has died while it was judged.
+            return judge_and_report(planned, path, None, is_finished=read_json_object(path, MANIFEST)["finished"])
+
+        # Prepare.
+        request.progress(f"resuming {path}", 1, 1)
+        resumption = stack.enter_context(record.take_over())
+        resuming.require_resumable(planned, resumption)
+        judging = conduct.create_judging(planned, record)
+        session = _create_session(planned, record, conduct.course, judging)
+        session.resume(resumption)
+        if planned.subject.may_not_survive_restart(planned.plan):
+            session.manifest["may_not_survive_restart"] = True
+
+        def on_reopened() -> None:
+            stack.callback(judging.close)
+            judging.tell_resume(session)
+
+        record.hand_over_to(session.testbed, on_reopened)
+
+        # Run.
+        _run_session(session, record, judging)
+
+        # Judge and report.
+        return judge_and_report(planned, path, judging, is_finished=session.manifest["finished"])
+
+
 @contextmanager
-def _guard_folder(planned: PlannedRun, folder: RunFolder) -> Iterator[None]:
-    """Decides what is synced, keeps other processes out, and turns an error of the disk into a RigError."""
-    is_resumable = planned.rig.use is not None
-    folder.syncs_faults = not planned.rig.place.creates_boards  # other boards end with the host
-    folder.syncs_requests = is_resumable and planned.request.resume
+def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecord]:
+    """Keeps other processes out, and turns an error of the disk into a RigError.
+
+    If the run breaks off and can be resumed, the error says how.
+    """
+    use, awaits_resume = planned.rig.use, planned.request.resume and not resuming.is_script(planned.plan)
+    record = FolderRecord(
+        folder,
+        has_lasting_faults=not planned.rig.place.creates_boards,
+        is_resumable=use is not None,
+        syncs_requests=use is not None and awaits_resume,
+    )
+    if use is not None and use.run is None:  # The trials of a run are a part of that run's use.
+        path, plan = str(folder.path.absolute()), planned.plan
+        use.run = {"folder": path, "campaign": plan.campaign, "seed": plan.seed, "awaits_resume": awaits_resume}
     try:
-        with resuming.hold_folder(folder.path) if is_resumable else nullcontext():
-            yield
+        with resuming.hold_folder(folder.path) if use is not None else nullcontext(), _report_disk_error(folder.path):
+            yield record
+    except (RigError, KeyboardInterrupt) as error:
+        is_own_use = planned.request.rig.use is None
+        if is_own_use and record.has_broken_off and not resuming.is_script(planned.plan):
+            error.args = ("\n".join(filter(None, [str(error), resuming.describe_ways_on(folder.path)])),)
+        raise
+    finally:
+        folder.close()
+
+
+@contextmanager
+def _report_disk_error(folder: Path) -> Iterator[None]:
+    try:
+        yield
     except (RigError, UsageError):
         raise
     except Exception as error:
-        if (os_error_message := describe_disk_error(error, folder.path)) is None:
+        os_error_message = describe_disk_error(error, folder)
+        # A serial port can fail with EIO too, so such an error is the disk's only if it names one of the run's files.
+        if os_error_message is None and isinstance(error, OSError) and _names_file_in(error, folder.parent):
+            os_error_message = f"{error.filename}: {error.strerror}; check that disk, or choose another folder"
+        if os_error_message is None:
             raise
         raise RigError(f"the run cannot be saved: {os_error_message}") from error
 
 
-def _prepare_new_run(
-    stack: ExitStack, planned: PlannedRun, folder: RunFolder, course: Course | None, judging: LiveJudging
-) -> BaseSession:
+def _names_file_in(error: OSError, folder: Path) -> bool:
+    return isinstance(error.filename, str | Path) and Path(error.filename).resolve().is_relative_to(folder.resolve())
+
+
+def _describe_request(planned: PlannedRun, folder: Path) -> dict[str, Any]:
+    """The manifest's entries that say what was asked for, and how to ask for it again."""
     request, manifest = planned.request, dict(planned.manifest)
     if request.drawn or request.weather is None:
         manifest |= rerun_command.rerun_manifest_keys(
             request.campaign,
             planned.rig,
             request.seed,
-            folder.path,
+            folder,
             request.firmware,
             from_explore=request.drawn,
             trust_switches=request.trust_switches,
+            resume=request.resume and planned.rig.use is not None,
         )
     if planned.rig.use is not None:
-        (folder.path / RESUME_FOLDER).mkdir()
-        manifest[resuming.IDENTITY_KEY] = resuming.describe_identity(planned)
-    folder.write_plan(planned.plan.to_document())
-    planned.subject.store_program(planned.rig, folder.path)
-    stored_code.remember_code(stored_code.list_planned_code(folder.path))
-    stack.callback(judging.close)
-    session = _create_session(planned, folder, course, judging)
-    session.manifest |= manifest
-    if planned.rig.use is not None:  # this process may not see the run's end
-        stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
-    return session
+        manifest[IDENTITY_KEY] = describe_identity(planned)
+    return manifest
 
 
-def _prepare_resumed_run(
-    stack: ExitStack, planned: PlannedRun, folder: RunFolder, course: Course | None, judging: LiveJudging
+def _create_session(
+    planned: PlannedRun, record: FolderRecord, course: Course | None, judging: LiveJudging
 ) -> BaseSession:
-    """Until the session has found its boards unchanged, `stack` puts the folder back as it was."""
-    planned.request.progress(f"resuming {folder.path}", 1, 1)
-    keep_changes = stack.enter_context(mend_tentatively(folder.path))
-    resumption = Resumption(folder.path)
-    resuming.require_resumable(planned, resumption)
-    session = _create_session(planned, folder, course, judging)
-
-    def on_resumed() -> None:
-        keep_changes()
-        stack.callback(judging.close)
-        judging.tell_resume(session)
-
-    session.resume(resumption, on_resumed)
-    if planned.subject.may_not_survive_restart(planned.plan):
-        session.manifest["may_not_survive_restart"] = True
-    return session
-
-
-def _create_session(planned: PlannedRun, folder: RunFolder, course: Course | None, judging: LiveJudging) -> BaseSession:
     request = planned.request
     run_further = partial(run, trust_switches=request.trust_switches, force=request.force)
     course = course or planned.subject.choose_session(planned.campaign, run_further)
-    testbed = planned.subject.create_testbed(planned.rig, planned.make_setup(folder.path))
-    session = course(planned.plan, planned.rig, folder, testbed, request.progress)
+    testbed = planned.subject.create_testbed(planned.rig, planned.make_setup(record.path))
+    session = course(planned.plan, planned.rig, record, testbed, request.progress)
     # On Windows a file cannot be replaced while another process reads it.
     if IS_WINDOWS or planned.plan.subject.why_judged_at_end:
         session.watch.equipment_log.on_failure = partial(judging.tell_failure, session)
@@ -187,16 +256,9 @@ def _create_session(planned: PlannedRun, folder: RunFolder, course: Course | Non
     return session
 
 
-def _run_session(session: BaseSession, folder: Path, judging: LiveJudging) -> None:
+def _run_session(session: BaseSession, record: FolderRecord, judging: LiveJudging) -> None:
     try:
-        with judge_if_broken_off(session, folder, judging):
+        with record.keep_if_unfinished(), judge_if_broken_off(session, record.path, judging):
             session.run()
     finally:
-        shutil.rmtree(folder / "lab", ignore_errors=True)
-        if not (folder / CHECKPOINT).exists():
-            shutil.rmtree(folder / RESUME_FOLDER, ignore_errors=True)
-    if (folder / CHECKPOINT).exists():
-        (folder / OVER).touch()
-    # The firmware in a folder that an earlier process has written is not known to be the user's own.
-    if session.resumption is None:
-        stored_code.remember_code(stored_code.list_recorded_firmware(folder))
+        shutil.rmtree(record.path / "lab", ignore_errors=True)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 import shlex
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from .. import checkers
 from ..config.campaign.planner import Plan
@@ -20,6 +20,7 @@ from ..execution.live_judging import LiveJudging
 from ..history.causes import CAUSES_FILE
 from ..history.checkpoint import RESUME_FOLDER
 from ..history.folder import MANIFEST, REPORT, read_json_object
+from ..history.manifest_rules import RunPhase
 from ..history.verdict import VerdictDocument
 from ..output import report
 from .planning import PlannedRun
@@ -71,14 +72,14 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
     try:
         yield
     except RigError as error:
-        if session.has_record and "began_ns" in session.manifest and session.rig.rung == "bench":
+        if session.record.phase >= RunPhase.CAMPAIGN and session.rig.rung == "bench":
             check_and_write_report(folder, judging)
             error.args = (f"{error}. The run so far: {folder / REPORT}",)
         raise
     except KeyboardInterrupt as error:
-        if not session.has_record:
+        if not session.record.is_open:
             raise
-        healing_note = _describe_healing(session.rig, session.manifest, error)
+        healing_note = _describe_healing(session, error)
         if isinstance(error, TerminationInterrupt):
             _write_verdict(folder, judging)  # skip the slow report; `brownout report` can write it later
         else:
@@ -103,9 +104,10 @@ def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None
         (folder / CAUSES_FILE).write_text(json.dumps(causes), encoding="utf-8")
 
 
-def _describe_healing(rig: Rig, manifest: Mapping[str, Any], interrupt: KeyboardInterrupt) -> str:
+def _describe_healing(session: BaseSession, interrupt: KeyboardInterrupt) -> str:
     """Says whether an interrupted run has left faults on the rig."""
-    if "began_ns" not in manifest:
+    rig, manifest = session.rig, session.manifest
+    if session.record.phase < RunPhase.CAMPAIGN:
         return "no fault had begun, so there was nothing to heal"
     # An interrupt that was raised while another was being handled has cut the healing short.
     cause = interrupt.__context__

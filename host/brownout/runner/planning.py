@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -33,6 +33,7 @@ class RunRequest:
     rig: Rig
     seed: int
     out: Path
+    _: KW_ONLY
     progress: Progress
     firmware: Path | None
     weather: NetworkNoise | None

@@ -1,59 +1,36 @@
-"""Finds the run that `--resume` continues, and refuses if its folder shows that it cannot go on.
+"""Prepares the resume of a run by its stored plan, and refuses if its folder shows that it cannot go on.
 
 What only the rig can tell is checked by its lock (labs/shared_lock.py), and by the testbed.
 """
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
-from ..config.campaign.file import Campaign
+from ..config.campaign.plan_file import read_plan
+from ..config.campaign.planner import Plan
 from ..config.faults.kinds import FOR_GOOD
-from ..config.rig.file import Rig
 from ..config.rig.lock import BenchInUseError, BoardUse
-from ..errors import CannotResumeError
+from ..errors import CannotResumeError, RunSupersededError
+from ..execution.recording import rerun_command, stored_code
 from ..execution.resumption import Resumption
-from ..history.checkpoint import CHECKPOINT, read_boot_id
+from ..history.checkpoint import read_boot_id
 from ..history.folder import MANIFEST, PLAN, read_json_object
-from ..history.in_progress import is_run_in_progress
+from ..history.in_progress import is_run_closed, is_run_in_progress
 from ..history.integrity import OPERATIONS
-from ..history.runs import list_run_folders
+from ..subject_table import FOLDER_BY_TABLE
+from .identity import list_changed_choices, list_plan_changes
+from .last_run import AFRESH_ADVICE, IDENTITY_KEY, is_meant_to_be_resumed
 from .planning import PlannedRun, RunRequest, fit_and_plan
 
-IDENTITY_KEY = "identity"  # in the manifest of a run on real boards: what a resume has to find unchanged
 
-
-def describe_identity(planned: PlannedRun) -> dict[str, Any]:
-    assert planned.rig.use is not None
-    # The stored plan cannot be compared, since it has the pauses for slow boots.
-    digests = {
-        key: hashlib.sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:16]
-        for key, value in planned.plan.to_document().items()
-    }
-    return {"use": planned.rig.use.id, "measured": planned.rig.measured, "plan": digests}
-
-
-def find_unfinished_run(out: Path, campaign: Campaign, rig: Rig, seed: int | None = None) -> Path | None:
-    """The latest run of this campaign on this rig, if it has begun and has not come to its end."""
-    for folder in list_run_folders(out):
-        manifest = read_json_object(folder, MANIFEST)
-        is_same = (manifest.get("campaign"), manifest.get("rig")) == (campaign.name, rig.name)
-        if not is_same or seed not in (None, manifest["seed"]):
-            continue
-        if (folder / CHECKPOINT).exists():
-            return folder
-        if manifest.get("finished") or "began_ns" in manifest:
-            # One that has no checkpoints is returned too, so that the user hears why it cannot go on.
-            has_broken_off = not manifest.get("finished") and manifest.get("reason", "interrupted") == "interrupted"
-            return folder if has_broken_off and IDENTITY_KEY not in manifest else None
-    return None
+class OtherCommandError(RunSupersededError):
+    """The command asks for another run than the folder holds. The run's own command would still continue it."""
 
 
 @contextmanager
@@ -75,37 +52,65 @@ def hold_folder(folder: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-@contextmanager
-def explain_refusal(folder: Path) -> Iterator[None]:
-    try:
-        yield
-    except CannotResumeError as error:
-        raise CannotResumeError(
-            f"{folder} cannot be resumed: {error}. To begin a new run, leave out --resume"
-        ) from None
+def is_given_up(folder: Path, error: CannotResumeError) -> bool:
+    """Whether the run was a trial that its user has left behind, so that it must not keep a new one from beginning."""
+    if is_meant_to_be_resumed(folder):
+        return False
+    return isinstance(error, RunSupersededError) or is_run_closed(read_json_object(folder, MANIFEST))
+
+
+def explain_refusal(folder: Path, error: CannotResumeError) -> CannotResumeError:
+    if isinstance(error, OtherCommandError):
+        return CannotResumeError(f"{folder} is unfinished, but {error}\n{describe_ways_on(folder)}")
+    return CannotResumeError(
+        f"{folder} cannot be resumed: {error}. To begin a new run that can be resumed, {AFRESH_ADVICE}"
+    )
+
+
+def describe_ways_on(folder: Path) -> str:
+    """Two lines for the user of an unfinished run. Their command works from any folder."""
+    command = rerun_command.command_to_resume(folder) or "give the first command again, with --resume"
+    return f"to go on with it: {command}\nto give it up, and begin a run that can be resumed: {AFRESH_ADVICE}"
 
 
 def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
-    """Makes the plan that the run in this folder began with."""
+    """Returns the request with the plan that the run in this folder has stored."""
     manifest = read_json_object(folder, MANIFEST)
     if not request.rig.place.is_wired:
         raise CannotResumeError("only real boards keep their state without their host")
     if (identity := manifest.get(IDENTITY_KEY)) is None:
         raise CannotResumeError("an earlier release has recorded it")
     if request.firmware is not None and str(request.firmware.resolve()) != manifest.get("firmware"):
-        raise CannotResumeError(f"it was not begun with --firmware {request.firmware}")
+        raise OtherCommandError(f"it was not begun with --firmware {request.firmware}")
     measured = identity["measured"] and tuple(identity["measured"])
     rig = replace(request.rig, measured=measured, use=BoardUse(identity["use"], is_continued=True))
     planned = fit_and_plan(request, rig)
-    differences = describe_identity(planned)["plan"].items() ^ identity["plan"].items()
-    if changed_keys := sorted({key for key, _digest in differences}):
-        raise CannotResumeError(
-            f"the campaign, the rig or the options give another plan now ({', '.join(changed_keys)})"
-        )
-    # The verdict executes the check file that the folder holds, so that has to be the campaign's.
-    if read_json_object(folder, PLAN).get("sources", {}) != dict(planned.plan.sources):
+
+    if changed_parts := list_plan_changes(planned, folder):
+        if clauses := list_changed_choices(request, folder):
+            raise OtherCommandError(f"{', and '.join(clauses)} (the plans differ in {', '.join(changed_parts)})")
+        note = f"the run goes on by its stored plan, from which today's differs in {', '.join(changed_parts)}"
+        request.progress(note, 1, 1)
+    _require_known_code(planned.plan, folder)
+    stored_plan = read_plan(read_json_object(folder, PLAN))
+    if "boards" in changed_parts:
+        stored_names = {board.name for board in stored_plan.boards}
+        if missing := sorted(stored_names.difference(board.name for board in rig.boards)):
+            raise CannotResumeError(f"{rig.source} no longer has {', '.join(missing)}")
+    return replace(planned, plan=stored_plan)
+
+
+def _require_known_code(todays_plan: Plan, folder: Path) -> None:
+    """A resume executes the code that the stored plan holds or names. This user must have run it, or ask for it now."""
+    stored, today = read_json_object(folder, PLAN), json.loads(json.dumps(todays_plan.to_document()))
+    if all(stored.get(key) == today.get(key) for key in ("sources", "checker_path", *FOLDER_BY_TABLE)):
+        return
+    if stored_code.select_new_code(stored_code.list_planned_code(folder)):
         raise CannotResumeError(f"its {PLAN} holds other code than the campaign")
-    return planned
+
+
+def is_script(plan: Plan) -> bool:
+    return bool(plan.waits or plan.steps or plan.workload.get("operations"))
 
 
 def require_resumable(planned: PlannedRun, resumption: Resumption) -> None:
@@ -117,7 +122,7 @@ def require_resumable(planned: PlannedRun, resumption: Resumption) -> None:
         )
     if resumption.operation_count < checkpoint.operation_count:
         raise CannotResumeError(f"{OPERATIONS} has lost requests that the disk had confirmed")
-    if plan.waits or plan.steps or plan.workload.get("operations"):
+    if is_script(plan):
         raise CannotResumeError("its steps are a script, which a restart of the boards would upset")
     for fault in plan.faults:
         if fault.id in resumption.faults and FOR_GOOD in fault.parameters:

@@ -29,6 +29,16 @@ def test_merged_parts_equal_the_whole():
         assert check_to_json(merge_checks(parts, {})) == check_to_json(judge(values)), seed
 
 
+@pytest.mark.parametrize("place", range(3))
+def test_unknown_part_outranks_valid_ones(place):
+    doubtful = Findings("values")
+    doubtful.open("events were lost")
+    parts = [judge([1, 2]), judge([3, 4])]
+    parts.insert(place, doubtful.check(""))
+    assert merge_checks(parts, {}).verdict == "unknown"
+    assert merge_checks([*parts, judge([7])], {}).verdict == "invalid"
+
+
 def test_number_without_a_direction_stays_empty_if_parts_differ():
     parts = [Findings("mine"), Findings("mine")]
     for value, findings in enumerate(parts):

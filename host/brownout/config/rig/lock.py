@@ -66,11 +66,15 @@ class BoardUse:
 
     is_continued: it has had the boards before, and wants them only if nobody else has used them since.
     loss: set by its lock, once the boards have gone to somebody else.
+    run: what the rig is to remember of a run: its `folder`, `campaign` and `seed`, and whether it `awaits_resume`.
+    is_over: set once the run needs the boards no more.
     """
 
     id: str = field(default_factory=lambda: os.urandom(8).hex())
     is_continued: bool = False
     loss: BenchLoss | None = field(default=None, compare=False)
+    run: dict[str, object] | None = field(default=None, compare=False)
+    is_over: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)

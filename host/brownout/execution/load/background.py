@@ -46,7 +46,7 @@ class RumourClients(RequestSource):
             self._load_pattern.request_rate(self._loop.plan.rumours_per_s, self._loop.elapsed_s())
         )
         due_s += self._load_pattern.quiet_delay_s(due_s - self._loop.zero_s)
-        self._loop.task.call_at(due_s, lambda: self._start_rumour(due_s))
+        self._loop.task.call_at(due_s - self._loop.lead_s, lambda: self._start_rumour(due_s))
 
     def _start_rumour(self, due_s: float) -> None:
         if self._loop.is_draining:
@@ -64,15 +64,17 @@ class RumourClients(RequestSource):
         value = f"r{slot.client}-{slot.request_count + 1}" if name == "write" else None
         if value is not None and self._loop.plan.odd and self._rumour_random.random() < self._loop.plan.odd:
             value = edge_cases.pad_value(value)
-        timeout_s = self._loop.plan.operation_timeout_s
-        pending = self._loop.start_operation(slot, (name, key, value, None), [board], timeout_s, planned_s=due_s)
+        request_fields, timeout_s = (name, key, value, None), self._loop.plan.operation_timeout_s
+        pending = self._loop.start_operation(
+            slot, request_fields, [board], timeout_s, planned_s=due_s, not_before_s=due_s
+        )
         pending.on_done = lambda: self._idle_gossip_slots.append(slot)
         if has_witnesses(self._loop) and self._witness_random.random() < WITNESS_PROBABILITY:
-            read_s = self._loop.task.now_s() + self._witness_random.uniform(0.0, MAX_WITNESS_DELAY_S)
+            read_s = pending.sent_s + self._witness_random.uniform(0.0, MAX_WITNESS_DELAY_S)
             witness = self._witness_random.choice(self._loop.boards)
-            self._loop.task.call_at(read_s, partial(self._read_as_witness, key, witness))
+            self._loop.task.call_at(read_s - self._loop.lead_s, partial(self._read_as_witness, key, witness, read_s))
 
-    def _read_as_witness(self, key: str, board: str) -> None:
+    def _read_as_witness(self, key: str, board: str, due_s: float) -> None:
         """Reads a gossip key while its last write spreads."""
         if self._loop.is_draining:
             return
@@ -81,7 +83,9 @@ class RumourClients(RequestSource):
         else:
             slot = self._loop.pool.create_slot("witness", is_gossip=True)
         slot.purpose = WITNESS
-        pending = self._loop.start_operation(slot, ("read", key, None, None), [board], self._loop.attempt_timeout_s)
+        pending = self._loop.start_operation(
+            slot, ("read", key, None, None), [board], self._loop.attempt_timeout_s, not_before_s=due_s
+        )
         pending.on_done = lambda: self._idle_witness_slots.append(slot)
 
 

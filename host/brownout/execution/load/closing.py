@@ -106,4 +106,4 @@ class ClosingClients:
                 self._loop.publish(step.board, pending.message)
 
         if step.is_doubled:
-            self._loop.task.call_later(0.0, send_again)
+            self._loop.once_released(pending, lambda: self._loop.task.call_later(0.0, send_again))

@@ -70,14 +70,14 @@ class RandomClients(RequestSource):
         earliest_s = loop.task.now_s() - (plan.operation_timeout_s if plan.spare_clients else 0.0)
         schedule.due_s = pattern.align_to_beat(max(schedule.due_s + pause_s, earliest_s))
         schedule.due_s += pattern.quiet_delay_s(schedule.due_s - loop.zero_s)
-        loop.task.call_at(schedule.due_s, partial(self._on_operation_due, schedule))
+        loop.task.call_at(schedule.due_s - loop.lead_s, partial(self._on_operation_due, schedule))
 
     def _on_operation_due(self, schedule: ClientSchedule) -> None:
         if self._plan.spare_clients:
             self._overdue_schedules.append(schedule)
             self._try_overdue_operation(schedule)
         elif not self._loop.is_draining:
-            pending = self._start_next_operation(schedule.slot, None)
+            pending = self._start_next_operation(schedule.slot, schedule.due_s)
             pending.on_done = partial(self._go_on_after, schedule, pending)
 
     def _go_on_after(self, schedule: ClientSchedule, pending: PendingOperation) -> None:
@@ -90,6 +90,8 @@ class RandomClients(RequestSource):
         if self._loop.is_draining or schedule not in self._overdue_schedules:
             return
         if latest is not None and not latest.has_ended:
+            if latest.is_held:
+                return  # It is tried again when that is released.
             stuck_from_s = self._patience.stuck_from_s(latest.sent_s)
             if task.now_s() < stuck_from_s:
                 task.call_at(stuck_from_s, partial(self._try_overdue_operation, schedule), latest)
@@ -101,8 +103,14 @@ class RandomClients(RequestSource):
         self._overdue_schedules.remove(schedule)
         pending = schedule.latest = self._start_next_operation(slot, schedule.due_s)
         pending.on_done = partial(self._release_client, pending, is_spare=slot is not schedule.slot)
-        self._patience.record_request(task.now_s())
+        self._loop.once_released(pending, partial(self._on_released, schedule, pending))
         self._schedule_next_operation(schedule)
+
+    def _on_released(self, schedule: ClientSchedule, pending: PendingOperation) -> None:
+        self._patience.record_request(self._loop.task.now_s())
+        # What the disk has cost is not made up for. Later operations would be overdue, and count that as latency.
+        schedule.due_s += pending.disk_wait_s
+        self._try_overdue_operation(schedule)
 
     def _take_spare_slot(self, schedule: ClientSchedule) -> ClientSlot | None:
         """A spare client that goes on with the schedule's random stream; None if all are in use."""
@@ -128,7 +136,7 @@ class RandomClients(RequestSource):
 
     # What it is.
 
-    def _start_next_operation(self, slot: ClientSlot, planned_s: float | None) -> PendingOperation:
+    def _start_next_operation(self, slot: ClientSlot, due_s: float) -> PendingOperation:
         """Draws an operation and sends it. The order of the draws is part of what a seed means."""
         elapsed_s = self._loop.elapsed_s()
         name = self._choose_operation(slot, elapsed_s)
@@ -147,7 +155,13 @@ class RandomClients(RequestSource):
         fanout = edge_cases.FAN_OUT_BOARD_COUNT if edge_case == edge_cases.FAN_OUT and can_ask_others else 1
         boards, probed_board = self._loop.silent_boards.choose_boards(boards, self._loop.task.now_s(), can_ask_others)
         pending = self._loop.start_operation(
-            slot, (name, key, value, expected), boards, self._plan.operation_timeout_s, fanout, planned_s
+            slot,
+            (name, key, value, expected),
+            boards,
+            self._plan.operation_timeout_s,
+            fanout,
+            planned_s=due_s if self._plan.spare_clients else None,
+            not_before_s=due_s,
         )
         if probed_board is not None and probed_board not in boards[:fanout]:
             self._probe_silent_board(pending, probed_board)

@@ -8,8 +8,9 @@ Must not choose requests: that is the job of the sources (source.py).
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, partial
 
 from ...config.campaign.workload import WorkloadPlan
@@ -18,6 +19,7 @@ from ...hardware.transport.mqtt import BrokerConnection, Connector
 from ...history.types import Operation, Outcome
 from ...protocols.operations import LOG_OPERATIONS
 from ...util.clock import Clock
+from ..request_gate import RequestGate
 from ..silent_boards import SilentBoards
 from .slots import ClientPool, ClientSlot
 from .task import ClientTask
@@ -50,6 +52,9 @@ class PendingOperation:
     has_ended: bool = False
     names_one_board: bool = False  # in its script
     was_stuck: bool = False  # a spare client stepped in while it was pending
+    is_held: bool = False  # it is recorded, and waits for the disk or for its time, which is `sent_s`
+    disk_wait_s: float = 0.0  # by how much the disk has made it late
+    when_released: list[Callable[[], None]] = field(default_factory=list)
 
 
 class RequestLoop:
@@ -71,6 +76,7 @@ class RequestLoop:
         clock: Clock,
         now_ns: Callable[[], int],
         attempt_timeout_s: float,
+        gate: RequestGate | None,
     ) -> None:
         self.plan = plan
         self.protocols = tuple(protocols)
@@ -94,6 +100,10 @@ class RequestLoop:
         self.zero_s = 0.0  # the campaign's time zero, by the task's clock
         self._pending_operations: dict[tuple[int, int], PendingOperation] = {}
         self._drained = clock.signal()
+        self._gate = gate
+        self._held_operations: deque[tuple[int, PendingOperation]] = deque()  # each with its ticket for the gate
+        if gate is not None:
+            gate.on_change = partial(self.task.call_soon, self._release_held_operations)
 
     # The life of the loop. These are called from outside its task.
 
@@ -108,7 +118,7 @@ class RequestLoop:
         """Ends the load, and waits for the operations in progress."""
         if self.task.is_alive:
             self.task.call_soon(self._start_draining)
-            self._drained.wait(self.plan.operation_timeout_s + 2 * self.attempt_timeout_s)
+            self._drained.wait(self.plan.operation_timeout_s + 2 * self.attempt_timeout_s + self.lead_s)
 
     def close(self) -> None:
         self.task.close()
@@ -127,6 +137,11 @@ class RequestLoop:
     def elapsed_s(self) -> float:
         return self.task.now_s() - self.zero_s
 
+    @property
+    def lead_s(self) -> float:
+        """How long before its time a source should start an operation, so that the disk does not make it late."""
+        return 0.0 if self._gate is None else self._gate.lead_s
+
     def start_operation(
         self,
         slot: ClientSlot,
@@ -134,9 +149,15 @@ class RequestLoop:
         boards: list[str],
         timeout_s: float,
         fanout: int = 1,
+        *,
         planned_s: float | None = None,
+        not_before_s: float = 0.0,
     ) -> PendingOperation:
-        """Records a request and sends it. The caller then sets `on_done` of the result."""
+        """Records a request, and sends it as soon as that is safe. The caller then sets `on_done` of the result.
+
+        planned_s: when it was due. If that is past, the delay counts as part of its latency.
+        not_before_s: when it is due, if it is started `lead_s` ahead.
+        """
         slot.is_busy = True
         slot.request_count += 1
         self.pool.start_counts[request_fields[0]] += 1
@@ -149,21 +170,65 @@ class RequestLoop:
         self.operations.append(operation)
         if self.on_invoke is not None:
             self.on_invoke(operation)
-        pending = PendingOperation(slot, operation, message, now_s + timeout_s, boards, fanout=fanout, sent_s=now_s)
+        due_s = max(now_s, not_before_s)
+        pending = PendingOperation(slot, operation, message, due_s + timeout_s, boards, fanout=fanout, sent_s=due_s)
         self._pending_operations[slot.client, slot.request_count] = pending
-        self.task.call_at(pending.deadline_s, partial(self.give_up, pending), pending)
-        self._send_request(pending)
+        ticket = 0 if self._gate is None else self._gate.take_ticket()
+        if due_s == now_s and not self._held_operations and (self._gate is None or self._gate.is_safe(ticket)):
+            self._send_first_try(pending)
+        else:
+            pending.is_held = True
+            self._held_operations.append((ticket, pending))
+            self.task.call_at(due_s, self._release_held_operations)
         return pending
 
+    def once_released(self, pending: PendingOperation, action: Callable[[], None]) -> None:
+        """Calls `action` at once, or when the request is no longer held."""
+        if pending.is_held:
+            pending.when_released.append(action)
+        else:
+            action()
+
+    def _release_held_operations(self) -> None:
+        """Requests leave in the order of their lines, since readers of the record count on that."""
+        while self._held_operations:
+            ticket, pending = self._held_operations[0]
+            if pending.sent_s > self.task.now_s() or (self._gate is not None and not self._gate.is_safe(ticket)):
+                return
+            self._held_operations.popleft()
+            self._restart_clock(pending)
+            pending.is_held = False
+            self._send_first_try(pending)
+            for action in pending.when_released:
+                action()
+
+    def _restart_clock(self, pending: PendingOperation) -> None:
+        """The time for which a request was held is not the boards', so its latency and its timeout begin only now."""
+        operation, now_ns = pending.operation, self.now_ns()
+        pending.disk_wait_s = self.task.now_s() - pending.sent_s
+        pending.sent_s += pending.disk_wait_s
+        pending.deadline_s += pending.disk_wait_s
+        if operation.planned_ns is not None:
+            operation.planned_ns += now_ns - operation.invoked_ns
+        operation.invoked_ns = now_ns
+        if self._gate is not None:
+            self._gate.note_wait(now_ns - round(pending.disk_wait_s * 1e9), now_ns)
+
+    def _send_first_try(self, pending: PendingOperation) -> None:
+        self.task.call_at(pending.deadline_s, partial(self.give_up, pending), pending)
+        self._send_request(pending)
+
     def publish(self, board: str, message: bytes) -> bool:
-        """Sends a message without recording it, so it must be a copy of a recorded request, or change nothing."""
-        if self.connection is None:
+        """Sends a recorded request, or a message that changes nothing. Once the record has a hole, it sends nothing."""
+        if self.connection is None or (self._gate is not None and self._gate.has_failed):
             return False
         return self.connection.publish(f"{self.topic_prefix}/cmd/{board}", message, qos=0)
 
     def repeat_request(self, pending: PendingOperation, board: str) -> None:
         """Sends the same request again, whatever its outcome was."""
-        if self.publish(board, pending.message):
+        if pending.is_held:
+            self.once_released(pending, partial(self.repeat_request, pending, board))
+        elif self.publish(board, pending.message):
             pending.operation.repeated.append((self.now_ns(), board))
 
     def _send_request(self, pending: PendingOperation) -> None:

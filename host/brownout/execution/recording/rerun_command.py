@@ -26,6 +26,8 @@ from ...util import resources
 from ...util.atomic_write import write_text
 from . import firmware
 
+CAMPAIGN_COPY = "campaign.toml"  # in the folder of a run whose campaign differs from its file
+
 
 def rerun_argv(
     campaign: str,
@@ -52,6 +54,7 @@ def rerun_manifest_keys(
     *,
     from_explore: bool,
     trust_switches: bool,
+    resume: bool = False,
 ) -> dict[str, Any]:
     """Returns the manifest's keys for a run that starts in `folder`. They omit the command if the rig has no file.
 
@@ -73,9 +76,9 @@ def rerun_manifest_keys(
     if not from_explore and (
         campaign_argument is None or replace(load_campaign(campaign_argument), source=campaign.source) != campaign
     ):
-        for name, text in {"campaign.toml": format_campaign(campaign), **campaign.sources}.items():
+        for name, text in {CAMPAIGN_COPY: format_campaign(campaign), **campaign.sources}.items():
             write_text(folder / name, text)
-        campaign_argument = str(folder.absolute() / "campaign.toml")
+        campaign_argument = str(folder.absolute() / CAMPAIGN_COPY)
     argv = [
         *rerun_argv(campaign_argument or "", rig_argument, seed, from_explore=from_explore, tags=rig.tags),
         *duration_args,
@@ -83,6 +86,7 @@ def rerun_manifest_keys(
     ]
     argv += ["--trust-switches"] if trust_switches else []
     argv += ["--force"] if rig.safety is not None and rig.safety.forced else []
+    argv += ["--resume"] if resume else []
     return {"again": argv, **firmware_keys}
 
 
@@ -103,6 +107,15 @@ def command_for_run(run: Path, *, relative: bool = False, outage: str = "") -> s
     argv = manifest.get("again") or _guess_rerun_argv(run, manifest)
     argv = [*argv, "--outage", outage] if argv and outage else argv
     return format_command(argv, _firmware_argument(run, manifest), relative=relative) if argv else None
+
+
+def command_to_resume(run: Path) -> str | None:
+    """Returns the shell command that continues the run from any folder, or None. The boards keep their firmware."""
+    argv = read_json_object(run, MANIFEST).get("again")
+    if not argv:
+        return None
+    argv = [argument for argument in argv if argument != "--resume"]
+    return format_command([*argv, "--out", str(run.absolute().parent), "--resume"], None)
 
 
 def command_for_campaign(file: Path, run: Path, rig: str = "sim") -> str:

@@ -23,7 +23,8 @@ from ....config.faults.kinds import ROAMING
 from ....config.faults.outage_kinds import WRITE_CUT, group_into_outages, name_outage
 from ....errors import RigError, UsageError
 from ....execution.resumption import Resumption
-from ....history.checkpoint import RESUME_FOLDER, Checkpoint, write_checkpoint
+from ....execution.run_record import FolderRecord
+from ....history.checkpoint import RESUME_FOLDER, Checkpoint
 from ....history.folder import MANIFEST, TRIALS_FOLDER, TRIALS_KEY, read_json_object
 from ....labs.kinds import lab_kind_for
 from ....labs.virtual import VirtualSpec
@@ -132,7 +133,7 @@ def _has_result(trial_folder: Path) -> bool:
 class TrialsSession(OutageSession):
     """run_campaign: runner.run, with this run's options."""
 
-    record: Any
+    record: FolderRecord
 
     def __init__(self, trials: list[Trial], run_campaign: Callable[..., object], *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -176,7 +177,7 @@ class TrialsSession(OutageSession):
         last_folder = next(filter(Path.exists, reversed(trial_folders)), folder)
         # Taking the lock shows whether anybody has used the boards. The last trial may still have it.
         with lab_kind_for(self.rig).lock_boards(f"the run in {last_folder}"):
-            self.reopen_record(resumption)
+            self.record.reopen(self.manifest)
         resumption.end_break(resumption.restart_ns)
         self.manifest |= resumption.facts | {TRIALS_KEY: list(self._entries.values())}
         for trial_folder in filter(Path.exists, trial_folders):
@@ -186,11 +187,8 @@ class TrialsSession(OutageSession):
                 shutil.rmtree(trial_folder)
 
     def _write_checkpoint(self) -> None:
-        if self.rig.use is not None:
-            facts = self.resumption.facts if self.resumption else {}
-            write_checkpoint(
-                self.record.path, Checkpoint(time.monotonic_ns() - self._started_ns, time.time(), facts=facts)
-            )
+        facts = self.resumption.facts if self.resumption else {}
+        self.record.write_checkpoint(Checkpoint(time.monotonic_ns() - self._started_ns, time.time(), facts=facts))
 
     def _count_labs(self) -> int:
         under_test = self.plan.under_test
