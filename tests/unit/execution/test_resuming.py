@@ -1,4 +1,4 @@
-"""A run whose disk fails, or whose host dies and loses the unsynced ends of its files, is resumed and judged rightly."""
+"""A run whose disk fails, or whose host loses its power and its unsynced writes, is resumed and judged rightly."""
 
 import gzip
 import json
