@@ -100,8 +100,11 @@ def test_interrupted_run_goes_on_in_its_folder(bench, tmp_path):
     with open_night(bench, tmp_path, format_night(CUT, CUT)) as night:
         night.start().wait_for_fault("f01", "proven")
         night.process.send_signal(signal.SIGINT)
-        assert night.process.wait() == 130
-        document = assert_sound(night.start("--resume", "--notify", f'echo "$BROWNOUT_FOUND" >> {tmp_path}/told'))
+        assert night.process.wait() == 130 and "to go on with it: brownout run" in night.output, night.output
+        run_brownout("rig", "doctor", "--rig", bench.rig.source)  # It leaves the boards at their prompts.
+        notify = f'echo "$BROWNOUT_FOUND" >> {tmp_path}/told'
+        document = assert_sound(night.start("--resume", "--out", tmp_path / "elsewhere", "--notify", notify))
+    assert not (tmp_path / "elsewhere").exists()
     assert "f01" in document["judged"]["unjudged_faults"]
     assert "resumed after a break" in (tmp_path / "told").read_text()
     assert "the run broke off" in (night.folder / "report.html").read_text()
@@ -150,7 +153,7 @@ def test_refusals_leave_the_folder_as_it_was(bench, tmp_path):
         night.process = first_process
         night.kill()
         night.lose_unsynced_ends(Random(1))
-        assert_refused(night, "duration_s", "--for", "1m")
+        assert_refused(night, "it had no --for", "--for", "1m")
         edit = "with open('boot.py', 'a') as file: file.write('#')"
         port = bench.rig.board("b1").port
         subprocess.run([sys.executable, "-m", "mpremote", "connect", port, "resume", "exec", edit], check=True)

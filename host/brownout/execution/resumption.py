@@ -11,7 +11,7 @@ boots is then like the events that die in a power cut, which all checks allow fo
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Protocol, runtime_checkable
@@ -45,7 +45,8 @@ class Resumption:
         self.checkpoint = read_checkpoint(folder)
         self.manifest = read_json_object(folder, MANIFEST)
         self.boards = summarise_boards(folder)
-        self.log_sizes = {path.stem: path.stat().st_size for path in folder.glob("serial/*.log")}  # by board
+        self.log_sizes: dict[str, int] = {}  # by board: where the output since its restart begins
+        self.skip_console_output(self.boards)
         self.faults: dict[str, list[FaultRecord]] = {}  # those that have begun
         for record in read_faults(folder):
             self.faults.setdefault(record.id, []).append(record)
@@ -60,6 +61,12 @@ class Resumption:
         self.restart_ns = max(self.last_ns + MIN_BREAK_NS, by_wall_clock_ns)
         self.facts = forget_later_phases(self.checkpoint.facts, RunPhase.EXAMINATION)
         self.crashes: list[dict[str, Any]] = self.checkpoint.facts.get("crashes", [])
+
+    def skip_console_output(self, boards: Iterable[str]) -> None:
+        """What these boards have printed so far does not tell how their restart goes."""
+        for board in boards:
+            log_path = self.folder / "serial" / f"{board}.log"
+            self.log_sizes[board] = log_path.stat().st_size if log_path.exists() else 0
 
     def _scan_operations(self) -> None:
         for index, operation in iter_operations(self.folder):

@@ -179,6 +179,7 @@ class Testbed(WatchedRig):
         for group in [[name] for name in names] if self.custom_protocols else [names]:
             self.progress(f"restarting {', '.join(group)}", 1, 1)
             still_powered = self._stop_boards(group)
+            resumption.skip_console_output(group)
             self.telemetry.accept_next_boots(group)
             self._start_boards(group, still_powered)
             readiness.wait_until_ready(self, group)

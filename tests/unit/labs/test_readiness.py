@@ -45,6 +45,24 @@ def test_wifi_status_code_is_explained(tmp_path: Path, status: int, explanation:
     assert explanation in message
 
 
+@pytest.mark.parametrize("exits_again", [False, True])
+def test_only_output_after_the_restart_counts_in_a_resume(tmp_path, exits_again):
+    banner = '3.0 Type "help()" for more information.\n'
+    before, late_echo = f"1.0 KeyboardInterrupt:\n{banner}", "3.1 >>> \n3.2 -- port closed\n"
+    (tmp_path / "serial").mkdir()
+    (tmp_path / "serial" / "b1.log").write_text(before + late_echo + f"4.0 MemoryError\n{banner}" * exits_again)
+    testbed = SimpleNamespace(
+        directory=tmp_path,
+        resumption=SimpleNamespace(log_sizes={"b1": len(before)}),
+        worst_starvation_percent=lambda _since_ns: 0,
+        rig=SimpleNamespace(wifi=None),
+        boards=[],
+    )
+    message = str(not_ready_error(testbed, "no boot", ["b1"]))
+    assert ("the firmware has exited" in message) == ("MemoryError" in message) == exits_again
+    assert "KeyboardInterrupt" not in message
+
+
 def test_unreachable_broker_differs_from_missing_network(tmp_path: Path) -> None:
     message = not_ready_message(tmp_path, "brownout: no broker: no connection")
     assert "b1 is on its network but cannot reach 192.0.2.1:9001" in message
