@@ -26,6 +26,7 @@ from ..history.verdict import CheckDocument, FirstFinding, VerdictDocument
 from ..protocols.code_ban import ban_check_files
 from . import crashes, telemetry, workload
 from .analysis import compute_coverage, compute_metrics
+from .analysis.delays import describe_marks
 from .analysis.figures import RunFigures
 from .analysis.first_violation import describe_first_violation
 from .analysis.mishaps import suggest_remedy_for
@@ -211,6 +212,8 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
         if "mishaps" in metrics:
             document["mishaps"] = metrics.pop("mishaps")
     add_warnings(document, checks)
+    if not indexed_run.timeline.delays.is_empty and (notes := describe_marks(document["metrics"])):
+        document["notes"] = [*document.get("notes", ()), *notes]
     subject.add_to_verdict(document, indexed_run, checks)
     if manifest.trace_hash is not None:
         document["trace_hash"] = manifest.trace_hash

@@ -79,6 +79,9 @@ class SessionTestbed(FaultTestbed, Protocol):
     def last_facts(self) -> dict[str, Any]:
         """Entries for the manifest, at the end of the run."""
 
+    def wait_for_held_events(self) -> None:
+        """Waits until a slow gateway has passed on the events that it has got so far."""
+
     def check_standing(self) -> None:
         """Raises RigError if something that the boards need, such as the broker, has died unexpectedly."""
 

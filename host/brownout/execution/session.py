@@ -358,6 +358,7 @@ class RunSession(BaseSession):
 
     def _wait_for_missing_events(self) -> None:
         testbed = self.testbed
+        testbed.wait_for_held_events()
         testbed.clock.sleep(POLL_INTERVAL_S)  # the events of the last operation are still on their way
         deadline_ns = testbed.now_ns() + int(COLLECT_TIMEOUT_S * 1e9)
         while not testbed.telemetry.is_complete() and testbed.now_ns() < deadline_ns:

@@ -45,6 +45,10 @@ class Remedy(StrEnum):
     NOT_MENDED = "the bug is not mended: see it with --rig sim, or run this again on a quiet machine"
     SHRINK_FOR_RIG = "run it with --rig sim, then restate that run for this rig with `brownout shrink --rig RIG`"
     FREE_THE_HOST = "stop other work on this computer, use fewer boards, or use the simulator (--rig sim)"
+    RELIEVE_GATEWAY = (
+        "stop other work on the gateway, and let `brownout rig qualify` measure it again; if the rate of messages is"
+        " far above the usual one, suspect the firmware"
+    )
     CHECK_SWITCHES = "check the rig with `brownout rig doctor`, and its switches with `brownout rig qualify`"
     MORE_LOAD = "raise `duration_s` or `operations_per_s` in the campaign"
     MORE_OPERATIONS = "add an [[operation]] after the last fault, and as many in all as `operations_at_least` asks for"

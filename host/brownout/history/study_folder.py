@@ -47,7 +47,7 @@ class RunRow:
     verdict: str
     is_expected: bool = False
     found: str = ""
-    metrics: Mapping[str, tuple[float, bool, bool, bool, float]] = field(default_factory=dict)
+    metrics: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
     folder: str = ""
     expected: Mapping[str, str] = field(default_factory=dict)
     details: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)

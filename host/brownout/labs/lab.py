@@ -13,6 +13,7 @@ from ..config.rig.health_checks import BoardOverrides
 from ..config.rig.ledger import WearLedger
 from ..config.rig.sites import Sites
 from ..contracts import Progress, Switches
+from ..history.path_delays import PathDelay
 from ..history.types import InfrastructureFailure
 
 if TYPE_CHECKING:
@@ -144,6 +145,16 @@ class Lab:
 
     def infrastructure_failures(self) -> list[InfrastructureFailure]:
         """Outages and stalls of lab parts that the host cannot watch, timed by the host's monotonic clock."""
+        return []
+
+    def start_probes(self, slow_from_ms: float) -> None:
+        """Begins to measure how long gateways keep messages waiting. slow_from_ms: what is too long for the boards."""
+
+    def flush_gateways(self) -> None:
+        """Waits, for a limited time, until the gateways have passed on all events and messages that they hold now."""
+
+    def list_path_delays(self) -> list[PathDelay]:
+        """What those probes have measured, timed by the host's monotonic clock."""
         return []
 
     def starvation(self) -> dict[str, Any] | None:

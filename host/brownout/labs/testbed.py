@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Self
 
+from ..config.campaign.board_settings import find_tolerated_delay_ms
 from ..config.campaign.network import NETWORK_KEY, Network
 from ..config.rig.file import PlannedBoard, Rig
 from ..config.rig.ledger import format_set_aside_advice
@@ -71,6 +72,7 @@ class Testbed(WatchedRig):
     ) -> None:
         super().__init__(rig, boards, **watched)
         self.settings = dict(settings or {})
+        self.tolerated_delay_ms = find_tolerated_delay_ms(self.settings)
         self.custom_protocols = dict(own or {})
         self.network = network
         self._kills_boards = kills_boards  # then a board that stays silent need not be broken

@@ -12,6 +12,7 @@ from ...history.types import FaultStage, History
 from ...protocols.registry import vote_steps_by_event
 from ...protocols.votes import DECISION, HEIGHT_SUBJECT
 from .anomalies import anomaly_metrics
+from .delays import summarise_path_delays
 from .distribution import Duration, summarise_durations
 from .failover import failover_metrics
 from .figures import DURING, RunFigures, measure_run
@@ -39,7 +40,11 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         figures.summarise_spreads(gather_durations(piece, f"spread to {name}", (getattr(one, name) for one in spreads)))
         for name in ("half", "nine_tenths", "all")
     )
-    proposer_times = (Duration(decision.proposer_ms) for decision in decisions if decision.proposer_ms is not None)
+    proposer_times = (
+        run.timeline.delays.mark(Duration(decision.proposer_ms), decision.decided_ns - int(decision.proposer_ms * 1e6))
+        for decision in decisions
+        if decision.proposer_ms is not None
+    )
     failovers = [failover for failover in figures.failovers if run.is_fault_in_piece(failover.fault)]
     fault_rows = piece.add_up("fault rows", figures.fault_rows(DURING))
     recoveries = piece.add_up("recoveries", [recovery.to_json() for recovery in time_recoveries(run)])
@@ -66,6 +71,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         "anomalies": anomaly_metrics(history, run),
         **({"trend": trend} if (trend := measure_trend(figures)) else {}),
         **({"reroutes": reroute_metrics(history)} if StoredPlan.of(history).sites else {}),
+        **({"bench_delay": summarise_path_delays(run.path_delays)} if run.path_delays else {}),
         **node_metrics(history),
     }
 

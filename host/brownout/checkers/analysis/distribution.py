@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...history.fault_dates import Dated
@@ -12,6 +13,7 @@ STATISTICS = {"min": 0, "p50": 50, "p90": 90, "p99": 99, "max": 100}  # name -> 
 # A time is uncertain if lost events can move it by this much. Its error matters if it also reaches this share of it.
 UNCERTAIN_FROM_MS, MAX_ERROR_SHARE = 20.0, 0.2
 UNKNOWN_ERROR = math.inf
+TOUCHED_BY_KEY = "touched_by"
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
@@ -67,13 +69,16 @@ class Figure(NamedTuple):
     is_uncertain: bool = False
     is_upper_bound: bool = False
     error_ms: float = UNKNOWN_ERROR
+    touched_by: tuple[str, ...] = ()
 
     @property
     def marks(self) -> dict[str, Any]:
-        """As JSON has them; `at_most` only if it applies, and `error_ms` only if it is known."""
+        """As JSON has them; `at_most` and `touched_by` only if they apply, and `error_ms` only if it is known."""
         marks: dict[str, Any] = {"more_than": self.is_lower_bound, "uncertain": self.is_uncertain}
         if self.error_ms != UNKNOWN_ERROR and not self.is_uncertain:
             marks["error_ms"] = round_error(self.error_ms)
+        if self.touched_by:
+            marks[TOUCHED_BY_KEY] = list(self.touched_by)
         return {**marks, "at_most": True} if self.is_upper_bound else marks
 
 
@@ -84,6 +89,7 @@ class Duration(NamedTuple):
     is_uncertain: events that never arrived could change it, so its error has no bound.
     is_upper_bound: it comes from digests, which show an update only once two states are equal.
     error_ms: how far it may be off, because the moments between which it is measured are not known exactly.
+    touched_by: the causes outside the boards that may be a large part of it (delays.py). They make it uncertain.
     """
 
     ms: float
@@ -91,6 +97,7 @@ class Duration(NamedTuple):
     is_uncertain: bool = False
     is_upper_bound: bool = False
     error_ms: float = UNKNOWN_ERROR
+    touched_by: tuple[str, ...] = ()
 
     @classmethod
     def between(cls, start: Dated, end: Dated, *, is_unfinished: bool = False) -> Duration:
@@ -100,6 +107,11 @@ class Duration(NamedTuple):
 
     def with_error(self, error_ms: float) -> Duration:
         return self._replace(error_ms=error_ms)
+
+    def mark_touched_by(self, causes: Collection[str]) -> Duration:
+        if not causes:
+            return self
+        return self._replace(is_uncertain=True, touched_by=tuple(sorted({*self.touched_by, *causes})))
 
     def with_bounds(self, shortest_ms: float, longest_ms: float) -> Duration:
         """Gives it the error that covers this range. No duration is negative."""
@@ -111,7 +123,8 @@ class Duration(NamedTuple):
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> Duration:
         marks = document["more_than"], document["uncertain"], document.get("at_most", False)
-        return cls(document["ms"], *marks, document.get("error_ms", UNKNOWN_ERROR))
+        duration = cls(document["ms"], *marks, document.get("error_ms", UNKNOWN_ERROR))
+        return duration.mark_touched_by(document.get(TOUCHED_BY_KEY, ()))
 
 
 def duration_to_json(duration: Duration | None) -> dict[str, Any] | None:
@@ -125,11 +138,13 @@ def _pick_percentiles(durations: Sequence[Duration], percents: Sequence[float]) 
     errors_ms = bound_percentile_errors([(duration.ms, duration.error_ms) for duration in durations], percents)
     is_uncertain = any(duration.is_uncertain for duration in durations)
     has_upper_bounds = any(duration.is_upper_bound for duration in durations)
+    causes = {cause for duration in durations for cause in duration.touched_by}
     picks = []
     for percent, error_ms in zip(percents, errors_ms, strict=True):
         ms = percentile(measured_ms, percent)
         is_unfinished = percentile(worst_case_ms, percent) > ms
-        picks.append(Duration(ms, is_unfinished, is_uncertain, has_upper_bounds and not is_unfinished, error_ms))
+        pick = Duration(ms, is_unfinished, is_uncertain, has_upper_bounds and not is_unfinished, error_ms)
+        picks.append(pick.mark_touched_by(causes))
     return picks
 
 
@@ -143,6 +158,7 @@ def summarise_durations(durations: Iterable[Duration]) -> dict[str, Any]:
     """Like `summarise_distribution`, with more keys where they apply.
 
     unfinished, uncertain, at_most: how many durations have that mark.
+    touched_by: cause -> how many durations it has touched.
     more_than: the statistics that are only lower bounds.
     errors_ms: the error of each statistic.
     """
@@ -161,6 +177,8 @@ def summarise_durations(durations: Iterable[Duration]) -> dict[str, Any]:
         summary["errors_ms"] = {name: round_error(pick.error_ms) for name, pick in picks.items()}
     if upper_bound_count := sum(duration.is_upper_bound for duration in sample):
         summary["at_most"] = upper_bound_count
+    if touched_counts := Counter(cause for duration in sample for cause in duration.touched_by):
+        summary[TOUCHED_BY_KEY] = dict(sorted(touched_counts.items()))
     return summary
 
 
@@ -169,4 +187,5 @@ def pick_statistic(summary: Mapping[str, Any], name: str) -> Figure:
     is_lower_bound = name in summary.get("more_than", ())
     is_upper_bound = bool(summary.get("at_most")) and not is_lower_bound
     error_ms = summary.get("errors_ms", {}).get(name, UNKNOWN_ERROR)
-    return Figure(summary[name], is_lower_bound, bool(summary.get("uncertain")), is_upper_bound, error_ms)
+    causes = tuple(summary.get(TOUCHED_BY_KEY, ()))
+    return Figure(summary[name], is_lower_bound, bool(summary.get("uncertain")), is_upper_bound, error_ms, causes)

@@ -59,6 +59,7 @@ class Divergence:
         self._blind_periods = IntervalIndex(
             [*holdings.blind_periods_ns, *timeline.unsure_periods_ns], lambda period: period
         )
+        self._delays = timeline.delays
         self._best_case = holdings.best_case and Divergence(holdings.best_case, timeline, end_ns)
 
     def is_blind(self, from_ns: int, until_ns: int) -> bool:
@@ -75,8 +76,15 @@ class Divergence:
         is_unfinished = self._is_open_at_end and until_ns >= self._end_ns
         share = sum(lengths_ms) * 1e6 / max(1, until_ns - from_ns)
         longest = Duration(max(lengths_ms), is_unfinished, is_uncertain)
+        longest = longest.mark_touched_by(self._find_delay_causes(from_ns, until_ns))
         # Only sampled states have a bound. Otherwise a clock's smallest error may join two stretches, or part them.
         return share, longest.with_error(self._error_ms) if self._error_ms else longest
+
+    def _find_delay_causes(self, from_ns: int, until_ns: int) -> set[str]:
+        causes: set[str] = set()
+        for start_ns, end_ns in () if self._delays.is_empty else self._periods.iter_overlapping(from_ns, until_ns):
+            causes.update(self._delays.mark(Duration((end_ns - start_ns) / 1e6), start_ns).touched_by)
+        return causes
 
     def _lengths_ms(self, from_ns: int, until_ns: int) -> list[float]:
         periods_ns = self._periods.iter_overlapping(from_ns, until_ns)

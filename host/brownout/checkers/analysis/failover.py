@@ -56,21 +56,21 @@ class FailOver:
     commit_error_ms: float = 0.0
     takeover_error_ms: float = 0.0
     has_heights: bool = True  # false for a protocol that only names its leader; see leaders.py
+    touched_by: tuple[str, ...] = ()  # as in Duration
 
     @property
     def commit(self) -> Duration | None:
-        return _duration_or_bound(self.commit_ms, self.ran_on_ms, self.commit_error_ms)
+        return self._build_duration(self.commit_ms, self.ran_on_ms, self.commit_error_ms)
 
     @property
     def takeover(self) -> Duration | None:
         """None if it was never the board's turn while it was off."""
-        return _duration_or_bound(self.takeover_ms, self.awaited_ms, self.takeover_error_ms)
+        return self._build_duration(self.takeover_ms, self.awaited_ms, self.takeover_error_ms)
 
-
-def _duration_or_bound(measured_ms: float | None, bound_ms: float | None, error_ms: float) -> Duration | None:
-    if measured_ms is not None:
-        return Duration(measured_ms).with_error(error_ms)
-    return None if bound_ms is None else Duration(bound_ms, is_unfinished=True)
+    def _build_duration(self, measured_ms: float | None, bound_ms: float | None, error_ms: float) -> Duration | None:
+        if measured_ms is not None:
+            return Duration(measured_ms).with_error(error_ms).mark_touched_by(self.touched_by)
+        return None if bound_ms is None else Duration(bound_ms, is_unfinished=True).mark_touched_by(self.touched_by)
 
 
 def measure_failovers(history: History) -> list[FailOver]:

@@ -67,7 +67,9 @@ class RunFigures:
             clock_error_ms = sum(self.run.timeline.report_dates.bound_clock_errors_ns(failover.cut_ns)) / 1e6
             commit_error_ms = failover.commit_error_ms + clock_error_ms
             takeover_error_ms = failover.takeover_error_ms + clock_error_ms
-            failovers.append(replace(failover, commit_error_ms=commit_error_ms, takeover_error_ms=takeover_error_ms))
+            failover = replace(failover, commit_error_ms=commit_error_ms, takeover_error_ms=takeover_error_ms)
+            commit = self.run.timeline.delays.mark(failover.commit or Duration(0.0), failover.cut_ns)
+            failovers.append(replace(failover, touched_by=commit.touched_by))
         return failovers
 
     def _find_failovers(self) -> list[FailOver]:

@@ -75,7 +75,9 @@ class SpreadMeter:
         is_unfinished, is_inferred = end_ns == NEVER_NS, self.holdings.is_inferred
         is_uncertain |= is_inferred and is_unfinished  # states that differ may all include it
         duration = Duration.between(self._timeline.report_dates.date(from_ns), self._date_arrival(known_until_ns))
-        return Duration(duration.ms, is_unfinished, is_uncertain, is_inferred and not is_unfinished, duration.error_ms)
+        is_upper_bound = is_inferred and not is_unfinished
+        duration = Duration(duration.ms, is_unfinished, is_uncertain, is_upper_bound, duration.error_ms)
+        return self._timeline.delays.mark(duration, from_ns)
 
     def _date_arrival(self, at_ns: int) -> Dated:
         """Gives bounds to the end of a wait. It may have ended because the last board that was awaited has stopped."""

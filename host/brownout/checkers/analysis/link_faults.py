@@ -109,6 +109,8 @@ def _find_mishap_links(run: RunIndex, mishap: Mishap, boards: Sequence[str]) -> 
     everybody, links = (*boards, HOST), frozenset[Link]()
     if mishap.kind is MishapKind.LINKS_DOWN:
         links = _expand_cuts([(everybody, everybody)], everybody)
+    elif mishap.kind is MishapKind.SLOW_GATEWAY:
+        return LinkFault("", SLOWED, _expand_cuts([(everybody, everybody)], everybody), mishap.from_ns, mishap.until_ns)
     elif mishap.kind is MishapKind.HOST_BLIND:  # the host also passes on the messages of boards that use their cable
         links = _isolate([HOST, *(boards if run.plan.sites else _list_cable_only_boards(run))], boards)
     elif mishap.kind in ISOLATING_MISHAP_KINDS or (mishap.kind in ABSENCE_KINDS and mishap.until_ns != NEVER_NS):

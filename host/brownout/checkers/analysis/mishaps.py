@@ -23,9 +23,11 @@ from ...history.absences import (
     read_equipment_failures,
 )
 from ...history.finding_kinds import Remedy
+from ...history.path_delays import PathDelay
 from ...history.types import BoardEvent, InfrastructureFailure
 from ...util.plurals import join_names
 from .board_lives import NEVER_NS
+from .delays import format_delay
 from .excuses import MAX_RECONNECT_NS
 from .run_index import RunIndex
 from .unplanned import BROWN_OUT, NO_NETWORK, POWER_LOSS, RESTART, SILENCE, UnplannedIncident
@@ -42,6 +44,8 @@ class MishapKind(StrEnum):
     EQUIPMENT_ERROR = "equipment error"  # a driver, gateway, port or link has raised an error
     BROWN_OUT = BROWN_OUT  # the chip said that its voltage was too low
     LAB_FAULTY = "lab faulty"  # what a board had stored was changed behind its back
+    # It voids nothing, since boards that do their work in spite of it have passed. It only excuses those that do not.
+    SLOW_GATEWAY = "slow gateway"
     # Only the board's events, or their absence, show these. Its firmware may be the cause, so they void nothing.
     BOARD_NOT_BOOTED = "board not booted"
     POWER_LOSS = POWER_LOSS
@@ -59,6 +63,7 @@ INTERRUPTION_KINDS = (MishapKind.POWER_LOSS, MishapKind.BROWN_OUT, MishapKind.SI
 UNEXPLAINED_KINDS = (MishapKind.POWER_LOSS, MishapKind.RESTART, MishapKind.SILENCE, MishapKind.NO_NETWORK)
 # While one of these lasts, its boards may not be to blame, although that is not proven.
 DOUBT_KINDS = (*INTERRUPTION_KINDS, MishapKind.NO_NETWORK, MishapKind.EQUIPMENT_ERROR)
+STALL_MARGIN_NS = 1_500_000_000  # how exactly the start and the end of a standstill are known
 SUBJECT_NAMES = {"host": "this computer", "machine": "this computer"}
 
 
@@ -87,6 +92,7 @@ class Mishap:
 
 REMEDIES = {
     MishapKind.BOARD_SUSPENDED: Remedy.FREE_THE_HOST,
+    MishapKind.SLOW_GATEWAY: Remedy.RELIEVE_GATEWAY,
     MishapKind.BOARD_GONE: Remedy.CHECK_LOST_BOARD,
     MishapKind.BOARD_WITHOUT_PORT: Remedy.CHECK_CABLE,
     MishapKind.BOARD_STUCK: Remedy.MEND_EQUIPMENT,
@@ -117,7 +123,7 @@ def find_mishaps(run: RunIndex, incidents: Sequence[UnplannedIncident]) -> list[
     stalls = [_add_power_losses(run, stall, incidents) for stall in stalls]
     incidents = [one for one in incidents if not any(has_lost_power_with(run, stall, one) for stall in stalls)]
     absences = [_convert_absence(run, one) for one in run.absences if not _was_own_restart(one, incidents)]
-    mishaps = [*stalls, *absences, *map(_convert_incident, _drop_known_absences(run, incidents))]
+    mishaps = [*_add_slow_paths(run, stalls), *absences, *map(_convert_incident, _drop_known_absences(run, incidents))]
     mishaps += (_convert_equipment_failure(run, one) for one in read_equipment_failures(run.history.manifest))
     if (failure := run.manifest.lab_failure) is not None:
         # A virtual lab lists such a failure among its surroundings as well.
@@ -216,6 +222,37 @@ def _add_host_lag(run: RunIndex, stalls: list[Mishap]) -> list[Mishap]:
 
 def _is_same_stall(stall: Mishap, from_ns: int, until_ns: int) -> bool:
     return (is_stall_of_host(stall) or is_gateway_outage(stall)) and stall.overlaps(from_ns, until_ns)
+
+
+def _add_slow_paths(run: RunIndex, stalls: Sequence[Mishap]) -> list[Mishap]:
+    """Probes are also slow during a standstill. That is one mishap, which gets what they tell about the gateway."""
+    mishaps = list(stalls)
+    for period in run.slow_paths:
+        index = next((index for index, stall in enumerate(stalls) if _is_within_standstill(period, stall)), None)
+        if index is None:
+            mishaps.append(convert_slow_path(run, period))
+            continue
+        stall, ending = stalls[index], f" (on gateway {period.gateway}, {_describe_load(period)})"
+        mishaps[index] = replace(stall, text=stall.text + ending, detail=stall.detail + ending)
+    return mishaps
+
+
+def _is_within_standstill(period: PathDelay, stall: Mishap) -> bool:
+    is_within = stall.from_ns - STALL_MARGIN_NS <= period.from_ns <= period.until_ns <= stall.until_ns + STALL_MARGIN_NS
+    return is_within and stall.kind is MishapKind.LINKS_DOWN
+
+
+def convert_slow_path(run: RunIndex, period: PathDelay) -> Mishap:
+    subject, from_ns = f"gateway {period.gateway}", max(period.from_ns, run.zero_ns)
+    facts = f"a message waited {format_delay(period.mean_ms)} in its {period.part}, {_describe_load(period)}"
+    text = f"{subject} was slow for {_format_seconds(period.until_ns - from_ns)} ({facts})"
+    detail = f"{subject} was slow from {run.moment(from_ns)} to {run.moment(period.until_ns)} ({facts})"
+    return Mishap(MishapKind.SLOW_GATEWAY, subject, from_ns, period.until_ns, text, detail)
+
+
+def _describe_load(period: PathDelay) -> str:
+    rate_text = "" if period.messages_per_s is None else f" and {period.messages_per_s:.0f} messages a second"
+    return f"at a load of {period.load:.1f}{rate_text}"
 
 
 def _convert_equipment_failure(run: RunIndex, failure: EquipmentFailure) -> Mishap:

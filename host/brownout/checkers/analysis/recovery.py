@@ -94,5 +94,6 @@ def measure_joins(run: Run, outage: Outage) -> list[Duration]:
     for uptime in run.timeline.restarts_after(outage):
         if uptime.joined_ns > uptime.from_ns or uptime.boot.of(CONNECTED_KINDS):
             end = Dated.first_of([date_join(run, uptime), Dated.exactly(run.ended_ns)])
-            durations.append(Duration.between(date_boot(run, uptime), end, is_unfinished=not uptime.has_joined))
+            duration = Duration.between(date_boot(run, uptime), end, is_unfinished=not uptime.has_joined)
+            durations.append(run.timeline.delays.mark(duration, uptime.from_ns))
     return durations

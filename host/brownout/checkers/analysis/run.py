@@ -190,7 +190,7 @@ class Run(RunIndex):
     def waits(self) -> dict[str, Waits]:
         """How long clients waited, for the operations of the log and for those of gossip."""
         requests_by_class = find_requests(self, self.timeline, may_read_alone=self.may_serve_reads_alone)
-        return {name: Waits(requests) for name, requests in requests_by_class.items()}
+        return {name: Waits(requests, self.timeline.delays) for name, requests in requests_by_class.items()}
 
     @property
     def may_serve_reads_alone(self) -> bool:

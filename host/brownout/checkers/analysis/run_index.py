@@ -20,6 +20,7 @@ from ...history.absences import format_time_of_day, read_absences
 from ...history.fault_dates import Dated
 from ...history.manifest import Manifest
 from ...history.on_demand import EventsOnDemand
+from ...history.path_delays import read_path_delays
 from ...history.stored_plan import StoredPlan
 from ...history.types import (
     BOOT_SERIES_GAP,
@@ -63,6 +64,7 @@ class RunIndex:
     absences: the times in which boards were missing without a fault.
     late_ns: periods (from, until) in which the host read events late.
     starved_ns: periods in which virtual boards lacked processor time.
+    path_delays: what the bench's own programs added to messages. slow_paths: the periods in which that was too much.
     troubles: failures of the broker, proxy, host, recorder or machine that no fault explains.
     hindered_ns: all of these periods, whichever board they concern; only users' checks read it.
     """
@@ -92,9 +94,12 @@ class RunIndex:
         self.late_ns = _find_host_lag_periods(history, self.outages, self.troubles)
         # Excludes the recorder's failures, which affect neither boards nor checks.
         self.failures = [failure for failure in self.troubles if failure.what != "recorder"]
-        self.hindered_ns = (
-            self.late_ns + self.starved_ns + [(failure.from_ns, failure.until_ns) for failure in self.failures]
-        )
+        periods = read_path_delays(history.manifest)
+        self.path_delays = [one for one in periods if one.until_ns > self.zero_ns and one.from_ns < self.ended_ns]
+        self.slow_paths = [one for one in self.path_delays if one.is_slow and one.until_ns >= self.past.horizon_ns]
+        self.hindered_ns = self.late_ns + self.starved_ns
+        self.hindered_ns += [(trouble.from_ns, trouble.until_ns) for trouble in self.failures]
+        self.hindered_ns += [(period.from_ns, period.until_ns) for period in self.slow_paths]
 
     @cached_property
     def boots(self) -> dict[str, list[Boot]]:

@@ -230,7 +230,7 @@ def summarise_mean(figures: Sequence[Figure]) -> dict[str, Any]:
     mean, low, high = mean_interval(values)
     if min(values) >= 0 and math.isfinite(low):  # times and counts are not negative
         low = max(0.0, low)
-    _, is_lower_bound, is_uncertain, is_upper_bound, _ = map(any, zip(*figures, strict=True))
+    _, is_lower_bound, is_uncertain, is_upper_bound, *_ = map(any, zip(*figures, strict=True))
     error_ms = fmean(figure.error_ms for figure in figures)
     return {
         "mean": round_significant(mean),
@@ -246,6 +246,7 @@ def _mark(value: float | None, is_uncertain: object, is_upper_bound: bool = Fals
 
 
 def _mean_duration(durations: Sequence[Duration]) -> Duration:
-    times_ms, unfinished, uncertain, upper_bounds, errors_ms = zip(*durations, strict=True)
+    times_ms, unfinished, uncertain, upper_bounds, errors_ms, causes = zip(*durations, strict=True)
     is_upper_bound = any(upper_bounds) and not any(unfinished)
-    return Duration(fmean(times_ms), any(unfinished), any(uncertain), is_upper_bound, fmean(errors_ms))
+    mean = Duration(fmean(times_ms), any(unfinished), any(uncertain), is_upper_bound, fmean(errors_ms))
+    return mean.mark_touched_by(set().union(*causes))

@@ -31,6 +31,7 @@ from collections.abc import Callable, Collection
 from functools import cache, cached_property
 from itertools import permutations
 
+from ...config.campaign.board_settings import find_tolerated_delay_ms
 from ...config.faults.kinds import kinds_where
 from .board_lives import NEVER_NS
 from .excuses import FAULTS, NOISE, RECONNECTING, Excuse
@@ -46,7 +47,7 @@ IMPAIRING_CAUSES = (*IMPAIRING_KINDS, NOISE, *DOUBT_KINDS, *SET_ASIDE_KINDS)
 DISTURBANCES = (*FAULTS, *MishapKind)
 Causes = tuple[str, ...] | frozenset[str]
 # A link that is no slower or lossier than this still counts. The timeouts of a user's protocol are not known.
-MAX_DELAY_IN_TIMEOUTS, MAX_LOSS = 0.1, 0.05
+MAX_LOSS = 0.05
 OWN_MAX_DELAY_MS, OWN_MAX_LOSS = 5.0, 0.01
 Impairment = tuple[str, int, int]  # board, from, until
 
@@ -59,8 +60,7 @@ class Stretches:
         self._boards = frozenset(run.history.board_names().values())
         self._max_delay_ms, self._max_loss = OWN_MAX_DELAY_MS, OWN_MAX_LOSS
         if has_log:
-            shortest_timeout_ms = min(run.setting(name) for name in ("propose_timeout_ms", "vote_timeout_ms"))
-            self._max_delay_ms, self._max_loss = shortest_timeout_ms * MAX_DELAY_IN_TIMEOUTS, MAX_LOSS
+            self._max_delay_ms, self._max_loss = find_tolerated_delay_ms(run.manifest.timing), MAX_LOSS
         self.links_impaired_by = cache(self._find_impaired_links)
         self.of_boards = cache(self._find_stretches_of_boards)
         self._list_excuses, self._index_excuses = cache(timeline.list_excuses), cache(self._build_index)

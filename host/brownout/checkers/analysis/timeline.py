@@ -32,6 +32,7 @@ from ...history.types import FaultRecord, FaultStage
 from . import unplanned
 from .board_lives import NEVER_NS, Uptime, date_join, find_unreported_wait, find_uptimes, iter_running_periods
 from .boots import Outage
+from .delays import Delays, convert_path_delays
 from .excuses import SPANS_BY_CAUSE, Excuse, find_fault_excuses, make_excuse
 from .interval_index import IntervalIndex, Span, duration_excluding_ns, subtract_spans
 from .link_faults import CUT, Link, LinkFault, find_link_faults
@@ -51,6 +52,7 @@ from .run_index import POWER_OFF_KINDS, RunIndex
 # Boards that start within this time of the first of them do so together. Otherwise a blackout, whose boards never boot
 # in the same instant, would seem to leave the first of them alone.
 TOGETHER_NS = 50_000_000
+KINDS_FOR_ALL_BOARDS = (MishapKind.HOST_BLIND, MishapKind.LINKS_DOWN, MishapKind.SLOW_GATEWAY)
 MAX_LOSS_DELAY_NS = 3_000_000_000  # how long after its last event a board that has gone may still have run
 
 
@@ -247,6 +249,16 @@ class Timeline:
         """The periods in which virtual boards lacked processor time."""
         return self._run.starved_ns
 
+    @property
+    def slow_ns(self) -> list[Span]:
+        """The periods in which a gateway was too slow for the boards' timeouts."""
+        return [(period.from_ns, period.until_ns) for period in self._run.slow_paths]
+
+    @cached_property
+    def delays(self) -> Delays:
+        """What the bench itself has added to the times that figures measure."""
+        return Delays(convert_path_delays(self._run.path_delays, self._run.ended_ns))
+
     @cached_property
     def lab_failure(self) -> Mishap | None:
         """The mishap that changed what a board had stored. What the boards did after it proves nothing."""
@@ -291,7 +303,7 @@ class Timeline:
         run = self._run
         excuses = [excuse for excuse in self._fault_excuses if excuse.cause in causes]
         for mishap in (mishap for mishap in self.mishaps if mishap.kind in causes):
-            boards = None if mishap.kind in (MishapKind.HOST_BLIND, MishapKind.LINKS_DOWN) else mishap.boards
+            boards = None if mishap.kind in KINDS_FOR_ALL_BOARDS else mishap.boards
             excuses.append(make_excuse(run, mishap.kind, boards, mishap.from_ns, mishap.until_ns))
         for cause in filter(SPANS_BY_CAUSE.__contains__, causes):
             for board, *span in SPANS_BY_CAUSE[cause](run):
@@ -323,14 +335,14 @@ class Timeline:
             doubts = (doubt for doubt in self.list_excuses(DOUBT_KINDS) if doubt.boards)
             spans = [doubt.in_place for doubt in doubts if boards is None or not doubt.boards.isdisjoint(boards)]
             self._hindrances[boards] = IntervalIndex(
-                [*self.void_periods_ns, *self.starved_ns, *spans], lambda span: span
+                [*self.void_periods_ns, *self.starved_ns, *self.slow_ns, *spans], lambda span: span
             )
         return self._hindrances[boards]
 
     @property
     def has_doubts(self) -> bool:
         """Whether any period is excused without being void."""
-        return bool(self.starved_ns or self.interruptions)
+        return bool(self.starved_ns or self.slow_ns or self.interruptions)
 
     def was_hindered(self, from_ns: int, until_ns: int, boards: tuple[str, ...] | None = None) -> bool:
         """Whether anything but a fault may have delayed the boards, or hidden them from Brownout, in that period."""

@@ -140,6 +140,7 @@ class Views:
                             end = self._timeline.report_dates.date(after.from_ns + round(duration.ms * 1e6))
                             dated = Duration.between(start, end)
                             duration = duration._replace(ms=dated.ms, error_ms=dated.error_ms)
+                            duration = self._timeline.delays.mark(duration, after.from_ns)
                             (returns if is_back else departures).append(ViewChange(subject, duration))
         return departures, returns
 

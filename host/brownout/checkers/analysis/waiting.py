@@ -15,6 +15,7 @@ from ...consistency.workloads.model import STRONG
 from ...history.fault_dates import Dated
 from ...history.types import Operation, Outcome
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
+from .delays import Delays
 from .distribution import Duration
 from .interval_index import IntervalIndex
 from .run_index import RunIndex
@@ -34,10 +35,11 @@ class Request(NamedTuple):
     is_refused: bool
     name: str
     shows_service: bool = True  # false for a read that a board may answer alone: it neither begins nor ends an outage
+    touched_by: tuple[str, ...] = ()  # as in Duration
 
     @property
     def latency(self) -> Duration:
-        return Duration((self.until_ns - self.planned_ns) / 1e6, not self.is_served)
+        return Duration((self.until_ns - self.planned_ns) / 1e6, not self.is_served).mark_touched_by(self.touched_by)
 
 
 def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = False) -> dict[str, list[Request]]:
@@ -56,6 +58,8 @@ def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = F
         request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), timeline)
         if operation.operation in read_names or (may_mismatch_alone and operation.status == "mismatch"):
             request = request._replace(shows_service=False)
+        if not timeline.delays.is_empty:
+            request = request._replace(touched_by=timeline.delays.mark(request.latency, request.planned_ns).touched_by)
         requests[GOSSIP if operation.operation in gossip_names else LOG].append(request)
     return {name: sorted(class_requests) for name, class_requests in requests.items()}
 
@@ -88,8 +92,9 @@ def _read_request(operation: Operation, timed_out_ns: int, timeline: Timeline) -
 class Waits:
     """The requests of one class. outages_ns: (from, until) for each time in which some waited and none was served."""
 
-    def __init__(self, requests: list[Request]) -> None:
+    def __init__(self, requests: list[Request], delays: Delays | None = None) -> None:
         self.requests = requests
+        self._delays = delays or Delays(())
         self._planned_ns = [request.planned_ns for request in requests]
         self._telling_requests = [request for request in requests if request.shows_service]
         self.served_ns = sorted(request.until_ns for request in self._telling_requests if request.is_served)
@@ -114,7 +119,8 @@ class Waits:
             return None
         length_ns, end_ns = max(parts)
         is_never_served = not self.served_ns or self.served_ns[-1] < end_ns
-        return Duration(length_ns / 1e6, is_never_served and end_ns <= until_ns)
+        outage = Duration(length_ns / 1e6, is_never_served and end_ns <= until_ns)
+        return self._delays.mark(outage, min(until_ns, end_ns) - length_ns)
 
     def measure_fault_downtime(self, beginning: Dated, end: Dated) -> Duration | None:
         """`measure_downtime` with its error. Clients time their own requests, so only the fault's dates are inexact."""
@@ -141,7 +147,7 @@ class Waits:
             return self.longest_outage(from_ns, min(last_ns, self._earliest_answers_ns[index]))
         longest = self.longest_outage(from_ns, last_ns)
         was_asked_later = bool(self._telling_requests) and self._telling_requests[-1].planned_ns >= until_ns
-        return Duration(longest.ms, is_unfinished=True) if longest is not None and was_asked_later else longest
+        return longest._replace(is_unfinished=True) if longest is not None and was_asked_later else longest
 
     def _merge_waits(self) -> list[list[int]]:
         """The periods in which at least one request waited.

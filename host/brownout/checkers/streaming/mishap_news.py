@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from ...history.path_delays import RECORD_LAG_NS
 from ...history.types import Check, Verdict
 from ...util.plurals import format_count
 from ..analysis.board_lives import NEVER_NS
@@ -62,6 +63,8 @@ def _find_stage(run: Run, mishap: Mishap) -> str:
     """A host that can report its own stall has got over it."""
     if mishap.failure is not None:
         return "lasting" if mishap.until_ns == NEVER_NS else "over"
+    if mishap.kind is MishapKind.SLOW_GATEWAY:
+        return "over" if mishap.until_ns < run.ended_ns - RECORD_LAG_NS else "lasting"
     if mishap.until_ns < run.ended_ns - ONGOING_NS or mishap.subject in ("host", "machine"):
         return "over"
     is_alarming = mishap.kind in STALL_KINDS and run.ended_ns - mishap.from_ns > ALARM_AFTER_NS
@@ -76,6 +79,8 @@ def _describe_mishap(run: Run, mishap: Mishap, stage: str, is_first: bool) -> di
         text += f"; going on with {format_count(present_count, 'board')}"
     elif mishap.kind in STALL_KINDS and stage != "over":
         text = f"{text.replace(' was ', ' has been ', 1)}; faults wait until that is over"
+    elif mishap.kind is MishapKind.SLOW_GATEWAY and stage != "over":
+        text = text.replace(" was ", " has been ", 1)
     if fault_ids := row["unjudged_faults"]:
         text += f"; {', '.join(fault_ids)} {'is' if len(fault_ids) == 1 else 'are'} not judged"
     at_ns = mishap.from_ns if is_first else min(mishap.until_ns, run.ended_ns)

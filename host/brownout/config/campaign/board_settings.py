@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from ...protocols.registry import single_board_config
 from ...util.toml_keys import CAMPAIGN_FILE, TIME, Key, Need, TableKeys, integer_in
 from ...util.toml_reader import MAX_SEED, TomlTable
 from ..faults.kinds import NOT_SIMULATED
 
+MAX_DELAY_IN_TIMEOUTS = 0.1  # a message that takes no longer than this share of a timeout is not late
+VOTING_TIMEOUTS = ("propose_timeout_ms", "vote_timeout_ms")
 TIMING_KEYS = TableKeys(CAMPAIGN_FILE, "[timing]", "The intervals and timeouts of Brownout's firmware.", {
     "tick_ms": Key(integer_in(1, 1000),
         "interval at which the firmware calls each protocol's timer function, `on_tick`", None, stretch=TIME),
@@ -80,6 +85,12 @@ BOUND_KEYS = TableKeys(CAMPAIGN_FILE, "[bounds]",
         "size at which a board stops adding log entries to one reply, when it sends a peer the entries that the peer"
         " has missed; the default is 96 on an ESP32 with Wi-Fi", None),
 })  # fmt: skip
+
+
+def find_tolerated_delay_ms(timing: Mapping[str, Any]) -> float:
+    """By how much a link or a gateway may delay each message without troubling boards that have these settings."""
+    config = single_board_config({name: timing[name] for name in VOTING_TIMEOUTS if timing.get(name) is not None})
+    return float(MAX_DELAY_IN_TIMEOUTS * min(getattr(config, name) for name in VOTING_TIMEOUTS))
 
 
 def read_board_settings(document: TomlTable) -> dict[str, int]:

@@ -13,6 +13,7 @@ import logging
 import os
 import shlex
 import socket
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -263,6 +264,15 @@ class LocalGateway(_CommandRunner):
     def _execute_shell_line(self, line: str, host_timeout_s: float) -> Any:
         self.guard()
         return self._context.run(line, timeout=host_timeout_s, **RUN_OPTIONS)
+
+    def open_stream(self, argv: Sequence[str]) -> CommandStream:
+        """Starts a long-running interactive command. Raises OSError if it cannot."""
+        own_end, command_end = socket.socketpair()
+        with command_end:
+            descriptor = command_end.fileno()
+            process = subprocess.Popen(argv, stdin=descriptor, stdout=descriptor, stderr=subprocess.DEVNULL)
+        threading.Thread(target=process.wait, daemon=True).start()
+        return CommandStream(own_end)
 
 
 class CommandStream:

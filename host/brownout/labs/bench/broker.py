@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any
 
@@ -55,6 +55,7 @@ class BenchBroker:
         if not is_unit_name(unit):
             raise UsageError(f"broker: {unit!r} is not a valid name for a systemd unit")
         self._rig_unit, self._prefers_own_unit = unit, prefers_own_unit
+        self.on_stall_change: Callable[[bool], None] = lambda _is_stalled: None
 
     @cached_property
     def _unit(self) -> str:
@@ -67,6 +68,7 @@ class BenchBroker:
         self._send_signal("SIGKILL")
 
     def stall(self) -> None:
+        self.on_stall_change(True)
         self._send_signal("SIGSTOP")
 
     def start(self) -> None:
@@ -77,6 +79,7 @@ class BenchBroker:
             # systemd allows five starts in ten seconds, manual ones included, unless its counter is reset.
             self._gateway.run(["systemctl", "reset-failed", "--", self._unit], check=False)
             self._gateway.run(["systemctl", "start", "--", self._unit])
+        self.on_stall_change(False)
 
     def state(self) -> dict[str, Any]:
         output = self._gateway.run(["systemctl", "show", "-p", "MainPID", "--", self._unit]).stdout

@@ -17,6 +17,7 @@ from ...hardware.gateway.connection import open_gateway
 from ...hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL, GatewayFile, install_files
 from ...hardware.gateway.sudo import Sudo
 from ...hardware.gateway.user_files import Installation, UserFiles
+from ...on_gateway.path_probe import PROBE_SOCKET
 from ..shared_lock import find_lock_file, hold_rig
 from . import BenchSpec, links_service
 from .broker import BenchBroker, guard_file
@@ -40,7 +41,8 @@ def list_user_files(rig: Rig, name: str) -> UserFiles:
         return UserFiles(programs, state, [])
     folder = links_service.proxy_folder(rig)
     programs += [f"{folder}/{file}" for file in links_service.PROXY_FILE_NAMES]
-    return UserFiles(programs, [*state, f"{folder}/control.sock"], [links_service.SERVICE_NAME])
+    state += [f"{folder}/control.sock", f"{folder}/{PROBE_SOCKET}"]
+    return UserFiles(programs, state, [links_service.SERVICE_NAME])
 
 
 class BenchInstaller:

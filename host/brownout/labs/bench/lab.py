@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 import tempfile
+import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -33,6 +34,7 @@ from ...hardware.gateway.tcp_forwarding import ForwardedPort
 from ...hardware.transport import broker_keys
 from ...hardware.transport.broker_keys import BrokerCredentials
 from ...hardware.transport.cables import SerialHub
+from ...history.path_delays import PathDelay
 from ...history.types import InfrastructureFailure
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.server import DEVICES, REPLICAS
@@ -48,6 +50,7 @@ from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
 from .links_service import plain_board_names
 from .outages import GatewayPresence, ProxyFailureLog
+from .path_watch import PathWatch, ProbeReports
 from .plan_validation import boards_without_reset_pin
 from .power import POLL_INTERVAL_S, PORT_LOSS_TIMEOUT_S, PowerFeed
 from .qualify import boards_with_self_powered_ports
@@ -56,6 +59,7 @@ from .traffic_shaping import TrafficShaper
 
 SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
 UNKNOWN_COMMAND = 2  # linkctl's exit code
+PROXY_STATE_LIFE_NS = 3_000_000_000  # the probe brings a new one every second
 CA_ON_BOARD = "brownout_node.der"  # not in a folder brownout_node, which would hide an image's frozen modules
 
 
@@ -110,6 +114,7 @@ class BenchLab(Lab):
         self._tunnels: list[SerialTunnel] = []
         self._presence = GatewayPresence()
         self._proxy_log = ProxyFailureLog()
+        self._path_watches: list[PathWatch] = []  # one for each gateway
         self._proxy_restorers: list[Callable[[], None]] = []
         self._broker_addresses: dict[str, tuple[str, int]] = {}  # MQTT user -> where this machine connects as that user
         self._emulated_cables: dict[str, Callable[[bool], None]] = {}  # plugs or unplugs each computer's "cable"
@@ -257,7 +262,7 @@ class BenchLab(Lab):
         links = self.spec.links
         argv = [links.control, DEVICES, "probe"]
         if self._gateways[links.gateway].run(argv, timeout_s=PROXY_TIMEOUT_S, check=False).exit_code == UNKNOWN_COMMAND:
-            self.infrastructure_failures()  # records the death of the old one
+            self._ask_proxy_for_state()  # records the death of the old one
             self._choose_proxy(DEVICES)
             for restore in self._proxy_restorers:
                 restore()
@@ -408,6 +413,7 @@ class BenchLab(Lab):
         link = BenchLink(self._gateways[links.gateway], links.control, links.lease_s, mechanisms, lease_holders)
         self._exit_stack.callback(link.close)
         broker = BenchBroker(self._gateways[self.spec.broker.gateway], self.spec.broker.unit, prefers_own_unit=True)
+        broker.on_stall_change = self._note_planned_stall
         control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
         device_broker = DeviceBroker(broker, control)
         self._proxy_restorers = [device_broker.restore_mode, link.restore_rules]
@@ -463,13 +469,45 @@ class BenchLab(Lab):
             mechanisms.append(TrafficShaper(self._network_devices, shaping_gateways, leases, links.by_tc))
         return mechanisms, lease_holders
 
+    def start_probes(self, slow_from_ms: float) -> None:
+        for name, spec in self.rig.gateways.items():
+            if settings := self._choose_probe_settings(name):
+                watch = PathWatch(spec, settings, ProbeReports(name, slow_from_ms, self._proxy_log.add_state))
+                self._path_watches.append(self._exit_stack.enter_context(closing(watch)))
+
+    def flush_gateways(self) -> None:
+        for watch in self._path_watches:
+            watch.flush()
+
+    def _choose_probe_settings(self, gateway: str) -> dict[str, str]:
+        """A computer that is a board is under test, so its own serial agent does not count as the bench's."""
+        settings: dict[str, str] = {}
+        if gateway == self.spec.links.gateway:
+            settings |= {"control": self.spec.links.control, "user": "host", "password": self._passwords["host"]}
+        ports = [board.port for board in self.rig.boards if board.gateway == gateway and not board.computer]
+        if ports:
+            settings |= {"serial_tool": f"{self.rig.gateways[gateway].tools}/{SERIAL_TOOL}", "port": ports[0]}
+        return settings
+
+    def _note_planned_stall(self, is_stalled: bool) -> None:
+        for watch in self._path_watches:
+            watch.reports.note_planned_stall(is_stalled, time.monotonic_ns())
+
+    def list_path_delays(self) -> list[PathDelay]:
+        return [period for watch in self._path_watches for period in watch.reports.list_periods()]
+
     def infrastructure_failures(self) -> list[InfrastructureFailure]:
-        """When the link proxy stalled or was gone."""
+        """When the link proxy was gone, and when it or a serial agent stood still."""
+        if time.monotonic_ns() - self._proxy_log.answered_ns > PROXY_STATE_LIFE_NS:
+            self._ask_proxy_for_state()
+        standstills = [failure for watch in self._path_watches for failure in watch.reports.list_standstills()]
+        return [*self._proxy_log.failures, *standstills]
+
+    def _ask_proxy_for_state(self) -> None:
         links = self.spec.links
         with suppress(RigError):  # its gateway is away, which is reported by itself
             control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
-            self._proxy_log.add_state(control.request("link", "state"))
-        return self._proxy_log.failures
+            self._proxy_log.add_state(control.request("link", "state"), time.monotonic_ns())
 
     def starvation(self) -> dict[str, Any] | None:
         assert self.rig.broker is not None

@@ -1,7 +1,8 @@
-"""Notices when a bench's gateways are out of reach, and when its link proxy has stalled or died. Must not judge."""
+"""Notices when a bench's gateways are out of reach, and when its link proxy has died. Must not judge."""
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Mapping
 from typing import Any
@@ -52,35 +53,26 @@ class GatewayPresence:
 
 
 class ProxyFailureLog:
-    """A proxy knows only its own life, so this keeps what each one has said. Times are those of the monotonic clock."""
+    """Notes each death of the proxy, which shows as a new start. Times are those of the monotonic clock."""
 
     def __init__(self) -> None:
-        self._earlier_failures: list[InfrastructureFailure] = []
-        self._standstills: list[InfrastructureFailure] = []  # of the proxy that answered last
-        self._answered_ns = 0
-
-    @property
-    def failures(self) -> list[InfrastructureFailure]:
-        return [*self._earlier_failures, *self._standstills]
+        self._lock = threading.Lock()
+        self.failures: list[InfrastructureFailure] = []
+        self.answered_ns = 0
 
     def note_answer(self) -> None:
         """The same proxy as before has answered just now."""
-        self._answered_ns = time.monotonic_ns()
+        with self._lock:
+            self.answered_ns = time.monotonic_ns()
 
-    def add_state(self, state: Mapping[str, Any]) -> None:
-        """state: the proxy's answer to `link state`, just now."""
+    def add_state(self, state: Mapping[str, Any], answered_ns: int) -> None:
+        """state: the proxy's answer to `link state`."""
         if "up_s" not in state:  # installed by an earlier release
             return
-        now_ns = time.monotonic_ns()
-        started_ns = now_ns - int(state["up_s"] * 1e9)
-        # A proxy that has started since the last answer is a new one, so the old one died in between.
-        if started_ns > self._answered_ns:
-            death = InfrastructureFailure(PROXY_LABEL, "gone at some time", self._answered_ns, started_ns)
-            self._earlier_failures += [*self._standstills, death]
-        self._answered_ns = now_ns
-        self._standstills = [
-            InfrastructureFailure(
-                PROXY_LABEL, "at a standstill", started_ns + int(from_s * 1e9), started_ns + int(until_s * 1e9)
-            )
-            for from_s, until_s in state["standstills"]
-        ]
+        started_ns = answered_ns - int(state["up_s"] * 1e9)
+        with self._lock:
+            # A proxy that has started since the last answer is a new one, so the old one died in between.
+            if started_ns > self.answered_ns:
+                death = InfrastructureFailure(PROXY_LABEL, "gone at some time", self.answered_ns, started_ns)
+                self.failures = [*self.failures, death]
+            self.answered_ns = max(self.answered_ns, answered_ns)

@@ -223,6 +223,7 @@ class DeviceSession(RelaySession):
                 if options & packets.NO_LOCAL_OPTION:
                     self.proxy.record_feature(self, packets.NO_LOCAL)
         elif first_byte >> 4 == PUBLISH:
+            self.proxy.message_count += 1
             topic, payload = packets.parse_publish(first_byte, body, login.level)
             self.proxy.publications.add(self.board, topic, payload, is_retained=bool(first_byte & RETAIN_FLAG))
             if topic:
@@ -252,6 +253,7 @@ class DeviceSession(RelaySession):
 
     def _inspect_broker_packet(self, login: packets.Login, first_byte: int, body: bytes) -> None:
         if first_byte >> 4 == PUBLISH:
+            self.proxy.message_count += 1
             topic, _payload = packets.parse_publish(first_byte, body, login.level)
             is_retained = bool(first_byte & RETAIN_FLAG)
             self.proxy.record_event(self, MqttEventKind.DELIVERY, topic=_decode(topic), retained=is_retained)

@@ -69,6 +69,7 @@ class LinkProxy:
         self._listen_addresses = listen if isinstance(listen, Mapping) else dict.fromkeys(self.boards, listen)
         self.upstream = (upstream_host, upstream_port)
         self.rules = RuleBook(self.boards, messages, seed)
+        self.message_count = 0  # from boards and to boards
         self.ports: dict[str, int] = {}
         self.route_ports: dict[str, dict[str, int]] = {board: {} for board in self.boards}
         self._routes = dict(routes or {})

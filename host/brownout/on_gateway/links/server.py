@@ -10,6 +10,8 @@ host leaves no partition behind. `linkctl` sends commands through DIRECTORY/cont
     serve replicas|devices        which proxy has the boards' ports: this folder's, or the one for users' own firmware
     devices events|probe|drop     devices mode MODE       for the latter; see on_gateway/devices/proxy.py
 
+DIRECTORY/probe.sock leads to the broker as a board's port does, but no rule applies to it.
+
 Must not know why a rule was set, and must not write files.
 """
 
@@ -23,7 +25,6 @@ import socket
 import ssl
 import sys
 import time
-from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -34,14 +35,13 @@ from ..devices.port import ACCEPTS, REFUSES, SILENT
 from ..devices.proxy import DeviceProxy
 from ..devices.socket_filters import can_count_syns
 from .proxy import LinkProxy
+from .session import RelaySession
 
 DEFAULT_LEASE_S = 15.0
 MAX_LEASE_S = 3600.0
 MAX_REQUEST_BYTES = 1 << 20
 REQUEST_TIMEOUT_S = 5.0
-STALL_CHECK_INTERVAL_S = 0.5
-STALL_THRESHOLD_S = 2.0  # a longer gap between checks means that this process was stalled, and relayed nothing
-MAX_RECORDED_STALLS = 1000
+PROBE_NAME, PROBE_SOCKET = "probe", "probe.sock"
 REPLICAS, DEVICES = "replicas", "devices"
 # Users' own firmware logs in with its board's name. With this added, the broker lets it use topics of its own.
 DEVICE_USER_SUFFIX = "@device"
@@ -69,14 +69,6 @@ class LinkController:
         self._expiry_timers: dict[str, asyncio.TimerHandle] = {}  # by rule
         self.expired_count = 0
         self._started_s = time.monotonic()
-        self._stalls: deque[tuple[float, float]] = deque(maxlen=MAX_RECORDED_STALLS)  # in seconds since the start
-
-    def watch_for_stalls(self, previous_s: float = 0.0) -> None:
-        """Records when this process was stalled, so that the host blames no board for it. Reschedules itself."""
-        now_s = time.monotonic() - self._started_s
-        if now_s - previous_s > STALL_THRESHOLD_S:
-            self._stalls.append((previous_s, now_s))
-        asyncio.get_running_loop().call_later(STALL_CHECK_INTERVAL_S, self.watch_for_stalls, now_s)
 
     def run_command(self, argv: list[str]) -> Any:
         if len(argv) < 2 or argv[0] != "link" or argv[1] not in ("apply", "clear", "counts", "renew", "state"):
@@ -105,7 +97,8 @@ class LinkController:
                 "rules": sorted(self.proxy.rules.rule_ids()),
                 "expired": self.expired_count,
                 "up_s": time.monotonic() - self._started_s,
-                "standstills": list(self._stalls),
+                "messages": self.proxy.message_count,
+                "standstills": [],  # hosts of earlier releases read it; today's find them with path_probe.py
             }
         return self.proxy.counts()
 
@@ -223,9 +216,15 @@ async def start_proxy(settings: dict[str, Any], *, for_devices: bool = False) ->
     return proxy
 
 
+async def serve_probes(settings: dict[str, Any]) -> None:
+    """A second proxy in the same event loop, which never gets a rule, makes a probe wait as long as any message."""
+    proxy = LinkProxy(settings["bed"], [PROBE_NAME], settings["broker"][0], settings["broker"][1], messages={})
+    await asyncio.get_running_loop().create_unix_server(lambda: RelaySession(proxy, PROBE_NAME).up_side, PROBE_SOCKET)
+
+
 async def _serve_links(settings: dict[str, Any]) -> None:
     controller = LinkController(await start_proxy(settings))
-    controller.watch_for_stalls()
+    await serve_probes(settings)
     control = ControlServer(controller, settings)
     server = await asyncio.start_unix_server(control.serve, "control.sock", limit=MAX_REQUEST_BYTES)
     async with server:

@@ -31,7 +31,7 @@ MARKS_NOTE = (
 MARK_MEANINGS = {
     r"> \d": "> had not finished",
     r"≤ \d": "≤ an upper bound",
-    r"[s%\d]\?": "? uncertain: events were lost, or a time is unknown",
+    r"[s%\d]\?": "? uncertain: events were lost, a time is unknown, or the bench was slow",
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum

@@ -344,6 +344,9 @@ class ServerTestbed:
     def custom_protocol_digests(self) -> dict[str, dict[str, str]]:
         return {}
 
+    def wait_for_held_events(self) -> None:
+        """Does nothing: servers report no events."""
+
     def check_standing(self) -> None:
         self._machines.check()
         self._client.check()
