@@ -7,6 +7,7 @@ import time
 from contextlib import contextmanager
 
 from brownout.history.finding_kinds import Remedy
+from brownout_virtual.bench.namespaces import run
 from campaign_process import fault_records
 from cli_runner import BROWNOUT_ARGV
 from namespace_bench import NamespaceBench
@@ -105,6 +106,19 @@ class Night:
     def wait_for_verdict(self):
         assert self.process.wait() in (0, 1, 3) and "Traceback" not in self.output, self.output
         return json.loads((self.folder / "verdict.json").read_text())
+
+
+def find_host_address(bench):
+    """(the bench's own bridge, the host's address on it)."""
+    words = run("ip", "-o", "route", "get", bench.rig.broker.host).split()
+    return words[words.index("dev") + 1], words[words.index("src") + 1]
+
+
+def change_address(night):
+    bridge, address = find_host_address(night.bench)
+    network, _, number = address.rpartition(".")
+    run("ip", "address", "del", f"{address}/24", "dev", bridge)
+    run("ip", "address", "add", f"{network}.{int(number) - 1}/24", "dev", bridge)
 
 
 def list_doubts(document):

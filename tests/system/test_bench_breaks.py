@@ -12,7 +12,7 @@ import pytest
 from bench_failures import inject_bench_failure
 from brownout.on_gateway.lock_agent import SILENCE_S
 from brownout_virtual.bench.namespaces import inside, run
-from night_bench import Night, list_doubts, tutorial_bench
+from night_bench import Night, change_address, find_host_address, list_doubts, tutorial_bench
 
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.needs("sshd", "mosquitto"), pytest.mark.timeout(900)]
 
@@ -21,19 +21,6 @@ pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.needs("sshd", "m
 def bench(tmp_path_factory):
     with tutorial_bench(tmp_path_factory.mktemp("bench")) as bench:
         yield bench
-
-
-def find_host_address(bench):
-    """(the bench's own bridge, the host's address on it)."""
-    words = run("ip", "-o", "route", "get", bench.rig.broker.host).split()
-    return words[words.index("dev") + 1], words[words.index("src") + 1]
-
-
-def change_address(night):
-    bridge, address = find_host_address(night.bench)
-    network, _, number = address.rpartition(".")
-    run("ip", "address", "del", f"{address}/24", "dev", bridge)
-    run("ip", "address", "add", f"{network}.{int(number) - 1}/24", "dev", bridge)
 
 
 def lose_packets(seconds, night):

@@ -19,7 +19,7 @@ from brownout.output.replay.engine import RunReplay
 from campaign_process import count_faults
 from cli_runner import BROWNOUT_ARGV, run_brownout
 from namespace_bench import NamespaceBench, bench_fixture
-from night_bench import Night, list_doubts, read_files
+from night_bench import Night, change_address, list_doubts, read_files
 from sensor_bench import bench_with_sensors
 from server_runs import format_small_campaign
 from virtual_lab_helpers import start_lab
@@ -108,6 +108,20 @@ def test_interrupted_run_goes_on_in_its_folder(bench, tmp_path):
     assert "f01" in document["judged"]["unjudged_faults"]
     assert "resumed after a break" in (tmp_path / "told").read_text()
     assert "the run broke off" in (night.folder / "report.html").read_text()
+
+
+@pytest.mark.rest
+def test_run_outlives_a_power_cut_and_a_new_address(bench, tmp_path):
+    with open_night(bench, tmp_path, format_night(*[SPLIT] * 4), "--resume") as night:
+        night.start().wait_for_fault("f01", "applied")
+        night.kill()
+        night.lose_unsynced_ends(Random(1))
+        night.start().wait_for_fault("f02", "healed")
+        change_address(night)
+        document = night.wait_for_verdict()
+    assert document["verdict"] != "invalid" and list_doubts(document).keys() <= {"faults"}, night.output
+    assert sum("resumed" in mishap["text"] for mishap in document["mishaps"]) == 1 < len(document["mishaps"])
+    assert document["judged"]["of_faults"] == 4 and "not healed" not in night.output, night.output
 
 
 def measure_resume(night):
