@@ -7,10 +7,11 @@ keeps them, and NVS for good. It also wakes the board from deep sleep. Must not 
 from __future__ import annotations
 
 import json
+import posixpath
 import re
 import struct
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -38,8 +39,12 @@ VOLATILE_SETTINGS = ("clock_ahead_ns", "rtc_memory")
 DEEP_SLEEP = "deep sleep"
 CREATED_FILES = "created_files"  # among the settings; see rom/lib/stock/new_files.py
 RUNNING_LINE, RUNNING_PERIOD_S = b"\nbrownout: the program runs\n", 0.5
-# These two modules lie beside the boot ROM, which is out of reach once the flash is mounted.
-BEFORE_MOUNT = '    __import__("flash_guard").install(rom)\n    __import__("wrapping_ticks")\n'
+# These modules lie beside the boot ROM, which is out of reach once the flash is mounted.
+BEFORE_MOUNT = """\
+    __import__("flash_guard").install(rom)
+    __import__("opened_files").install(rom)
+    __import__("wrapping_ticks")
+"""
 PROGRAM_BOOT = BOOT.replace("    rom.start(", BEFORE_MOUNT + "    rom.start(").replace(
     "rom.run(globals())",
     """\
@@ -139,6 +144,7 @@ class ProgramBoard(Chip):
         self._stand_ins: set[str] = set()
         self.platform: str = settings["platform"]
         self.activity = Activity()
+        self.project_files: Collection[str] = ()
         self._memory_log = MemoryLog()
         self._booted_us = 0
         self._is_asleep = False
@@ -239,6 +245,8 @@ class ProgramBoard(Chip):
             self.on_read(argument)
         elif request == "takes":
             self.on_stream_read(argument)
+        elif request == "opens":
+            self._note_opened_file(*argument.split("\t", 1))
         elif request == "loads":
             self.activity.has_mqtt_client = True
         elif request == "polls":
@@ -285,6 +293,11 @@ class ProgramBoard(Chip):
             self.activity.outside_hosts.setdefault(port, host)
         else:
             super()._handle_rom_request(request, argument)
+
+    def _note_opened_file(self, folder: str, path: str) -> None:
+        name = posixpath.normpath(posixpath.join("/", folder, path)).lstrip("/")
+        if name in self.project_files:
+            self.activity.opened_files.add(name)
 
     def _note_stand_in(self, name: str) -> None:
         activity = self.activity

@@ -100,10 +100,13 @@ class ProjectBoards:
             )
             if heap_kib := self.roles.get(name, {}).get("heap_kib"):
                 settings["free_bytes"] = 1024 * heap_kib
+            if web_answer := self.roles.get(name, {}).get("web_answer"):
+                settings["web_answer"] = web_answer
             settings = links.complete_settings(name, settings | {"watched": self.watched})
             files = fold_error_constants(files, settings["chip"]["error_numbers"])
             image.write_bytes(_build_image(model.geometry, tuple(files.items())))
             board = create_board(name, model, image, serial_folder / name, settings)
+            board.project_files = set(project.files)
             links.air.own_names.update(self.roles.get(name, {}).get("own_networks", ()))
             links.add_board(board, "\n".join([project.source, *texts.values()]))
             yield board

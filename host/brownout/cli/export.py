@@ -78,23 +78,36 @@ def export(
 @click.command()
 @run_argument
 @click.option("--out", type=PATH, help="The archive to write; by default named after the run.")
-def bundle(run: Path, out: Path | None) -> int:
-    """Pack a RUN into an archive.
+@click.option("--all-files", is_flag=True, help="Also include the files of your project that no board has opened.")
+def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
+    """Pack a RUN into one archive.
 
     Prints the archive's path. Once unpacked, the run can be checked wherever brownout is installed, and replayed if its
     boards recorded their inputs. If the run tested a program of yours with `brownout test`, that program is not
-    included. A MicroPython project of an outage test is, with any passwords in it, and its files are listed.
+    included. Of a MicroPython project, the files that its boards have opened are included and listed, with a campaign
+    that runs them. These files and the boards' console output may hold passwords.
     """
-    from ..history.folder import TRIALS_FOLDER
+    from ..history.folder import PLAN, TRIALS_FOLDER, read_json_object
     from ..history.runs import list_run_folders
-    from ..history.stored_program import read_stored_program
+    from ..output.export import bundle as exporter
+    from ..output.export.bundled_project import BundledProject
 
-    folders = list_run_folders(run / TRIALS_FOLDER) or [run]
-    names = sorted({name.partition("/")[2] for folder in folders for name in read_stored_program(folder)})
-    exit_code = _export_with_module(run, "bundle", out)
-    if names:
+    path = require_writable_file(out or Path(run.resolve().name + exporter.SUFFIX))
+    if len(trials := list_run_folders(run / TRIALS_FOLDER)) == 1:  # A single kind of outage goes by its own name.
+        run, path = trials[0], path.with_name(f"{trials[0].name}-{path.name}")
+    project = BundledProject(run, all_files=all_files)
+    with keep_foreign_text(path):
+        print_path(exporter.export(run, path, project=project))
+    if names := project.list_names():
         echo_line(f"included are these files of your project, which may hold passwords: {', '.join(names)}", err=True)
-    return exit_code
+    if names and not (project.knows_use or all_files):
+        echo_line("the run has not recorded which of them the boards opened, so none is left out", err=True)
+    if project.left_out:
+        echo_line(f"left out, since no board opened them (--all-files): {', '.join(project.left_out)}", err=True)
+    if (run / PLAN).exists() and read_json_object(run, PLAN).get("under_test"):
+        places = "in serial/, the events and the report"
+        echo_line(f"included is also the console output, with any password that a board printed: {places}", err=True)
+    return 0
 
 
 def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:

@@ -57,6 +57,12 @@ PEM_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
     help="With --program: the board that the project is written for; by default guessed from its code.",
 )
 @click.option(
+    "--web-answer",
+    metavar="TEXT",
+    default="",
+    help="With --program: the body with which the web server answers each of its requests; by default `{}`.",
+)
+@click.option(
     "--certificate",
     type=PEM_FILE,
     help="With --run or --program: make the broker use TLS, with the certificate in this PEM file.",
@@ -128,6 +134,7 @@ def outage(
     long_outage_min: float | None = None,
     alone: str | None = None,
     baud_rate: int | None = None,
+    web_answer: str = "",
 ) -> None:
     """Create a campaign for your own firmware.
 
@@ -154,7 +161,9 @@ def outage(
     patterns = PatternOptions(works, promised, found, alone)
     options = CampaignOptions(path, patterns, long_outage_s=60 * (long_outage_min or 0.0), night=night)
     _refuse_conflicting_options(program, command, flash, baud_rate, has_project_options=bool(library or board_kind))
+    _require_usable_web_answer(web_answer, program)
     trial = _make_trial_options(for_s, works, certificate, key)
+    trial = replace(trial, under_test=replace(trial.under_test, web_answer=web_answer))
 
     rig_text = None
     if program is not None:
@@ -187,6 +196,15 @@ def _refuse_conflicting_options(
         raise UsageError("--program uses virtual boards: leave out --run, --flash, --rig, --port and --broker")
     if has_command_options and (command is None or has_rig_options):
         raise UsageError("--flash needs --run, and --run writes a new rig file: leave out --rig, --port and --broker")
+
+
+def _require_usable_web_answer(web_answer: str, program: Path | None) -> None:
+    from ..config.campaign.under_test import MAX_WEB_ANSWER_LENGTH
+
+    if web_answer and program is None:
+        raise UsageError("--web-answer needs --program")
+    if len(web_answer) > MAX_WEB_ANSWER_LENGTH:
+        raise UsageError(f"--web-answer: {len(web_answer)} characters; allowed: at most {MAX_WEB_ANSWER_LENGTH}")
 
 
 def _refuse_virtual_board_options(certificate: Path | None, board_count: int | None) -> None:

@@ -96,11 +96,11 @@ def _describe_signs_of_work(interview: Interview, observations: OutputCapture) -
             f" --alone {shlex.quote(line.health_check[1])}"
         )
     if observations.is_harmed_by_requests:
-        yield "each test message made the program raise or stop; put a message that it accepts in `ask`"
+        yield "each test message made the program raise or stop, or was not read; put one that it accepts in `ask`"
     if any(map(under_test.works_by_delivery, observations.lines)):
         yield "a board shows no work, so the run checks only that the broker can pass it a message"
     if under_test.works == RUNNING_SIGN and len(observations.lines) == 1:
-        yield "the board repeats no line, so a run can find a crash, but cannot rule out a hang"
+        yield "the board repeats no line, so a run can find a crash or a lost connection, but cannot rule out a hang"
     if request := under_test.ask:
         yield f"the run sends {request.text!r} to {request.topic} every {request.every_s:g} s"
     if command := interview.retained_command:

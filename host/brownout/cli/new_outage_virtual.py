@@ -47,6 +47,7 @@ TRIAL_SETTINGS = (
     "board",
     "heap_kib",
     "own_networks",
+    "web_answer",
 )
 
 

@@ -1,14 +1,27 @@
-"""Reads the copy of a user's project that a run keeps. Must not execute any of it."""
+"""Packs and reads the copy of a user's project that a run keeps. Must not execute any of it."""
 
 from __future__ import annotations
 
+import io
 import zipfile
+from collections.abc import Mapping
 from pathlib import Path, PureWindowsPath
 
 from .integrity import translate_read_errors
 
 PROGRAM_ARCHIVE = "program.zip"
+UNPACKED_FOLDER = "program"
+OPENED_FILES_KEY = "opened_files"  # in the manifest: board -> the files of its project that it has used
 MAX_UNPACKED_BYTES = 256 * 1024 * 1024
+
+
+def pack_program(files: Mapping[str, bytes]) -> bytes:
+    """The same files always give the same bytes."""
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w") as archive:
+        for name, data in files.items():
+            archive.writestr(zipfile.ZipInfo(name), data, zipfile.ZIP_DEFLATED)  # which has a fixed date
+    return buffer.getvalue()
 
 
 def read_stored_program(run: Path) -> dict[str, bytes]:

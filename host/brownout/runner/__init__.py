@@ -26,6 +26,7 @@ from ..execution.live_judging import LiveJudging, NewsListener
 from ..execution.recording import rerun_command, stored_code
 from ..execution.run_record import FolderRecord
 from ..history.folder import MANIFEST, RunFolder, read_json_object
+from ..history.stored_program import PROGRAM_ARCHIVE
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
 from . import resuming
@@ -129,6 +130,8 @@ def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
         manifest = _describe_request(planned, folder.path)
         record.write_plan(planned.plan.to_document())
         planned.subject.store_program(planned.rig, folder.path)
+        if (folder.path / PROGRAM_ARCHIVE).exists():  # A bundle runs the copy of the project by this.
+            rerun_command.keep_campaign(request.campaign, folder.path)
         stored_code.remember_code(stored_code.list_planned_code(folder.path))
         session = _create_session(planned, record, conduct.course, judging)
         session.manifest |= manifest

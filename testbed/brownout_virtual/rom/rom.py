@@ -271,12 +271,17 @@ _heap_pressure = [0, 0, None, 0]  # the last request's number, KiB to leave + 1,
 _clock_state = [time.ticks_us(), 0, 0, -1]
 
 
+def wrap_filesystem(filesystem):
+    """A board that runs a user's program replaces this; see opened_files.py."""
+    return filesystem
+
+
 def mount(region):
     """Mounts the LittleFS on `region` as the only file system: the root, working folder and import path."""
     try:
         filesystem = vfs.VfsLfs2(region, progsize=_PAGE, readsize=_PAGE)
         vfs.umount("/")
-        vfs.mount(filesystem, "/")
+        vfs.mount(wrap_filesystem(filesystem), "/")
     except OSError as error:
         print("boot ROM: no file system on the flash: %r" % error)
         request_and_halt("fault no file system on the flash\n")

@@ -60,6 +60,7 @@ class SimulatedBoard(ProgramBoard):
         '__import__("stock").run(globals())', '__import__("stepped").run(__import__("stock").run, globals())'
     )
     keeps_tasks = False  # set it before the boot, for `inspect` to include the tasks of asyncio
+    keeps_errors_from_ns: int | None = None  # with that, for `inspect` to include the exceptions from then on
     overflow_ns = 0  # when `ticks_diff` first overflowed, in the last boot in which it did
     cable: Any
     _loop: SimulatedLoop
@@ -164,8 +165,9 @@ class SimulatedBoard(ProgramBoard):
             self._now_us(),
             self._random.getrandbits(30),
             int(self.keeps_tasks),
+            FOREVER_US if self.keeps_errors_from_ns is None else ORIGIN_US + self.keeps_errors_from_ns // 1000,
         )
-        variables = {"STEPPED": " ".join(f"{number:016}" for number in numbers)}
+        variables = {"STEPPED": " ".join(f"{number:019}" for number in numbers)}
         argv = [word for word in self._interpreter_argv(flash_fd, control_fd, files.requests_fd, cause) if word != "-i"]
         argv[-2] = ",".join(number.zfill(8) for number in argv[-2].split(","))  # of one length, like the paths
         try:

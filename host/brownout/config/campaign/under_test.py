@@ -70,6 +70,7 @@ ESP32, PICO_W = BOARDS = "esp32", "pico-w"  # what a virtual board can imitate
 DEFAULT_PROMISED_PATTERN = r"^promised (?P<key>\S+) (?P<value>.*)"
 DEFAULT_FOUND_PATTERN = r"^found (?P<key>\S+) (?P<value>.*)"
 DEFAULT_SAVING_PATTERN = r"^saving (?P<key>\S+) (?P<value>.*)"
+MAX_WEB_ANSWER_LENGTH = 4096
 MAX_AWAITED_KEEP_ALIVE_S = 300  # without `notice_within_s`, a longer one gives no more time than this one
 UNANNOUNCED_NOTICE_S = 60  # the time to notice a dead connection without a keep-alive
 MAX_SEARCH_S = 86_400
@@ -150,6 +151,7 @@ class UnderTest:
     heap_kib: int = 0
     own_networks: tuple[str, ...] = ()
     calls_every_s: Mapping[str, float] = field(default_factory=dict)
+    web_answer: str = ""
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -175,6 +177,11 @@ class UnderTest:
     @property
     def all_programs(self) -> list[str]:
         return list(dict.fromkeys(filter(None, (self.program, *self.programs.values()))))
+
+    @property
+    def stored_programs(self) -> list[str]:
+        """In the order of their numbers in a run's copy."""
+        return sorted({self.program, *self.programs.values()})
 
     def program_for_board(self, board: str) -> str:
         return pick_for_board(self.programs, board) or self.program
@@ -374,6 +381,9 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "calls_every_s": Key(TABLE,
         "for virtual MicroPython boards that call a web server: the longest usual time between two requests,"
         " as in `{ b1 = 60 }`. After each outage, these boards must call again; a board with 0 need not", None),
+    "web_answer": Key(text_up_to(MAX_WEB_ANSWER_LENGTH),
+        "for virtual MicroPython boards: the body with which the web server answers each request; by default `{}`",
+        None),
     "backoff_s": Key(seconds_in(0, 3600),
         "extra recovery time for firmware that waits longer after each failed connection attempt. The length of a"
         " network outage, but at most this value, is added to `back_within_s`. Only the time since the board's last"

@@ -24,100 +24,90 @@ _LOAD = "write to a new file and rename it, and start with defaults if loading f
 class OutageKind(NamedTuple):
     """fault: as `_describe_fault` names it. at_boot: the board restarts while that lasts.
 
-    happened: for a finding, unless the faults' names say it all. cause, remedy: the usual ones, if the board fails.
+    happened: for a finding, unless the faults' names say it all. remedy: the usual one, if the board fails.
     needs: equipment that many rigs lack.
     """
 
     fault: str
     happened: str
-    cause: str
     remedy: str
     at_boot: bool = False
     needs: str = ""
 
 
 OUTAGE_KINDS = {
-    POWER_CUT: OutageKind("cut", "", "its start depends on what the last boot left behind", _LOAD),
-    WRITE_CUT: OutageKind("cut_mid_write", "", "it cannot load half-written data", _LOAD, needs="emulated flash"),
+    POWER_CUT: OutageKind("cut", "", _LOAD),
+    WRITE_CUT: OutageKind("cut_mid_write", "", _LOAD, needs="emulated flash"),
     "broker restart": OutageKind(
         "broker_kill", "the broker restarted",
-        "it does not reconnect, or gives up when its connection is refused", _RETRY),
+        _RETRY),
     "login refused": OutageKind(
         "broker_refuse", "the broker refused its login for a while",
-        "it takes a refusal as final, or counts its tries", "try again after a refusal too, without a limit"),
+        "try again after a refusal too, without a limit"),
     "login unanswered": OutageKind(
         "broker_refuse: no answer", "the broker did not answer its login",
-        "it gives up after a timeout", _RETRY),
+        _RETRY),
     "long outage": OutageKind(
         "broker_refuse: tries", "the broker refused its login for a long time",
-        "it takes a refusal as final, or counts its tries", "keep trying for ever, with a delay of at most a minute"),
+        "keep trying for ever, with a delay of at most a minute"),
     MANY_RECONNECTS: OutageKind(
         "broker_drop", "its connection was reset over and over",
-        "it does not reconnect, or each reconnect leaks a socket or memory",
         "close the old socket, and connect again in a loop, not by recursion"),
     "Wi-Fi lost": OutageKind(
-        "roaming", "its Wi-Fi was gone", "it does not wait for Wi-Fi to return, or gives up connecting",
+        "roaming", "its Wi-Fi was gone",
         "join Wi-Fi again if it is gone, and go on after any error of a socket", needs=_ACCESS_POINT),
     "path lost, then returns": OutageKind(
-        "isolate: resumes", "no packet passed for a while", "it gives up after a timeout", _RETRY),
+        "isolate: resumes", "no packet passed for a while", _RETRY),
     "router restart, resets TCP": OutageKind(
-        "isolate: reset", "the router forgot its connection", "it does not reconnect after a reset", _RETRY),
+        "isolate: reset", "the router forgot its connection", _RETRY),
     "connection dropped silently": OutageKind(
-        "isolate", "its connection was dropped silently", "it gives up after a timeout", _RETRY),
+        "isolate", "its connection was dropped silently", _RETRY),
     "Wi-Fi without internet": OutageKind(
         "isolate: no internet", "the router lost its uplink",
-        "it gives up when a name lookup, NTP or its connection fails", _RETRY, needs=_PROJECT),
+        _RETRY, needs=_PROJECT),
     "broker stopped at boot": OutageKind(
         "broker_kill", "it booted before its broker, whose port refused it",
-        "it connects only once, at startup", _RETRY_AT_BOOT, at_boot=True),
+        _RETRY_AT_BOOT, at_boot=True),
     "broker unreachable at boot": OutageKind(
         "broker_off", "it booted before its broker, whose port did not answer",
-        "it gives up after a timeout at startup", _RETRY_AT_BOOT, at_boot=True),
+        _RETRY_AT_BOOT, at_boot=True),
     "no Wi-Fi at boot": OutageKind(
-        "roaming", "it booted before its access point", "it tries Wi-Fi only once, or stays in a setup portal",
+        "roaming", "it booted before its access point",
         "keep trying to join Wi-Fi until it is there", at_boot=True, needs=_ACCESS_POINT),
     "Wi-Fi without internet at boot": OutageKind(
         "isolate: no internet", "it booted before the router had its uplink",
-        "it asks for a name, the time or a connection only once",
         "repeat name lookups, NTP and the first connection until they succeed", at_boot=True, needs=_PROJECT),
     RETAINED_COMMAND: OutageKind(
-        "retained_command", "", "it cannot handle the command at startup",
-        "check each command, and ignore or clear retained ones", at_boot=True),
+        "retained_command", "", "check each command, and ignore or clear retained ones", at_boot=True),
     FLICKER: OutageKind(
-        "power_flap", "the mains flickered", "the firmware takes quick power cycles for a factory reset",
-        "ask for a button as well before erasing the settings"),
+        "power_flap", "the mains flickered", "ask for a button as well before erasing the settings"),
 }  # fmt: skip
 POWER_KINDS = (POWER_CUT, WRITE_CUT, FLICKER)
 NEW_FILE_CUT, SLOW_JOIN, OLD_STAMPS = "power cut in a new file", "slow Wi-Fi join", "old timestamps"
 _SLOW_JOIN = OutageKind(
-    "slow_join", "joining Wi-Fi took several seconds", "it aborts a join, or gives up, too soon",
-    "give each join 15 s, and then try again")  # fmt: skip
+    "slow_join", "joining Wi-Fi took several seconds", "give each join 15 s, and then try again")  # fmt: skip
 _KINDS_AT_ANY_TIME = {
     SLOW_JOIN: _SLOW_JOIN,
     "web server refuses": OutageKind(
-        "web_error: refused", "its web server refused the connection", "it gives up when a request fails",
-        "send a request again later if it fails"),
+        "web_error: refused", "its web server refused the connection", "send a request again later if it fails"),
     "web server silent": OutageKind(
-        "web_error: silent", "its web server did not answer", "it waits for the answer without a timeout",
+        "web_error: silent", "its web server did not answer",
         "give each request a `timeout`, and go on if that runs out"),
     "web server answers 503": OutageKind(
-        "web_error: 503", "its web server answered with status 503", "it takes every answer for a good one",
-        "check the status before using an answer"),
+        "web_error: 503", "its web server answered with status 503", "check the status before using an answer"),
 }  # fmt: skip
 # These need a MicroPython project. EN 303 645 does not ask for them, and a verdict lists only those that were planned.
 PROJECT_KINDS = {
     **_KINDS_AT_ANY_TIME,
     **{f"{name} at boot": kind._replace(at_boot=True) for name, kind in _KINDS_AT_ANY_TIME.items()},
-    NEW_FILE_CUT: OutageKind("cut_new_file", "a new file was left empty", "it cannot load an empty file", _LOAD),
+    NEW_FILE_CUT: OutageKind("cut_new_file", "a new file was left empty", _LOAD),
     OLD_STAMPS: OutageKind(
-        "age", "its timestamps grew 6.3 days old", "it never renews a timestamp, so that `ticks_diff` changes its sign",
-        "renew the timestamp, or keep a flag once its time has passed"),
+        "age", "its timestamps grew 6.3 days old", "renew the timestamp, or keep a flag once its time has passed"),
     "silent visitor": OutageKind(
-        "silent_visitor: stays", "a visitor connected and sent nothing", "it waits for a request without a timeout",
+        "silent_visitor: stays", "a visitor connected and sent nothing",
         "give each accepted socket a timeout, and close it if that runs out"),
     "visitor leaves early": OutageKind(
-        "silent_visitor: leaves", "a visitor left without a request", "it cannot handle an empty request",
-        "close the connection if a read returns nothing"),
+        "silent_visitor: leaves", "a visitor left without a request", "close the connection if a read returns nothing"),
 }  # fmt: skip
 KNOWN_KINDS = OUTAGE_KINDS | PROJECT_KINDS
 

@@ -76,8 +76,7 @@ def rerun_manifest_keys(
     if not from_explore and (
         campaign_argument is None or replace(load_campaign(campaign_argument), source=campaign.source) != campaign
     ):
-        for name, text in {CAMPAIGN_COPY: format_campaign(campaign), **campaign.sources}.items():
-            write_text(folder / name, text)
+        keep_campaign(campaign, folder)
         campaign_argument = str(folder.absolute() / CAMPAIGN_COPY)
     argv = [
         *rerun_argv(campaign_argument or "", rig_argument, seed, from_explore=from_explore, tags=rig.tags),
@@ -88,6 +87,13 @@ def rerun_manifest_keys(
     argv += ["--force"] if rig.safety is not None and rig.safety.forced else []
     argv += ["--resume"] if resume else []
     return {"again": argv, **firmware_keys}
+
+
+def keep_campaign(campaign: Campaign, folder: Path) -> None:
+    """Writes the campaign into the run's folder, unless it is there."""
+    if not (folder / CAMPAIGN_COPY).exists():
+        for name, text in {CAMPAIGN_COPY: format_campaign(campaign), **campaign.sources}.items():
+            write_text(folder / name, text)
 
 
 def _file_argument(source: str, bundled_folders: Collection[Path]) -> str | None:

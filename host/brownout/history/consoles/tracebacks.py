@@ -52,11 +52,19 @@ class ReturnedTask(NamedTuple):
     woken_ns: int
 
 
+class CaughtError(NamedTuple):
+    """An exception that a program has caught more than once. frames: from its handler to where it was raised."""
+
+    description: str  # such as "OSError: [Errno 104] ECONNRESET"
+    frames: tuple[Frame, ...]
+
+
 class Inspection(NamedTuple):
     """What a board's program was doing at some moment. returned_tasks: the oldest first."""
 
     stacks: Sequence[Stack] = ()
     returned_tasks: Sequence[ReturnedTask] = ()
+    errors: Sequence[CaughtError] = ()
 
 
 def list_frames(lines: Iterable[str]) -> list[Frame]:

@@ -12,68 +12,96 @@ import json
 import re
 import tarfile
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from markupsafe import escape
 
 from ...errors import UsageError
+from ...execution.recording.rerun_command import CAMPAIGN_COPY
 from ...history import integrity
 from ...history.checkpoint import RESUME_FOLDER
-from ...history.folder import FAULTS, MANIFEST, REPORT, VERDICT, read_json_object
+from ...history.folder import FAULTS, MANIFEST, REPORT, TRIALS_FOLDER, VERDICT, read_json_object
+from ...history.runs import list_run_folders
+from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...util.atomic_write import replace_atomically
+from .bundled_project import BundledProject
 
 SUFFIX = ".tar.gz"
-README_TEMPLATE = """The run {run}, of brownout.
+README_TEMPLATE = """The run {run}, of brownout. In the folder where you have unpacked it:
 
-    tar xf {run}{suffix}
     brownout check {run}
     brownout replay {run}
     brownout report {run}
 """
+PROJECT_README_TEMPLATE = """
+The folder {run}/program has the project. To run the test again on that copy:
 
-
+    brownout run {run}/{campaign} --rig {rung} --seed {seed}
+"""
 FILES_WITH_PATHS = (MANIFEST, VERDICT, FAULTS, REPORT)  # only these files and the logs can contain folder names
 
 
-def export(run_folder: Path, output_path: Path) -> Path:
-    manifest = read_json_object(run_folder, MANIFEST)
-    integrity.verify_checksums(
-        run_folder,
-        manifest,
-        (*integrity.RECORD_FILES, integrity.FLIGHT_BOARDS, integrity.FLIGHT_TAP, integrity.FLIGHT_FIRMWARE),
-    )
-    folder_pattern, checksums, faults_checksum = (
-        _local_folder_pattern(run_folder, manifest),
-        manifest.get(integrity.CHECKSUMS_KEY, {}),
-        "",
-    )
-    run_name = run_folder.resolve().name
+def export(run_folder: Path, output_path: Path, *, project: BundledProject | None = None) -> Path:
+    """project: what to include of a user's project; by default the files that it has used."""
+    folders = [run_folder, *sorted(list_run_folders(run_folder / TRIALS_FOLDER))]
+    for folder in folders:
+        names = (*integrity.RECORD_FILES, integrity.FLIGHT_BOARDS, integrity.FLIGHT_TAP, integrity.FLIGHT_FIRMWARE)
+        integrity.verify_checksums(folder, read_json_object(folder, MANIFEST), names)
     if run_folder.resolve() in output_path.resolve().parents:
         raise UsageError(f"--out {output_path}: inside the run itself; choose a path outside {run_folder}")
-    readme = README_TEMPLATE.format(run=run_name, suffix=SUFFIX).encode()
+    project = project or BundledProject(run_folder, all_files=False)
+    run_name = run_folder.resolve().name
     with (
         replace_atomically(output_path) as draft,
         draft.open("wb") as file,
         gzip.GzipFile(filename="", mode="wb", fileobj=file, mtime=0) as gzip_file,
         tarfile.open(fileobj=gzip_file, mode="w", format=tarfile.PAX_FORMAT) as archive,
     ):
-        _add_archive_member(archive, f"{run_name}/README.txt", readme)
-        for path in sorted(run_folder.rglob("*")):
-            relative_path = path.relative_to(run_folder).as_posix()
-            if path.is_file() and relative_path != "README.txt" and path.parent.name != RESUME_FOLDER:  # passwords
-                data = path.read_bytes()
-                if relative_path in FILES_WITH_PATHS or path.suffix == ".log":
-                    data = folder_pattern.sub(b"", data)
-                if relative_path == FAULTS:
-                    faults_checksum = f"{zlib.crc32(data):08x}"
-                elif (
-                    relative_path == MANIFEST and FAULTS in checksums
-                ):  # FAULTS sorts first, so `faults_checksum` is its new checksum
-                    data = data.replace(checksums[FAULTS].encode(), faults_checksum.encode())
-                _add_archive_member(archive, f"{run_name}/{relative_path}", data)
+        _add_archive_member(archive, f"{run_name}/README.txt", _format_readme(folders, project).encode())
+        for folder in folders:
+            for path, data in _iter_files(folder, project, len(folder.relative_to(run_folder).parts)):
+                _add_archive_member(archive, f"{run_name}/{path.relative_to(run_folder).as_posix()}", data)
+        for name, data in project.files.items():
+            _add_archive_member(archive, f"{run_name}/{UNPACKED_FOLDER}/{name}", data)
     return output_path
+
+
+def _format_readme(folders: Sequence[Path], project: BundledProject) -> str:
+    """folders: that of the run, and then those of its trials."""
+    run_name, manifest = folders[0].resolve().name, read_json_object(folders[0], MANIFEST)
+    text = README_TEMPLATE.format(run=run_name)
+    campaigns = [folder / CAMPAIGN_COPY for folder in folders if (folder / CAMPAIGN_COPY).exists()]
+    if not (project.files and campaigns):
+        return text
+    campaign, rung, seed = campaigns[0].relative_to(folders[0]).as_posix(), manifest["rung"], manifest["seed"]
+    return text + PROJECT_README_TEMPLATE.format(run=run_name, campaign=campaign, rung=rung, seed=seed)
+
+
+def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[tuple[Path, bytes]]:
+    """The files of one run as the bundle has them, without those of its trials. depth: of a trial's folder."""
+    manifest = read_json_object(folder, MANIFEST)
+    folder_pattern, checksums = _local_folder_pattern(folder, manifest), manifest.get(integrity.CHECKSUMS_KEY, {})
+    # The first holds passwords. The bundle has its own of the others.
+    skipped_names = {RESUME_FOLDER, TRIALS_FOLDER, "README.txt", *([UNPACKED_FOLDER] if project.files else [])}
+    faults_checksum = ""
+    for path in sorted(folder.rglob("*")):
+        name = path.relative_to(folder).as_posix()
+        if not path.is_file() or name.partition("/")[0] in skipped_names:
+            continue
+        data = path.read_bytes()
+        if name in FILES_WITH_PATHS or path.suffix == ".log":
+            data = folder_pattern.sub(b"", data)
+        if name == FAULTS:
+            faults_checksum = f"{zlib.crc32(data):08x}"
+        elif name == MANIFEST and FAULTS in checksums:  # FAULTS sorts first, so its new checksum is known
+            data = data.replace(checksums[FAULTS].encode(), faults_checksum.encode())
+        elif name == PROGRAM_ARCHIVE:
+            data = pack_program(project.select(read_stored_program(folder)))
+        elif name == CAMPAIGN_COPY:
+            data = project.adapt_campaign(data.decode(), depth).encode()
+        yield path, data
 
 
 def _local_folder_pattern(run_folder: Path, manifest: Mapping[str, Any]) -> re.Pattern[bytes]:

@@ -8,7 +8,7 @@ import builtins
 import random
 import sys
 
-from . import clock, filesystems, polling, sockets, tasks, threads, turns
+from . import caught_errors, clock, filesystems, polling, sockets, tasks, threads, turns
 
 stdin = sockets.Console()
 _BLOCK_DEVICE_CALL_US = 50
@@ -93,5 +93,6 @@ def run(run_program, names):
     turns.wait(turns.FOREVER)
 
 
+caught_errors.install()
 _replace_modules()
 _adapt_boot_rom()

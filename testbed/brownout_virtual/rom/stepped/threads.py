@@ -1,7 +1,7 @@
 """The interpreter's `_thread`, whose threads take turns in a fixed order, so that a seed always gives the same run.
 
-Only one runs at a time, until it waits. The board's turn ends when all have had theirs. The interpreter counts branches
-only in the main thread; the others spend time in the stand-ins that they call.
+Only one runs at a time, until it waits or has computed for a turn. The board's turn ends when all have had theirs. The
+interpreter counts branches only in the main thread; the others spend time in the stand-ins that they call.
 """
 
 import _thread
@@ -34,6 +34,7 @@ def _choose_next():
             thread = _threads[0]
             if not thread.has_run and (thread.has_news or thread.until_us <= turns.now_us):
                 thread.has_run, thread.has_news = True, False
+                turns.begin_thread_turn()
                 return thread
         # Before time passes, look whether one thread has done what another waits for, such as setting a flag.
         for thread in _threads:

@@ -26,12 +26,13 @@ _MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
 _SHOW_STACKS = const(-1)  # in place of the horizon
 _WAIT, HALT, READ, PEEK, READ_LINE = range(5)
 
-_to_lab, _from_lab, requests, now_us, SEED, KEEPS_TASKS = map(int, os.getenv("STEPPED").split())
+_to_lab, _from_lab, requests, now_us, SEED, KEEPS_TASKS, KEEPS_ERRORS_FROM_US = map(int, os.getenv("STEPPED").split())
 _to_lab, _from_lab, requests, _console = open(_to_lab, "wb"), open(_from_lab, "rb"), open(requests, "wb"), open(1, "wb")
 _message, _answer = array("q", (0, 0, 0, 0)), array("q", (0, 0, 0, 0, 0))
 _fetched = memoryview(bytearray(4096))  # allocated once, so that a MemoryError leaves nothing in the pipe
 _schedule, _do_nothing = micropython.schedule, id
 _turn_us = now_us  # when this turn began
+_thread_turn_us = now_us  # when the running thread got its share of it
 _turn_end_us = now_us + _TURN_US
 _strides_until_us = 0  # before this time, branches are counted four at a time
 _horizon_us = 0  # before this time, nothing happens outside the board
@@ -74,6 +75,16 @@ def _count_branches(duration_us):
             pause()
         except BaseException as error:
             raise Exception(_Escape(error)) if unwind else error  # noqa: B904 - MicroPython has no chains
+
+
+def call_at_each_branch(function):
+    """Takes no simulated time. The usual run does without, since it would take the host's."""
+    global _count_branches
+    count_branches = _count_branches
+
+    def _count_branches(duration_us):
+        function()
+        count_branches(duration_us)
 
 
 def hold():
@@ -171,7 +182,7 @@ def wait(until_us, is_ready=None):
 
 def _run_callbacks():
     global _is_in_callback, _turn_end_us
-    _is_in_callback, _turn_end_us = True, _turn_us + _TURN_US
+    _is_in_callback, _turn_end_us = True, _thread_turn_us + _TURN_US
     for _ in range(len(_callbacks)):
         function, argument = _callbacks.pop(0)
         release(False)
@@ -192,7 +203,7 @@ def report_closed_sockets():
 
 
 def end_turn(until_us):
-    global now_us, _turn_us, _turn_end_us, _horizon_us, readable, writable, failed, unwind
+    global now_us, _turn_us, _horizon_us, readable, writable, failed, unwind
     report_closed_sockets()
     # The lab empties both files after each turn. If there is nothing in them, it need not know of a short wait.
     if until_us < _horizon_us and not requests.tell() and not _console.tell():
@@ -202,7 +213,14 @@ def end_turn(until_us):
         now_us, _horizon_us, readable, writable, failed = _answer
         if _horizon_us == _SHOW_STACKS:
             unwind = __import__("stock.unwinding").unwinding.begin
-    _turn_us, _turn_end_us = now_us, now_us + _TURN_US
+    _turn_us = now_us
+    begin_thread_turn()
+
+
+def begin_thread_turn():
+    """Each thread may compute for a whole turn, however much of the board's turn the others have used."""
+    global _thread_turn_us, _turn_end_us
+    _thread_turn_us, _turn_end_us = now_us, now_us + _TURN_US
 
 
 def ask_lab(kind, first, second):

@@ -1,4 +1,4 @@
-"""Names an outage in the user's words, with the cause if a board did not get over it, and the remedy."""
+"""Names an outage in the user's words, with the remedy, and with the cause as far as that was observed."""
 
 from __future__ import annotations
 
@@ -67,7 +67,8 @@ def explain_outage(faults: Sequence[PlannedFault]) -> Diagnosis | str:
 
 
 def explain_kind(kind: OutageKind) -> Diagnosis:
-    return (f": {kind.happened}" if kind.happened else "") + advise(kind.cause, kind.remedy)
+    """The kind of outage alone does not show what the program did wrong, so this names no cause."""
+    return Diagnosis(f": {kind.happened}" if kind.happened else "", remedy=kind.remedy)
 
 
 def describe_unnoticed_dead_connection(run: Run, board: str, from_ns: int, deadline_ns: int) -> Diagnosis | str:

@@ -34,6 +34,13 @@ def describe_returned_task(function: str, frames: Sequence[Frame]) -> str:
     return f"the task `{function}` returned{place_text}"
 
 
+def describe_caught_error(error: str, frames: Sequence[Frame]) -> str:
+    """error: as the last line of its traceback has it."""
+    exception, _, message = error.partition(":")
+    message_text = f" ({message.strip()})" if message.strip() else ""
+    return f"it keeps catching {exception} from {describe_frames(frames)}{message_text}"
+
+
 def keep_own_lines(description: str) -> str:
     """Drops what this module puts in parentheses: a library's line and an error's message, which vary for one bug."""
     return re.sub(r" \([^;]*\)", "", description)

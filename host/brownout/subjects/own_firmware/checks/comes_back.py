@@ -29,7 +29,6 @@ from ....history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
 from ....util.plurals import format_count
 from ..projects.activity import PEERS_KEY
 from .causes import (
-    advise,
     advise_on_futile_attempts,
     advise_on_memory,
     describe_unnoticed_dead_connection,
@@ -264,7 +263,9 @@ class SilenceReporter:
         lateness = Diagnosis(late_text, remedy="retry sooner, or raise `back_within_s` if that time is acceptable")
         advice = advise_on_futile_attempts(run, board, silence.from_ns, silence.until_ns) or explain_outage(faults)
         if fault_kinds.issubset(POWER_OFF_KINDS) and (peer := self._find_absent_peer(outage, silence)):
-            advice = advise(f"it looks for {peer} only once", "keep looking for it, and give every wait a timeout")
+            advice = Diagnosis(
+                f": {peer}, which it needs, was off too", remedy="keep looking for it, and give every wait a timeout"
+            )
         ending = lateness if silence.ends_with_work else advice
         if not silence.ends_with_work and FLICKER_KINDS.isdisjoint(fault_kinds) and self._has_logged_in_during(silence):
             ending = Diagnosis(

@@ -160,7 +160,8 @@ class PairComparison:
         from_ns = stretch[0]
         for change in (*sorted(changes, key=lambda report: report.at_ns), None):
             until_ns, (one, other) = stretch[1] if change is None else change.at_ns, shown.values()
-            if one is other if one is None or other is None else self._states.agree(one, other):
+            do_agree = self._states.agree(one, other) if one and other else one is other
+            if do_agree:
                 meetings.append((meetings.pop()[0] if meetings and meetings[-1][1] == from_ns else from_ns, until_ns))
             if change is not None:
                 shown[change.board], from_ns = change, until_ns

@@ -1,7 +1,7 @@
 """Puts what was observed into a check's findings, in place of the usual cause of such an outage.
 
-That is: whether the same happens without an outage, which task has died, and where the program waits. A simulated run
-gets the first and the last from lab/second_runs.py. Must not change a verdict.
+That is: whether the same happens without an outage, which task has died, what the program keeps catching, and where
+it waits. A simulated run gets all but the second from lab/second_runs.py. Must not change a verdict.
 """
 
 from __future__ import annotations
@@ -16,17 +16,19 @@ from ....history.consoles.tracebacks import Frame, Stack
 from ....history.types import Check, Verdict
 from ....history.verdict import FindingDocument
 from .causes import list_outage_starts
-from .code_places import describe_dead_task, describe_returned_task, describe_stacks
+from .code_places import describe_caught_error, describe_dead_task, describe_returned_task, describe_stacks
 from .stalls import Stall, StallFinder, date_finding_ns
 from .uptime import max_work_pause_ns, sorted_board_events, under_test_config
 from .world_faults import find_overflow_ns
 
 CONTROL_KEY, STACKS_KEY, RETURNED_TASKS_KEY = "control", "stacks", "returned_tasks"  # in the manifest
+ERRORS_KEY = "caught_errors"  # likewise
 WITHOUT_OUTAGE = "the same failure comes without any outage"
 BEFORE_OUTAGE = "the program had failed before the outage"
 PAUSE_REMEDY = "if it is meant to pause that long, raise `every_s` and `back_within_s`"
 TASK_REMEDY = "avoid that exception, or catch it inside the task's loop"
 RETURN_REMEDY = "stay in that task's loop after an error, or start the task again"
+MAX_NAMED_ERRORS = 2
 MAX_EXPLAINED_FINDINGS = 50  # of one check, since each takes a pass over the board's console
 
 
@@ -181,16 +183,29 @@ class Explainer:
         cause, remedy = finding.get("cause", ""), finding.get("remedy", "")
         if place := self._describe_dead_task(stall):
             cause, remedy = "", TASK_REMEDY
-        elif stacks := self._find_stacks(stall.board, stall.due_ns):
-            returns_text = self._describe_returned_tasks(stall)
-            stacks_text = describe_stacks(stacks, has_other_tasks=bool(returns_text))
-            place = self._describe_overflow(stall) + returns_text + stacks_text
-            if returns_text:
+        elif place := self._describe_differences(stall):
+            if self._describe_returned_tasks(stall):
                 cause, remedy = "", RETURN_REMEDY
         else:
             return finding
         happened = finding.get("happened", finding["detail"])
         return _reword(finding, Diagnosis(f"{happened}; {place}", cause, remedy)) | {"place": place}
+
+    def _describe_differences(self, stall: Stall) -> str:
+        """What the program does at its stall, and does not do in the run without faults. Empty if nothing is known."""
+        entries = self._list_entries(STACKS_KEY, stall.board, stall.due_ns)
+        if not entries:
+            return ""
+        returned_tasks = self._describe_returned_tasks(stall)
+        clauses = [self._describe_overflow(stall), *returned_tasks, *self._describe_errors(stall)]
+        if stacks := [_read_stack(entry) for entry in entries if not entry.get("is_usual")]:
+            clauses.append(describe_stacks(stacks, has_other_tasks=bool(returned_tasks) or len(stacks) < len(entries)))
+        return "; ".join(filter(None, clauses))
+
+    def _describe_errors(self, stall: Stall) -> list[str]:
+        entries = self._list_entries(ERRORS_KEY, stall.board, stall.due_ns)
+        clauses = dict.fromkeys(describe_caught_error(entry["error"], _read_frames(entry)) for entry in entries)
+        return list(clauses)[:MAX_NAMED_ERRORS]
 
     def _describe_dead_task(self, stall: Stall) -> str:
         """A task that died while the board went on as usual has nothing to do with the failure."""
@@ -205,19 +220,22 @@ class Explainer:
         at_ns = find_overflow_ns(self._run, stall.board)
         stacks = self._find_stacks(stall.board, at_ns)
         is_in_this_boot = self._find_last_ns(stall, "boot") < at_ns <= stall.due_ns
-        return f"`ticks_diff` overflowed in {stacks[0].frames[-1]}; " if stacks and is_in_this_boot else ""
+        return f"`ticks_diff` overflowed in {stacks[0].frames[-1]}" if stacks and is_in_this_boot else ""
 
-    def _describe_returned_tasks(self, stall: Stall) -> str:
+    def _describe_returned_tasks(self, stall: Stall) -> list[str]:
         entries = self._list_entries(RETURNED_TASKS_KEY, stall.board, stall.due_ns)
-        return "".join(f"{describe_returned_task(entry['function'], _read_frames(entry))}; " for entry in entries)
+        return [describe_returned_task(entry["function"], _read_frames(entry)) for entry in entries]
 
     def _find_stacks(self, board: str, at_ns: int) -> list[Stack]:
-        entries = self._list_entries(STACKS_KEY, board, at_ns)
-        return [Stack(entry["is_spinning"], _read_frames(entry)) for entry in entries]
+        return [_read_stack(entry) for entry in self._list_entries(STACKS_KEY, board, at_ns)]
 
     def _list_entries(self, key: str, board: str, at_ns: int) -> list[dict[str, Any]]:
         entries = self._run.history.manifest.get(key, ())
         return [entry for entry in entries if (entry["board"], entry["at_ns"]) == (board, at_ns)]
+
+
+def _read_stack(entry: dict[str, Any]) -> Stack:
+    return Stack(entry["is_spinning"], _read_frames(entry))
 
 
 def _read_frames(entry: dict[str, Any]) -> list[Frame]:

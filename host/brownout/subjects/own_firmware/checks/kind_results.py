@@ -37,7 +37,6 @@ from .causes import list_outage_starts, list_planned_faults
 from .code_places import describe_uncaught_exception, keep_own_lines
 from .company import PARTITION_KINDS
 from .expectations import CONNECT, JOIN, BoardExpectations
-from .explanations import RETURN_REMEDY, TASK_REMEDY
 from .leaks import LEAK_CAUSE, LEAK_REMEDY
 from .logged_tracebacks import find_logged_tracebacks
 from .uptime import NETWORK, POWER, event_time_ns, sorted_board_events, under_test_config
@@ -257,15 +256,15 @@ def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> Explanat
     text = f"probably {finding['cause']}" if finding.get("cause") else finding.get("happened", finding["detail"])
     if (place := finding.get("place")) and finding.get("cause"):
         text = f"{place}; {text}"
-    elif place and finding.get("remedy") in (TASK_REMEDY, RETURN_REMEDY):
+    elif place:
         text = place
-    if finding.get("rule") == Rule.NO_WEB_CALL and finding.get("cause"):
+    if finding.get("rule") == Rule.NO_WEB_CALL and (place or finding.get("cause")):
         # The board's sign of work may have gone on, so nothing else in its row says what is wrong.
         text = f"its web requests stopped; {text}"
     remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check, "")
     # What happened names boards, values and times, which differ between outages with one cause.
     rule = f"{check}: {finding.get('rule') or finding.get('kind', '')}"
-    cause = keep_own_lines(place) if place else finding.get("cause") or rule
+    cause = keep_own_lines(place) if place else finding.get("cause") or f"{rule}: {remedy}"
     return Explanation(f"{text}; {remedy}" if remedy else text, cause, remedy)
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ....config.campaign.planner import Plan
 from ....config.campaign.under_test import NETWORK_KINDS, UnderTest
-from ....config.faults.kinds import HOST, WORLD_KINDS, kind_named
+from ....config.faults.kinds import HOST, WORLD_KINDS
 from ....config.rig.file import Rig
 from ....contracts import Progress
 from ....errors import UsageError
@@ -24,14 +24,9 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
     """Raises UsageError or RigError if this rig cannot carry out a plan with [under_test]."""
     assert plan.under_test is not None
     _require_projects_where_needed(plan.under_test, rig)
-    quiet_count = len(list_quiet_boards(plan.under_test, [board.name for board in plan.boards]))
-    # That a program runs says nothing about its network.
-    is_offline = not any(kind_named(fault.kind).group in ("link", "broker") for fault in plan.faults)
-    if quiet_count and not (runs_projects(rig) and (plan.under_test.state_signs or len(plan.boards) > 1 or is_offline)):
+    if list_quiet_boards(plan.under_test, [board.name for board in plan.boards]) and not runs_projects(rig):
         raise UsageError(
-            "`running` in `works` needs virtual MicroPython boards. With network faults it needs `state` or `leads`"
-            " in [under_test], or several boards that hear each other; otherwise name a line or a topic that shows the"
-            " boards at work"
+            "`running` in `works` needs virtual MicroPython boards; name a line or a topic that shows their work"
         )
     if plan.under_test.search_s:
         command_for_search(rig)
@@ -83,6 +78,8 @@ def _require_projects_where_needed(under_test: UnderTest, rig: Rig) -> None:
         return
     if any(sign.expression for sign in under_test.state_signs.values()):
         raise UsageError("only virtual MicroPython boards can report an `expression`; name a line or a topic instead")
+    if under_test.web_answer:
+        raise UsageError("only virtual MicroPython boards have a stand-in for their web server; remove `web_answer`")
     if any(under_test.calls_every_s.values()):
         raise UsageError("only the requests of virtual MicroPython boards can be counted; remove `calls_every_s`")
     if any(entry.pin is not None for entry in under_test.inputs):

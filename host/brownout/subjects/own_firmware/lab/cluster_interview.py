@@ -50,7 +50,10 @@ def suggest_running(capture: OutputCapture, others: Sequence[Suggestion]) -> lis
     outputs = [(one.source, one.name) for one in survey.sightings if one.kind == OUTPUT]
     is_active = len(capture.lines) == 1 and (capture.has_written_flash or len(outputs) > len({*outputs}) + 1)
     are_passive = (working_boards or is_active) and offline_boards.union(survey.list_access_points()) >= {*quiet_boards}
-    if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients or are_passive)):
+    # A device that reports only changes has reached its broker or web server, and repeats nothing, not even an error.
+    has_reported = bool(capture.clients) or any(activity.uses_web for activity in survey.activities.values())
+    reports_changes = bool(survey.activities) and has_reported and not any(other.periods_s for other in others)
+    if not (quiet_boards and (survey.is_cluster or are_waiting or are_clients or are_passive or reports_changes)):
         return []
     return [Suggestion(RUNNING_SIGN, "its program runs", dict.fromkeys(quiet_boards, 0.5))]
 

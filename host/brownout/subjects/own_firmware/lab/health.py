@@ -11,6 +11,7 @@ from ....config.campaign.under_test import UnderTest
 from ....contracts import Progress
 from ....errors import CannotStartError, RigError
 from ....history.consoles import notices
+from ....history.stored_program import OPENED_FILES_KEY
 from ....history.types import Crash
 from ....util.clock import Clock
 from ..projects import chip_facts
@@ -65,6 +66,7 @@ def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str
         NETWORK_USERS_KEY: [board for board, activity in activities.items() if activity.uses_network],
         SPARED_SERVERS_KEY: [board for board, activity in activities.items() if activity.was_spared],
         CONTROLS_KEY: [board for board, activity in activities.items() if activity.offers_controls],
+        OPENED_FILES_KEY: {board: sorted(activity.opened_files) for board, activity in activities.items()},
         PEERS_KEY: {board: sorted(activity.peers) for board, activity in activities.items()},
         LARGER_HEAP_KEY: any(state.get(LARGER_HEAP_KEY) for state in states.values()),
         WITNESSED_KEY: bool(activities),

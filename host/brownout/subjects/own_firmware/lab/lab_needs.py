@@ -47,7 +47,8 @@ def list_quiet_boards(under_test: UnderTest, boards: Sequence[str]) -> list[str]
 def describe_project(under_test: UnderTest, boards: Sequence[str]) -> dict[str, Any]:
     """What virtual boards run, as fields of LabOptions."""
     project = {name: getattr(under_test, name) for name in ("program", "library", "board", "files")}
-    if under_test.programs or under_test.board_files or under_test.heap_kib or under_test.own_networks:
+    has_settings = under_test.heap_kib or under_test.own_networks or under_test.web_answer
+    if under_test.programs or under_test.board_files or has_settings:
         project["roles"] = {board: _describe_role(under_test, board) for board in boards}
     expressions = [
         (key, sign.expression, re.findall(r"[^\W\d]\w*", sign.expression))  # with the names that it may use
@@ -68,6 +69,7 @@ def _describe_role(under_test: UnderTest, board: str) -> dict[str, Any]:
         "files": files,
         "heap_kib": under_test.heap_kib,
         "own_networks": under_test.own_networks,
+        "web_answer": under_test.web_answer,
     }
 
 

@@ -29,6 +29,7 @@ from ....labs.desk.lab import broker_host
 from ....labs.kinds import lab_kind_for
 from ....labs.virtual.lab import LabOptions, VirtualLab
 from ....labs.virtual.switches import fetch_link_events
+from ..projects.activity import READ_FROM_BROKER
 from .health import require_capable_broker
 from .survey import Survey
 from .testbed import create_console_hub, require_users_firmware, without_unique_ids
@@ -81,7 +82,8 @@ class OutputCapture:
     ready_s: float | None = None  # when a client last logged in or subscribed
     request: PeriodicRequest | None = None  # the test messages that were sent meanwhile
     request_times_s: list[float] = field(default_factory=list)
-    is_harmed_by_requests: bool = False  # each text that was tried made the program raise an exception
+    is_harmed_by_requests: bool = False  # each text that was tried made the program raise, or stop taking messages
+    last_reads_s: dict[str, float] = field(default_factory=dict)  # by a project's board: when it took a message
     stand_ins: list[str] = field(default_factory=list)  # those that a MicroPython program used
     offline_lines: dict[str, list[str]] = field(default_factory=dict)  # by board: those printed without a network
     processor_share: float = 0.0  # what a lab with these boards uses, once it has started
@@ -140,6 +142,8 @@ class OutputCapture:
                 self.unsupported_protocols.add(fields["protocol"])
             elif kind == MqttEventKind.BROKER_LACKS:
                 self.lacking_features.add(fields["feature"])
+            elif kind == READ_FROM_BROKER:
+                self.last_reads_s[event["board"]] = self.elapsed_s - event["ago_ms"] / 1000
             if kind not in (MqttEventKind.LOGIN, MqttEventKind.SUBSCRIBE, MqttEventKind.PUBLISH, MqttEventKind.CLOSED):
                 continue
             address, client_id = (

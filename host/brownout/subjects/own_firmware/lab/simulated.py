@@ -95,6 +95,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
 
     sites = None
     inspected_board = ""  # the one whose stacks will be taken
+    keeps_errors_from_ns: int | None = None  # on that board
     connect: Any = None  # there are no clients
 
     def __init__(self, rig: Rig, plan: Plan, directory: Path | None, progress: Progress) -> None:
@@ -167,6 +168,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.lab.proxy.on_event = partial(self.engine.call_at, 0, self.collect_link_events)
         if self.inspected_board:
             self.boards[self.inspected_board].keeps_tasks = True
+            self.boards[self.inspected_board].keeps_errors_from_ns = self.keeps_errors_from_ns
         self.power.on(self.names)
         self._poll_boards()
         start_visits(self, self.lab.request, self.clock.signal())

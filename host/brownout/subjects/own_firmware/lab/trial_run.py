@@ -30,6 +30,7 @@ from ..projects.start_failures import (
     advise_on_devices,
     advise_on_ending,
     advise_on_settings,
+    advise_on_web_server,
     find_start_failure,
 )
 from . import command_topics
@@ -48,6 +49,7 @@ POLLS_PER_LOOK = 5  # looking for repetitions takes longer than a poll
 LAB_START_PROCESSOR_S = 3.0
 MIN_BUDGET_S = 4.0  # of processor time, for what follows the listening
 MAX_TRIED_TOPICS = 3
+MIN_TAKEN_REQUESTS = 3
 STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
 SILENCED_S = 30.0  # a topic that recurred in the survey comes more often than this
 QUOTED_LINE_COUNT = 5  # of a program that has ended; a traceback is quoted whole
@@ -56,6 +58,7 @@ LOGIN_TIMEOUT_S = 45.0
 ANSWER_TIMEOUT_S = 7.0  # from the first test message
 REPORT_TIMEOUT_S = 20.0  # a report of its own, from a board that answers
 SUBSCRIBER_TIMEOUT_S = 130.0  # from one that subscribes, or repeats a line
+TAKING_TIMEOUT_S = 130.0  # that it keeps taking test messages
 SILENT_TIMEOUT_S = 660.0  # from any other
 
 
@@ -152,7 +155,9 @@ class TrialRun:
                 continue
             problem = f"{board} keeps raising {error}, even without any outage"
             if board not in working_boards and not survey.list_peers(board) and self._options.is_patient:
-                raise CannotStartError("\n".join([f"{problem}, and shows no work", *self._advise_on_idleness(board)]))
+                stand_ins = self._power.state([board])[board].evidence.get("stand_ins", ())
+                advice = self._advise_on_idleness(board) + advise_on_web_server(stand_ins)
+                raise CannotStartError("\n".join([f"{problem}, and shows no work", *advice]))
             self._notify(f"warning: {problem}")
 
     def _advise_on_idleness(self, board: str) -> list[str]:
@@ -197,14 +202,35 @@ class TrialRun:
             self._capture.is_harmed_by_requests = True
 
     def _try_text(self, first_boot: OutputCapture, topic: str, text: str, is_enough: Callable[[float], bool]) -> bool:
-        """Returns whether the boards took it without an exception, and went on reporting."""
+        """Returns whether the boards took it again and again, without an exception, and went on reporting."""
         capture = self._capture = deepcopy(first_boot)
         capture.request = PeriodicRequest(command_topics.REQUEST_PERIOD_S, text, topic)
+        capture.last_reads_s.clear()
+        topics = self._list_due_topics()
+
+        def has_shown_all(elapsed_s: float) -> bool:
+            is_settled = self._keeps_taking_requests() or self._has_raised() or elapsed_s > TAKING_TIMEOUT_S
+            return is_settled and (not topics or elapsed_s > 2 * SILENCED_S) and is_enough(elapsed_s)
+
         with suppress(ProgramEndedError):
-            topics = self._list_due_topics()
-            self._boot(lambda elapsed_s: (not topics or elapsed_s > 2 * SILENCED_S) and is_enough(elapsed_s))
-            return not (self._has_raised() or self._is_silenced())
+            self._boot(has_shown_all)
+            return self._keeps_taking_requests() and not (self._has_raised() or self._is_silenced())
         return False
+
+    def _keeps_taking_requests(self) -> bool:
+        """Whether the boards that have taken a test message have also taken one after several had come.
+
+        A board need not show an answer, as a lamp does not. But one whose listener has stopped reads no more. Only a
+        project's reads can be seen.
+        """
+        capture, times_s = self._capture, self._capture.request_times_s
+        if self._is_command:
+            return True
+        # A short --listen sends only a few, and the last of those may still be on its way.
+        needed_count = MIN_TAKEN_REQUESTS if self._options.is_patient else min(MIN_TAKEN_REQUESTS, len(times_s) - 1)
+        if not (capture.last_reads_s and times_s) or len(times_s) < needed_count:
+            return False
+        return min(capture.last_reads_s.values()) >= times_s[max(1, needed_count) - 1]
 
     def _list_due_topics(self) -> set[str]:
         """A program may catch its error and stop working. Only simulated time is cheap enough to wait for that."""

@@ -20,6 +20,7 @@ from ....errors import RigError, UsageError
 from ....util.patterns import TimeLimitedPattern
 from ..checks.lockstep import MIN_BOARDS
 from ..projects.activity import Activity
+from ..projects.start_failures import advise_on_web_server
 from . import cluster_interview, field_outages, storage_patterns, suggestions
 from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
 from .field_outages import FaultTargets
@@ -285,6 +286,7 @@ def _choose_health_checks(
             "no board repeated a line or a topic to show that it works. Listen longer (--listen 120), or name a line"
             " (--works)"
             + "".join(f"\n  {board}: {text}" for board, lines in capture.lines.items() for _, text in lines[-3:])
+            + "".join(f"\n{advice}" for advice in advise_on_web_server(capture.stand_ins))
         )
     return suggestion_by_board
 

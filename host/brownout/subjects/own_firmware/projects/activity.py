@@ -65,6 +65,7 @@ class Activity:
     outside_hosts: dict[str, str] = field(default_factory=dict)  # port -> the first host that the lab answered for
     host_names: set[str] = field(default_factory=set)  # that it has looked up, except for the broker and the time
     read_buses: set[str] = field(default_factory=set)  # SPI or UART, if it may be waiting for data there
+    opened_files: set[str] = field(default_factory=set)  # of its project; it may also have imported or looked for them
     facts: set[str] = field(default_factory=set)  # those of chip_facts.py that it has met
 
     @property

@@ -16,8 +16,8 @@ BUSES = ("I2C", "SPI", "UART", "SDCard")
 # What a driver raises when its device gives a wrong answer, or none. It may also have a class of its own.
 DRIVER_ERRORS = ("OSError", "RuntimeError", "ValueError", "AssertionError", "TimeoutError", "Exception")
 WEB_SERVER_ADVICE = (
-    "Each web server that is no board answers only `{}`. If the program needs more, replace that request by its result"
-    " in a copy of the project, or use real boards"
+    "Each web server that is no board answers only `{}`, or the text of --web-answer. If the program reads the answer,"
+    """ give one like that of its real server, as in --web-answer '{"degrees": 5}'"""
 )
 EARLY_CALL_ADVICE = (
     "It may have called {server} before that was listening, as it can after a power cut of both. Have it try again, or"
@@ -58,9 +58,11 @@ def advise_on_ending(project: Project, failure: StartFailure | None, stand_ins: 
     lines = [quote for name, number in ends if (quote := _quote_line(project, name, number))]
     if failure.exception in DRIVER_ERRORS or not hasattr(builtins, failure.exception):
         lines += advise_on_devices(stand_ins)
-    if "HTTP" in list_imitated_links(stand_ins):
-        lines.append(WEB_SERVER_ADVICE)
-    return lines + advise_on_settings(project)
+    return lines + advise_on_web_server(stand_ins) + advise_on_settings(project)
+
+
+def advise_on_web_server(stand_ins: Collection[str]) -> list[str]:
+    return [WEB_SERVER_ADVICE] if "HTTP" in list_imitated_links(stand_ins) else []
 
 
 def _advise_on_switches(project: Project, stand_ins: Collection[str]) -> list[str]:

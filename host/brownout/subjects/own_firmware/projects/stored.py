@@ -5,9 +5,7 @@ The archive has what the boards got, with libraries and made-up settings, as NUM
 
 from __future__ import annotations
 
-import io
 import os
-import zipfile
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -16,20 +14,14 @@ from typing import Any
 from ....config.campaign.under_test import UnderTest
 from ....errors import RigError, UsageError
 from ....history.folder import TRIALS_FOLDER
-from ....history.stored_program import PROGRAM_ARCHIVE, read_stored_program
+from ....history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from .project import load_project
-
-UNPACKED_FOLDER = "program"
-
-
-def _list_programs(under_test: UnderTest) -> list[str]:
-    return sorted({under_test.program, *under_test.programs.values()})
 
 
 def _read_projects(under_test: UnderTest) -> dict[str, bytes]:
     """Empty if one cannot be loaded. The lab says why when it starts."""
     files = {}
-    for number, program in enumerate(_list_programs(under_test), 1):
+    for number, program in enumerate(under_test.stored_programs, 1):
         try:
             project = load_project(Path(program), under_test.library)
         except (RigError, UsageError, OSError):
@@ -44,18 +36,15 @@ def _read_projects(under_test: UnderTest) -> dict[str, bytes]:
 def store_projects(under_test: UnderTest, run: Path) -> None:
     if not (files := _read_projects(under_test)):
         return
-    buffer = io.BytesIO()
-    with zipfile.ZipFile(buffer, "w") as archive:
-        for name, data in files.items():
-            archive.writestr(zipfile.ZipInfo(name), data, zipfile.ZIP_DEFLATED)  # which has a fixed date
+    archive = pack_program(files)
 
     # Trials share their run's copy on the disk, where that allows it.
     with suppress(OSError):
         shared = run.parent.parent / PROGRAM_ARCHIVE
-        if run.parent.name == TRIALS_FOLDER and shared.read_bytes() == buffer.getvalue():
+        if run.parent.name == TRIALS_FOLDER and shared.read_bytes() == archive:
             (run / PROGRAM_ARCHIVE).hardlink_to(shared)
             return
-    (run / PROGRAM_ARCHIVE).write_bytes(buffer.getvalue())
+    (run / PROGRAM_ARCHIVE).write_bytes(archive)
 
 
 def unpack_if_changed(under_test: UnderTest, run: Path) -> dict[str, Any]:
@@ -66,7 +55,7 @@ def unpack_if_changed(under_test: UnderTest, run: Path) -> dict[str, Any]:
     folder = run.resolve() / UNPACKED_FOLDER
     _unpack(stored, folder)
     roots = {name.split("/")[0]: str(folder.joinpath(*name.split("/")[:2])) for name in stored}
-    paths = {path: roots.get(str(number), path) for number, path in enumerate(_list_programs(under_test), 1)}
+    paths = {path: roots.get(str(number), path) for number, path in enumerate(under_test.stored_programs, 1)}
     programs = {board: paths[path] for board, path in under_test.programs.items()}
     return {"program": paths[under_test.program], "programs": programs, "library": str(folder)}
 

@@ -2,7 +2,7 @@
 
 import errno as host_errno
 
-from . import chip
+from . import chip, stepped
 
 HOST_EISCONN = 106  # MicroPython has no name for it
 errorcode = {}
@@ -27,7 +27,10 @@ class OSError(_PlainError):
 def chip_error(host_number):
     """The exception that the chip raises where Linux has this error."""
     number = _numbers.get(host_number, host_number)
-    return _PlainError(number) if number == host_number else OSError(number)
+    error = _PlainError(number) if number == host_number else OSError(number)
+    if stepped:
+        stepped.caught_errors.note(error)
+    return error
 
 
 def call_host(method, *arguments):

@@ -2,7 +2,7 @@
 
 import select
 
-from .timers import Timer
+from .timers import PortTimer
 
 _PERIOD_MS = 20
 _POLL = 3
@@ -21,4 +21,4 @@ def set_callback(socket, callback):
     if socket in _timers:
         _timers.pop(socket).deinit()
     if callback is not None:
-        _timers[socket] = Timer(period=_PERIOD_MS, callback=call_if_readable)
+        _timers[socket] = PortTimer(_PERIOD_MS, call_if_readable)

@@ -170,3 +170,11 @@ class Timer:
         self._is_scheduled = False
         if is_due:
             self._callback(self)
+
+
+class PortTimer(Timer):
+    """A timer with which the port itself calls the program. It takes none of the chip's, and so needs no number."""
+
+    def __init__(self, period_ms, callback):
+        super().__init__(is_hidden=True, period=period_ms, callback=callback)
+        self._is_hidden = False  # Its callback is the program's, and keeps that alive.

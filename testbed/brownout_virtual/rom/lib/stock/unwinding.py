@@ -24,6 +24,7 @@ def begin(is_spinning):
     """Reports the tasks, and raises in the thread that calls it."""
     _other_threads.extend(stepped.threads.list_others())
     _replace_waits(_refuse_wait)
+    stepped.caught_errors.report()
     stepped.tasks.drop_ended_tasks()
     for function, (number, last_turn_ms) in stepped.tasks.returned_tasks.items():
         _turns.requests.write("returned %d %d %s\n" % (number, last_turn_ms, function))

@@ -6,7 +6,7 @@ from asyncio import core
 
 import brownout_rom
 
-from . import host_time, stepped, threads, use, world
+from . import host_time, settings, stepped, threads, use, world
 from .errors import chip_error
 
 _MAX_LINE_BYTES = 300  # that are kept of a request
@@ -37,6 +37,13 @@ def _name_caller():
     return repr(task.coro).split("'")[1]
 
 
+def _build_usual_answer():
+    body = settings.get("web_answer", "{}").encode()
+    content_type = "application/json" if body.lstrip()[:1] in (b"{", b"[") else "text/plain"
+    head = "HTTP/1.0 200 OK\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n" % (content_type, len(body))
+    return head.encode() + body
+
+
 class WebServer:
     """Takes the place of the host's socket. Raises OSError while the server refuses connections."""
 
@@ -48,7 +55,7 @@ class WebServer:
             raise chip_error(errno.ECONNRESET)  # as lwIP reports a refusal
         self.is_silent = self._error == _SILENT
         self._request = b""  # up to the end of its first line, which may come in pieces
-        self._set_answer(b"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}")
+        self._set_answer(_build_usual_answer())
 
     def _set_answer(self, data):
         if self._error == _UNAVAILABLE:
