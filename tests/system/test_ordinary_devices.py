@@ -44,7 +44,10 @@ class Client:
     def receive(self):
         if not self.poller.poll(0):
             return None
-        head = self.socket.read(2)
+        try:
+            head = self.socket.read(2)
+        except OSError:
+            head = None
         if not head:
             raise EOFError("the broker has gone")
         body = self.socket.read(head[1])
@@ -106,7 +109,7 @@ while True:
 def test_device_that_reports_only_changes_gets_a_campaign(tmp_path):
     write_project(tmp_path, QUIET.replace("ERRORS", "KeyError"))
     assert make_campaign(tmp_path)[1]["works"] == {"running": True}
-    assert "main.py:8" in restart_broker(tmp_path, 1)[1]
+    assert "uncaught EOFError at link.py" in restart_broker(tmp_path, 1)[1]
     (tmp_path / "app" / "main.py").write_text(QUIET.replace("ERRORS", "Exception"))
     assert "nothing shows that the boards do more than run" in str(restart_broker(tmp_path, 3)[0]["checks"])
 

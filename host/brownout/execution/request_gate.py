@@ -23,6 +23,7 @@ LEAD_IN_SYNCS = 2.5  # A line may just miss one sync, and then needs the next. T
 MAX_LEAD_S = 1.0
 MIN_NOTED_WAIT_NS = 10_000_000  # Handing a request from one thread to another may take this long on a busy host.
 MAX_WAIT_GAP_NS = 1_000_000_000  # Waits that lie closer together are noted as one spell.
+MAX_SPELL_NS = 5_000_000_000  # so that one long wait does not stand for minutes of short ones
 STALL_NS = 2_000_000_000  # A longer sync silences the clients for so long that the boards cannot be judged.
 
 
@@ -105,9 +106,9 @@ class RequestGate:
         if wait_ns < MIN_NOTED_WAIT_NS:
             return
         with self._lock:
-            if self._waits and due_ns - self._waits[-1].until_ns <= MAX_WAIT_GAP_NS:
-                last = self._waits.pop()
-                self._waits.append(DiskWait(last.from_ns, sent_ns, max(last.longest_ns, wait_ns)))
+            last = self._waits[-1] if self._waits else None
+            if last and due_ns - last.until_ns <= MAX_WAIT_GAP_NS and due_ns - last.from_ns <= MAX_SPELL_NS:
+                self._waits[-1] = DiskWait(last.from_ns, sent_ns, max(last.longest_ns, wait_ns))
             else:
                 self._waits.append(DiskWait(due_ns, sent_ns, wait_ns))
 

@@ -9,14 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from ...history.disk_waits import DiskWait
 from ...history.path_delays import RECORD_LAG_NS, PathDelay
 from ...on_gateway.path_probe import SERIAL_AGENT
 from .distribution import TOUCHED_BY_KEY, Duration, does_error_matter
 from .interval_index import IntervalIndex
 
-GATEWAY = "gateway"
+GATEWAY, DISK = "gateway", "disk"
 # A cause of a figure's mark -> its name for people.
-CAUSE_NAMES = {GATEWAY: "the gateway's own delay"}
+CAUSE_NAMES = {GATEWAY: "the gateway's own delay", DISK: "the requests' wait for this computer's disk"}
 # A figure waits for several messages in a row, such as a proposal and two votes. A board's report is sent once.
 MESSAGES_IN_A_ROW = 3
 
@@ -67,6 +68,12 @@ def convert_path_delays(periods: Sequence[PathDelay], ended_ns: int) -> Iterator
             until_ns = max(until_ns, ended_ns)
         message_count = 1 if period.part == SERIAL_AGENT else MESSAGES_IN_A_ROW
         yield Delay(GATEWAY, period.from_ns, until_ns, message_count * period.mean_ms, period.is_slow)
+
+
+def convert_disk_waits(waits: Iterable[Sequence[int]]) -> Iterator[Delay]:
+    """No latency includes such a wait. But it shifts and thins the load, on which all figures depend."""
+    for wait in map(DiskWait._make, waits):
+        yield Delay(DISK, wait.from_ns, wait.until_ns, wait.longest_ns / 1e6)
 
 
 def summarise_path_delays(periods: Sequence[PathDelay]) -> list[dict[str, Any]]:
