@@ -12,6 +12,8 @@ Separate objects decide what is asked, and know only the loop:
     load/random_mix.py   operations that the seed draws
     load/scripted.py     operations that a campaign lists
     load/background.py   gossip writes, and keys that are left alone
+    load/around_faults.py
+                         requests during faults, which narrow down their downtime
     load/earlier.py      the reads with which a resumed run begins
     load/closing.py      the final reads, and the requests of the closing examination
 """
@@ -31,6 +33,7 @@ from ..history.types import Operation
 from ..protocols.operations import OperationContext
 from ..protocols.registry import DEFAULT_PROTOCOLS
 from ..util.clock import Clock, Inbox, WallClock
+from .load.around_faults import AroundFaultClients
 from .load.background import KeptKeyClients, RumourClients
 from .load.closing import ClosingClients
 from .load.earlier import EarlierKeyReader
@@ -90,12 +93,14 @@ class Workload:
         loop.on_invoke, loop.on_complete = on_invoke, on_complete
         self.operations = loop.operations
         self.scripted = ScriptedClients(loop)
+        self.around_faults = AroundFaultClients(loop)
         self._closing = ClosingClients(loop)
         self.sources: list[RequestSource] = [
             self.scripted,
             RandomClients(loop),
             RumourClients(loop),
             KeptKeyClients(loop),
+            self.around_faults,
         ]
         self.final_read_purpose = ""
         # Whether it is enough for the closing examination that one board serves this kind of operation.

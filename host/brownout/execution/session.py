@@ -45,6 +45,7 @@ from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.injector import FaultInjector
+from .faults.recovery_wait import RecoveryWait
 from .load.wire import WireFormat
 from .resumption import Resumption
 from .run_record import RunRecord, RunRecorder
@@ -268,12 +269,20 @@ class RunSession(BaseSession):
         if isinstance(workload, LedWorkload):
             return self.create_step_injector(workload, start_ns)
         if not self.runs_step_by_step:
-            return super().create_injector(workload, start_ns)
+            return self._prepare_measuring(super().create_injector(workload, start_ns), workload)
         plan, record_fault = self.plan, self.record.append_fault
         injector = ClientScriptInjector(
             self.testbed, plan.faults, record_fault, start_ns, workload, plan.waits, plan.duration_s
         )
         self.manifest["script"] = injector.script_record
+        return self._prepare_measuring(injector, workload)
+
+    def _prepare_measuring(self, injector: FaultInjector, workload: Workload) -> FaultInjector:
+        """Lets clients ask around the faults, and random faults on boards wait for the last one's catch-up."""
+        injector.stage_listeners.append(workload.around_faults.on_fault_record)
+        if self.plan.random_faults and self.has_slow_steps:
+            injector.recovery_wait = RecoveryWait(self.plan.random_faults, self.plan.checks["converge_within_s"])
+            self.testbed.telemetry.subscribe(injector.recovery_wait.on_events)
         return injector
 
     def create_step_injector(self, workload: LedWorkload, start_ns: int) -> StepInjector:

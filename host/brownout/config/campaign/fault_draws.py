@@ -52,8 +52,8 @@ class NemesisTurn(NamedTuple):
         return self.at_s + self.for_s
 
 
-def draw_faults(planner: Planner, seed: int) -> list[PlannedFault]:
-    """The listed faults, those of the nemesis, and those of churn. They have no ids yet."""
+def draw_faults(planner: Planner, seed: int) -> tuple[list[PlannedFault], list[PlannedFault]]:
+    """Returns all faults (listed, of the nemesis, and of churn), and those of the nemesis. They have no ids yet."""
     campaign = planner.campaign
     written = campaign.as_written or campaign
 
@@ -86,7 +86,7 @@ def draw_faults(planner: Planner, seed: int) -> list[PlannedFault]:
             if turn.end_s > campaign.duration_s:
                 break
             nemesis_drafts.append(planner.plan_fault(_generate_fault(planner, turn)))
-    return [*listed_drafts, *nemesis_drafts, *churn_drafts]
+    return [*listed_drafts, *nemesis_drafts, *churn_drafts], nemesis_drafts
 
 
 def _draw_listed_faults(planner: Planner, written: Campaign) -> dict[str, list[PlannedFault]]:

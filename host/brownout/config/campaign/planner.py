@@ -103,6 +103,7 @@ class Plan:
     checker_path: str = ""  # the `__file__` of the user's check, if it needs one
     steps: tuple[Step, ...] = ()
     explore_without: tuple[str, ...] = ()  # the kinds of fault that the protocol does not claim to survive
+    random_faults: tuple[str, ...] = field(default=(), compare=False)  # the ids of the nemesis's; not in plan.json
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -134,7 +135,7 @@ class Plan:
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
         optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
-        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "explore_without"])
+        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "explore_without", "random_faults"])
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -193,7 +194,9 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     planner.validate_operation_boards()
     if campaign.sites is not None:
         validate_site_boards(campaign.sites, planner.board_names, campaign.source)
-    drafts = sorted(draw_faults(planner, seed), key=lambda draft: draft.at_s)
+    drafts, nemesis_drafts = draw_faults(planner, seed)
+    drafts.sort(key=lambda draft: draft.at_s)
+    nemesis_identities = set(map(id, nemesis_drafts))
     faults = tuple(
         PlannedFault(**{**vars(draft), "id": f"f{number:02}"}) for number, draft in enumerate(drafts, start=1)
     )
@@ -205,9 +208,12 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         duration_s=max([campaign.duration_s, *(_skew_end_s(fault) for fault in faults if fault.kind == "skew")]),
         boards=boards,
         timing=dict(campaign.timing),
-        workload=asdict(campaign.workload),
+        workload=campaign.workload.to_json(),
         checks=asdict(campaign.checks) | {"progress_needs": progress_needs(campaign)},
         faults=faults,
+        random_faults=tuple(
+            fault.id for fault, draft in zip(faults, drafts, strict=True) if id(draft) in nemesis_identities
+        ),
         left_out=campaign.left_out + (NONE_DRAWN if (campaign.nemesis or campaign.churn) and not faults else ()),
         noise=noise,
         rig_sim=rig.sim_times,

@@ -51,7 +51,10 @@ def _estimate_request_counts(plan: Plan) -> tuple[float, float]:
     if workload.get("operations"):
         return len(workload["operations"]), 0.0
     full_load_s = min(plan.duration_s, workload.get("full_s") or plan.duration_s)
-    return workload["operations_per_s"] * full_load_s, workload["rumours_per_s"] * full_load_s
+    operation_count = workload["operations_per_s"] * full_load_s
+    if operation_count and (around_faults_per_s := workload.get("around_faults_per_s")):
+        operation_count += around_faults_per_s * min(plan.duration_s, sum(fault.for_s for fault in plan.faults))
+    return operation_count, workload["rumours_per_s"] * full_load_s
 
 
 def estimate_event_count(plan: Plan) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from ...consistency import workloads
@@ -110,6 +110,10 @@ class WorkloadPlan:
         "the planned average rate of updates that the boards spread by gossip, in addition to `operations_per_s`",
         4.0, stretch=LOAD, needs=replace(GOSSIP, idle_value=0))
     deletes: float = declare(SHARE, "the share of the gossip updates that delete a key", 0.2, needs=RUMOURS)
+    around_faults_per_s: float = declare(number_in(0, 100),
+        "how often, at least, the log and the gossip store are each asked while a fault lasts. Extra clients fill the"
+        " pauses in the load, so that a downtime's error is about the time between two requests. They ask during the"
+        " first minute of a fault, and after its end", 0.0, stretch=LOAD)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
         "how long a client waits for an answer, including retries, before it gives up. The final reads at the end of a"
         " run use `progress_within_s` instead. With the protocol `work`, the default is eight times what its"
@@ -160,6 +164,13 @@ class WorkloadPlan:
 
     def operation_spec(self, operation: str) -> ClientOperation:
         return workloads.operation_definition(self.model, operation)
+
+    def to_json(self) -> dict[str, Any]:
+        """A campaign without the newest key keeps the plan that earlier releases gave it."""
+        document = asdict(self)
+        if not self.around_faults_per_s:
+            del document["around_faults_per_s"]
+        return document
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> WorkloadPlan:

@@ -22,6 +22,7 @@ from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, p
 from .campaign_clock import CampaignClock
 from .failures import end_failed_fault, keep_repairing
 from .lifecycle import ActiveFault, SharedFaultState
+from .recovery_wait import RecoveryWait
 from .testbed import FaultTestbed
 
 POLL_INTERVAL_S = 0.1  # how often a fault that is due looks whether it may begin
@@ -33,6 +34,7 @@ class FaultInjector(SharedFaultState):
     """Runs the faults of one plan against a testbed, recording through `record`."""
 
     has_steps_left = False  # a script is not over yet, even if the campaign's clock has reached its end
+    recovery_wait: RecoveryWait | None = None  # the session sets it, if some faults wait for the last one's catch-up
 
     def __init__(
         self,
@@ -106,7 +108,7 @@ class FaultInjector(SharedFaultState):
         """Waits for the fault's start time, or until the run is aborted.
 
         Real switches and boots may take longer than the plan allows. The campaign's clock then stands still, as it does
-        while a gateway or the broker is away.
+        while a gateway or the broker is away, and while a random fault waits for the boards to catch up.
         """
         clock, is_wired = self.campaign_clock, self.testbed.rig.place.is_wired
         self.stop.wait(max(0.0, fault.at_s - clock.elapsed_s()))
@@ -115,6 +117,7 @@ class FaultInjector(SharedFaultState):
             remaining_s = fault.at_s - clock.elapsed_s()
             if remaining_s <= ROUNDING_S:
                 is_behind = bool(self.watch.obstacle) or (is_wired and self._is_hardware_behind(fault))
+                is_behind |= self._should_await_recovery(fault)
                 clock.set_paused(paused=is_behind)
                 if not is_behind:
                     return
@@ -126,10 +129,24 @@ class FaultInjector(SharedFaultState):
             return any(other.at_s < fault.at_s and planned_end_s(other) <= fault.at_s for other in unfinished)
         return bool(self.list_joining_boards())
 
+    def _should_await_recovery(self, fault: PlannedFault) -> bool:
+        """Whether this is a random fault, and the boards are still on their way back from the faults before it."""
+        wait, now_ns = self.recovery_wait, self.testbed.now_ns()
+        if wait is None or fault.id not in wait.fault_ids:
+            return False
+        if self._is_hardware_behind(fault):
+            wait.on_boards_joining(now_ns)
+            return True
+        if self._unfinished:  # the campaign lets these faults overlap
+            return False
+        return wait.is_catching_up({*self.testbed.names} - self._list_cut_off_boards(), now_ns)
+
+    def _list_cut_off_boards(self) -> frozenset[str]:
+        return frozenset(self.watch.absent_boards).union(*(active.boards for active, _confirm in self.lasting))
+
     def list_joining_boards(self) -> list[str]:
         """The boards that a fault has restarted, and that still have time to reach their broker."""
-        now_ns = self.testbed.now_ns()
-        cut_off_boards = self.watch.absent_boards.union(*(active.boards for active, _confirm in self.lasting))
+        now_ns, cut_off_boards = self.testbed.now_ns(), self._list_cut_off_boards()
         restarted_boards = [
             board
             for board, restarted_ns in list(self._restarted_ns.items())
@@ -161,6 +178,8 @@ class FaultInjector(SharedFaultState):
                 self._restarted_ns |= dict.fromkeys(active.boards, self.testbed.now_ns())
             if not any(other is active for other, _confirm in self.lasting):
                 self.watch.on_fault_ended(fault.id)
+            if self.recovery_wait is not None:
+                self.recovery_wait.on_fault_ended(self.testbed.now_ns())
             del self._unfinished[fault.id]
 
 

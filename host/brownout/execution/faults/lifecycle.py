@@ -60,6 +60,7 @@ class SharedFaultState:
     def __init__(self, testbed: FaultTestbed, record: Callable[[FaultRecord], None], start_ns: int) -> None:
         self.testbed = testbed
         self.record = record
+        self.stage_listeners: list[Callable[[PlannedFault, FaultRecord], None]] = []  # told of each record
         self.start_ns = start_ns  # the campaign's time zero, on the run's clock
         self.is_brief = False  # a run of a search, in which another seed finds more than a long wait
         self.next_write_timeout_s = 0.0  # if `cut_mid_write` misses its target write, how long it waits for another
@@ -139,6 +140,8 @@ class SharedFaultState:
         )
         self.watch.on_fault_record(record)
         self.record(record)
+        for listener in self.stage_listeners:
+            listener(fault, record)
 
     def rank_stand_ins(self, _fault: PlannedFault) -> Sequence[str]:
         """All boards, in the order in which they should take the place of an absent one in this fault."""
