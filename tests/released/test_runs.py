@@ -20,13 +20,15 @@ pytestmark = pytest.mark.rest
 DATA_FOLDER = Path(__file__).parent / "data"
 RELEASES = (
     *("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d"),
-    *("2bcbe19", "8a2835c", "bdf45a4", "5b28c86", "5567d7b"),
+    *("2bcbe19", "8a2835c", "bdf45a4", "5b28c86", "5567d7b", "3b08c69"),
 )
 INVALID_RUNS = ("run-invariant-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
+RESUMED_RUN, UNFINISHED_RUN = "run-resumed-1.tar.gz", "run-unfinished-1.tar.gz"  # both are unknown
 OWN_FIRMWARE_RUNS = ("run-outage-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
 STORED_RUNS = [
     pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[] if is_quick else [pytest.mark.rest])
     for archive in sorted(DATA_FOLDER.glob("**/run-*.tar.gz"))
+    if archive.name != UNFINISHED_RUN
     for is_quick in ["tally" in archive.name or "outage" in archive.name]
 ]
 
@@ -48,9 +50,12 @@ def test_stored_run_keeps_its_verdict_and_replays(
     assert main(["report", str(run_dir)]) == 0  # of the verdict that was written then
     capfd.readouterr()
     is_invalid = archive.name in INVALID_RUNS
-    assert main(["check", str(run_dir), "--json"]) == is_invalid
+    verdict, exit_code = (
+        ("invalid", 1) if is_invalid else ("unknown", 3) if archive.name == RESUMED_RUN else ("valid", 0)
+    )
+    assert main(["check", str(run_dir), "--json"]) == exit_code
     checked = json.loads(capfd.readouterr().out)
-    assert checked["verdict"] == recorded["verdict"] == ("invalid" if is_invalid else "valid")
+    assert checked["verdict"] == recorded["verdict"] == verdict
     assert recorded.keys() <= checked.keys()
     assert {check["name"] for check in recorded["checks"]} <= {check["name"] for check in checked["checks"]}
     if archive.name in OWN_FIRMWARE_RUNS:  # users' own firmware makes no recording
@@ -60,6 +65,12 @@ def test_stored_run_keeps_its_verdict_and_replays(
     replayed = json.loads(capfd.readouterr().out)
     assert replayed["replay"] == "faithful"
     assert replayed["replayed"] == replayed["steps"] > (0 if is_invalid else 1000)
+
+
+def test_stored_unfinished_run_opens(tmp_path: Path) -> None:
+    run_dir = unpack(DATA_FOLDER / "3b08c69" / UNFINISHED_RUN, tmp_path)
+    assert main(["report", str(run_dir)]) == 0
+    assert main(["check", str(run_dir)]) == 3
 
 
 def test_stored_script_still_shows_its_bug(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
@@ -90,6 +101,7 @@ def test_released_protocol_template_passes_its_tests(folder: Path, tmp_path: Pat
         ("bdf45a4", "174.6 +3.076"),
         ("5b28c86", "174.6 +3.076"),
         ("5567d7b", "174.6 +3.076"),
+        ("3b08c69", "175.6 +3.076"),
     ],
 )
 def test_stored_study_is_compared(

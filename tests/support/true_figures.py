@@ -25,6 +25,22 @@ class Between(NamedTuple):
     high: float
 
 
+class Downtime(NamedTuple):
+    """The bounds of a downtime: the longest time without a quorum, and the longest without an answer.
+
+    waited_ms: the longest time in which clients waited in vain, which the stated error has to reach.
+    """
+
+    low_ms: float
+    high_ms: float
+    waited_ms: float = 0.0
+
+    def admits(self, reported, tolerance_ms):
+        reported = reported if isinstance(reported, dict) else {"ms": reported or 0.0}
+        is_covered = self.waited_ms <= reported["ms"] + reported.get("error_ms", math.inf) + tolerance_ms
+        return is_covered and self.low_ms - tolerance_ms <= reported["ms"] <= self.high_ms + tolerance_ms
+
+
 class Moment(NamedTuple):
     """The world from `at` on. had: board -> key -> the newest version that it has had since it last lost its store."""
 
@@ -399,8 +415,37 @@ class Truth:
             else None
         )
 
+    @staticmethod
+    def list_gaps(requests, begin, end):
+        """(from, until) for the parts of that time between two answers."""
+        answers = sorted(until for _, until, is_served, *_ in requests if is_served and begin < until < end)
+        return list(zip([begin, *answers], [*answers, end], strict=True))
+
+    def find_return(self, requests, end):
+        return min((until for at, until, is_served, *_ in requests if is_served and at >= end), default=self.end)
+
+    def bound_downtime(self, name, begin, end, waited=None):
+        """Counts the voters that run. A split may also leave no quorum, which only makes the lower bound weaker."""
+        needs_quorum = name == "log" and "vote" in self.protocols and "stake" not in self.protocols
+        weights = {board: weight for _, board, weight in self.history.manifest["roster"]}
+        gaps, longest = self.list_gaps(self.requests[name], begin, end), 0
+        for start, until in gaps if self.requests[name] else ():
+            stretch = 0
+            points = [start, *(at for at in self.starts if start < at < until), until]
+            for at, next_at in zip(points, points[1:], strict=False):
+                running = self.at(at).running
+                has_quorum = 2 * sum(map(weights.get, running)) > sum(weights.values())
+                stretch = 0 if (has_quorum if needs_quorum else running) else stretch + next_at - at
+                longest = max(longest, stretch)
+        return Downtime(longest / MS, max(until - start for start, until in gaps) / MS, waited.ms if waited else 0.0)
+
+    def bound_fault_downtime(self, name, begin, end):
+        requests = self.requests[name]
+        high_ms = self.bound_downtime(name, begin, max(end, self.find_return(requests, end))).high_ms
+        return self.bound_downtime(name, begin, end, self.downtime(requests, begin, end))._replace(high_ms=high_ms)
+
     def downtime(self, requests, begin, end):
-        """It lasts until a request is served that came after the fault."""
+        """As clients see it. It lasts until a request is served that came after the fault."""
         answers = [until for planned, until, is_served, *_ in requests if is_served and planned >= end]
         all_answers = [until for _, until, is_served, *_ in requests if is_served]
         last = end + 2000 * MS  # what begins later, while nobody waits, is not due to the fault
@@ -490,7 +535,7 @@ class Truth:
             if updates
             else None,
             "divergence": self.divergence(begin, end) if self.updates and end > begin else None,
-            "outage": {name: write_time(self.outage(requests, begin, end)) for name, requests in self.requests.items()},
+            "outage": {name: self.bound_downtime(name, begin, end) for name in self.requests},
             "latency_ms": {
                 name: summarise(self.latencies(request for request in requests if begin <= request[0] < end))
                 for name, requests in self.requests.items()
@@ -528,18 +573,19 @@ class Truth:
         edges = [self.zero, self.end, *(other[edge] for other in self.faults for edge in ("begin", "end"))]
         store = self.catch_up_store(self.recovered(fault)) if self.updates and fault["is_healed"] else None
         log = self.catch_up_log(self.recovered(fault)) if "vote" in self.protocols and fault["is_healed"] else None
-        unavailable = self.downtime(self.requests["log"] or self.requests["gossip"], begin, end)
+        unavailable = self.bound_fault_downtime("log" if self.requests["log"] else "gossip", begin, end)
         views = {
             name: [time for _, time in self.wrong_views(fault, name == "heal")]
             if "membership" in self.protocols
             else []
             for name in ("fault", "heal")
         }
-        row = {
+        return {
             "fault": fault["id"],
             "kind": fault["kind"],
+            "began_s": (begin - self.zero) / 1e9,
             "lasted_ms": (end - begin) / MS,
-            "unavailable_ms": unavailable and unavailable.ms,
+            "unavailable_ms": unavailable,
             "converged_ms": None if store is None or store.is_unfinished else store.ms,
             **{
                 name: write_time(pick(times, 100)) if times else None
@@ -552,10 +598,9 @@ class Truth:
             },
             "before": self.period(max(edge for edge in edges if edge < begin), begin),
             "during": self.period(begin, end)
-            | {"outage": {name: write_time(self.downtime(self.requests[name], begin, end)) for name in self.requests}},
+            | {"outage": {name: self.bound_fault_downtime(name, begin, end) for name in self.requests}},
             "after": self.period(end, min([self.end, *(edge for edge in edges if edge > end)])),
         }
-        return row, {"downtime_ms": unavailable, "store_catch_up_ms": store, "log_catch_up_ms": log}
 
     def recovery_row(self, fault):
         healed, has_log = fault["end"], "vote" in self.protocols
@@ -615,10 +660,6 @@ class Truth:
                 )
             ),
             **{f"operation_{name}_ms": times for name, times in latencies.items()},
-            **{
-                name: [times[name] for _, times in rows if times[name]]
-                for name in ("downtime_ms", "store_catch_up_ms", "log_catch_up_ms")
-            },
             "spread_ms": self.spreads[1],
             "first_suspicion_ms": self.first_suspicions(),
             "failover_commit_ms": commits,
@@ -641,9 +682,7 @@ class Truth:
                 "on_all": sum(not time.is_unfinished for time in self.spreads[1]),
             },
             "overall": overall,
-            "faults": [
-                {name: value for name, value in row.items() if name not in ("before", "after")} for row, _ in rows
-            ],
+            "faults": [{name: value for name, value in row.items() if name not in ("before", "after")} for row in rows],
             "recovery": [
                 self.recovery_row(fault)
                 for fault in sorted(self.faults, key=lambda fault: fault["end"])
@@ -663,7 +702,7 @@ class Truth:
                     if stale
                 ],
             },
-            "faults": [row for row, _ in rows],
+            "faults": rows,
             "detection": {
                 "first_ms": write_median(samples["first_suspicion_ms"]),
                 "false_suspicions": len(self.alarms["false_suspicions"]) if "membership" in self.protocols else None,

@@ -27,6 +27,7 @@ from .analysis.board_lives import NEVER_NS
 from .analysis.link_faults import HOST
 from .analysis.run import Run
 from .analysis.stretches import overlaps_of
+from .analysis.waiting import ATTEMPT_NS
 from .evidence import Findings, deadline
 from .quorums import QuorumTimeline
 
@@ -34,7 +35,6 @@ STATE_KEY = f"{STATE_PREFIX}service"
 MIN_UNANSWERED = 3
 MAX_EVIDENCE_OPERATIONS = 6
 MIN_WAIT_NS = 1_000_000_000  # a client that gives up sooner has not shown that there was no answer
-ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
 PROMPT_ANSWER_NS = 300_000_000  # a board that answers a second try so soon had dropped the first, and was not slow
 DROPS_WINDOW_NS = 60_000_000_000
 MAX_REQUESTS_PER_S = 50  # of all clients; a chip may drop some of a higher load

@@ -24,6 +24,7 @@ MAX_HEADLINE_LINES, MAX_STEP_LINES, MAX_OMISSION_LINES = 5, 3, 2
 MAX_FULL_STEPS = 2  # so many of the traced steps before the offence are never cut to one line
 MAX_EVIDENCE_LINES = 5  # of a check that is listed in full; the report has all of them
 MAX_FAULTS_SHOWN, MAX_FOLDED_FAULTS_SHOWN = 10, 5
+MAX_FOLDED_KINDS_SHOWN = 5
 MAX_ANOMALIES_SHOWN = 5
 MAX_UNKNOWNS_SHOWN = 3
 MAX_IDLE_CHECKS_NAMED = 4
@@ -245,22 +246,34 @@ def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int
         return lines
     if summary := convergence.describe_convergence(metrics["overall"]):
         lines += layout.wrap("spread     ", summary)
-    kinds = convergence.fault_kind_table(metrics["faults"], ("log downtime", "store catch-up"))
-    faults = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
-    if max_faults < MAX_FAULTS_SHOWN and kinds.rows:  # one screen has room for one table
-        kinds = kinds._replace(rows=[])
-    elif len(faults.rows) <= convergence.MAX_FAULTS_IN_ORDER:
-        max_faults = len(faults.rows)
-    for header, rows in (kinds, (faults.header, faults.rows[:max_faults])):
+    if len(metrics["faults"]) > convergence.MAX_FAULTS_IN_ORDER:
+        lines += _summarise_faults(metrics["faults"], layout, max_faults)
+    else:
+        header, rows = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
         lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
-    if (omitted_count := len(faults.rows) - max_faults) > 0:
-        lines += layout.wrap(
-            "",
-            f"these are the worst faults; {format_count(omitted_count, 'more is', 'more are')} in faults.csv,"
-            " beside the report",
-        )
     if note := convergence.explain_marks(text for text, _style in lines):
         lines += layout.wrap("", note, "dim")
+    return lines
+
+
+def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_faults: int) -> list[Line]:
+    """The medians of each kind of fault and the slowest case; if there is room, the slowest faults too."""
+    from ..checkers.analysis.fault_summary import list_slowest
+    from ..output.report import convergence, recovery_text
+
+    has_room = max_faults >= MAX_FAULTS_SHOWN
+    header, rows = recovery_text.median_table(faults)
+    shown_rows = rows if has_room else rows[:MAX_FOLDED_KINDS_SHOWN]
+    lines = [(line, "") for line in _fit_table([header, *shown_rows], layout.width)] if rows else []
+    for row in list_slowest(faults)[:1]:
+        lines += layout.wrap("slowest    ", recovery_text.describe_case(row, "{:.0f} s".format))
+    header, fault_rows = convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)
+    if has_room and fault_rows:
+        lines += [(line, "") for line in _fit_table([header, *fault_rows[:max_faults]], layout.width)]
+        omitted_text = format_count(len(fault_rows) - max_faults, "more is", "more are")
+        lines += layout.wrap("", f"these are the slowest faults; {omitted_text} in faults.csv, beside the report")
+    elif len(shown_rows) < len(rows):
+        lines += layout.wrap("", f"the report has {format_count(len(rows) - len(shown_rows), 'more kind')} of fault")
     return lines
 
 

@@ -26,7 +26,8 @@ RIG, FIRMWARE, BOARDS = "rig", "firmware", "boards"  # columns that every study 
 MARK_COLUMNS = ("lower_bounds", "uncertain", "upper_bounds")  # each names the metrics with one mark of a Figure
 TEXT_COLUMNS = (*MARK_COLUMNS[:2], "found", "folder", "command", *MARK_COLUMNS[2:])
 SLOWDOWN = "slowdown"
-ERRORS, LOWER_MEDIANS = JSON_COLUMNS = ("metric_errors_ms", "lower_medians")  # each holds a table by metric
+JSON_COLUMNS = ("metric_errors_ms", "lower_medians", "earlier_summaries")  # each holds a table by metric
+ERRORS, LOWER_MEDIANS, EARLIER_SUMMARIES = JSON_COLUMNS
 FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS, *JSON_COLUMNS)
 STUDIES_FOLDER = Path("studies")
 CURVES_CSV, FAULTS_CSV = "curves.csv", "faults.csv"
@@ -56,6 +57,7 @@ class RunRow:
     missing_tests: Sequence[str] = ()  # the demands for whose sake alone it is unknown
     faults: Sequence[Mapping[str, Any]] = ()  # the lines of its faults.csv
     lower_medians: Mapping[str, tuple[float, bool]] = field(default_factory=dict)  # see stored_metrics.py
+    earlier_summaries: Mapping[str, Sequence[Any]] | None = None  # the same; None if `metrics` has those
 
 
 class ResultStore:

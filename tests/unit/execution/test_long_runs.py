@@ -67,18 +67,27 @@ def test_worst_faults_come_first_and_all_are_in_the_csv(result):
     for fault in faults:
         outage = fault["during"]["outage"]["log"]
         assert lines[fault["fault"]]["log_downtime_ms"] == (str(outage["ms"]) if outage else "")
-    worst = sorted((float(line["log_downtime_ms"] or 0) for line in lines.values()), reverse=True)[:10]
+    times_ms = {
+        fault: float(line["recovery_cut_short_after_ms"] or line["recovery_ms"])
+        for fault, line in lines.items()
+        if line["recovery_state"] in ("measured", "cut_short")
+    }
     printed = [line.split()[0] for line in run_brownout("check", str(result.folder)).stdout.splitlines() if line]
-    assert [float(lines[word]["log_downtime_ms"] or 0) for word in printed if word in lines] == worst
+    assert [times_ms[word] for word in printed if word in lines] == sorted(times_ms.values(), reverse=True)[:10]
 
 
 def test_each_kind_has_its_median_and_worst(result):
     faults = result.document["metrics"]["faults"]
     rows = {row[0]: row[1:] for row in fault_kind_table(faults).rows}
     for kind in ("cut", "split", "isolate"):
-        values_ms = [fault["catch_up"]["store"]["ms"] for fault in faults if fault["kind"] == kind]
-        count, median, p99, worst = (cell.strip("> ?") for cell in rows[f"{kind}: store catch-up"])
-        assert count == f"{len(values_ms)} of {len(values_ms)}"
+        catch_ups = [(fault["catch_up"]["store"], fault["states"]) for fault in faults if fault["kind"] == kind]
+        values_ms = [
+            catch_up.get("cut_short_after_ms", catch_up["ms"])
+            for catch_up, states in catch_ups
+            if states["store_catch_up"] != "nothing"
+        ]
+        count, median, p99, worst, *_ = (cell.strip("> ?") for cell in rows[f"{kind}: store catch-up"])
+        assert count == f"{len(values_ms)} of {len(catch_ups)}"
         assert (median, p99, worst) == (format_ms(statistics.median(values_ms)), "–", format_ms(max(values_ms)))
 
 

@@ -15,11 +15,12 @@ from .anomalies import anomaly_metrics
 from .delays import summarise_path_delays
 from .distribution import Duration, summarise_durations
 from .failover import failover_metrics
-from .figures import DURING, RunFigures, measure_run
+from .figures import RunFigures, measure_run
 from .node_traffic import node_metrics
 from .overall import add_up_overall
 from .recovery import time_recoveries
 from .reroutes import reroute_metrics
+from .slow_cases import note_slow_cases
 from .totals import count_heights, gather_durations
 from .trend import measure_trend
 
@@ -30,7 +31,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
     """The metrics of verdict.json, in milliseconds. figures: those of this history, if the caller has them."""
     figures = figures or measure_run(history)
     run, piece, decisions = figures.run, history.piece, figures.decisions
-    spreads = [spread for spread in figures.spreads if piece.has(spread.update.at_ns)]
+    spreads = [spread for spread in figures.judged_spreads if piece.has(spread.update.at_ns)]
     latencies = figures.latencies_by_operation()
 
     def summarise(name: str, durations: Iterable[Duration]) -> dict[str, Any]:
@@ -46,7 +47,8 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         if decision.proposer_ms is not None
     )
     failovers = [failover for failover in figures.failovers if run.is_fault_in_piece(failover.fault)]
-    fault_rows = piece.add_up("fault rows", figures.fault_rows(DURING))
+    fault_rows = piece.add_up("fault rows", figures.study_fault_rows)
+    slow_cases = note_slow_cases(run, figures.study_fault_rows)
     recoveries = piece.add_up("recoveries", [recovery.to_json() for recovery in time_recoveries(run)])
     return {
         "decision_ms_on_the_proposers_clock": summarise("decision on the proposer", proposer_times),
@@ -66,6 +68,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         },
         "overall": figures.overall if piece.is_whole else {"spread_ms": everybody, **add_up_overall(figures)},
         "faults": fault_rows if piece.is_last else [],
+        **({"slow_cases": slow_cases} if slow_cases and piece.is_last else {}),
         "recovery": recoveries if piece.is_last else [],
         "failover": failover_metrics(history, piece.add_up("failovers", failovers)),
         "anomalies": anomaly_metrics(history, run),

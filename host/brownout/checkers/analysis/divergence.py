@@ -10,6 +10,7 @@ from typing import Any
 from .distribution import UNCERTAIN_FROM_MS, Duration
 from .holdings import Holdings
 from .interval_index import IntervalIndex
+from .judged_time import JudgedTime
 from .timeline import Timeline
 
 
@@ -39,9 +40,13 @@ def count_distinct_states(holdings: Holdings, timeline: Timeline) -> list[tuple[
 
 
 class Divergence:
-    """counts: as `count_distinct_states` returns them. periods_ns: (from, until) in which states differed."""
+    """The times in which states differed.
+
+    counts: as `count_distinct_states` returns them. periods_ns: (from, until) for the judged part of each such time.
+    """
 
     def __init__(self, holdings: Holdings, timeline: Timeline, end_ns: int) -> None:
+        self._judged_time = JudgedTime.of(timeline)
         self.counts = count_distinct_states(holdings, timeline)
         self.periods_ns: list[tuple[int, int]] = []
         from_ns = None
@@ -54,6 +59,7 @@ class Divergence:
         self._is_open_at_end = from_ns is not None
         if from_ns is not None:
             self.periods_ns.append((from_ns, max(from_ns, end_ns)))
+        self.periods_ns = self._judged_time.restrict(self.periods_ns)
         self._end_ns, self._error_ms = end_ns, holdings.error_ms
         self._periods = IntervalIndex(self.periods_ns, lambda period: period)
         self._blind_periods = IntervalIndex(
@@ -67,14 +73,16 @@ class Divergence:
         return self._blind_periods.has_overlap(from_ns, until_ns)
 
     def measure(self, from_ns: int, until_ns: int) -> tuple[float, Duration]:
-        """Returns (the share of that time in which states differed, the longest stretch of it)."""
+        """Returns (the share of its judged time in which states differed, the longest stretch of it)."""
         lengths_ms = self._lengths_ms(from_ns, until_ns)
         best_lengths_ms = self._best_case._lengths_ms(from_ns, until_ns) if self._best_case else lengths_ms
-        is_uncertain = self.is_blind(from_ns, until_ns) or any(
+        stretches = self._judged_time.list_stretches(from_ns, until_ns)
+        is_blind = not stretches or any(self.is_blind(*stretch) for stretch in stretches)
+        is_uncertain = is_blind or any(
             abs(combine(lengths_ms) - combine(best_lengths_ms)) >= UNCERTAIN_FROM_MS for combine in (sum, max)
         )
         is_unfinished = self._is_open_at_end and until_ns >= self._end_ns
-        share = sum(lengths_ms) * 1e6 / max(1, until_ns - from_ns)
+        share = sum(lengths_ms) * 1e6 / max(1, self._judged_time.length_ns(from_ns, until_ns))
         longest = Duration(max(lengths_ms), is_unfinished, is_uncertain)
         longest = longest.mark_touched_by(self._find_delay_causes(from_ns, until_ns))
         # Only sampled states have a bound. Otherwise a clock's smallest error may join two stretches, or part them.

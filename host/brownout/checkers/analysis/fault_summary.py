@@ -1,16 +1,38 @@
-"""Ranks and summarises the rows of `RunFigures.fault_rows`, for runs with too many faults to read one by one."""
+"""The table of a run's faults, from which every summary of them is made, for runs and for studies.
+
+A row is what `RunFigures.fault_rows` gives. Each of its figures has one of four states:
+
+    measured      it is a sample
+    cut short     another fault came before it had ended; the time until then is a sample, as a lower bound
+    nothing       there was nothing to measure, as when a split has left no board behind; it is only counted
+    not judged    the fault was not proven, or a mishap touched it; it is only counted
+
+Must not measure.
+"""
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from .distribution import Duration, summarise_durations
 
 FaultRow = Mapping[str, Any]
+DurationJson = Mapping[str, Any]
+MEASURED, CUT_SHORT, NOTHING, NOT_JUDGED = "measured", "cut_short", "nothing", "not_judged"
+CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
+RECOVERY = "recovery"
+RECOVERY_PARTS = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging data"}
+
+
+def _read_view(row: FaultRow, change: str, which: str) -> DurationJson | None:
+    views = row["membership"][change]
+    return views[which] if views else None
+
+
 # Figure -> its value in a row, as `Duration.to_json` gives it; None if the fault has no case of it.
-MAIN_FIGURES: Mapping[str, Callable[[FaultRow], Mapping[str, Any] | None]] = {
+MAIN_FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
     "log downtime": lambda row: row["during"]["outage"]["log"],
     "gossip downtime": lambda row: row["during"]["outage"]["gossip"],
     "store catch-up": lambda row: row["catch_up"]["store"],
@@ -18,6 +40,76 @@ MAIN_FIGURES: Mapping[str, Callable[[FaultRow], Mapping[str, Any] | None]] = {
     "boot": lambda row: row.get("boot"),  # the verdicts of earlier releases lack these two
     "join": lambda row: row.get("join"),
 }
+FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
+    **MAIN_FIGURES,
+    RECOVERY: lambda row: row.get(RECOVERY),
+    "own catch-up": lambda row: row.get("own_catch_up"),
+    "first suspicion": lambda row: _read_view(row, "fault", "first"),
+    "all suspect": lambda row: _read_view(row, "fault", "last"),
+    "first cleared": lambda row: _read_view(row, "heal", "first"),
+    "all cleared": lambda row: _read_view(row, "heal", "last"),
+}
+
+
+def name_key(figure: str) -> str:
+    """A figure's name in JSON and CSV files: `store catch-up` is `store_catch_up`."""
+    return figure.replace(" ", "_").replace("-", "_")
+
+
+def read_state(row: FaultRow, figure: str) -> str:
+    """The rows of earlier releases have no states, and count every figure that they have."""
+    if "states" in row:
+        return str(row["states"][name_key(figure)])
+    return MEASURED if FIGURES[figure](row) else NOTHING
+
+
+def read_sample(row: FaultRow, figure: str) -> Duration | None:
+    """What the fault adds to a summary of that figure."""
+    value, state = FIGURES[figure](row), read_state(row, figure)
+    if value is None or state in (NOTHING, NOT_JUDGED):
+        return None
+    duration = Duration.from_json(value)
+    if state == CUT_SHORT:
+        return duration._replace(ms=value[CUT_SHORT_KEY], is_unfinished=True, is_upper_bound=False)
+    return duration
+
+
+def list_samples(rows: Iterable[FaultRow], figure: str) -> list[Duration]:
+    samples = (read_sample(row, figure) for row in rows)
+    return [sample for sample in samples if sample is not None]
+
+
+def summarise_figure(rows: Sequence[FaultRow], figure: str) -> dict[str, Any]:
+    """What `summarise_durations` gives for the samples, and under `states` how many faults have each state."""
+    state_counts = Counter(read_state(row, figure) for row in rows)
+    return {**summarise_durations(list_samples(rows, figure)), "states": dict(sorted(state_counts.items()))}
+
+
+def group_by_kind(rows: Iterable[FaultRow]) -> dict[str, list[FaultRow]]:
+    rows_by_kind: dict[str, list[FaultRow]] = defaultdict(list)
+    for row in rows:
+        rows_by_kind[row["kind"]].append(row)
+    return dict(sorted(rows_by_kind.items()))
+
+
+def summarise_by_kind(rows: Sequence[FaultRow]) -> dict[str, dict[str, Any]]:
+    """Kind -> its `count`, and the summary of each of FIGURES."""
+    return {
+        kind: {"count": len(kind_rows), **{figure: summarise_figure(kind_rows, figure) for figure in FIGURES}}
+        for kind, kind_rows in group_by_kind(rows).items()
+    }
+
+
+def list_slowest(rows: Iterable[FaultRow]) -> list[FaultRow]:
+    """The faults whose recovery is a sample, the longest first."""
+    samples = [(read_sample(row, RECOVERY), row) for row in rows]
+    timed_rows = [(sample.ms, row) for sample, row in samples if sample is not None]
+    return [row for _ms, row in sorted(timed_rows, key=lambda entry: -entry[0])]
+
+
+def name_longest_part(recovery: DurationJson) -> str:
+    """The key in RECOVERY_PARTS of the part that took longest."""
+    return max(RECOVERY_PARTS, key=recovery.__getitem__)
 
 
 def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
@@ -33,25 +125,11 @@ def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
 
 
 def rank_worst_first(rows: Sequence[FaultRow]) -> list[FaultRow]:
-    """Orders by the time for which clients were not served, and then by the longest catch-up."""
+    """Orders by the time until the boards agreed, and then by the downtime. Faults that were not judged come last."""
 
-    def measure_harm(row: FaultRow) -> tuple[float, float]:
-        catch_ups_ms = [catch_up["ms"] for catch_up in row["catch_up"].values() if catch_up]
-        return row["unavailable_ms"] or 0.0, max(catch_ups_ms, default=0.0)
+    def measure_harm(row: FaultRow) -> tuple[bool, float, float]:
+        samples = (read_sample(row, figure) for figure in (RECOVERY, "store catch-up", "log catch-up"))
+        longest_ms = max((sample.ms for sample in samples if sample), default=0.0)
+        return row.get("is_judged", True), longest_ms, row["unavailable_ms"] or 0.0
 
     return sorted(rows, key=measure_harm, reverse=True)
-
-
-def summarise_by_kind(rows: Sequence[FaultRow]) -> dict[str, dict[str, Any]]:
-    """Kind -> its `count`, and the distribution of each of MAIN_FIGURES over the faults that have it."""
-    rows_by_kind: dict[str, list[FaultRow]] = defaultdict(list)
-    for row in rows:
-        rows_by_kind[row["kind"]].append(row)
-    return {
-        kind: {"count": len(kind_rows)}
-        | {
-            name: summarise_durations(Duration.from_json(value) for value in map(read, kind_rows) if value)
-            for name, read in MAIN_FIGURES.items()
-        }
-        for kind, kind_rows in sorted(rows_by_kind.items())
-    }

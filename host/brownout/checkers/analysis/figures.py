@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property
+from itertools import chain
 from typing import Any
 
 from ...config.campaign.network import Network
-from ...history.fault_dates import Dated
 from ...history.types import History
 from . import theory
 from .boots import Outage
@@ -22,17 +22,16 @@ from .confidence import round_significant
 from .distribution import Duration, duration_percentile, duration_to_json, round_error, summarise_durations
 from .divergence import Divergence
 from .failover import FailOver, measure_failovers
+from .fault_figures import DOWNTIMES, FaultFigures
 from .gossip_spread import Spread
 from .holdings import LOG_KEY, Holdings
+from .kind_metrics import list_metric_samples
 from .latency import DecisionTiming, measure_vote_delays_ms, time_decisions
 from .leaders import measure_leader_changes
 from .link_faults import SLOWED
-from .mishaps import Mishap, is_stall_of_host
-from .recovery import measure_boots, measure_joins
 from .run import Run
-from .verdict_part import VerdictPart
-from .views import Suspicion, ViewChange
-from .waiting import GOSSIP, LOG
+from .views import Suspicion
+from .waiting import GOSSIP, LOG, Request
 
 STALENESS_DELAYS_MS = (10, 100, 1000)
 MAX_ROUNDS = 23
@@ -49,6 +48,17 @@ class RunFigures:
         self._boundaries_ns = sorted(
             {run.zero_ns, run.ended_ns, *(at_ns for fault in run.outages for at_ns in self.run.span_ns(fault))}
         )
+
+    @cached_property
+    def judged_spreads(self) -> list[Spread]:
+        """Those that no mishap has touched, and that summaries cover."""
+        return list(filter(self._is_judged, self.spreads))
+
+    def _is_judged(self, spread: Spread) -> bool:
+        return self.run.judged_time.covers(spread.update.at_ns, spread.update.at_ns + round(spread.all.ms * 1e6))
+
+    def select_judged(self, requests: Iterable[Request]) -> list[Request]:
+        return [request for request in requests if self.run.judged_time.covers(request.planned_ns, request.until_ns)]
 
     @cached_property
     def divergence(self) -> Divergence | None:
@@ -92,7 +102,7 @@ class RunFigures:
     def latencies_by_operation(self) -> dict[str, list[Duration]]:
         latencies: dict[str, list[Duration]] = defaultdict(list)
         for waits in self.run.waits.values():
-            for request in waits.requests:
+            for request in self.select_judged(waits.requests):
                 if self.run.piece.has(request.planned_ns):
                     latencies[request.name].append(request.latency)
         return dict(sorted(latencies.items()))
@@ -113,20 +123,22 @@ class RunFigures:
         """The figures of the updates and operations that began in that period, and of its time."""
         run = self.run
         indexes = run.store.updates_between(from_ns, until_ns) if run.store else range(0)
-        spread = summarise_durations(self.spreads[index].all for index in indexes)
+        spreads = (self.spreads[index] for index in indexes)
+        spread = summarise_durations(spread.all for spread in spreads if self._is_judged(spread))
         if run.store and run.store.holdings.unreported_count and run.store.is_blind(from_ns, until_ns):
             spread.setdefault("uncertain", 1)  # an update of this period may be missing altogether
             spread.pop("errors_ms", None)
+        requests_by_class = {name: waits.planned_between(from_ns, until_ns) for name, waits in run.waits.items()}
         return {
             "spread_ms": spread,
-            "staleness": self._measure_staleness(indexes),
+            "staleness": self._measure_staleness(from_ns, until_ns),
             "divergence": self._measure_divergence(from_ns, until_ns),
             "outage": {
                 name: duration_to_json(waits.longest_outage(from_ns, until_ns)) for name, waits in run.waits.items()
             },
             "latency_ms": {
-                name: summarise_durations(request.latency for request in waits.planned_between(from_ns, until_ns))
-                for name, waits in run.waits.items()
+                name: summarise_durations(request.latency for request in self.select_judged(requests))
+                for name, requests in requests_by_class.items()
             },
             "false_suspicions": self._count_false_alarms("false_suspicions", from_ns, until_ns),
             "false_deaths": self._count_false_alarms("false_deaths", from_ns, until_ns),
@@ -141,16 +153,24 @@ class RunFigures:
     def overall(self) -> dict[str, Any]:
         figures = self.measure_period(self.run.zero_ns, self.run.ended_ns)
         figures["divergence"] = self._measure_divergence(self.spread_from_ns, self.run.ended_ns)
-        return {**figures, "spread_ms": self.summarise_spreads(spread.all for spread in self.spreads)}
+        return {**figures, "spread_ms": self.summarise_spreads(spread.all for spread in self.judged_spreads)}
 
-    def _measure_staleness(self, indexes: range) -> dict[str, Any] | None:
-        if self.run.store is None or not indexes:
+    def list_judged_writes(self, from_ns: int, until_ns: int) -> list[range]:
+        """The indexes of the updates of that period whose staleness falls into judged time."""
+        store, margin_ns = self.run.store, STALENESS_DELAYS_MS[-1] * 1_000_000
+        stretches = self.run.judged_time.list_stretches(from_ns, until_ns + margin_ns)
+        ranges = [store.updates_between(start_ns, end_ns - margin_ns) for start_ns, end_ns in stretches if store]
+        return list(filter(None, ranges))
+
+    def _measure_staleness(self, from_ns: int, until_ns: int) -> dict[str, Any] | None:
+        store, ranges = self.run.store, self.list_judged_writes(from_ns, until_ns)
+        if store is None or not ranges:
             return None
-        shares = self.run.store.stale_shares(indexes, STALENESS_DELAYS_MS)
+        shares = store.stale_shares(chain(*ranges), STALENESS_DELAYS_MS)
         return {
             **{f"after_{ms}_ms": _round_share(share) for ms, share in zip(STALENESS_DELAYS_MS, shares, strict=True)},
-            "uncertain": self.run.store.are_stale_shares_uncertain(indexes, STALENESS_DELAYS_MS),
-            **({"at_most": True} if self.run.store.holdings.is_inferred else {}),
+            "uncertain": any(store.are_stale_shares_uncertain(indexes, STALENESS_DELAYS_MS) for indexes in ranges),
+            **({"at_most": True} if store.holdings.is_inferred else {}),
         }
 
     def _measure_divergence(self, from_ns: int, until_ns: int) -> dict[str, Any] | None:
@@ -161,103 +181,83 @@ class RunFigures:
 
     def _count_false_alarms(self, name: str, from_ns: int, until_ns: int) -> dict[str, Any] | None:
         views = self.run.views
-        if views is None or until_ns <= from_ns:
+        judged_time = self.run.judged_time
+        stretches = judged_time.list_stretches(from_ns, until_ns)
+        if views is None or not stretches:
             return None
         alarms: list[Suspicion] = getattr(views, name)
-        suspicions = alarms[bisect_left(alarms, (from_ns,)) : bisect_left(alarms, (until_ns,))]
+        suspicions: list[Suspicion] = []
+        for start_ns, end_ns in stretches:
+            suspicions += alarms[bisect_left(alarms, (start_ns,)) : bisect_left(alarms, (end_ns,))]
         count = sum(not suspicion.is_uncertain for suspicion in suspicions)
         return {
             "count": count,
-            "per_minute": round(count * 60e9 / (until_ns - from_ns), 3),
-            "uncertain": count < len(suspicions) or views.is_blind(from_ns, until_ns),
+            "per_minute": round(count * 60e9 / judged_time.length_ns(from_ns, until_ns), 3),
+            "uncertain": count < len(suspicions) or any(views.is_blind(*stretch) for stretch in stretches),
         }
 
     # Each fault.
 
     @cached_property
-    def _view_changes(self) -> dict[str, tuple[list[ViewChange], list[ViewChange]]]:
-        views = self.run.views
-        return {fault.fault: views.measure_fault(fault) if views else ([], []) for fault in self._faults}
+    def _figures_by_fault(self) -> dict[str, FaultFigures]:
+        return {fault.fault: FaultFigures(self.run, fault) for fault in self._faults}
 
-    @cached_property
-    def _catch_ups(self) -> dict[str, dict[str, Duration | None]]:
-        """Fault -> "store" and LOG -> the time to catch up; None if it was never healed, or nothing is replicated."""
-        meters = {"store": self.run.store if self.spreads else None, LOG: self.run.log}
-        measures: dict[str, Callable[[Dated], Duration | None] | None] = {
-            name: meter.measure_catch_up if meter else None for name, meter in meters.items()
-        }
-        measures["store"] = measures["store"] or partial(VerdictPart.of(self.run.subject).measure_catch_up, self.run)
-
-        def measure(name: str, fault: Outage) -> Duration | None:
-            if fault.until_ns is None or (measure_from := measures[name]) is None:
-                return None
-            return measure_from(self.run.timeline.date_recovery(fault))
-
-        return {fault.fault: {name: measure(name, fault) for name in measures} for fault in self._faults}
-
-    def _measure_downtime(self, fault: Outage, name: str) -> Duration | None:
-        """A fault's downtime of the operations of LOG or GOSSIP."""
-        beginning, end = self.run.date_beginning(fault), self.run.date_end(fault)
-        downtime = self.run.waits[name].measure_fault_downtime(beginning, end)
-        if downtime and any(away.overlaps(beginning.at_ns, end.at_ns) for away in self._absences_of_host):
-            return Duration(downtime.ms, downtime.is_unfinished, is_uncertain=True)
-        return downtime
-
-    @cached_property
-    def _absences_of_host(self) -> list[Mishap]:
-        """The clients run on the host. While it is dead or asleep, nobody sees whether the boards would serve."""
-        stalls = filter(is_stall_of_host, self.run.timeline.mishaps)
-        timeout_ns = self.run.plan.workload.operation_timeout_s * 1e9
-        return [stall for stall in stalls if stall.is_break or stall.until_ns - stall.from_ns > timeout_ns]
-
-    def _unavailable(self, fault: Outage) -> Duration | None:
-        """A fault's downtime: of the log's operations, or of gossip's if there are no others."""
-        return self._measure_downtime(fault, LOG if self.run.waits[LOG].requests else GOSSIP)
+    @property
+    def main_downtime(self) -> str:
+        """The figure that counts as the downtime: that of the log, or of gossip if there are no other requests."""
+        return DOWNTIMES[LOG if self.run.waits[LOG].requests else GOSSIP]
 
     def fault_rows(self, phases: Iterable[str] = ALL_PHASES) -> list[dict[str, Any]]:
         """One row for each fault. `before` and `after` reach to the nearest start or end of another fault."""
-        rows = []
-        for fault in self._faults:
-            from_ns, until_ns = self.run.span_ns(fault)
-            beginning, end = self.run.date_beginning(fault), self.run.date_end(fault)
-            boundaries_ns = self._boundaries_ns
-            previous_ns = boundaries_ns[max(0, bisect_left(boundaries_ns, from_ns) - 1)]
-            next_ns = boundaries_ns[min(len(boundaries_ns) - 1, bisect_right(boundaries_ns, until_ns))]
-            periods_ns = {"before": (previous_ns, from_ns), "during": (from_ns, until_ns), "after": (until_ns, next_ns)}
-            periods = {phase: self.measure_period(*periods_ns[phase]) for phase in phases}
-            if "during" in periods:  # a downtime that outlasts its fault counts in full
-                periods["during"]["outage"] = {
-                    name: duration_to_json(self._measure_downtime(fault, name)) for name in self.run.waits
-                }
-            unavailable, catch_ups = self._unavailable(fault), self._catch_ups[fault.fault]
-            store = catch_ups["store"] or Duration(0.0, is_unfinished=True)
-            is_known = not (store.is_unfinished or store.is_uncertain)
-            departures, returns = self._view_changes[fault.fault]
-            rows.append(
-                {
-                    "fault": fault.fault,
-                    "kind": fault.kind,
-                    "lasted_ms": round_significant((until_ns - from_ns) / 1e6),
-                    "lasted_error_ms": round_error(Duration.between(beginning, end).error_ms),
-                    "dated_within_ms": {
-                        "fault": round_error(beginning.error_ms),
-                        "heal": round_error(end.error_ms),
-                        **({"boot": round(error_ms, 1)} if (error_ms := fault.power_return_error_ms()) else {}),
-                    },
-                    "unavailable_ms": None if unavailable is None else round_significant(unavailable.ms),
-                    "converged_ms": round_significant(store.ms) if is_known else None,
-                    "boot": duration_to_json(duration_percentile(measure_boots(self.run, fault), 100)),
-                    "join": duration_to_json(duration_percentile(measure_joins(self.run, fault), 100)),
-                    "catch_up": {name: duration_to_json(duration) for name, duration in catch_ups.items()},
-                    "membership": {"fault": _first_and_last(departures), "heal": _first_and_last(returns)},
-                    **periods,
-                }
-            )
-        return rows
+        return [self._build_fault_row(fault, phases) for fault in self._faults]
+
+    def _build_fault_row(self, fault: Outage, phases: Iterable[str]) -> dict[str, Any]:
+        run, figures = self.run, self._figures_by_fault[fault.fault]
+        cases = {figure: case.to_json() for figure, case in figures.cases.items()}
+        from_ns, until_ns = run.span_ns(fault)
+        boundaries_ns = self._boundaries_ns
+        previous_ns = boundaries_ns[max(0, bisect_left(boundaries_ns, from_ns) - 1)]
+        next_ns = boundaries_ns[min(len(boundaries_ns) - 1, bisect_right(boundaries_ns, until_ns))]
+        periods_ns = {"before": (previous_ns, from_ns), "during": (from_ns, until_ns), "after": (until_ns, next_ns)}
+        periods = {phase: self.measure_period(*periods_ns[phase]) for phase in phases}
+        if "during" in periods:  # a downtime that outlasts its fault counts in full
+            periods["during"]["outage"] = {name: cases[figure] for name, figure in DOWNTIMES.items()}
+        unavailable = figures.cases[self.main_downtime].duration
+        store = figures.cases["store catch-up"].duration or Duration(0.0, is_unfinished=True)
+        is_known = not (store.is_unfinished or store.is_uncertain)
+        return {
+            "fault": fault.fault,
+            "kind": fault.kind,
+            "boards": [board for board in run.boards if board in fault.applied.boards],
+            "parameters": figures.list_parameters(),
+            "is_judged": figures.is_judged,
+            "began_s": round(run.since_s(from_ns), 3),
+            "released_s": round(run.since_s(figures.released_ns), 3),
+            "lasted_ms": round_significant((until_ns - from_ns) / 1e6),
+            "lasted_error_ms": round_error(Duration.between(figures.beginning, figures.end).error_ms),
+            "dated_within_ms": {
+                "fault": round_error(figures.beginning.error_ms),
+                "heal": round_error(figures.end.error_ms),
+                **({"boot": round(error_ms, 1)} if (error_ms := fault.power_return_error_ms()) else {}),
+            },
+            "unavailable_ms": None if unavailable is None else round_significant(unavailable.ms),
+            "converged_ms": round_significant(store.ms) if is_known else None,
+            "boot": cases["boot"],
+            "join": cases["join"],
+            "catch_up": {"store": cases["store catch-up"], LOG: cases["log catch-up"]},
+            **({"own_catch_up": cases["own catch-up"]} if cases["own catch-up"] else {}),
+            "recovery": figures.describe_recovery(),
+            "membership": {
+                "fault": cases["all suspect"] and {"first": cases["first suspicion"], "last": cases["all suspect"]},
+                "heal": cases["all cleared"] and {"first": cases["first cleared"], "last": cases["all cleared"]},
+            },
+            "states": figures.list_states(),
+            **periods,
+        }
 
     @cached_property
     def study_fault_rows(self) -> list[dict[str, Any]]:
-        """The rows from which a study takes its table of faults, and its metrics for each kind."""
+        """The table of faults of the verdict and of a study, from which all their summaries are made."""
         return self.fault_rows(DURING)
 
     @cached_property
@@ -265,27 +265,28 @@ class RunFigures:
         """`samples`, and those that only studies show."""
         run = self.run
         samples = {**self.samples, "fault_spread_ms": self.spreads_during_faults()}
-        for name in (LOG, GOSSIP):
-            downtimes = (self._measure_downtime(fault, name) for fault in run.outages)
-            samples[f"{name}_downtime_ms"] = list(filter(None, downtimes))
+        samples |= list_metric_samples(self.study_fault_rows, self.main_downtime)
         if (own := run.own_store) is not None and own is not run.store and own.spreads:
-            recoveries = [run.timeline.date_recovery(fault) for fault in run.outages if fault.until_ns is not None]
-            samples["own_spread_ms"] = [spread.all for spread in own.spreads]
-            samples["own_catch_up_ms"] = list(map(own.measure_catch_up, recoveries))
+            samples["own_spread_ms"] = [spread.all for spread in own.spreads if self._is_judged(spread)]
         return samples
+
+    def list_durations(self, figure: str) -> dict[str, Duration]:
+        """Fault -> that figure, whatever its state is. For a summary, take the samples of fault_summary.py."""
+        cases = {fault: figures.cases[figure] for fault, figures in self._figures_by_fault.items()}
+        return {fault: case.duration for fault, case in cases.items() if case.duration is not None}
 
     def spreads_during_faults(self) -> list[Duration]:
         """The spread of each update that was written while any fault lasted."""
         if (store := self.run.store) is None:
             return []
         indexes = {index for fault in self.run.outages for index in store.updates_between(*self.run.span_ns(fault))}
-        return [self.spreads[index].all for index in sorted(indexes)]
+        return [self.spreads[index].all for index in sorted(indexes) if self._is_judged(self.spreads[index])]
 
     def first_suspicions(self) -> list[Duration]:
         """For each fault and each board that it took out of reach, the time until another first suspected it."""
         durations: dict[tuple[str, str], list[Duration]] = defaultdict(list)
-        for fault, (departures, _) in self._view_changes.items():
-            for subject, duration in departures:
+        for fault, figures in self._figures_by_fault.items():
+            for subject, duration in figures.view_changes[0] if figures.is_judged else ():
                 durations[fault, subject].append(duration)
         return [first for _, group in sorted(durations.items()) if (first := duration_percentile(group, 0))]
 
@@ -338,17 +339,14 @@ class RunFigures:
     @cached_property
     def samples(self) -> dict[str, list[Duration]]:
         """Metric -> its values in this run. They are not independent, so only their median or their tail counts."""
-        faults = self.run.outages
-        catch_ups = self._catch_ups.values()
+        of_faults = list_metric_samples(self.study_fault_rows, self.main_downtime)
         durations: Mapping[str, Iterable[Duration | None]] = {
             **{name: map(Duration, values) for name, values in measure_vote_delays_ms(self.run).items()},
             "failover_commit_ms": [failover.commit for failover in self.failovers],
             "failover_takeover_ms": [failover.takeover for failover in self.failovers],
             **{f"operation_{name}_ms": latencies for name, latencies in self.latencies_by_operation().items()},
-            "spread_ms": [spread.all for spread in self.spreads],
-            "downtime_ms": map(self._unavailable, faults),
-            "store_catch_up_ms": [catch_up["store"] for catch_up in catch_ups],
-            "log_catch_up_ms": [catch_up[LOG] for catch_up in catch_ups],
+            "spread_ms": [spread.all for spread in self.judged_spreads],
+            **{name: of_faults[name] for name in ("downtime_ms", "store_catch_up_ms", "log_catch_up_ms")},
             "first_suspicion_ms": self.first_suspicions(),
         }
         return {name: [value for value in values if value is not None] for name, values in durations.items()}
@@ -356,12 +354,6 @@ class RunFigures:
 
 def measure_run(history: History) -> RunFigures:
     return RunFigures(Run(history))
-
-
-def _first_and_last(changes: Iterable[ViewChange]) -> dict[str, Any] | None:
-    durations = [change.until_right for change in changes]
-    first, last = duration_percentile(durations, 0), duration_percentile(durations, 100)
-    return {"first": duration_to_json(first), "last": duration_to_json(last)} if durations else None
 
 
 def _round_share(share: float | None) -> float | None:

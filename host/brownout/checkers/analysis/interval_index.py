@@ -52,6 +52,17 @@ class RunningMaximum:
         return self._maxima[index - 1] if index else 0
 
 
+def merge_spans(spans: Iterable[Span]) -> list[Span]:
+    """The same time, as spans that are in order and do not touch."""
+    merged: list[Span] = []
+    for from_ns, until_ns in sorted(spans):
+        if merged and from_ns <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(merged[-1][1], until_ns)
+        else:
+            merged.append((from_ns, until_ns))
+    return merged
+
+
 def subtract_spans(spans: Iterable[Span], excluded: Iterable[Span]) -> list[Span]:
     """What remains of these spans outside the excluded ones, which may overlap. One of no length still divides."""
     ordered, remaining = sorted(excluded), []

@@ -1,24 +1,28 @@
-"""Names the metrics that a study has for each kind of fault, and picks their values from the rows of a run's faults.
+"""Names the metrics that a study has of a run's faults, and picks their values from its table (fault_summary.py).
 
 `store_catch_up_ms` covers all faults of a run, and `store_catch_up_after_split_ms` only its splits.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache
 
 from ...config.faults.kinds import KINDS
 from .distribution import Duration, Figure, duration_percentile
-from .fault_summary import MAIN_FIGURES, FaultRow
+from .fault_summary import FIGURES, FaultRow, group_by_kind, list_samples, name_key
 
 # The metric of all faults -> the name and the label of the same metric for one kind.
 KIND_METRICS = {
     "store_catch_up_ms": ("store_catch_up_after_{}_ms", "catch-up of the store after {}, ms"),
     "log_catch_up_ms": ("log_catch_up_after_{}_ms", "catch-up of the log after {}, ms"),
     "downtime_ms": ("downtime_during_{}_ms", "downtime during {}, ms"),
+    "recovery_ms": ("recovery_after_{}_ms", "time until the boards agree after {}, ms"),
+    "all_suspect_ms": ("all_suspect_during_{}_ms", "time until all boards suspect during {}, ms"),
+    "all_cleared_ms": ("all_cleared_after_{}_ms", "time until all suspicions are cleared after {}, ms"),
 }
+# A user's check may have taken one of these names before Brownout had it, and then keeps it.
+LATER_METRICS = ("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_cleared_ms", "all_cleared_ms")
 MAX_SHOWN_KINDS = 4
 # In a title, these names would say nothing to the reader of a paper.
 KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power cycle", "blackout": "a blackout"}
@@ -53,17 +57,28 @@ def label_kind_metric(name: str) -> str:
     return KIND_METRICS[metric][1].format(KIND_PHRASES.get(kind, f"the fault {kind.replace('_', ' ')}"))
 
 
-def summarise_kinds(rows: Sequence[FaultRow], *, has_log_requests: bool) -> dict[str, Figure]:
-    """Metric -> the median over this run's faults of its kind. Without requests to the log, downtime is gossip's."""
-    figure_by_metric = {
-        "store_catch_up_ms": "store catch-up",
-        "log_catch_up_ms": "log catch-up",
-        "downtime_ms": "log downtime" if has_log_requests else "gossip downtime",
-    }
-    samples: dict[str, list[Duration]] = defaultdict(list)
-    for row in rows:
-        for metric, figure in figure_by_metric.items():
-            if value := MAIN_FIGURES[figure](row):
-                samples[name_kind_metric(metric, row["kind"])].append(Duration.from_json(value))
-    medians = {name: duration_percentile(durations, 50) for name, durations in samples.items()}
-    return {name: Figure(*median) for name, median in medians.items() if median}
+def list_metric_samples(rows: Sequence[FaultRow], main_downtime: str) -> dict[str, list[Duration]]:
+    """Metric -> its samples among these faults. main_downtime: the figure that `downtime_ms` stands for."""
+    figure_by_metric = {f"{name_key(figure)}_ms": figure for figure in FIGURES}
+    del figure_by_metric["first_suspicion_ms"]  # it has a sample for each board, not for each fault
+    figure_by_metric["downtime_ms"] = main_downtime
+    return {metric: list_samples(rows, figure) for metric, figure in figure_by_metric.items()}
+
+
+def summarise_faults(rows: Sequence[FaultRow], main_downtime: str) -> dict[str, Figure]:
+    """Metric -> its value, for all the metrics that a run's table of faults gives."""
+    samples_by_kind = {kind: list_metric_samples(own, main_downtime) for kind, own in group_by_kind(rows).items()}
+    return summarise_samples(list_metric_samples(rows, main_downtime), samples_by_kind)
+
+
+def summarise_samples(
+    samples: Mapping[str, Sequence[Duration]], samples_by_kind: Mapping[str, Mapping[str, Sequence[Duration]]]
+) -> dict[str, Figure]:
+    """The median of each metric, of all faults and of each kind, and the longest catch-up and downtime."""
+    times = {metric: duration_percentile(durations, 50) for metric, durations in samples.items()}
+    times["longest_catch_up_ms"] = duration_percentile(samples["store_catch_up_ms"], 100)
+    times["longest_downtime_ms"] = duration_percentile(samples["downtime_ms"], 100)
+    for kind, kind_samples in samples_by_kind.items():
+        for metric in KIND_METRICS.keys() & kind_samples.keys():
+            times[name_kind_metric(metric, kind)] = duration_percentile(kind_samples[metric], 50)
+    return {name: Figure(*time) for name, time in sorted(times.items()) if time}

@@ -13,8 +13,8 @@ from typing import Any
 from ...config.campaign.record_size import fits_in_memory
 from ...history.folder import count_events
 from ...history.integrity import VERDICT, read_verdict
-from .distribution import Duration, Figure, duration_percentile, pick_statistic
-from .kind_metrics import summarise_kinds
+from .distribution import Figure, pick_statistic
+from .kind_metrics import summarise_faults
 from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
 
 MEMORY_FACTOR = 2  # the analysis also holds an index of the messages, and tables of the events
@@ -38,24 +38,8 @@ def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
     for name in ("commit", "takeover"):
         figures[f"failover_{name}_ms"] = _pick_statistic(metrics.get("failover", {}).get(f"{name}_ms", {}), "p50")
 
-    # The others have one value for each fault.
-    faults = metrics["faults"]
-    store, log = ([row["catch_up"][name] for row in faults] for name in ("store", "log"))
-    log_outages, store_outages = ([row["during"]["outage"][name] for row in faults] for name in ("log", "gossip"))
     has_log_requests = bool(metrics["overall"]["latency_ms"]["log"]["count"])
-    outages = log_outages if has_log_requests else store_outages
-    figures |= summarise_kinds(faults, has_log_requests=has_log_requests)
-    for name, documents, percent in (
-        ("store_catch_up_ms", store, 50),
-        ("longest_catch_up_ms", store, 100),
-        ("log_catch_up_ms", log, 50),
-        ("log_downtime_ms", log_outages, 50),
-        ("gossip_downtime_ms", store_outages, 50),
-        ("downtime_ms", outages, 50),
-        ("longest_downtime_ms", outages, 100),
-    ):
-        duration = duration_percentile(map(Duration.from_json, filter(None, documents)), percent)
-        figures[name] = Figure(*duration) if duration else None
+    figures |= summarise_faults(metrics["faults"], "log downtime" if has_log_requests else "gossip downtime")
     return {name: round_figure(figure) for name, figure in figures.items() if figure}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from operator import or_
 from typing import Any
 
@@ -14,7 +15,8 @@ def add_up_overall(figures: RunFigures) -> dict[str, Any]:
     """Like `RunFigures.overall` without the spread, for the run until the end of this piece."""
     run, piece = figures.run, figures.run.piece
     span_ns = from_ns, until_ns = max(run.zero_ns, piece.from_ns), min(run.ended_ns, piece.until_ns)
-    period, elapsed_ns = figures.measure_period(*span_ns), until_ns - run.zero_ns
+    period = figures.measure_period(*span_ns)
+    judged_ns = max(1, piece.add_up("judged time", run.judged_time.length_ns(*span_ns)))
 
     def add_up_marks(name: str, figure: dict[str, Any] | None) -> dict[str, Any] | None:
         """The figure of the latest piece that has one; uncertain if that of any piece is."""
@@ -26,7 +28,7 @@ def add_up_overall(figures: RunFigures) -> dict[str, Any]:
     if staleness := add_up_marks("staleness", period["staleness"]):
         counts = [(0, 0)] * len(STALENESS_DELAYS_MS)
         if run.store:
-            counts = run.store.count_stale_reads(run.store.updates_between(*span_ns), STALENESS_DELAYS_MS)
+            counts = run.store.count_stale_reads(chain(*figures.list_judged_writes(*span_ns)), STALENESS_DELAYS_MS)
         for ms, (stale_count, read_count) in zip(STALENESS_DELAYS_MS, counts, strict=True):
             stale_count, read_count = piece.add_up(f"stale {ms}", stale_count), piece.add_up(f"reads {ms}", read_count)
             staleness[f"after_{ms}_ms"] = round(stale_count / read_count, 6) if read_count else None
@@ -37,16 +39,16 @@ def add_up_overall(figures: RunFigures) -> dict[str, Any]:
         own_from_ns = max(first_ns, piece.from_ns)
         total_ns, longest_ns, _ = add_up_stretches(piece, "divergence", periods_ns, own_from_ns, until_ns)
         longest["ms"] = round(longest_ns / 1e6, 3)
-        totals["divergence"] = {"share": round(total_ns / (until_ns - first_ns), 6), "longest": longest}
+        totals["divergence"] = {"share": round(total_ns / (judged_ns + run.zero_ns - first_ns), 6), "longest": longest}
     for name, waits in run.waits.items():
         longest_ms = round(run.add_up_longest_downtime_ns(name) / 1e6, 3)
         worst = piece.add_up(f"{name} worst outage", period["outage"][name], _choose_longer)
         totals["outage"][name] = worst and {**worst, "ms": longest_ms}
-        latencies = (request.latency for request in waits.planned_between(from_ns, until_ns))
+        latencies = (request.latency for request in figures.select_judged(waits.planned_between(from_ns, until_ns)))
         totals["latency_ms"][name] = summarise_durations(gather_durations(piece, f"{name} latency", latencies))
     for name in ("false_suspicions", "false_deaths"):
         alarms, count = add_up_marks(name, period[name]), piece.add_up(name, (period[name] or {"count": 0})["count"])
-        totals[name] = alarms and {**alarms, "count": count, "per_minute": round(count * 60e9 / elapsed_ns, 3)}
+        totals[name] = alarms and {**alarms, "count": count, "per_minute": round(count * 60e9 / judged_ns, 3)}
     return totals
 
 

@@ -23,9 +23,11 @@ from ...protocols.registry import PROTOCOLS, filter_protocols
 from . import unplanned
 from .boots import Boot, Outage
 from .digest_holdings import build_digest_holdings
+from .downtime import ServiceReach
 from .gossip_spread import SpreadMeter
 from .holdings import Holdings, build_log_holdings
 from .interval_index import IntervalIndex, RunningMaximum
+from .judged_time import JudgedTime
 from .mirror_holdings import build_mirror_holdings
 from .reported_holdings import build_reported_holdings
 from .run_index import BROKER_KINDS, RunIndex
@@ -35,7 +37,7 @@ from .stretches import Stretches
 from .timeline import Timeline
 from .totals import add_up_stretches
 from .views import Views
-from .waiting import Waits, find_requests
+from .waiting import GOSSIP, LOG, Waits, find_requests
 
 STATUS_NAMES: Mapping[Any, str] = {**dict(schema.STATUSES), **{name: name for _, name in schema.STATUSES}}
 # Event -> (field, offset). The event implies that all heights below field + offset are durable.
@@ -119,6 +121,11 @@ class Run(RunIndex):
         return Timeline(self)
 
     @cached_property
+    def judged_time(self) -> JudgedTime:
+        """The time that figures cover."""
+        return JudgedTime.of(self.timeline)
+
+    @cached_property
     def stretches(self) -> Stretches:
         """When which boards owed work."""
         return Stretches(self, self.timeline, self.has_log)
@@ -190,7 +197,19 @@ class Run(RunIndex):
     def waits(self) -> dict[str, Waits]:
         """How long clients waited, for the operations of the log and for those of gossip."""
         requests_by_class = find_requests(self, self.timeline, may_read_alone=self.may_serve_reads_alone)
-        return {name: Waits(requests, self.timeline.delays) for name, requests in requests_by_class.items()}
+        # Stakes move the weights, so that the roster no longer says who has a majority.
+        needs_majority = self.has_log and not self.by_kind.get("staked")
+        notice_ns = self.setting("resend_ms") * 1_000_000 if self.has_log else 0
+        reaches = {
+            LOG: ServiceReach(
+                self.timeline, self.ended_ns, self.weights, needs_majority=needs_majority, notice_ns=notice_ns
+            ),
+            GOSSIP: ServiceReach(self.timeline, self.ended_ns),
+        }
+        return {
+            name: Waits(requests, self.timeline.delays, reach=reaches[name], judged_time=self.judged_time)
+            for name, requests in requests_by_class.items()
+        }
 
     @property
     def may_serve_reads_alone(self) -> bool:

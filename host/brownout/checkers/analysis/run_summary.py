@@ -16,11 +16,11 @@ from ...history.study_folder import FIXED_COLUMNS
 from ...util.renamed_metrics import current_metric_name, former_metric_name
 from .confidence import mean_interval, median_interval, round_significant
 from .distribution import Duration, Figure, bound_percentile_errors, duration_percentile
+from .earlier_summaries import list_earlier_samples
 from .figures import STALENESS_DELAYS_MS, RunFigures
-from .kind_metrics import label_kind_metric, list_kind_metrics, summarise_kinds
+from .kind_metrics import LATER_METRICS, label_kind_metric, list_kind_metrics, summarise_faults
 from .node_traffic import node_metrics
 from .own_metrics import Measure, pick_quantiles
-from .waiting import LOG
 
 # What a study or a comparison shows first, after the metrics of the user's own check.
 MAIN_METRICS = ("spread_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
@@ -40,6 +40,9 @@ METRIC_LABELS = {
     "store_catch_up_ms": "catch-up of the store after a heal, ms",
     "longest_catch_up_ms": "longest catch-up of the store after a heal, ms",
     "log_catch_up_ms": "catch-up of the log after a heal, ms",
+    "recovery_ms": "time from a fault's end until the boards agree, with their boots and joins, ms",
+    "boot_ms": "time from the return of the power until a fault's boards have booted, ms",
+    "join_ms": "time from their boots until a fault's boards have reached their broker, ms",
     "own_spread_ms": "spread in your protocol, if it runs beside gossip or mirror, ms",
     "own_catch_up_ms": "catch-up in your protocol, if it runs beside gossip or mirror, ms",
     "repair_interval_ms": "mean time between requests to a board to compare stores, ms",
@@ -50,6 +53,9 @@ METRIC_LABELS = {
     "failover_commit_ms": "from the proposer's power cut to the next decision, ms",
     "failover_takeover_ms": "time until another board replaces a dead proposer or leader, ms",
     "first_suspicion_ms": "time from a fault to the first suspicion, ms",
+    "all_suspect_ms": "time from a fault until all boards suspect those that it has put out of reach, ms",
+    "first_cleared_ms": "time from a board's return until the first suspicion of it is cleared, ms",
+    "all_cleared_ms": "time from a board's return until all suspicions of it are cleared, ms",
     "false_suspicions_per_minute": "false suspicions, per minute",
     "false_deaths_per_minute": "false declarations of death, per minute",
     "divergence_share": "share of the time in which stores differ",
@@ -114,10 +120,8 @@ def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dic
         if _has_tails(name):
             times |= {f"{stem}_p{rank}_ms": duration_percentile(values, rank) for rank in TAIL_PERCENTILES}
     times["longest_spread_ms"] = duration_percentile(samples["spread_ms"], 100)
-    times["longest_catch_up_ms"] = duration_percentile(samples["store_catch_up_ms"], 100)
-    times["longest_downtime_ms"] = duration_percentile(samples["downtime_ms"], 100)
     metrics = {name: Figure(*time) for name, time in times.items() if time} | _summarise_whole_run(figures)
-    metrics |= summarise_kinds(figures.study_fault_rows, has_log_requests=bool(figures.run.waits[LOG].requests))
+    metrics |= summarise_faults(figures.study_fault_rows, figures.main_downtime)
     if traffic:
         is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
         metrics |= {name: _mark(traffic[name], traffic["unknown"]) for name in (*COST_METRICS, *SENT_METRICS)}
@@ -176,7 +180,7 @@ def list_distributions(figures: RunFigures) -> dict[str, Measure]:
 def list_lower_medians(figures: RunFigures) -> LowerMedians:
     """The medians as earlier releases defined them, where they can differ. stored_metrics.py says what they are for."""
     medians = {}
-    for name, values in figures.study_samples.items():
+    for name, values in (figures.study_samples | list_earlier_samples(figures)).items():
         if values and len(values) % 2 == 0:
             measured_ms = median_low(value.ms for value in values)
             worst_case_ms = median_low(math.inf if value.is_unfinished else value.ms for value in values)
@@ -207,7 +211,7 @@ def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Fig
 
 def _is_reserved_name(name: str) -> bool:
     """Names that came after the first release are not reserved, because users' checks were free to take them."""
-    is_later_name = former_metric_name(name) != name or name in list_kind_metrics()
+    is_later_name = former_metric_name(name) != name or name in list_kind_metrics() or name in LATER_METRICS
     return not is_later_name and bool(metric_label(name.lower()) or name.lower() in FIXED_COLUMNS)
 
 

@@ -4,6 +4,9 @@ Earlier releases differ in two ways. Their median of an even number of values wa
 And they ended a fault at its record `healed`, which on boards, and for a flapping link, came after its true end.
 A run that has its folder is measured again. A simulated run of a study has none, so the other runs are brought to its
 median, which every study stores beside the usual one. What still cannot be compared is left out.
+
+Later releases also summarised faults in another way (earlier_summaries.py). Every study now stores both summaries, so
+that it can be compared with theirs.
 """
 
 from __future__ import annotations
@@ -15,9 +18,10 @@ from pathlib import Path
 from typing import Any
 
 from ...history.folder import MANIFEST, VERDICT, read_json_object
-from ...history.study_folder import ERRORS, LOWER_MEDIANS, MARK_COLUMNS
+from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
 from ...util.renamed_metrics import avoid_own_names, current_metric_name
 from .distribution import UNKNOWN_ERROR, Figure
+from .earlier_summaries import is_fault_summary, summarise_as_earlier
 from .kind_metrics import list_kind_metrics
 from .long_run_summary import summarise_long_run
 from .own_metrics import SAMPLE_COUNT
@@ -45,6 +49,14 @@ LOWER_MEDIAN_NOTE = (
     " median of a run, the lower of two middle values; repeat those runs to get the usual one"
 )
 NO_KINDS_NOTE = "kinds of fault cannot be compared, since the runs of the earlier release do not tell them apart"
+EARLIER_SUMMARY_NOTE = (
+    "some runs were measured by an earlier release. So all groups use its catch-up and downtime, which count faults"
+    " that left nothing to catch up on, and the clients' waits; repeat those runs to get today's"
+)
+OTHER_SUMMARY_NOTE = (
+    "catch-up and downtime cannot be compared: an earlier release summarised them in another way, and some runs are"
+    " too long to be measured again"
+)
 LATE_DATES_NOTE = (
     "catch-up and downtime cannot be compared: an earlier release dated the faults of some runs too late, and those"
     " runs cannot be measured again"
@@ -60,6 +72,8 @@ class StoredMetrics:
     earlier_names: set[str] = field(default_factory=set)  # those that have the earlier median
     has_kinds: bool = True  # whether it has the metrics of each kind of fault
     is_dated_late: bool = False
+    has_earlier_summaries: bool = False  # `figures` has its faults summarised as earlier releases did
+    earlier_summaries: Mapping[str, Figure] | None = None  # otherwise those summaries, if they are known
     own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
 
 
@@ -70,10 +84,12 @@ def read_run_metrics(folder: Path) -> StoredMetrics:
     if values := summarise_long_run(folder):
         metrics = StoredMetrics(values)
         metrics.is_dated_late = any("lasted_error_ms" not in row for row in verdict["metrics"]["faults"])
+        metrics.has_earlier_summaries = any("states" not in row for row in verdict["metrics"]["faults"])
     else:
         with RunDatabase(folder) as database:
             values = summarise_run(database.figures, measure_traffic(database))
             metrics = StoredMetrics(values, list_lower_medians(database.figures))
+            metrics.earlier_summaries = summarise_as_earlier(database.figures)
     metrics.figures = avoid_own_names(metrics.figures, own_values) | own_values
     metrics.lower_medians = avoid_own_names(metrics.lower_medians, own_values)
     metrics.lower_medians |= list_own_lower_medians(own_values, own_details)
@@ -95,25 +111,47 @@ def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Cont
             is_lower_bound, is_uncertain, is_upper_bound = (column in names for names in marked_names)
             error_ms = errors_ms.get(name, UNKNOWN_ERROR)
             figures[name] = Figure(value, is_lower_bound, is_uncertain, is_upper_bound, error_ms)
-    if LOWER_MEDIANS in row or not figures:
-        return StoredMetrics(figures, json.loads(row.get(LOWER_MEDIANS) or "{}"))
+    lower_medians = json.loads(row.get(LOWER_MEDIANS) or "{}")
+    earlier_summaries = json.loads(row.get(EARLIER_SUMMARIES) or "null")
+    if earlier_summaries is not None or not figures:
+        earlier_figures = {name: Figure(*entry) for name, entry in (earlier_summaries or {}).items()}
+        return StoredMetrics(figures, lower_medians, earlier_summaries=earlier_figures)
 
     # An earlier release wrote this row.
     if row["folder"] and (study_folder / row["folder"] / MANIFEST).exists():
         return read_run_metrics(study_folder / row["folder"])
+    if LOWER_MEDIANS in row:
+        return StoredMetrics(figures, lower_medians, has_earlier_summaries=True)
     # A simulated run gets a folder only if it is not valid, so a valid one that has lost its folder ran on boards.
     ran_on_boards = bool(row["folder"]) and row["verdict"] == "valid"
-    return StoredMetrics(figures, earlier_names=set(figures), has_kinds=False, is_dated_late=ran_on_boards)
+    return StoredMetrics(
+        figures, earlier_names=set(figures), has_kinds=False, is_dated_late=ran_on_boards, has_earlier_summaries=True
+    )
+
+
+def _align_summaries(runs: Sequence[StoredMetrics], own_names: Container[str]) -> list[str]:
+    """If some runs have only the earlier summaries of their faults, gives those to all. Returns notes."""
+    names = {name for run in runs for name in run.figures if is_fault_summary(name) and name not in own_names}
+    later_runs = [run for run in runs if not run.has_earlier_summaries]
+    names |= {name for run in later_runs for name in run.earlier_summaries or () if name not in own_names}
+    if not names or len(later_runs) in (0, len(runs)):
+        return []
+    are_known = all(run.earlier_summaries is not None for run in later_runs)
+    for run in later_runs if are_known else runs:
+        run.figures = {name: figure for name, figure in run.figures.items() if name not in names}
+        if are_known:
+            run.figures |= {name: figure for name, figure in (run.earlier_summaries or {}).items() if name in names}
+    return [EARLIER_SUMMARY_NOTE if are_known else OTHER_SUMMARY_NOTE]
 
 
 def align_definitions(runs: Sequence[StoredMetrics], own_names: Container[str]) -> list[str]:
     """Changes the figures of these runs so that each metric has one definition. Returns what the user should know."""
-    notes = []
+    notes = _align_summaries(runs, own_names)
     earlier_names = {name for run in runs for name in run.earlier_names}
     if earlier_names:
         notes.append(LOWER_MEDIAN_NOTE)
     for run in runs:
-        for name in earlier_names & run.lower_medians.keys():
+        for name in earlier_names & run.lower_medians.keys() & run.figures.keys():
             value, is_lower_bound = run.lower_medians[name]
             run.figures[name] = run.figures[name]._replace(value=value, is_lower_bound=is_lower_bound)
 

@@ -135,7 +135,7 @@ def measure_costs(
         counts.total() / read_fraction for counts in (received.counts_by_kind, received.bytes_by_kind)
     )
     first_boot_ns = min((boots[0].began_ns for boots in run.boots.values()), default=run.zero_ns)
-    length_s = max(1, run.ended_ns - first_boot_ns) / 1e9
+    length_s = max(1, run.judged_time.length_ns(first_boot_ns, run.ended_ns)) / 1e9
     update_count = sum(len(meter.holdings.updates) for meter in {run.store, run.own_store} if meter)
     return {
         "boards": len(received.boards),

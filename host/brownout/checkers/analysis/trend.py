@@ -22,9 +22,10 @@ def measure_trend(figures: RunFigures) -> list[dict[str, Any]]:
     if (duration_s := run.plan.duration_s) < MIN_DURATION_S:
         return []
     period_ns = round(max(MIN_PERIOD_S, duration_s / MAX_PERIODS) * 1e9)
+    requests = figures.select_judged(run.waits[LOG].requests)
     timed_samples: list[tuple[int, str, Any]] = [
-        *((spread.update.at_ns, "spread", spread.all) for spread in figures.spreads),
-        *((request.planned_ns, "log_latency", request.latency) for request in run.waits[LOG].requests),
+        *((spread.update.at_ns, "spread", spread.all) for spread in figures.judged_spreads),
+        *((request.planned_ns, "log_latency", request.latency) for request in requests),
         *((event.received_ns, "heap", (event.fields["heap_free"], event.board)) for event in run.of("metrics")),
     ]
     open_samples = []  # of the period that goes on in the next piece

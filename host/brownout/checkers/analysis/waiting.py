@@ -1,14 +1,16 @@
-"""How long clients waited: the latency of each operation, and the outages in which none was served.
+"""How long clients waited for each operation, and for how long the cluster served none. See also downtime.py.
 
-Both count from an operation's planned start. An operation that timed out or was refused was never served, so it counts
-as having taken more than its timeout. Gives no verdicts.
+A latency counts from an operation's planned start. An operation that timed out or was refused was never served, so
+it counts as having taken more than its timeout. Gives no verdicts.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterable
-from itertools import accumulate
+from functools import cached_property
+from itertools import accumulate, pairwise
+from statistics import median_low
 from typing import NamedTuple
 
 from ...consistency.workloads.model import STRONG
@@ -17,12 +19,15 @@ from ...history.types import Operation, Outcome
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from .delays import Delays
 from .distribution import Duration
-from .interval_index import IntervalIndex
+from .downtime import ServiceReach
+from .interval_index import IntervalIndex, Span
+from .judged_time import JudgedTime
 from .run_index import RunIndex
 from .timeline import Timeline
 
 LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself; all others count as the log's
 REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
+ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
 AFTERMATH_NS = 2_000_000_000  # waiting that begins this soon after a fault's end may be due to the fault
 
 
@@ -35,6 +40,8 @@ class Request(NamedTuple):
     is_refused: bool
     name: str
     shows_service: bool = True  # false for a read that a board may answer alone: it neither begins nor ends an outage
+    tries: tuple[tuple[int, str], ...] = ()  # when it was sent to which board
+    turned_down_ns: int | None = None  # when a refusal or an error came
     touched_by: tuple[str, ...] = ()  # as in Duration
 
     @property
@@ -61,7 +68,7 @@ def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = F
         if not timeline.delays.is_empty:
             request = request._replace(touched_by=timeline.delays.mark(request.latency, request.planned_ns).touched_by)
         requests[GOSSIP if operation.operation in gossip_names else LOG].append(request)
-    return {name: sorted(class_requests) for name, class_requests in requests.items()}
+    return {name: sorted(class_requests, key=lambda request: request[:5]) for name, class_requests in requests.items()}
 
 
 def _find_read_names(run: RunIndex, gossip_names: Container[str]) -> set[str]:
@@ -81,18 +88,30 @@ def _is_refused(operation: Operation, timeline: Timeline) -> bool:
 def _read_request(operation: Operation, timed_out_ns: int, timeline: Timeline) -> Request:
     planned_ns = operation.invoked_ns if operation.planned_ns is None else operation.planned_ns
     is_refused = _is_refused(operation, timeline)
+    boards = operation.tried or [operation.board]
+    tries = tuple((operation.invoked_ns + index * ATTEMPT_NS, board) for index, board in enumerate(boards))
     if operation.finished_ns is not None and not is_refused:
-        return Request(planned_ns, operation.finished_ns, True, False, operation.operation)
+        # Any board can tell by itself that it has forgotten a client.
+        shows_service = operation.status != "expired"
+        return Request(planned_ns, operation.finished_ns, True, False, operation.operation, shows_service, tries)
     # An error may come at once, as from a server that is still starting. Its client would have waited longer.
     gave_up_ns = None if operation.status == "error" else operation.gave_up_ns
     until_ns = max(operation.invoked_ns, gave_up_ns or timed_out_ns)
-    return Request(planned_ns, until_ns, False, is_refused, operation.operation)
+    turned_down_ns = operation.gave_up_ns if operation.status == "error" else operation.finished_ns
+    return Request(planned_ns, until_ns, False, is_refused, operation.operation, True, tries, turned_down_ns)
 
 
 class Waits:
-    """The requests of one class. outages_ns: (from, until) for each time in which some waited and none was served."""
+    """The requests of one class.
 
-    def __init__(self, requests: list[Request], delays: Delays | None = None) -> None:
+    reach: says which boards could answer. Without it, an outage is any time in which some request waited and none was
+        served, as earlier releases defined it.
+    """
+
+    def __init__(
+        self, requests: list[Request], delays: Delays | None = None, *, reach: ServiceReach | None = None, judged_time: JudgedTime | None = None
+    ) -> None:
+        self._reach, self._judged_time = reach, judged_time or JudgedTime()
         self.requests = requests
         self._delays = delays or Delays(())
         self._planned_ns = [request.planned_ns for request in requests]
@@ -103,14 +122,23 @@ class Waits:
         # For each of those, the earliest answer to it or to a later one.
         self._earliest_answers_ns = list(accumulate((request.until_ns for request in reversed(served)), min))[::-1]
         self._periods_ns = self._merge_waits()
-        self.outages_ns = list(self._split_at_answers(self._periods_ns))
-        self._outages = IntervalIndex(self.outages_ns, lambda outage: outage)
+
+    @cached_property
+    def outages_ns(self) -> list[Span]:
+        """(from, until) for each judged time without service, in order."""
+        if self._reach is None:
+            return list(self._split_at_answers(self._periods_ns))
+        return self._judged_time.restrict(self._reach.find_outages(self._telling_requests, self.served_ns))
+
+    @cached_property
+    def _outages(self) -> IntervalIndex[Span]:
+        return IntervalIndex(self.outages_ns, lambda outage: outage)
 
     def planned_between(self, from_ns: int, until_ns: int) -> list[Request]:
         return self.requests[bisect_left(self._planned_ns, from_ns) : bisect_left(self._planned_ns, until_ns)]
 
     def longest_outage(self, from_ns: int, until_ns: int) -> Duration | None:
-        """The longest part of an outage in that period; None if no request waited in it."""
+        """The longest part of an outage in that period; None if it has none."""
         parts = [
             (min(until_ns, end_ns) - max(from_ns, start_ns), end_ns)
             for start_ns, end_ns in self._outages.iter_overlapping(from_ns, until_ns)
@@ -123,31 +151,62 @@ class Waits:
         return self._delays.mark(outage, min(until_ns, end_ns) - length_ns)
 
     def measure_fault_downtime(self, beginning: Dated, end: Dated) -> Duration | None:
-        """`measure_downtime` with its error. Clients time their own requests, so only the fault's dates are inexact."""
-        downtime = self.measure_downtime(beginning.at_ns, max(beginning.at_ns, end.at_ns))
-        if downtime is None:
+        """`measure_downtime` with its error. None if nothing is known, since nobody asked in all that time."""
+        from_ns, until_ns = beginning.at_ns, max(beginning.at_ns, end.at_ns)
+        return_ns = self.find_return_ns(until_ns)
+        downtime = self.measure_downtime(from_ns, until_ns)
+        if downtime is None and not self.planned_between(from_ns, return_ns):
             return None
+        downtime = downtime or Duration(0.0)
+
+        # At best the fault was as short as its dates allow, and the wait for the last answer was just the usual one.
         shortest = self.measure_downtime(beginning.latest_ns, max(beginning.latest_ns, end.earliest_ns))
-        longest = self.measure_downtime(beginning.earliest_ns, max(beginning.latest_ns, end.latest_ns))
-        return downtime.with_bounds(shortest.ms if shortest else 0.0, (longest or downtime).ms)
+        shortest_ms = min(downtime.ms, shortest.ms if shortest else 0.0) - self._usual_latency_ms(from_ns, return_ns)
+        if self._reach is not None and (dark_end_ns := self._reach.find_dark_end_ns(from_ns, until_ns)):
+            # The timeline lets boards return at the latest possible moment. And they may have been able to answer at
+            # once, while requests waited at a board that had not noticed them yet.
+            outages = self._outages.iter_overlapping(dark_end_ns, dark_end_ns)
+            after_dark_ns = max((end_ns - dark_end_ns for _, end_ns in outages), default=0)
+            unnoticed_ns = min(self._reach.notice_ns, after_dark_ns)
+            shortest_ms -= (end.latest_ns - end.earliest_ns + unnoticed_ns) / 1e6
+
+        # At worst there was no service in all the time between two answers. It has surely returned only at the first
+        # answer to a request that came after the fault.
+        latest_end_ns = max(beginning.latest_ns, end.latest_ns)
+        sure_return_ns = self._find_first_answer_ns(latest_end_ns) or self.find_return_ns(latest_end_ns)
+        first, last = bisect_right(self.served_ns, beginning.earliest_ns), bisect_left(self.served_ns, sure_return_ns)
+        moments_ns = [beginning.earliest_ns, *self.served_ns[first:last], sure_return_ns]
+        longest_ms = max(later_ns - earlier_ns for earlier_ns, later_ns in pairwise(moments_ns)) / 1e6
+        return downtime.with_bounds(shortest_ms, longest_ms)
+
+    def _usual_latency_ms(self, from_ns: int, until_ns: int) -> float:
+        requests = self.planned_between(from_ns - AFTERMATH_NS, until_ns)
+        return median_low([request.latency.ms for request in requests if request.is_served] or [0.0])
 
     def measure_downtime(self, from_ns: int, until_ns: int) -> Duration | None:
         """The longest outage that a fault of that period may have caused: from its start until service has returned.
 
-        It has returned once a request is served that was planned after the fault's end. If there were such requests
-        and none was, the figure is only a lower bound, even if the longest outage so far has ended.
+        If there were requests after the fault's end and none was served, the figure is only a lower bound, even if the
+        longest outage so far has ended.
         """
+        longest = self.longest_outage(from_ns, self.find_return_ns(until_ns))
+        was_asked_later = bool(self._telling_requests) and self._telling_requests[-1].planned_ns >= until_ns
+        if longest is not None and was_asked_later and self._find_first_answer_ns(until_ns) is None:
+            return longest._replace(is_unfinished=True)
+        return longest
+
+    def find_return_ns(self, healed_ns: int) -> int:
+        """Until when an outage counts for a fault that ended then: until a request is served that came later."""
         # Under a sparse load, the next request may come much later, and wait for a reason of its own. So after a short
         # time, only waiting that is already going on counts.
-        last_ns = until_ns + AFTERMATH_NS
+        last_ns = healed_ns + AFTERMATH_NS
         if count := bisect_right(self._periods_ns, last_ns, key=lambda period: period[0]):
             last_ns = max(last_ns, self._periods_ns[count - 1][1])
-        index = bisect_left(self._served_planned_ns, until_ns)
-        if index < len(self._served_planned_ns):
-            return self.longest_outage(from_ns, min(last_ns, self._earliest_answers_ns[index]))
-        longest = self.longest_outage(from_ns, last_ns)
-        was_asked_later = bool(self._telling_requests) and self._telling_requests[-1].planned_ns >= until_ns
-        return longest._replace(is_unfinished=True) if longest is not None and was_asked_later else longest
+        return min(last_ns, self._find_first_answer_ns(healed_ns) or last_ns)
+
+    def _find_first_answer_ns(self, planned_from_ns: int) -> int | None:
+        index = bisect_left(self._served_planned_ns, planned_from_ns)
+        return self._earliest_answers_ns[index] if index < len(self._served_planned_ns) else None
 
     def _merge_waits(self) -> list[list[int]]:
         """The periods in which at least one request waited.

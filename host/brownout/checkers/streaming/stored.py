@@ -67,7 +67,7 @@ def judge_folder(folder: Path, progress: Progress = quiet) -> VerdictDocument:
 def load_current_verdict(folder: Path) -> VerdictDocument:
     """Of a long run: the stored verdict, unless it has none, or one of an earlier release with other figures."""
     document = read_verdict(folder) if (folder / VERDICT).exists() else None
-    if document and "pieces" in document:
+    if document and "pieces" in document and all("states" in row for row in document["metrics"]["faults"]):
         return document
     with ban_check_files():
         current = judge_in_pieces(folder)

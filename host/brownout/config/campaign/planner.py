@@ -135,7 +135,9 @@ class Plan:
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
         optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
-        optional_fields.update(FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "explore_without", "random_faults"])
+        optional_fields.update(
+            FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "explore_without", "random_faults"]
+        )
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]

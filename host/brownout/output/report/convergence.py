@@ -13,10 +13,21 @@ from typing import Any, NamedTuple
 from markupsafe import Markup
 
 from ...checkers.analysis.distribution import does_error_matter, pick_statistic
-from ...checkers.analysis.fault_summary import MAIN_FIGURES, rank_worst_first, summarise_by_kind
+from ...checkers.analysis.fault_summary import (
+    CUT_SHORT,
+    CUT_SHORT_KEY,
+    FIGURES,
+    NOT_JUDGED,
+    NOTHING,
+    RECOVERY,
+    rank_worst_first,
+    summarise_by_kind,
+)
 from ...checkers.analysis.figures import ALL_PHASES
 from ...checkers.analysis.holdings import Holdings
+from ...checkers.analysis.judged_time import JudgedTime
 from ...checkers.analysis.run import Run
+from ...checkers.analysis.slow_cases import MAX_FAULTS_IN_ORDER
 from ...util.plurals import format_count
 from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
@@ -25,18 +36,18 @@ from .timelines import draw_fault_shading, run_time_scale
 NO_VALUE = "–"
 MARKS_NOTE = (
     "“>” marks a case that had not finished, “≤” an upper bound, “±” the error of the measurement, and “?” a figure"
-    " whose error has no bound."
+    " whose error has no bound. “*” marks a figure that another fault cut into."
 )
 # The pattern of each mark in a figure, and its meaning.
 MARK_MEANINGS = {
     r"> \d": "> had not finished",
     r"≤ \d": "≤ an upper bound",
     r"[s%\d]\?": "? uncertain: events were lost, a time is unknown, or the bench was slow",
+    r"[s?]\*": "* another fault came before it had ended",
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
 MIN_HEADLINE_BOOT_MS = 1000  # a quicker boot or join is not worth its place in a line
-MAX_FAULTS_IN_ORDER = 10  # more are listed worst first, after a summary of each kind
 Figures = Mapping[str, Any]
 
 
@@ -92,7 +103,7 @@ def format_time(duration: Figures | None) -> str:
             text = f"{duration['ms']:.0f} ± {math.ceil(duration['error_ms'])} ms"
         else:
             text = f"{duration['ms'] / 1000:.2f} ± {math.ceil(duration['error_ms'] / 10) / 100:.2f} s"
-    return mark_figure(text, duration)
+    return mark_figure(text, duration) + ("*" if CUT_SHORT_KEY in duration else "")
 
 
 def format_statistic(summary: Figures, name: str) -> str:
@@ -145,6 +156,7 @@ FAULT_COLUMNS: Columns = {
     "join": lambda row: format_time(row.get("join")),
     "store catch-up": lambda row: format_time(row["catch_up"]["store"]),
     "log catch-up": lambda row: format_time(row["catch_up"]["log"]),
+    RECOVERY: lambda row: format_time(row.get(RECOVERY)),
     "first suspicion": lambda row: _format_view(row["membership"]["fault"], "first"),
     "all suspect": lambda row: _format_view(row["membership"]["fault"], "last"),
     "first cleared": lambda row: _format_view(row["membership"]["heal"], "first"),
@@ -172,21 +184,25 @@ PERIOD_COLUMNS: Columns = {
 def fault_table(faults: Sequence[Figures], columns: Sequence[str] = tuple(FAULT_COLUMNS)) -> Table:
     """One row for each fault: in the order of time if there are few, otherwise the worst first."""
     faults = faults if len(faults) <= MAX_FAULTS_IN_ORDER else rank_worst_first(faults)
-    labelled = [(f"{row['fault']} {row['kind']}", row) for row in faults]
+    labelled = [
+        (f"{row['fault']} {row['kind']}" + ("" if row.get("is_judged", True) else ", not judged"), row)
+        for row in faults
+    ]
     return _build_table("fault", labelled, {name: FAULT_COLUMNS[name] for name in columns})
 
 
-def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tuple(MAIN_FIGURES)) -> Table:
+def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tuple(FIGURES)) -> Table:
     """One row for each kind of fault and each figure that it has. No rows if there are few faults."""
     summaries = summarise_by_kind(faults) if len(faults) > MAX_FAULTS_IN_ORDER else {}
     rows = [
         [f"{kind}: {name}", f"{summary[name]['count']} of {summary['count']}"]
         + [format_statistic(summary[name], statistic) for statistic in ("p50", "p99", "max")]
+        + [str(summary[name]["states"].get(state, NO_VALUE)) for state in (CUT_SHORT, NOTHING, NOT_JUDGED)]
         for kind, summary in summaries.items()
         for name in figure_names
         if summary[name]["count"]
     ]
-    return Table(["kind", "faults", "median", "p99", "worst"], rows)
+    return Table(["kind", "faults", "median", "p99", "worst", "cut short", "nothing to measure", "not judged"], rows)
 
 
 def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:
@@ -255,9 +271,10 @@ def lag_chart(run: Run) -> Markup | None:
     """One lane for each board: the age of the oldest update that it lacks, over time."""
     scale = run_time_scale(run)
     # The lag of a board that has gone for good would grow without end, and flatten the lines of all others.
-    ends_ns = {absence.board: absence.from_ns for absence in run.absences if absence.until_ns is None}
+    ends_ns = dict.fromkeys(run.boards, run.ended_ns)
+    ends_ns |= {absence.board: absence.from_ns for absence in run.absences if absence.until_ns is None}
     lines = [
-        (index, style, name, find_lags_by_column(holdings, board, scale, ends_ns.get(board, run.ended_ns)))
+        (index, style, name, find_lags_by_column(holdings, board, scale, ends_ns[board], run.judged_time))
         for style, name, holdings in lag_lines(run)
         for index, board in enumerate(run.boards)
     ]
@@ -281,16 +298,17 @@ def lag_chart(run: Run) -> Markup | None:
     return svg.chart(bottom + 24, "How far each board lags behind over time, faults shaded", parts)
 
 
-def find_lags_by_column(holdings: Holdings, board: str, scale: AxisScale, end_ns: int) -> dict[int, float]:
-    """Column of pixels -> the board's greatest lag in it, in ms."""
+def find_lags_by_column(
+    holdings: Holdings, board: str, scale: AxisScale, end_ns: int, judged_time: JudgedTime | None = None
+) -> dict[int, float]:
+    """Column of pixels -> the board's greatest lag in it, in ms. Time that is not judged does not count."""
     lags_ms: dict[int, float] = {}
-    column_ns = (scale.high - scale.low) * 1e9 / (scale.end_px - scale.start_px)
-    for from_ns, until_ns, written_ns in holdings.iter_lags(board, end_ns):
-        first, last = (max(0, math.floor((at_ns - scale.low * 1e9) / column_ns)) for at_ns in (from_ns, until_ns))
-        for column in range(first, last + 1):
-            lag_ms = (min(until_ns, scale.low * 1e9 + (column + 1) * column_ns) - written_ns) / 1e6
-            x = round(scale.start_px) + column
-            lags_ms[x] = max(lag_ms, lags_ms.get(x, 0.0))
+    judged_time = judged_time or JudgedTime()
+    for lag_from_ns, lag_until_ns, written_ns in holdings.iter_lags(board, end_ns):
+        for from_ns, until_ns in judged_time.restrict([(lag_from_ns, lag_until_ns)]):
+            for x in range(math.floor(scale(from_ns / 1e9)), math.floor(scale(until_ns / 1e9)) + 1):
+                at_ns = min(until_ns, round(1e9 * scale.value_at(x + 1)))
+                lags_ms[x] = max(judged_time.length_ns(written_ns, at_ns) / 1e6, lags_ms.get(x, 0.0))
     return lags_ms
 
 

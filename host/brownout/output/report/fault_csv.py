@@ -1,22 +1,39 @@
-"""Writes `faults.csv`: one line for each fault of a run, with its main figures. Must not compute any."""
+"""Writes `faults.csv`: one line for each fault of a run, with its parameters and figures. Must not compute any."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.fault_summary import MAIN_FIGURES, FaultRow
+from ...checkers.analysis.distribution import TOUCHED_BY_KEY
+from ...checkers.analysis.fault_summary import (
+    CUT_SHORT_KEY,
+    FIGURES,
+    MAIN_FIGURES,
+    NOT_JUDGED,
+    RECOVERY,
+    RECOVERY_PARTS,
+    FaultRow,
+    name_key,
+    read_state,
+)
 from ...checkers.analysis.run import Run
 from ...history.study_folder import FAULTS_CSV, write_table
 from .timelines import fault_rows
 
-CURRENT_COLUMNS = {f"{name.replace(' ', '_').replace('-', '_')}_ms": read for name, read in MAIN_FIGURES.items()}
+CURRENT_COLUMNS = {f"{name_key(name)}_ms": read for name, read in MAIN_FIGURES.items()}
 ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in CURRENT_COLUMNS}
 MARKS = ("more_than", "uncertain", "at_most")
 LATER_COLUMNS = ("boot_ms", "join_ms", "is_judged")  # these come later, so that the others keep their places
 FORMER_COLUMNS = {"log_outage_ms": "log_downtime_ms", "gossip_outage_ms": "gossip_downtime_ms"}
+FURTHER_COLUMNS = {f"{name_key(name)}_ms": read for name, read in FIGURES.items() if name not in MAIN_FIGURES}
 FIGURE_COLUMNS = CURRENT_COLUMNS | {former: CURRENT_COLUMNS[current] for former, current in FORMER_COLUMNS.items()}
+FIGURE_COLUMNS |= FURTHER_COLUMNS
+FURTHER_ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in FURTHER_COLUMNS}
+STATE_COLUMNS = {figure: f"{name_key(figure)}_state" for figure in FIGURES}
+CUT_SHORT_COLUMNS = {figure: f"{name_key(figure)}_{CUT_SHORT_KEY}" for figure in FIGURES}
 COLUMNS = (
     *("fault", "kind", "boards", "applied_s", "is_proven", "lasted_ms"),
     *(column for column in CURRENT_COLUMNS if column not in LATER_COLUMNS),
@@ -27,7 +44,11 @@ COLUMNS = (
 def list_fault_columns(*, has_names: bool) -> list[str]:
     """has_names: the user has given the boards names of their own."""
     names = ["names"] if has_names else []
-    return [*COLUMNS, *names, *LATER_COLUMNS, *FORMER_COLUMNS, "lasted_error_ms", *ERROR_COLUMNS.values()]
+    return [
+        *(*COLUMNS, *names, *LATER_COLUMNS, *FORMER_COLUMNS, "lasted_error_ms", *ERROR_COLUMNS.values()),
+        *("shape", "parameters", *FURTHER_COLUMNS, *RECOVERY_PARTS, "slowest_board", TOUCHED_BY_KEY),
+        *(*FURTHER_ERROR_COLUMNS.values(), *STATE_COLUMNS.values(), *CUT_SHORT_COLUMNS.values()),
+    ]
 
 
 def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str, Any]]:
@@ -40,8 +61,8 @@ def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str
         if own_names:
             line["names"] = ", ".join(own_names.get(board, board) for board in fault["boards"])
         line["is_proven"] = "true" if fault["proven_ns"] is not None and not fault["unproven"] else "false"
-        is_judged = line["is_proven"] == "true" and not run.timeline.mishaps_touching(fault["id"])
-        line["is_judged"] = "true" if is_judged else "false"
+        line["is_judged"] = "true" if figures_by_fault.get(fault["id"], {}).get("is_judged") else "false"
+        line |= dict.fromkeys(STATE_COLUMNS.values(), NOT_JUDGED)
         if fault["id"] in figures_by_fault:
             line["applied_s"] = round(run.since_s(fault["applied_ns"]), 3)
             line |= _read_figures(figures_by_fault[fault["id"]])
@@ -55,10 +76,20 @@ def _read_figures(figures: FaultRow) -> dict[str, Any]:
     values = {column: value for column, read in FIGURE_COLUMNS.items() if (value := read(figures))}
     for column, value in values.items():
         cells[column] = value["ms"]
-        if column in ERROR_COLUMNS:
-            cells[ERROR_COLUMNS[column]] = value.get("error_ms")
+        if error_column := ERROR_COLUMNS.get(column) or FURTHER_ERROR_COLUMNS.get(column):
+            cells[error_column] = value.get("error_ms")
+    for figure, read in FIGURES.items():
+        cells[STATE_COLUMNS[figure]] = read_state(figures, figure)
+        if CUT_SHORT_KEY in (value := read(figures) or {}):
+            cells[CUT_SHORT_COLUMNS[figure]] = value[CUT_SHORT_KEY]
+    if recovery := figures[RECOVERY]:
+        cells |= {part: recovery[part] for part in RECOVERY_PARTS} | {"slowest_board": recovery["board"]}
+    if parameters := figures["parameters"]:
+        cells |= {"shape": parameters.get("shape"), "parameters": json.dumps(parameters, sort_keys=True)}
     for mark in MARKS:
         cells[mark] = " ".join(column for column, value in values.items() if value.get(mark))
+    causes = {cause for value in values.values() for cause in value.get(TOUCHED_BY_KEY, ())}
+    cells[TOUCHED_BY_KEY] = "; ".join(sorted(causes))
     return cells
 
 

@@ -21,6 +21,7 @@ from . import convergence, page, svg, timelines
 from .curves import CURVE_STYLES
 from .fault_csv import write_fault_csv
 from .minute import draw_minute
+from .recovery_charts import build_recovery_context
 from .templates import TEMPLATE_FOLDER
 
 FAULTS_BEFORE_VIOLATION = 8
@@ -59,7 +60,7 @@ def render_long_run_report(folder: Path, verdict: VerdictDocument) -> str:
 
 
 def build_long_run_context(folder: Path, run: Run, verdict: VerdictDocument, story: Story | None) -> dict[str, Any]:
-    """For the macro `first_violation` of story.html, and for `lead_up` and `trends` of findings.html."""
+    """For the macro `first_violation` of story.html, and for `lead_up`, `recoveries` and `trends` of findings.html."""
     trend = verdict["metrics"].get("trend", ())
     middles_s = [(row["from_s"] + row["until_s"]) / 2 for row in trend]
     rows = list(zip(middles_s, trend, strict=True))
@@ -76,6 +77,7 @@ def build_long_run_context(folder: Path, run: Run, verdict: VerdictDocument, sto
     )
     return {
         "bug": page.build_story_context(story, folder),
+        "recovery_context": build_recovery_context(run, verdict["metrics"]),
         "minute": draw_minute(folder, run, story) if story and run.since_s(run.ended_ns) > MIN_ZOOMED_RUN_S else None,
         "faults_before": _list_faults_before_violation(run, verdict, story),
         "trend_charts": [

@@ -52,7 +52,10 @@ def nice_tick_step(value_span: float, max_ticks: int) -> float:
 
 @dataclass(frozen=True)
 class AxisScale:
-    """Maps values to pixels, linearly or logarithmically (base 10). zero: the value that `time_axis` labels 0."""
+    """Maps values to pixels, linearly or logarithmically (base 10).
+
+    zero: the value that `time_axis` labels 0. skipped: (from, until), in order, for ranges that get no room.
+    """
 
     low: float
     high: float
@@ -61,6 +64,31 @@ class AxisScale:
     is_logarithmic: bool = False
     zero: float = 0.0
     clock: RunClock = field(default_factory=RunClock)  # how `time_axis` names its ticks
+    skipped: tuple[tuple[float, float], ...] = ()
+
+    @property
+    def shown_span(self) -> float:
+        return self._close_gaps(self.high) - self._close_gaps(self.low)
+
+    def _close_gaps(self, value: float) -> float:
+        return value - sum(min(value, until) - start for start, until in self.skipped if start < value)
+
+    def is_skipped(self, value: float) -> bool:
+        return any(start < value < until for start, until in self.skipped)
+
+    def value_at(self, px: float) -> float:
+        """The value at a pixel of a linear axis."""
+        value = self._close_gaps(self.low) + self.shown_span * (px - self.start_px) / (self.end_px - self.start_px)
+        for start, until in self.skipped:
+            if value > start:
+                value += until - start
+        return value
+
+    def convert(self, offset: float, unit: float = 1.0) -> AxisScale:
+        """The same axis for values from which `offset` is taken, and which are then counted in this unit."""
+        low, high, zero = ((value - offset) / unit for value in (self.low, self.high, self.zero))
+        skipped = tuple(((start - offset) / unit, (until - offset) / unit) for start, until in self.skipped)
+        return replace(self, low=low, high=high, zero=zero, skipped=skipped)
 
     def between(self, low: float, high: float) -> AxisScale:
         """The same axis, for a part of its values."""
@@ -68,6 +96,8 @@ class AxisScale:
 
     def __call__(self, value: float) -> float:
         low, high = self.low, self.high
+        if self.skipped:
+            value, low, high = map(self._close_gaps, (value, low, high))
         if self.is_logarithmic:
             value, low, high = (math.log10(max(part, 1e-9)) for part in (value, low, high))
         fraction = (value - low) / (high - low) if high > low else 0.0
@@ -79,9 +109,10 @@ class AxisScale:
             factors = (1,) if last - first > 3 else (1, 2, 5)
             values = [factor * 10.0**power for power in range(first, last + 1) for factor in factors]
             return [value for value in values if self.low * 0.999 <= value <= self.high * 1.001]
-        step = nice_tick_step(self.high - self.low, at_most)
+        step = nice_tick_step(self.shown_span, at_most)
         first_tick = math.ceil(self.low / step - 1e-9)
-        return [number * step for number in range(first_tick, math.floor(self.high / step + 1e-9) + 1)]
+        ticks = (number * step for number in range(first_tick, math.floor(self.high / step + 1e-9) + 1))
+        return [tick for tick in ticks if not self.is_skipped(tick)]
 
 
 def time_scale(ended_ns: int, first_ns: int = 0, zero_ns: int = 0) -> AxisScale:
@@ -97,7 +128,7 @@ def time_scale(ended_ns: int, first_ns: int = 0, zero_ns: int = 0) -> AxisScale:
 
 def format_tick(value: float) -> str:
     """A tick's label: no needless decimals."""
-    return f"{value:g}"
+    return f"{round(value, 9):g}"
 
 
 def text(x: float, y: float, content: object, style: str = "", anchor: str = "start") -> Markup:
@@ -161,7 +192,7 @@ def polyline(points: Sequence[tuple[float, float]], style: str, title: str = "")
 def vertical_grid(scale: AxisScale, top: float, bottom: float, unit: str = "", max_ticks: int = 10) -> Markup:
     """Faint vertical lines at round values, with labels below."""
     parts = []
-    for tick in replace(scale, low=scale.low - scale.zero, high=scale.high - scale.zero).ticks(max_ticks):
+    for tick in scale.convert(scale.zero).ticks(max_ticks):
         x = scale(tick + scale.zero)
         parts.append(line(x, top, x, bottom, "grid"))
         parts.append(text(x, bottom + 16, f"{format_tick(tick)} {unit}".rstrip(), "tick", "middle"))
@@ -179,21 +210,25 @@ def horizontal_grid(y_scale: AxisScale, ticks: Iterable[float], format_label: Ca
 
 def time_axis(scale: AxisScale, top: float, bottom: float) -> Markup:
     """A time axis with the time of day, if the scale's clock has one; otherwise in seconds, minutes or hours."""
+    gaps = Markup("")
+    for x in (scale(start) for start, until in scale.skipped if scale.low < start and until < scale.high):
+        gaps += line(x, top, x, bottom, "drop") + text(x + 4, top + 10, "break", "small")
     if scale.clock.zero_unix_s is not None:
-        return _time_of_day_axis(scale, scale.clock.zero_unix_s - scale.zero, top, bottom)
+        return _time_of_day_axis(scale, scale.clock.zero_unix_s - scale.zero, top, bottom) + gaps
     unit, unit_s = next(
-        ((unit, unit_s) for unit, unit_s, min_span_s in TIME_UNITS if scale.high - scale.low > min_span_s), ("s", 1)
+        ((unit, unit_s) for unit, unit_s, min_span_s in TIME_UNITS if scale.shown_span > min_span_s), ("s", 1)
     )
-    unit_scale = replace(scale, low=scale.low / unit_s, high=scale.high / unit_s, zero=scale.zero / unit_s)
-    return TIME_AXIS_GROUP.format(vertical_grid(unit_scale, top, bottom, unit, 12))
+    return TIME_AXIS_GROUP.format(vertical_grid(scale.convert(0, unit_s), top, bottom, unit, 12)) + gaps
 
 
 def _time_of_day_axis(scale: AxisScale, offset_s: float, top: float, bottom: float) -> Markup:
     """offset_s: turns the scale's values into Unix time."""
-    step_s = next((step_s for step_s in CLOCK_STEPS_S if (scale.high - scale.low) / step_s <= 12), CLOCK_STEPS_S[-1])
+    step_s = next((step_s for step_s in CLOCK_STEPS_S if scale.shown_span / step_s <= 12), CLOCK_STEPS_S[-1])
     parts = []
     for count in range(math.ceil((scale.low + offset_s) / step_s), math.floor((scale.high + offset_s) / step_s) + 1):
         value = count * step_s - offset_s
+        if scale.is_skipped(value):
+            continue
         label = scale.clock.format(value - scale.zero, 0)
         parts.append(line(scale(value), top, scale(value), bottom, "grid"))
         parts.append(text(scale(value), bottom + 16, label if step_s < 60 else label[:-3], "tick", "middle"))

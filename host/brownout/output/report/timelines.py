@@ -36,6 +36,7 @@ FROM votes GROUP BY ALL
 VOTE_BAND_FRACTION = 0.48  # of a lane's height; decisions are drawn below
 MAX_UNMERGED_OPERATIONS = 4000  # above this, marks within the same 3-pixel square are merged
 CHARACTER_WIDTH = 6.6  # approximate width of a character, in pixels
+MIN_SKIPPED_SHARE = 0.25  # of the judged time; a longer break gets no room on the time axis
 MAX_FAULT_ROWS = 100  # the most faults that get a row; the table below lists all
 
 
@@ -49,10 +50,16 @@ def fault_css_class(kind: str) -> str:
 
 
 def run_time_scale(run: Run) -> AxisScale:
-    """The time axis that all drawings of a run share. It starts at the first boot."""
+    """The time axis that all drawings of a run share. It starts at the first boot, and leaves out long breaks."""
     first_ns, ended_ns = chart_time_range_ns(run)
     clock = RunClock.for_run(run.history.manifest, run.history.plan)
-    return replace(svg.time_scale(ended_ns, first_ns, run.zero_ns), clock=clock)
+    min_skipped_ns = MIN_SKIPPED_SHARE * run.judged_time.length_ns(first_ns, ended_ns)
+    skipped = tuple(
+        (from_ns / 1e9, until_ns / 1e9)
+        for from_ns, until_ns in run.judged_time.unjudged_ns
+        if until_ns - from_ns > min_skipped_ns and first_ns < from_ns and until_ns < ended_ns
+    )
+    return replace(svg.time_scale(ended_ns, first_ns, run.zero_ns), clock=clock, skipped=skipped)
 
 
 # Client operations.
@@ -64,12 +71,11 @@ def operations_chart(run: Run) -> Markup | None:
     if not operations:
         return None
     scale = run_time_scale(run)
-    first_ns, ended_ns = chart_time_range_ns(run)
-    span_ns = max(1, ended_ns - first_ns)
     column_count = 120
+    width = (CHART_WIDTH - RIGHT_MARGIN - LEFT_GUTTER) / column_count
     bins: list[dict[str, int]] = [defaultdict(int) for _ in range(column_count)]
     for operation in operations:
-        index = min(column_count - 1, int((operation.invoked_ns - first_ns) / span_ns * column_count))
+        index = min(column_count - 1, int((scale(operation.invoked_ns / 1e9) - LEFT_GUTTER) / width))
         bins[max(0, index)][_outcome_label(operation)] += 1
     max_count = max(sum(outcome_counts.values()) for outcome_counts in bins)
     height, top, bottom = 136.0, 18.0, 112.0
@@ -77,14 +83,13 @@ def operations_chart(run: Run) -> Markup | None:
     for tick in AxisScale(0, max_count, 0, 1).ticks(3):
         y = bottom - (bottom - top) * tick / max_count
         parts.append(svg.text(LEFT_GUTTER - 8, y + 4, svg.format_tick(tick), "tick", "end"))
-    width = (CHART_WIDTH - RIGHT_MARGIN - LEFT_GUTTER) / column_count
     for index, outcome_counts in enumerate(bins):
-        y = bottom
+        y, from_ns = bottom, round(1e9 * scale.value_at(LEFT_GUTTER + index * width))
         for outcome in ("done", "refused", "open"):
             if outcome_counts[outcome]:
                 bar_height = (bottom - top) * outcome_counts[outcome] / max_count
                 y -= bar_height
-                title = f"{run.moment(first_ns + index * span_ns // column_count)}: {outcome_counts[outcome]} {outcome}"
+                title = f"{run.moment(from_ns)}: {outcome_counts[outcome]} {outcome}"
                 parts.append(
                     svg.rectangle(
                         LEFT_GUTTER + index * width + 0.5, round(y, 1), width - 1, round(bar_height, 1), outcome, title
@@ -120,7 +125,7 @@ def latency_chart(run: Run) -> Markup | None:
     parts = [draw_fault_shading(run, scale, top, bottom), svg.time_axis(scale, top, bottom)]
     parts.append(
         svg.horizontal_grid(
-            y_scale, [tick for tick in y_scale.ticks() if math.log10(tick) % 1 == 0], _format_milliseconds
+            y_scale, [tick for tick in y_scale.ticks() if math.log10(tick) % 1 == 0], format_milliseconds
         )
     )
     cell_size = 1 if len(all_latencies_ms) <= MAX_UNMERGED_OPERATIONS else 3
@@ -130,14 +135,14 @@ def latency_chart(run: Run) -> Markup | None:
     return svg.chart(height, "Latency of client operations over time, faults shaded", parts)
 
 
-def _format_milliseconds(ms: float) -> str:
+def format_milliseconds(ms: float) -> str:
     return f"{ms / 1000:g} s" if ms >= 1000 else f"{ms:g} ms"
 
 
 def draw_fault_shading(run: Run, scale: AxisScale, top: float, bottom: float) -> Markup:
     """Shades each fault, and names it in the line above `top`."""
     parts = []
-    for outage in run.outages:
+    for outage in _list_outages_in_view(run, scale):
         start, end = (scale(at_ns / 1e9) for at_ns in run.span_ns(outage))
         style = f"shade {fault_css_class(outage.kind)}"
         parts.append(svg.rectangle(start, top, end - start, bottom - top, style, f"{outage.fault} {outage.kind}"))
@@ -330,7 +335,7 @@ def vote_css_class(vote_names: Sequence[str], index: int) -> str:
 
 def _vote_mark_positions(database: RunDatabase, scale: AxisScale) -> dict[str, dict[str, list[float]]]:
     """Board -> kind -> x positions of marks, at most one per half pixel, since more would not be visible."""
-    column_ns = max(1, round(database.run.ended_ns / (2 * CHART_WIDTH)))
+    column_ns = max(1, round(scale.shown_span * 1e9 / (2 * CHART_WIDTH)))
     positions: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for board, kind, column in database.fetch_rows(VOTE_COLUMNS_QUERY, column_ns):
         positions[board][kind].append(scale(column * column_ns / 1e9))

@@ -21,6 +21,7 @@ from brownout_node.core import schema
 from brownout_node.core.node import Node
 
 from ... import checkers, runner
+from ...checkers.analysis.earlier_summaries import summarise_as_earlier
 from ...checkers.analysis.figures import RunFigures
 from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_database import RunDatabase
@@ -83,6 +84,7 @@ class Measurement(NamedTuple):
     distributions: Mapping[str, Any] = {}
     lower_medians: LowerMedians = {}
     faults: Sequence[Mapping[str, Any]] = ()
+    earlier_summaries: Mapping[str, Any] = {}
 
 
 def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
@@ -233,9 +235,9 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
 
 def _measure_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> Measurement:
     faults = list_fault_lines(figures.run, figures.study_fault_rows)
-    return Measurement(
-        summarise_run(figures, traffic), list_distributions(figures), list_lower_medians(figures), faults
-    )
+    metrics, distributions = summarise_run(figures, traffic), list_distributions(figures)
+    earlier_summaries = {name: figure[:4] for name, figure in summarise_as_earlier(figures).items()}
+    return Measurement(metrics, distributions, list_lower_medians(figures), faults, earlier_summaries)
 
 
 def _has_figures(cell: Cell) -> bool:
@@ -317,5 +319,6 @@ def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Me
         demands=collect_demands(checks),
         missing_tests=list_missing_tests(checks),
         faults=measurement.faults,
+        earlier_summaries=avoid_own_names(measurement.earlier_summaries, own_values),
         lower_medians=avoid_own_names(measurement.lower_medians, own_values) | own_lower_medians,
     )

@@ -24,6 +24,7 @@ from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import (
     BOARDS,
     CURVES_CSV,
+    EARLIER_SUMMARIES,
     ERRORS,
     FAULTS_CSV,
     FIRMWARE,
@@ -177,6 +178,7 @@ def _iter_table_rows(
                 SLOWDOWN: row.slowdown,
                 ERRORS: json.dumps(_list_errors_ms(row)),
                 LOWER_MEDIANS: json.dumps(row.lower_medians),
+                EARLIER_SUMMARIES: json.dumps(row.earlier_summaries),
                 **_describe_run(study, cell, row),
                 **{name: figure[0] for name, figure in metrics.items()},
                 **{

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from statistics import median
+
 import pytest
+from brownout import load_campaign
+from brownout.checkers.analysis.figures import measure_run
 from brownout.checkers.analysis.waiting import Request, Waits
+from brownout.config.campaign.fit import with_duration
 from counted_downtime import assert_downtimes_are_counted
 from register_nodes import write_node_campaign
 from sim_runner import parse_campaign_text, run_on_sim
+from thoroughness import quick_or_long
 
 CAMPAIGN = """
 fault = [{{ {fault}, at_s = 1, for_s = 1 }}]
@@ -18,6 +24,17 @@ protocols = ["vote"]
 [workload]
 operations_per_s = 30
 """
+REPEATED_FAULT = """
+fault = [{faults}]
+[campaign]
+name = "repeated"
+duration_s = {duration_s}
+voters = 3
+learners = 1
+[workload]
+operations_per_s = {rate}
+rumours_per_s = {rate}
+"""
 OPERATIONS = ("put", "get", "cas")
 
 
@@ -25,13 +42,13 @@ OPERATIONS = ("put", "get", "cas")
 def test_downtime_of_a_protocol_outlasts_its_fault(fault):
     history = run_on_sim(parse_campaign_text(CAMPAIGN.format(fault=fault))).history
     ((figure, at_least_ms, at_most_ms),) = assert_downtimes_are_counted(history, OPERATIONS)
-    assert at_least_ms > 1000 and at_most_ms - at_least_ms < 200 and not figure["more_than"]
+    assert figure["ms"] > 1000 and at_most_ms - at_least_ms < 200 and not figure["more_than"]
 
 
 def test_downtime_of_a_program_outlasts_its_fault(tmp_path):
     history = run_on_sim(write_node_campaign(tmp_path, "registers.py")).history
     (figure, at_least_ms, at_most_ms), _split = assert_downtimes_are_counted(history)
-    assert at_least_ms > 1000 and at_most_ms - at_least_ms < 500 and not figure["more_than"]
+    assert figure["ms"] > 1000 and at_most_ms - at_least_ms < 500 and not figure["more_than"]
 
 
 @pytest.mark.parametrize(("fault_end_s", "is_marked"), [(8, True), (10, False)])
@@ -47,3 +64,54 @@ def test_request_long_after_a_fault_is_not_its_downtime(asked_s, downtime_ms):
     request = Request(asked_s * 10**9, (asked_s + 5) * 10**9, True, False, "put")
     downtime = Waits([request]).measure_downtime(10**9, 2 * 10**9)
     assert (downtime and downtime.ms) == downtime_ms
+
+
+def repeat_fault(fault, rate, seed):
+    """Returns the rows of the faults. A sparse load gets more of them, and longer pauses."""
+    count, period_s = {0.5: (10, 12), 5: (6, 5), 50: (2, 3)}[rate]
+    faults = ", ".join(f"{{ {fault}, at_s = {1 + index * period_s}, for_s = 1.5 }}" for index in range(count))
+    text = REPEATED_FAULT.format(faults=faults, duration_s=count * period_s + 1, rate=rate)
+    history = run_on_sim(parse_campaign_text(text), seed).history
+    return measure_run(history).fault_rows(["during"])
+
+
+def assert_mostly_within_error(cases):
+    """cases: (the stated figure, the true time)."""
+    misses = [(stated, true_ms) for stated, true_ms in cases if abs(stated["ms"] - true_ms) > stated["error_ms"]]
+    assert cases and len(misses) <= 0.05 * len(cases), misses
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("seed", range(quick_or_long(1, 10)))
+@pytest.mark.parametrize("rate", [0.5, 5, 50])
+def test_lost_quorum_has_its_downtime_at_any_load(rate, seed):
+    """The quorum is away until its boards have joined."""
+    rows = repeat_fault('kind = "cut", select = ["b1", "b2"]', rate, seed)
+    cases = []
+    for row in rows:
+        away_ms, stated = row["lasted_ms"] + row["join"]["ms"], row["during"]["outage"]["log"]
+        assert away_ms - 25 <= stated["ms"] <= away_ms + 1000, "the figure itself does not depend on the load"
+        cases.append((stated, away_ms))
+    assert_mostly_within_error(cases)
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("seed", range(quick_or_long(1, 10)))
+@pytest.mark.parametrize("rate", [0.5, 5, 50])
+def test_lost_learner_causes_no_downtime_at_any_load(rate, seed):
+    rows = repeat_fault('kind = "cut", select = ["b4"]', rate, seed)
+    downtimes = [downtime for row in rows for downtime in row["during"]["outage"].values() if downtime]
+    assert median(downtime["ms"] for downtime in downtimes) < 50
+    assert_mostly_within_error([(downtime, 0) for downtime in downtimes])
+
+
+@pytest.mark.rest
+def test_soak_asks_often_enough_within_the_budget_of_wear():
+    """A decision costs a voter's journal at most 0.06 erases. The budget is a year's share of its 32 blocks."""
+    duration_s = 150
+    history = run_on_sim(with_duration(load_campaign("soak"), duration_s)).history
+    rows = measure_run(history).fault_rows(["during"])
+    for name in ("log", "gossip"):
+        assert median(row["during"]["outage"][name]["error_ms"] for row in rows) <= 200
+    writes_per_s = sum(operation.operation != "read" for operation in history.operations) / duration_s
+    assert 0.06 * writes_per_s * 8 * 3600 < 32 * 100_000 / 365

@@ -34,7 +34,7 @@ from generated_networks import draw_network_campaign
 from observed_runs import draw_kinds, generate_campaign, observe_run
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
-from true_figures import MS, Between, Truth
+from true_figures import MS, Between, Downtime, Truth
 
 CAMPAIGN_COUNT = int(os.environ.get("BROWNOUT_CAMPAIGNS", quick_or_long(200, 1000)))
 BATCH_SIZE = 25
@@ -51,6 +51,8 @@ HARD_SEEDS = (1116, 1268, 1036, 1776, 1694, 2284, 2352, 2705, 3289, 3546, 3876, 
 
 
 def is_close(name, reported, true):
+    if isinstance(true, Downtime):
+        return true.admits(reported, TOLERANCE_MS)
     if isinstance(true, Between):
         return reported is not None and true.low - 0.02 <= reported <= true.high + 0.02
     if isinstance(true, list):
@@ -292,6 +294,8 @@ TESTED_ELSEWHERE = {
     r"analysis\.(traffic|metrics\.(redundancy|bytes_per_decision))": "test_traffic.py",
     r"(analysis|metrics)\.faults\.dated_within_ms": "test_observed_changes.py",
     r".*errors?_ms": "test_figure_errors.py",
+    r"\w+\.faults\.(recovery|released_s|parameters|.*cut_short_after_ms)": "test_fault_summary.py",
+    r"analysis\.metrics\.(downtime|store_catch_up|log_catch_up)_ms": "test_fault_summary.py",
     r"analysis\.energy": "test_energy.py",
     r"analysis\.(detection\.expected_|rumours\.curve\.expected)": "test_theory.py",
     r"analysis\.divergence": "test_true_figures.py",
@@ -308,6 +312,8 @@ def iter_number_names(node, name=""):
     elif isinstance(node, list):
         for value in node:
             yield from iter_number_names(value, name)
+    elif isinstance(node, Downtime):
+        yield from (name, f"{name}.ms")
     elif isinstance(node, Between | int | float) and not isinstance(node, bool):
         yield name
 
@@ -331,7 +337,7 @@ def test_row_of_a_study_matches_the_real_state(seed):
     observation = observe_run(parse_campaign_text(SPLIT_CAMPAIGN.replace("4.0", "9.0") + cut), seed)
     truth, row = Truth(observation), summarise_run(measure_run(observation.history), None)
     figures, spreads = truth.figures(0), truth.spreads[1]
-    overall, fault_times = figures["metrics"]["overall"], [truth.fault_row(fault)[1] for fault in truth.faults]
+    overall, fault_rows = figures["metrics"]["overall"], list(map(truth.fault_row, truth.faults))
     is_during_fault = [any(fault["begin"] <= at < fault["end"] for fault in truth.faults) for at, *_ in truth.updates]
     tails = {f"operation_{name}": summary for name, summary in figures["metrics"]["operation_ms"].items()}
     tails["spread"] = overall["spread_ms"]
@@ -343,17 +349,31 @@ def test_row_of_a_study_matches_the_real_state(seed):
         "spread_mean_ms": fmean(time.ms for time in spreads),
         "first_suspicion_mean_ms": fmean(time.ms for time in truth.first_suspicions()),
         "fault_spread_ms": median(time.ms for time in compress(spreads, is_during_fault)),
-        "longest_catch_up_ms": max(times["store_catch_up_ms"].ms for times in fault_times),
-        "longest_downtime_ms": max(times["downtime_ms"].ms for times in fault_times),
         "longest_spread_ms": overall["spread_ms"]["max"],
-        "gossip_downtime_ms": figures["analysis"]["metrics"]["downtime_ms"]["median"],
         "divergence_share": overall["divergence"]["share"],
         "longest_divergence_ms": overall["divergence"]["longest"]["ms"],
         "residue": figures["analysis"]["rumours"]["residue"],
     }
-    for fault, times in zip(truth.faults, fault_times, strict=True):
-        expected[f"store_catch_up_after_{fault['kind']}_ms"] = times["store_catch_up_ms"].ms
-        expected[f"downtime_during_{fault['kind']}_ms"] = times["downtime_ms"].ms
+    times_ms = defaultdict(list)
+    for true_row in fault_rows:
+        kind, catch_up_ms = true_row["kind"], true_row["catch_up"]["store"]["ms"]
+        before_ms = sum(true_row[part]["ms"] for part in ("boot", "join") if true_row[part])
+        for name, name_for_kind, ms in (
+            ("store_catch_up", "store_catch_up_after", catch_up_ms),
+            ("recovery", "recovery_after", before_ms + catch_up_ms),
+            ("all_suspect", "all_suspect_during", true_row["membership"]["fault"]["last"]["ms"]),
+            ("all_cleared", "all_cleared_after", true_row["membership"]["heal"]["last"]["ms"]),
+        ):
+            times_ms[f"{name}_ms"].append(ms)
+            expected[f"{name_for_kind}_{kind}_ms"] = ms
+        times_ms["first_cleared_ms"].append(true_row["membership"]["heal"]["first"]["ms"])
+        expected |= {f"{part}_ms": true_row[part]["ms"] for part in ("boot", "join") if true_row[part]}
+        expected[f"downtime_during_{kind}_ms"] = true_row["unavailable_ms"]
+    expected |= {name: median(values) for name, values in times_ms.items()}
+    expected["longest_catch_up_ms"] = max(times_ms["store_catch_up_ms"])
+    bounds_ms = list(zip(*(true_row["unavailable_ms"][:2] for true_row in fault_rows), strict=True))
+    expected |= dict.fromkeys(("downtime_ms", "gossip_downtime_ms"), Downtime(*map(median, bounds_ms)))
+    expected["longest_downtime_ms"] = Downtime(*map(max, bounds_ms))
     assert row.keys() == expected.keys()
     for name, true in expected.items():
         assert is_close("per_minute" if name.endswith("per_minute") else name, row[name].value, true), (name, true)
@@ -394,7 +414,7 @@ def own_campaign(tmp_path_factory):
 def test_own_protocol_gets_figures_from_its_digest(own_campaign, seed):
     observation = observe_run(load_campaign(str(own_campaign)), seed)
     truth, figures = Truth(observation), measure_run(observation.history)
-    for row, (true_row, _) in zip(figures.fault_rows(), map(truth.fault_row, truth.faults), strict=True):
+    for row, true_row in zip(figures.fault_rows(), map(truth.fault_row, truth.faults), strict=True):
         for name in ("divergence", "outage"):
             assert not [
                 result for result in compare(row["during"][name], true_row["during"][name]) if "wrong" in result

@@ -194,7 +194,7 @@ def _measure_figures(run: Run, states: ShownStates, differences: Sequence[Differ
     figures = RunFigures(run)
     longest = {
         "longest_spread": duration_percentile(figures.samples["spread_ms"], 100),
-        "longest_catch_up": duration_percentile(figures.samples["store_catch_up_ms"], 100),
+        "longest_catch_up": duration_percentile(figures.list_durations("store catch-up").values(), 100),
     }
     metrics = {name: duration.to_json() for name, duration in longest.items() if duration}
     if widest := max(differences, key=lambda one: one.until_ns - one.from_ns, default=None):

@@ -1,0 +1,270 @@
+"""Measures the figures of one fault, and finds the state of each. fault_summary.py explains the states.
+
+    fault       |------ no power ------|
+    recovery                           |- booting -|- connecting -|- exchanging data -|
+    figures                            |   boot    |     join     |     catch-up      |
+
+A board that has kept its power may have lost its connection. The part of the catch-up until it has connected again
+counts as connecting too. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from ...history.fault_dates import Dated
+from .board_lives import CONNECTED_KINDS, NEVER_NS
+from .boots import Outage
+from .distribution import Duration, duration_percentile
+from .fault_summary import (
+    CUT_SHORT,
+    CUT_SHORT_KEY,
+    FIGURES,
+    MEASURED,
+    NOT_JUDGED,
+    NOTHING,
+    RECOVERY,
+    name_key,
+    name_longest_part,
+)
+from .gossip_spread import SpreadMeter
+from .link_faults import CUT
+from .mishaps import is_stall_of_host
+from .recovery import measure_boots, measure_joins
+from .run import Run
+from .verdict_part import VerdictPart
+from .views import ViewChange
+from .waiting import GOSSIP, LOG
+
+DOWNTIMES = {LOG: "log downtime", GOSSIP: "gossip downtime"}
+CATCH_UPS = ("store catch-up", "log catch-up", "own catch-up")
+# These are drawn from the others, or are too long for a table.
+INNER_PARAMETERS = frozenset(("cuts", "draw", "which"))
+
+
+class Case(NamedTuple):
+    """One figure of a fault. cut_short_after_ms: how long it had lasted when another fault came."""
+
+    duration: Duration | None
+    state: str = NOTHING
+    cut_short_after_ms: float | None = None
+
+    def to_json(self) -> dict[str, Any] | None:
+        if self.duration is None:
+            return None
+        if self.cut_short_after_ms is None:
+            return self.duration.to_json()
+        return {**self.duration.to_json(), CUT_SHORT_KEY: round(self.cut_short_after_ms, 3)}
+
+
+class FaultFigures:
+    """The figures of one fault. `cases` has one for each of FIGURES."""
+
+    def __init__(self, run: Run, fault: Outage) -> None:
+        self._run, self._fault = run, fault
+        self.beginning, self.end = run.date_beginning(fault), run.date_end(fault)
+        self.is_judged = fault.fault in run.effective and not run.timeline.mishaps_touching(fault.fault)
+
+    @cached_property
+    def cases(self) -> dict[str, Case]:
+        run, fault = self._run, self._fault
+        cases = {figure: self._measure_downtime(name) for name, figure in DOWNTIMES.items()}
+        cases |= self._catch_ups
+        cases["boot"] = self._classify(duration_percentile(measure_boots(run, fault), 100), self.released_ns)
+        cases["join"] = self._classify(duration_percentile(measure_joins(run, fault), 100), self.end.at_ns)
+        cases[RECOVERY] = self._measure_recovery()
+        departures, returns = ([change.until_right for change in changes] for changes in self.view_changes)
+        for figure, durations, percent, from_ns in (
+            ("first suspicion", departures, 0, self.beginning.at_ns),
+            ("all suspect", departures, 100, self.beginning.at_ns),
+            ("first cleared", returns, 0, self._catch_up_start.at_ns),
+            ("all cleared", returns, 100, self._catch_up_start.at_ns),
+        ):
+            cases[figure] = self._classify(duration_percentile(durations, percent), from_ns)
+        return cases
+
+    @cached_property
+    def view_changes(self) -> tuple[list[ViewChange], list[ViewChange]]:
+        """The views that the fault made wrong: by taking a board out of reach, and by bringing it back."""
+        return self._run.views.measure_fault(self._fault) if self._run.views else ([], [])
+
+    def list_states(self) -> dict[str, str]:
+        return {name_key(figure): self.cases[figure].state if self.is_judged else NOT_JUDGED for figure in FIGURES}
+
+    def list_parameters(self) -> dict[str, Any]:
+        """Those of the plan, unless other boards had to stand in for absent ones."""
+        planned = self._run.planned_faults.get(self._fault.fault, {}).get("parameters", {})
+        parameters = self._run.fault_records[self._fault.fault][0].evidence.get("parameters", planned)
+        return {name: value for name, value in parameters.items() if name not in INNER_PARAMETERS}
+
+    # What else happened meanwhile.
+
+    def _classify(self, duration: Duration | None, from_ns: int) -> Case:
+        """Gives its state to a figure that began then."""
+        if duration is None:
+            return Case(None)
+        until_ns = from_ns + round(duration.ms * 1e6)
+        if not self._run.judged_time.covers(from_ns, until_ns):
+            return Case(duration, NOT_JUDGED)
+        next_ns = self._find_next_fault_ns(from_ns, until_ns)
+        if next_ns < until_ns or (next_ns == until_ns and duration.is_unfinished):
+            return Case(duration, CUT_SHORT, max(0, next_ns - from_ns) / 1e6)
+        return Case(duration, MEASURED)
+
+    def _find_next_fault_ns(self, from_ns: int, until_ns: int) -> int:
+        """When the first other fault began that may have changed a figure of that period; NEVER_NS if none did.
+
+        One that was there before this fault is the condition under which it is measured, as a lossy network is. But
+        a recovery cannot end while such a fault still keeps boards apart.
+        """
+        run = self._run
+        starts_ns = [NEVER_NS]
+        for other in run.outages_in(from_ns, until_ns):
+            other_from_ns, other_until_ns = run.span_ns(other)
+            if other.fault == self._fault.fault or other_until_ns < from_ns:
+                continue
+            if self._is_later(other) or (from_ns >= self.end.at_ns and self._cuts_links(other, from_ns)):
+                starts_ns.append(other_from_ns)
+        return min(starts_ns)
+
+    def _is_later(self, other: Outage) -> bool:
+        """Faults that are planned for the same moment begin together, although their switches take turns."""
+        planned = self._run.planned_faults
+        own_s, other_s = (planned.get(outage.fault, {}).get("at_s") for outage in (self._fault, other))
+        return other.from_ns > self._fault.from_ns and (own_s is None or own_s != other_s)
+
+    def _cuts_links(self, other: Outage, at_ns: int) -> bool:
+        """Whether that fault still cuts links then, and is not about to end together with this one."""
+        link_faults = self._run.timeline.period_at(at_ns).link_faults
+        is_cutting = any(fault.fault == other.fault and fault.effect == CUT for fault in link_faults)
+        return is_cutting and self._planned_end_s(other) != self._planned_end_s(self._fault)
+
+    def _planned_end_s(self, outage: Outage) -> float:
+        planned = self._run.planned_faults.get(outage.fault, {})
+        return round(float(planned.get("at_s", outage.from_ns) + planned.get("for_s", 0.0)), 3)
+
+    # Downtime.
+
+    def _measure_downtime(self, name: str) -> Case:
+        waits, from_ns = self._run.waits[name], self.beginning.at_ns
+        downtime = waits.measure_fault_downtime(self.beginning, self.end)
+        if downtime is None:
+            return Case(None)
+        if self._was_host_away():
+            downtime = Duration(downtime.ms, downtime.is_unfinished, is_uncertain=True)
+        until_ns = waits.find_return_ns(self.end.at_ns)
+        if not self._run.judged_time.covers(from_ns, until_ns):
+            return Case(downtime, NOT_JUDGED)
+
+        # The next fault matters only if the longest outage had not ended when it came.
+        next_ns = self._find_next_fault_ns(from_ns, until_ns)
+        if next_ns < until_ns:
+            own_part = waits.longest_outage(from_ns, max(from_ns, next_ns)) or Duration(0.0)
+            if own_part.ms < downtime.ms:
+                return Case(downtime, CUT_SHORT, own_part.ms)
+        return Case(downtime, MEASURED)
+
+    def _was_host_away(self) -> bool:
+        """The clients run on the host. While it is dead or asleep, nobody sees whether the boards would serve."""
+        timeout_ns = self._run.plan.workload.operation_timeout_s * 1e9
+        mishaps = self._run.timeline.mishaps_between(self.beginning.at_ns, self.end.at_ns)
+        stalls = filter(is_stall_of_host, mishaps)
+        return any(stall.is_break or stall.until_ns - stall.from_ns > timeout_ns for stall in stalls)
+
+    # Catch-up.
+
+    @cached_property
+    def _catch_up_start(self) -> Dated:
+        return self._run.timeline.date_recovery(self._fault)
+
+    @cached_property
+    def _meters(self) -> dict[str, SpreadMeter | None]:
+        """For each of CATCH_UPS; None if the boards report no such state."""
+        run = self._run
+        store = run.store if run.store and run.store.holdings.updates else None
+        has_own = run.own_store is not run.store and run.own_store and run.own_store.holdings.updates
+        return dict(zip(CATCH_UPS, (store, run.log, run.own_store if has_own else None), strict=True))
+
+    @cached_property
+    def _catch_ups(self) -> dict[str, Case]:
+        cases = dict.fromkeys(CATCH_UPS, Case(None))
+        if self._fault.until_ns is None:
+            return cases
+        run, start = self._run, self._catch_up_start
+        for figure, meter in self._meters.items():
+            if meter is not None:
+                duration = meter.measure_catch_up(start)
+                cases[figure] = self._classify(duration, start.at_ns)
+                if not meter.was_any_left_behind(start, duration, run.setting("gossip_period_ms")):
+                    cases[figure] = Case(duration, NOTHING)
+            elif figure == "store catch-up":
+                cases[figure] = self._classify(VerdictPart.of(run.subject).measure_catch_up(run, start), start.at_ns)
+        return cases
+
+    # Recovery.
+
+    @cached_property
+    def released_ns(self) -> int:
+        """When the fault let go: its end, or the return of the power to the board that was the last to boot."""
+        uptimes = self._run.timeline.restarts_after(self._fault)
+        last_uptime = max(uptimes, key=lambda uptime: uptime.from_ns, default=None)
+        if last_uptime is None or last_uptime.powered_ns is None:
+            return self.end.at_ns
+        return min(self.end.at_ns, last_uptime.powered_ns)
+
+    @cached_property
+    def _longest_catch_up(self) -> str | None:
+        """The one of CATCH_UPS that ended last. One that had nothing to measure counts only if all are like that."""
+        durations = {figure: case.duration for figure, case in self._catch_ups.items() if case.duration}
+        ranks = {figure: (self._catch_ups[figure].state != NOTHING, time.ms) for figure, time in durations.items()}
+        return max(ranks, key=ranks.__getitem__, default=None)
+
+    def _measure_recovery(self) -> Case:
+        if self._longest_catch_up is None:
+            return Case(None)
+        catch_up, state, _ = self._catch_ups[self._longest_catch_up]
+        assert catch_up is not None
+        before_ms = (self._catch_up_start.at_ns - self.released_ns) / 1e6
+        duration = catch_up._replace(
+            ms=before_ms + catch_up.ms, error_ms=catch_up.error_ms + self._fault.power_return_error_ms()
+        )
+        return Case(duration, NOTHING) if state == NOTHING else self._classify(duration, self.released_ns)
+
+    def describe_recovery(self) -> dict[str, Any] | None:
+        """The recovery as JSON, with its parts, and the `board` that held up the longest of them.
+
+        The parts of one that was cut short reach until then.
+        """
+        case = self.cases[RECOVERY]
+        if case.duration is None or self._longest_catch_up is None:
+            return None
+        total_ms = case.duration.ms if case.cut_short_after_ms is None else case.cut_short_after_ms
+        agreed_ns = self.released_ns + round(total_ms * 1e6)
+        uptimes = self._run.timeline.restarts_after(self._fault)
+        last_boot = max(((uptime.from_ns, uptime.boot.board) for uptime in uptimes), default=(0, ""))
+        connections = [(uptime.joined_ns, uptime.boot.board) for uptime in uptimes]
+        last_connection = max([*connections, *self._list_reconnections(agreed_ns)], default=(0, ""))
+
+        booted_ns = min(agreed_ns, self.end.at_ns)
+        connected_ns = min(agreed_ns, max(booted_ns, last_connection[0]))
+        parts_ns = {
+            "booting_ms": booted_ns - self.released_ns,
+            "connecting_ms": connected_ns - booted_ns,
+            "exchanging_ms": agreed_ns - connected_ns,
+        }
+        parts_ms = {name: round(part_ns / 1e6, 3) for name, part_ns in parts_ns.items()}
+        board = {"booting_ms": last_boot[1], "connecting_ms": last_connection[1]}.get(name_longest_part(parts_ms))
+        if board is None and (meter := self._meters[self._longest_catch_up]):
+            board = meter.find_last_board(self._catch_up_start.at_ns)
+        return {**(case.to_json() or {}), **parts_ms, "board": board or None}
+
+    def _list_reconnections(self, until_ns: int) -> list[tuple[int, str]]:
+        """(when, board) for each connection to a broker between the fault's end and that time."""
+        reconnections = []
+        for board, uptimes in self._run.timeline.uptimes.items():
+            running = (up for up in uptimes if up.from_ns <= until_ns and up.until_ns >= self.end.at_ns)
+            for event in (event for uptime in running for event in uptime.boot.of(CONNECTED_KINDS)):
+                if self.end.at_ns <= (at_ns := self._run.times.happened_ns(event)) <= until_ns:
+                    reconnections.append((at_ns, board))
+        return reconnections

@@ -1,0 +1,197 @@
+"""Draws what the report of a run with many faults opens with: how long the boards took to agree after each.
+
+It needs only the verdict's table of faults, so the report of a long run has it too. Must not measure.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from functools import partial
+from statistics import median
+from typing import Any
+
+from markupsafe import Markup
+
+from ...checkers.analysis.fault_summary import (
+    MEASURED,
+    NOT_JUDGED,
+    NOTHING,
+    RECOVERY,
+    RECOVERY_PARTS,
+    FaultRow,
+    group_by_kind,
+    list_slowest,
+    read_sample,
+    read_state,
+    summarise_figure,
+)
+from ...checkers.analysis.run import Run
+from ...checkers.analysis.slow_cases import MAX_FAULTS_IN_ORDER
+from . import recovery_text, svg, timelines
+from .convergence import format_ms, format_statistic
+from .curves import CURVE_STYLES
+from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
+
+TOP, BOTTOM, ROW_HEIGHT = 14.0, 154.0, 14.0
+MIN_SHOWN_MS = 10.0  # a quicker recovery is drawn at this height
+MIN_FAULTS_PER_MEDIAN, MAX_MEDIANS = 8, 8  # of the line that follows a kind over the run
+MAX_TITLED_POINTS = 4000  # more points get no tooltips, which keeps the page small
+UNSAMPLED_ROWS = {NOTHING: "nobody behind", NOT_JUDGED: "not judged"}
+PART_STYLES = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging"}
+BAR_HEIGHT, BAR_LABEL_WIDTH = 22.0, 430.0
+LAG_STYLES = {"store": "first", "log": "second"}
+
+
+def build_recovery_context(run: Run, metrics: Mapping[str, Any]) -> dict[str, Any] | None:
+    """For the macro `recoveries` of findings.html. None if the run has few faults, or no state that converges."""
+    rows = metrics["faults"]
+    if len(rows) <= MAX_FAULTS_IN_ORDER or not any(row[RECOVERY] for row in rows):
+        return None
+    scale = timelines.run_time_scale(run)
+    format_moment = partial(scale.clock.format, digits=0)
+    styles = {kind: CURVE_STYLES[index % len(CURVE_STYLES)] for index, kind in enumerate(group_by_kind(rows))}
+    rows_by_fault = {row["fault"]: row for row in rows}
+    slow_cases = [(rows_by_fault[case["fault"]], case) for case in metrics.get("slow_cases", ())]
+    return {
+        "summary": recovery_text.describe_typical_recovery(rows),
+        "remarks": recovery_text.list_remarks(rows, format_moment),
+        "points": draw_recoveries(rows, scale, styles),
+        "kinds": [(style, recovery_text.name_kind(kind)) for kind, style in styles.items()],
+        "has_lower_bounds": any(sample.is_unfinished for row in rows if (sample := read_sample(row, RECOVERY))),
+        "bars": draw_parts(rows),
+        "parts": [(PART_STYLES[part], name) for part, name in RECOVERY_PARTS.items()],
+        "cases": [
+            {"text": recovery_text.describe_case(row, format_moment), "drawing": draw_case(run, scale, row, case)}
+            for row, case in slow_cases
+        ],
+        "lag_legend": [(style, name) for name, style in LAG_STYLES.items()],
+    }
+
+
+# Each fault over the run.
+
+
+def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[str, str]) -> Markup:
+    """A point for each fault. The scale is logarithmic, so that an outlier does not flatten a drift."""
+    samples = [(row, sample) for row in rows if (sample := read_sample(row, RECOVERY)) is not None]
+    times_ms = [max(MIN_SHOWN_MS, sample.ms) for _, sample in samples] or [MIN_SHOWN_MS]
+    low_ms = 10.0 ** math.floor(math.log10(min(times_ms)))
+    y_scale = AxisScale(low_ms, max(1.3 * max(times_ms), 10 * low_ms), BOTTOM, TOP, True)
+    ticks = [tick for tick in y_scale.ticks() if y_scale.high < 100 * low_ms or math.log10(tick) % 1 == 0]
+    states = [state for state in UNSAMPLED_ROWS if any(read_state(row, RECOVERY) == state for row in rows)]
+    bottom = BOTTOM + (6 + ROW_HEIGHT * len(states) if states else 0)
+    parts = [svg.time_axis(scale, TOP, bottom), svg.horizontal_grid(y_scale, ticks, timelines.format_milliseconds)]
+
+    def place(row: FaultRow) -> float:
+        return scale(scale.zero + row["released_s"])
+
+    # The faults that are no samples get a row of their own, below the scale.
+    radius = 3.0 if len(rows) <= 400 else 1.8
+    for index, state in enumerate(states):
+        y = BOTTOM + ROW_HEIGHT * (index + 1)
+        parts.append(svg.text(LEFT_GUTTER - 8, y + 4, UNSAMPLED_ROWS[state], "tick small", "end"))
+        for kind, kind_rows in group_by_kind(row for row in rows if read_state(row, RECOVERY) == state).items():
+            parts.append(svg.dot_row(map(place, kind_rows), y, radius * 0.7, f"point {styles[kind]}"))
+
+    for row, sample in samples:
+        title = f"{recovery_text.name_fault(row)}: {recovery_text.format_recovery(row)}"
+        title = f"{title}, {recovery_text.describe_longest_part(row)}" if len(samples) <= MAX_TITLED_POINTS else ""
+        style = f"point {styles[row['kind']]}"
+        parts.append(_draw_point(place(row), y_scale(sample.ms), radius, style, title, sample.is_unfinished))
+
+    for kind, kind_rows in group_by_kind(row for row, _ in samples).items():
+        medians = _follow_median([(place(row), sample.ms) for row, sample in samples if row["kind"] == kind])
+        title = f"the median of {len(kind_rows)} faults of the kind {kind}, over the run"
+        if len(medians) > 1:
+            parts.append(svg.polyline([(x, y_scale(ms)) for x, ms in medians], f"curve {styles[kind]}", title))
+
+    for row in list_slowest(rows)[:1]:
+        label = f"{row['fault']}, {row[RECOVERY]['board'] or 'all'}: {recovery_text.format_recovery(row)}"
+        parts.append(svg.point_label(place(row), y_scale(max(times_ms)) - 2, label, "label", CHART_WIDTH * 0.8, 8))
+    return svg.chart(bottom + 22, "The time until the boards agreed after each fault, over the run", parts)
+
+
+def _draw_point(x: float, y: float, radius: float, style: str, title: str, is_lower_bound: bool) -> Markup:
+    """A dot, or an arrowhead for a time that is only a lower bound."""
+    tooltip = Markup("<title>{}</title>").format(title) if title else ""
+    if is_lower_bound:
+        return Markup('<path d="M{} {}m-4 3l4-6l4 6" class="{} bound">{}</path>').format(x, y, style, tooltip)
+    dot = Markup('<path d="M{} {}h0" class="{}" stroke-width="{}" stroke-linecap="round">{}</path>')
+    return dot.format(x, y, style, 2 * radius, tooltip)
+
+
+def _follow_median(points: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
+    """Divides the points into successive groups of equal size, and returns the middle of each."""
+    ordered = sorted(points)
+    count = min(MAX_MEDIANS, len(ordered) // MIN_FAULTS_PER_MEDIAN)
+    groups = [ordered[len(ordered) * index // count : len(ordered) * (index + 1) // count] for index in range(count)]
+    return [(round(median(x for x, _ in group), 1), median(ms for _, ms in group)) for group in groups]
+
+
+# The parts of the recovery.
+
+
+def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
+    """For each kind, a bar of the medians of the three parts, and the median of the whole as a text."""
+    bars = []
+    for kind, kind_rows in group_by_kind(rows).items():
+        recoveries = [row[RECOVERY] for row in kind_rows if read_state(row, RECOVERY) == MEASURED]
+        parts_ms = {part: median(one[part] for one in recoveries) for part in RECOVERY_PARTS if recoveries}
+        bars.append((kind, parts_ms, summarise_figure(kind_rows, RECOVERY), len(kind_rows)))
+    longest_ms = max(sum(parts_ms.values()) for _, parts_ms, *_ in bars)
+    if not longest_ms:
+        return None
+    scale = AxisScale(0, longest_ms, LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN - BAR_LABEL_WIDTH)
+    bottom = BAR_HEIGHT * len(bars)
+    parts = [svg.vertical_grid(scale, 0, bottom, "ms", 6)]
+    for index, (kind, parts_ms, summary, fault_count) in enumerate(bars):
+        y, from_ms = BAR_HEIGHT * index, 0.0
+        parts.append(svg.text(LEFT_GUTTER - 8, y + 15, recovery_text.name_kind(kind), "name", "end"))
+        for part, part_ms in parts_ms.items():
+            x, title = scale(from_ms), f"{RECOVERY_PARTS[part]}: a median of {format_ms(part_ms)}"
+            from_ms += part_ms
+            if part_ms:
+                parts.append(svg.rectangle(x, y + 4, scale(from_ms) - x, BAR_HEIGHT - 8, PART_STYLES[part], title))
+        label = f"{summary['count']} of {fault_count} faults"
+        if summary["count"]:
+            label = f"median {format_statistic(summary, 'p50')}, longest {format_statistic(summary, 'max')} ({label})"
+        parts.append(svg.text(scale(from_ms) + 8, y + 15, label, "label"))
+    return svg.chart(bottom + 22, "The parts of the recovery after each kind of fault", parts)
+
+
+# One case.
+
+
+def draw_case(run: Run, whole: AxisScale, row: FaultRow, case: Mapping[str, Any]) -> Markup:
+    """Each board's lag from the fault's beginning until the boards agreed. case: as slow_cases.py has noted it."""
+    released_s, agreed_s = whole.zero + row["released_s"], whole.zero + row["released_s"] + case["ms"] / 1000
+    margin_s = 0.04 * (agreed_s - whole.zero - row["began_s"])
+    scale = whole.between(whole.zero + row["began_s"] - margin_s, agreed_s + margin_s)
+    lags = [lag for states in case["lags_s"].values() for state_lags in states.values() for lag in state_lags]
+    peak_s = max([0.001, *(until_s - written_s for _, until_s, written_s in lags)])
+    lane_height, top = 22.0, 28.0
+    bottom = top + lane_height * len(case["lags_s"])
+    parts = [timelines.draw_fault_shading(run, scale, top - 10, bottom), svg.time_axis(scale, top - 10, bottom)]
+    parts.append(svg.text(LEFT_GUTTER - 10, top - 1, format_ms(1000 * peak_s), "tick", "end"))
+
+    from_s = released_s
+    for part, name in RECOVERY_PARTS.items():
+        x, part_ms = scale(from_s), row[RECOVERY][part]
+        from_s += part_ms / 1000
+        if part_ms:
+            title = f"{name}: {format_ms(part_ms)}"
+            parts.append(svg.rectangle(x, top - 10, scale(from_s) - x, 7, PART_STYLES[part], title))
+
+    for index, (board, states) in enumerate(case["lags_s"].items()):
+        baseline = top + lane_height * (index + 1)
+        y_scale = AxisScale(0, peak_s, baseline, baseline - lane_height + 2)
+        parts.append(svg.line(LEFT_GUTTER, baseline, CHART_WIDTH - RIGHT_MARGIN, baseline, "rule"))
+        parts.append(svg.text(LEFT_GUTTER - 10, baseline - 1, board, "name", "end"))
+        for name, state_lags in states.items():
+            corners = []
+            for start_s, until_s, written_s in state_lags:
+                corners += [(start_s, 0), (start_s, start_s - written_s), (until_s, until_s - written_s), (until_s, 0)]
+            points = [(scale(whole.zero + at_s), y_scale(lag_s)) for at_s, lag_s in corners]
+            parts.append(svg.polyline(points, f"curve thin {LAG_STYLES[name]}", f"{board}, {name}"))
+    return svg.chart(bottom + 24, f"How far each board lagged behind around {row['fault']}", parts)
