@@ -20,7 +20,7 @@ from .node_traffic import node_metrics
 from .overall import add_up_overall
 from .recovery import time_recoveries
 from .reroutes import reroute_metrics
-from .slow_cases import note_slow_cases
+from .slow_cases import MAX_FAULTS_IN_ORDER, note_slow_cases
 from .totals import count_heights, gather_durations
 from .trend import measure_trend
 
@@ -68,7 +68,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         },
         "overall": figures.overall if piece.is_whole else {"spread_ms": everybody, **add_up_overall(figures)},
         "faults": fault_rows if piece.is_last else [],
-        **({"slow_cases": slow_cases} if slow_cases and piece.is_last else {}),
+        **({"slow_cases": slow_cases} if len(fault_rows) > MAX_FAULTS_IN_ORDER and piece.is_last else {}),
         "recovery": recoveries if piece.is_last else [],
         "failover": failover_metrics(history, piece.add_up("failovers", failovers)),
         "anomalies": anomaly_metrics(history, run),

@@ -192,11 +192,13 @@ class FaultFigures:
         if self._fault.until_ns is None:
             return cases
         run, start = self._run, self._catch_up_start
+        # Without any fault, an update that gossip has missed may wait for the next comparison of the stores.
+        usual_ms = run.setting("gossip_period_ms") + run.setting("sync_period_ms")
         for figure, meter in self._meters.items():
             if meter is not None:
                 duration = meter.measure_catch_up(start)
                 cases[figure] = self._classify(duration, start.at_ns)
-                if not meter.was_any_left_behind(start, duration, run.setting("gossip_period_ms")):
+                if not meter.was_any_left_behind(start, duration, usual_ms):
                     cases[figure] = Case(duration, NOTHING)
             elif figure == "store catch-up":
                 cases[figure] = self._classify(VerdictPart.of(run.subject).measure_catch_up(run, start), start.at_ns)

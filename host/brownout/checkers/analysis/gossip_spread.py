@@ -205,17 +205,17 @@ class SpreadMeter:
         longest_ns = self._date_arrival(latest_end_ns).latest_ns - start.earliest_ns
         return duration.with_bounds(shortest_ns / 1e6, longest_ns / 1e6)
 
-    def was_any_left_behind(self, start: Dated, catch_up: Duration, round_ms: float) -> bool:
+    def was_any_left_behind(self, start: Dated, catch_up: Duration, usual_ms: float) -> bool:
         """Whether a fault that ended then has left anything to catch up on.
 
         An update may be on its usual way at that moment. So a board is behind only if it was out of contact just
-        before, or if what it lacks takes longer than a round of gossip from its writing to its arrival.
+        before, or if what it lacks takes longer from its writing to its arrival than `usual_ms`.
         """
-        if catch_up.is_unfinished or catch_up.ms > round_ms:
+        if catch_up.is_unfinished or catch_up.ms > usual_ms:
             return True
-        at_ns, round_ns = start.earliest_ns, round(round_ms * 1e6)
+        at_ns, usual_ns = start.earliest_ns, round(usual_ms * 1e6)
         running = self._timeline.period_at(start.at_ns).running
-        periods = self._timeline.periods_between(at_ns - round_ns, at_ns)
+        periods = self._timeline.periods_between(at_ns - usual_ns, at_ns)
         for board in running:
             only_board = frozenset([board])
             held_ns = self._find_held_ns(at_ns, self._newest_versions(at_ns), only_board)
@@ -223,7 +223,7 @@ class SpreadMeter:
                 continue
             if any(not running <= period.contacts.get(board, frozenset()) for period in periods):
                 return True
-            old_versions = self.holdings.newest_versions(running, min(at_ns, held_ns - round_ns))
+            old_versions = self.holdings.newest_versions(running, min(at_ns, held_ns - usual_ns))
             if self._find_held_ns(at_ns, old_versions, only_board) > at_ns:
                 return True
         return False

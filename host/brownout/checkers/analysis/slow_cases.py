@@ -18,7 +18,7 @@ MIN_SHOWN_LAG_SHARE = 0.01  # of the greatest lag of a case; a smaller one would
 
 def note_slow_cases(run: Run, rows: Sequence[FaultRow]) -> list[dict[str, Any]]:
     """rows: those of this piece. Returns the slowest cases of the run so far, the slowest first."""
-    if len(run.planned_faults) <= MAX_FAULTS_IN_ORDER and run.piece.is_whole:
+    if len(rows) <= MAX_FAULTS_IN_ORDER and run.piece.is_whole:
         return []
     cases = [_note_lags(run, row) for row in list_slowest(rows)[:MAX_CASES]]
     return run.piece.add_up("slow cases", cases, _keep_slowest)

@@ -109,7 +109,12 @@ class Waits:
     """
 
     def __init__(
-        self, requests: list[Request], delays: Delays | None = None, *, reach: ServiceReach | None = None, judged_time: JudgedTime | None = None
+        self,
+        requests: list[Request],
+        delays: Delays | None = None,
+        *,
+        reach: ServiceReach | None = None,
+        judged_time: JudgedTime | None = None,
     ) -> None:
         self._reach, self._judged_time = reach, judged_time or JudgedTime()
         self.requests = requests
