@@ -273,6 +273,11 @@ class _BoardReader:
                 losses_ns.append(max(uptime.until_ns, last_event_ns))
                 if any(at_ns == uptime.until_ns - 1 for at_ns, _ in own_writes):  # only the stop dates that write
                     self.blind_periods_ns.append((uptime.until_ns - 1, uptime.until_ns))
+        # During a break the boards go on unheard. Even one that was off may come back, and get what it had missed.
+        breaks = [mishap for mishap in timeline.mishaps if mishap.is_break]
+        for uptime, next_uptime in pairwise(uptimes):
+            if any(mishap.overlaps(uptime.until_ns, next_uptime.from_ns) for mishap in breaks):
+                losses_ns.append(next_uptime.from_ns - 1)
         if uptimes and uptimes[0].boot.trimmed.inherited:  # an earlier boot may have lost the event of a merge
             losses_ns.append(uptimes[0].from_ns + 1)
         losses_ns.sort(reverse=True)

@@ -77,7 +77,8 @@ class RecoveryWait:
             awaited: Versions = {}
             for board in boards:
                 for item, version in self._versions_at_start.get(board, {}).items():
-                    awaited[item] = max(version, awaited.get(item, version))
+                    if item not in awaited or awaited[item] < version:
+                        awaited[item] = version
 
             # A board that is stuck would make every later fault wait in vain, so it counts only once it has moved.
             self._given_up = {board: old for board, old in self._given_up.items() if self._lacks(board, old)}

@@ -132,13 +132,15 @@ def test_length_of_a_break_changes_no_share(tmp_path, seed):
 
 
 @pytest.mark.rest
-def test_break_of_a_stored_night_leaves_its_summaries_their_errors(tmp_path):
+def test_break_of_a_stored_night_spoils_no_later_catch_up(tmp_path):
     with tarfile.open(Path(__file__).parents[3] / "released/data/3b08c69/run-resumed-1.tar.gz") as tar:
         tar.extractall(tmp_path)
     figures = measure_run(load_history(next(tmp_path.glob("*/manifest.json")).parent))
     summaries = [summary["store catch-up"] for summary in summarise_by_kind(figures.study_fault_rows).values()]
     assert sum(summary["states"].get("not_judged", 0) for summary in summaries) == 1
-    assert all("errors_ms" in summary for summary in summaries if summary["count"])
+    assert max(summary.get("max", 0) for summary in summaries) < 2000, "b2 has caught up unheard, during the break"
+    assert sum(summary.get("uncertain", 0) for summary in summaries) == 1, "only the first cut after it lacks events"
+    assert 0.1 < figures.overall["divergence"]["share"] < 0.3
 
 
 def test_catch_up_into_the_next_fault_is_a_lower_bound(tmp_path):
