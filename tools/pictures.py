@@ -1,6 +1,7 @@
 """Takes the manual's pictures, in light and dark, and the README's sample output from real runs: part of `make docs`.
 
     python tools/pictures.py [--runs FOLDER]
+    python tools/pictures.py --night RUN        only the charts of a night, from the folder of a finished run
 
 It needs Chromium and a quiet machine, and about ten minutes. With --runs, the runs are kept there and used again, which
 helps when only a page's style changes. It fails if a run does not end with the verdict that its picture is to show.
@@ -161,6 +162,22 @@ def write_studies(runs_folder: Path) -> None:
     (DOCS / "results.md").write_text(page, encoding="utf-8")
 
 
+def prepare_window(browser: Browser) -> None:
+    browser.send_command(
+        "Emulation.setDeviceMetricsOverride", width=PAGE_WIDTH, height=2400, deviceScaleFactor=1, mobile=False
+    )
+    browser.send_command("Emulation.setScrollbarsHidden", hidden=True)
+
+
+def take_picture_of_night(run_folder: Path, profile: Path) -> None:
+    """A night takes too long to be run for its picture."""
+    subprocess.run([*BROWNOUT, "report", run_folder], check=True)
+    with Browser(profile) as browser:
+        prepare_window(browser)
+        browser.open((run_folder / "report.html").as_uri())
+        save_pictures(browser, "night", ".verdict", "#recovery-parts")
+
+
 def take_pictures(runs_folder: Path, profile: Path) -> None:
     demo_report = run_once(runs_folder / "demo", 0, "demo")
     write_demo_output_to_readme(demo_report.parent)
@@ -169,10 +186,7 @@ def take_pictures(runs_folder: Path, profile: Path) -> None:
     PICTURES_FOLDER.mkdir(exist_ok=True)
     write_studies(runs_folder)
     with Browser(profile) as browser:
-        browser.send_command(
-            "Emulation.setDeviceMetricsOverride", width=PAGE_WIDTH, height=2400, deviceScaleFactor=1, mobile=False
-        )
-        browser.send_command("Emulation.setScrollbarsHidden", hidden=True)
+        prepare_window(browser)
         browser.open(demo_report.as_uri())
         save_pictures(browser, "demo", ".verdict", "#convergence ~ .wide")
         browser.open(raft_report.as_uri())
@@ -188,9 +202,13 @@ def take_pictures(runs_folder: Path, profile: Path) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runs", type=Path, help="keep the runs in this folder, and use those that it has")
-    kept_folder = parser.parse_args().runs
+    parser.add_argument("--night", type=Path, help="take only the picture of a night, from this run's folder")
+    options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        take_pictures((kept_folder or Path(folder)).resolve(), Path(folder) / "browser")
+        if options.night:
+            take_picture_of_night(options.night.resolve(), Path(folder) / "browser")
+        else:
+            take_pictures((options.runs or Path(folder)).resolve(), Path(folder) / "browser")
 
 
 if __name__ == "__main__":

@@ -28,6 +28,7 @@ from ...checkers.analysis.fault_summary import (
 )
 from ...checkers.analysis.run import Run
 from ...checkers.analysis.slow_cases import MAX_FAULTS_IN_ORDER
+from ...util.plurals import format_count
 from . import recovery_text, svg, timelines
 from .convergence import format_ms, format_statistic
 from .curves import CURVE_STYLES
@@ -144,7 +145,8 @@ def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
         return None
     scale = AxisScale(0, longest_ms, LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN - BAR_LABEL_WIDTH)
     bottom = BAR_HEIGHT * len(bars)
-    parts = [svg.vertical_grid(scale, 0, bottom, "ms", 6)]
+    unit, unit_ms = ("s", 1000) if longest_ms >= 2000 else ("ms", 1)
+    parts = [svg.vertical_grid(scale.convert(0, unit_ms), 0, bottom, unit, 6)]
     for index, (kind, parts_ms, summary, fault_count) in enumerate(bars):
         y, from_ms = BAR_HEIGHT * index, 0.0
         parts.append(svg.text(LEFT_GUTTER - 8, y + 15, recovery_text.name_kind(kind), "name", "end"))
@@ -153,9 +155,10 @@ def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
             from_ms += part_ms
             if part_ms:
                 parts.append(svg.rectangle(x, y + 4, scale(from_ms) - x, BAR_HEIGHT - 8, PART_STYLES[part], title))
-        label = f"{summary['count']} of {fault_count} faults"
+        label = f"nothing to measure in {format_count(fault_count, 'fault')}"
         if summary["count"]:
-            label = f"median {format_statistic(summary, 'p50')}, longest {format_statistic(summary, 'max')} ({label})"
+            label = f"median {format_statistic(summary, 'p50')}, longest {format_statistic(summary, 'max')}"
+            label += f" ({summary['count']} of {fault_count} faults)"
         parts.append(svg.text(scale(from_ms) + 8, y + 15, label, "label"))
     return svg.chart(bottom + 22, "The parts of the recovery after each kind of fault", parts)
 

@@ -50,7 +50,7 @@ def describe_longest_part(row: FaultRow) -> str:
 def describe_case(row: FaultRow, format_moment: Callable[[float], str]) -> str:
     """format_moment: takes seconds since the campaign began."""
     moment = format_moment(row["released_s"])
-    return f"{format_recovery(row)} after {name_fault(row)} at {moment}, with {describe_longest_part(row)}"
+    return f"{name_fault(row)}, over at {moment}, took {format_recovery(row)}, with {describe_longest_part(row)}"
 
 
 def describe_typical_recovery(rows: Sequence[FaultRow]) -> str:

@@ -16,6 +16,8 @@ from markupsafe import Markup
 
 from ...checkers.analysis.boots import Outage
 from ...checkers.analysis.first_violation import describe_affected_boards
+from ...checkers.analysis.judged_time import JudgedTime
+from ...checkers.analysis.mishaps import STALL_KINDS
 from ...checkers.analysis.run import Run
 from ...checkers.analysis.run_database import RunDatabase
 from ...checkers.analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
@@ -53,10 +55,12 @@ def run_time_scale(run: Run) -> AxisScale:
     """The time axis that all drawings of a run share. It starts at the first boot, and leaves out long breaks."""
     first_ns, ended_ns = chart_time_range_ns(run)
     clock = RunClock.for_run(run.history.manifest, run.history.plan)
-    min_skipped_ns = MIN_SKIPPED_SHARE * run.judged_time.length_ns(first_ns, ended_ns)
+    # The manifest alone gives the stalls, so the axis is the same whichever events a drawing has loaded.
+    stalls = JudgedTime((one.from_ns, one.until_ns) for one in run.timeline.mishaps if one.kind in STALL_KINDS)
+    min_skipped_ns = MIN_SKIPPED_SHARE * stalls.length_ns(first_ns, ended_ns)
     skipped = tuple(
         (from_ns / 1e9, until_ns / 1e9)
-        for from_ns, until_ns in run.judged_time.unjudged_ns
+        for from_ns, until_ns in stalls.unjudged_ns
         if until_ns - from_ns > min_skipped_ns and first_ns < from_ns and until_ns < ended_ns
     )
     return replace(svg.time_scale(ended_ns, first_ns, run.zero_ns), clock=clock, skipped=skipped)
