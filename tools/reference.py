@@ -695,6 +695,7 @@ def replace_marked_table(page: str, name: str, new_table: str) -> str:
 
 
 def metrics_page() -> str:
+    from brownout.checkers.analysis.kind_metrics import KIND_METRICS
     from brownout.checkers.analysis.run_summary import METRIC_LABELS, METRICS_WITH_MEAN, metric_label
 
     rows = [(inline_code(name), metric_label(name)) for name in METRIC_LABELS]
@@ -738,8 +739,10 @@ def metrics_page() -> str:
         "`operation_NAME_ms` and `spread_ms` also have 90th and 99th percentiles, such as\n"
         "`operation_put_p99_ms`. If a run has fewer than 100 samples, the 99th percentile is the longest of them.\n"
         f"{', '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `spread_mean_ms`.\n\n"
-        "Three metrics also exist for each [kind of fault](faults.md) that a run has, as the median over the faults\n"
-        "of that kind: `store_catch_up_after_KIND_ms`, `log_catch_up_after_KIND_ms` and `downtime_during_KIND_ms`.\n"
+        "A fault's figure is a sample only if it was [measured or cut short](../concepts/convergence.md#what-a-summary"
+        "-covers).\n"
+        "These metrics also exist for each [kind of fault](faults.md) that a run has, as the median over the faults\n"
+        f"of that kind: {', '.join(inline_code(name.format('KIND')) for name, _ in KIND_METRICS.values())}.\n"
         "For example, `store_catch_up_after_split_ms` is the store's catch-up after a partition.\n"
     )
 
