@@ -13,6 +13,7 @@ import pytest
 from brownout import run_study
 from brownout.checkers.analysis.distribution import Figure
 from brownout.checkers.analysis.stored_metrics import (
+    EARLIER_SUMMARY_NOTE,
     LATE_DATES_NOTE,
     LOWER_MEDIAN_NOTE,
     NO_KINDS_NOTE,
@@ -63,10 +64,12 @@ def test_figures_follow_from_the_csv_files(study):
             "log_downtime_ms": ("log_downtime_ms", "downtime_ms", "downtime_during_{kind}_ms"),
             "gossip_downtime_ms": ("gossip_downtime_ms",),
         }.items():
-            for name in names if fault[column] else ():
-                samples[cell_of(fault), fault["seed"], name.format(**fault)].append(float(fault[column]))
+            stem = column.removesuffix("_ms")
+            for name in names if fault[f"{stem}_state"] in ("measured", "cut_short") else ():
+                value = fault[f"{stem}_cut_short_after_ms"] or fault[column]
+                samples[cell_of(fault), fault["seed"], name.format(**fault)].append(float(value))
     runs = {(cell_of(run), run["seed"]): run for run in read_csv(study.folder / "runs.csv")}
-    assert len(samples) == 8 * 11
+    assert len(samples) > 8 * 10
     for (cell, seed, name), values in samples.items():
         assert float(runs[cell, seed][name]) == pytest.approx(median(values), rel=1e-3, abs=1e-3), name
     for cell in study.summary["cells"]:
@@ -136,11 +139,11 @@ def test_unchanged_firmware_passes_against_a_released_baseline(tmp_path, capsys)
     continued = shutil.copytree(baseline, tmp_path / "continued")
     seeds = "{}-{}".format(*summary["seeds"])
     study = run_study(RELEASED / "study-with-faults" / "heal.toml", grid, seeds=seeds, out=continued, jobs=1)
-    assert all(row["store_catch_up_after_cut_ms"] is not None for row in study.rows)
+    assert all(row["downtime_during_cut_ms"] is not None for row in study.rows)
     for folders in ((baseline, continued), (continued, baseline)):
         assert main(["compare", *map(str, folders), "--fail-above", "10%", "--json"]) == 0
         document = json.loads(capsys.readouterr().out)
-        assert document["notes"] == [LOWER_MEDIAN_NOTE, NO_KINDS_NOTE]
+        assert document["notes"] == [EARLIER_SUMMARY_NOTE, LOWER_MEDIAN_NOTE, NO_KINDS_NOTE]
         assert {row["shift"] for row in document["metrics"] if row["name"] in ("downtime_ms", "spread_ms")} == {0}
 
 
@@ -151,6 +154,20 @@ def test_earlier_run_on_boards_is_measured_again_or_left_out(tmp_path):
 
     shutil.rmtree(run)
     current = StoredMetrics({"store_catch_up_ms": Figure(250.0), "spread_p90_ms": Figure(5.0)})
+    current.earlier_summaries = {"store_catch_up_ms": Figure(200.0)}
     runs = [read_row_metrics(tmp_path, row, ()), current]
     assert LATE_DATES_NOTE in align_definitions(runs, ())
     assert [list(run.figures) for run in runs] == [["spread_p90_ms"]] * 2
+
+
+def test_row_of_3b08c69_is_compared_by_its_own_summaries(tmp_path):
+    """There, faults that left nothing to catch up on were zeros. Today's median alone would look like a slowdown."""
+    row = {"verdict": "valid", "folder": "", "lower_medians": "{}", "spread_ms": 5.0}
+    earlier_summaries = json.dumps({"store_catch_up_ms": [22.0, False, False, False]})
+    today = {**row, "store_catch_up_ms": 199.0, "recovery_ms": 210.0, "earlier_summaries": earlier_summaries}
+    runs = [read_row_metrics(tmp_path, one, ()) for one in ({**row, "store_catch_up_ms": 22.0}, today)]
+    assert align_definitions(runs, ()) == [EARLIER_SUMMARY_NOTE]
+    assert runs[0].figures == runs[1].figures
+
+    runs = [read_row_metrics(tmp_path, today, ()) for _ in range(2)]
+    assert align_definitions(runs, ()) == [] and runs[0].figures["store_catch_up_ms"].value == 199

@@ -5,7 +5,6 @@ It needs only the verdict's table of faults, so the report of a long run has it 
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping, Sequence
 from functools import partial
 from statistics import median
@@ -77,9 +76,11 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
     """A point for each fault. The scale is logarithmic, so that an outlier does not flatten a drift."""
     samples = [(row, sample) for row in rows if (sample := read_sample(row, RECOVERY)) is not None]
     times_ms = [max(MIN_SHOWN_MS, sample.ms) for _, sample in samples] or [MIN_SHOWN_MS]
-    low_ms = 10.0 ** math.floor(math.log10(min(times_ms)))
-    y_scale = AxisScale(low_ms, max(1.3 * max(times_ms), 10 * low_ms), BOTTOM, TOP, True)
-    ticks = [tick for tick in y_scale.ticks() if y_scale.high < 100 * low_ms or math.log10(tick) % 1 == 0]
+    low_ms = min(times_ms) / 1.3
+    y_scale = AxisScale(low_ms, max(1.3 * max(times_ms), 5 * low_ms), BOTTOM, TOP, True)
+    factors = (1, 2, 5) if y_scale.high < 200 * low_ms else (1,)
+    ticks = [factor * 10**power for power in range(9) for factor in factors]
+    ticks = [tick for tick in ticks if y_scale.low <= tick <= y_scale.high]
     states = [state for state in UNSAMPLED_ROWS if any(read_state(row, RECOVERY) == state for row in rows)]
     bottom = BOTTOM + (6 + ROW_HEIGHT * len(states) if states else 0)
     parts = [svg.time_axis(scale, TOP, bottom), svg.horizontal_grid(y_scale, ticks, timelines.format_milliseconds)]
