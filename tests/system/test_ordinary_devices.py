@@ -190,7 +190,7 @@ def test_bundle_is_one_archive_that_runs_elsewhere(tmp_path):
         with tarfile.open(tmp_path / f"{name}.tar.gz") as archive:
             archive.extractall(tmp_path / name, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
         (run,) = (tmp_path / name).iterdir()
-        files = {path.name for path in (run / "program").rglob("*.*")}
+        files = {path.name for path in (run / "project").rglob("*.*")}
         assert files == {"main.py", "link.py", "level.txt", *extra_files}
         assert all((b"notes.txt" in copy.read_bytes()) == bool(extra_files) for copy in run.rglob("program.zip"))
     run_brownout("check", str(run), code=1)

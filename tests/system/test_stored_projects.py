@@ -37,7 +37,8 @@ def test_bundle_can_be_shrunk_without_the_project(tmp_path):
     files = {"app/main.py": BOOTS_ONCE, "app/secrets.py": "KEY = 1", "app/env/pyvenv.cfg": "", "app/env/lib/a.py": ""}
     write_files(here, {"app.toml": CAMPAIGN, **files})
     assert run_in_process("run", "app.toml", "--rig", "sim", "--seed", "1", folder=here).returncode == 1
-    assert "may hold passwords: app/main.py, app/secrets.py\n" in run_in_process("bundle", folder=here).stderr
+    stderr = run_in_process("bundle", folder=here).stderr
+    assert "may hold passwords: main.py\n" in stderr and "(--all-files): secrets.py\n" in stderr
     with tarfile.open(next(here.glob("*.tar.gz"))) as archive:
         for member in archive:
             (there / member.name).parent.mkdir(parents=True, exist_ok=True)

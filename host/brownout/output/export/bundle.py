@@ -26,7 +26,7 @@ from ...history.folder import FAULTS, MANIFEST, REPORT, TRIALS_FOLDER, VERDICT, 
 from ...history.runs import list_run_folders
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...util.atomic_write import replace_atomically
-from .bundled_project import BundledProject
+from .bundled_project import PROJECT_FOLDER, BundledProject
 
 SUFFIX = ".tar.gz"
 README_TEMPLATE = """The run {run}, of brownout. In the folder where you have unpacked it:
@@ -36,7 +36,7 @@ README_TEMPLATE = """The run {run}, of brownout. In the folder where you have un
     brownout report {run}
 """
 PROJECT_README_TEMPLATE = """
-The folder {run}/program has the project. To run the test again on that copy:
+The folder {run}/project has the project. To run the test again on that copy:
 
     brownout run {run}/{campaign} --rig {rung} --seed {seed}
 """
@@ -64,7 +64,7 @@ def export(run_folder: Path, output_path: Path, *, project: BundledProject | Non
             for path, data in _iter_files(folder, project, len(folder.relative_to(run_folder).parts)):
                 _add_archive_member(archive, f"{run_name}/{path.relative_to(run_folder).as_posix()}", data)
         for name, data in project.files.items():
-            _add_archive_member(archive, f"{run_name}/{UNPACKED_FOLDER}/{name}", data)
+            _add_archive_member(archive, f"{run_name}/{PROJECT_FOLDER}/{name}", data)
     return output_path
 
 
@@ -84,7 +84,12 @@ def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[t
     manifest = read_json_object(folder, MANIFEST)
     folder_pattern, checksums = _local_folder_pattern(folder, manifest), manifest.get(integrity.CHECKSUMS_KEY, {})
     # The first holds passwords. The bundle has its own of the others.
-    skipped_names = {RESUME_FOLDER, TRIALS_FOLDER, "README.txt", *([UNPACKED_FOLDER] if project.files else [])}
+    skipped_names = {
+        RESUME_FOLDER,
+        TRIALS_FOLDER,
+        "README.txt",
+        *([UNPACKED_FOLDER, PROJECT_FOLDER] if project.files else []),
+    }
     faults_checksum = ""
     for path in sorted(folder.rglob("*")):
         name = path.relative_to(folder).as_posix()

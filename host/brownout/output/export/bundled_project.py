@@ -9,9 +9,10 @@ from pathlib import Path
 from ...config.campaign.under_test import UnderTest
 from ...history.folder import MANIFEST, PLAN, TRIALS_FOLDER, read_json_object
 from ...history.runs import list_run_folders
-from ...history.stored_program import OPENED_FILES_KEY, UNPACKED_FOLDER, read_stored_program
+from ...history.stored_program import OPENED_FILES_KEY, read_stored_program
 from ...util.toml_writer import format_toml_string
 
+PROJECT_FOLDER = "project"  # in the bundle; its receiver may edit it
 START_FILES = ("boot.py", "main.py")
 UNDER_TEST_HEADER = "\n[under_test]\n"
 
@@ -62,7 +63,7 @@ class BundledProject:
         """Has a campaign that Brownout wrote name the bundle's copy. depth: how many folders below the top it lies."""
         if self._under_test is None:
             return text
-        copy_path = "../" * depth + UNPACKED_FOLDER
+        copy_path = "../" * depth + PROJECT_FOLDER
         roots = {_locate(name)[0]: "/".join(name.split("/")[:2]) for name in self.files}
         # The copy has the project's libraries, so nothing has to be fetched.
         head, header, rest = text.partition(UNDER_TEST_HEADER)
