@@ -127,13 +127,14 @@ class FaultClient:
         self._faults = {fault_id: fault for fault_id, fault in self._faults.items() if fault.until_s > now_s}
         if loop.is_draining or not self._faults:
             self._is_asking = False
-        elif now_s < self._due_s:
-            loop.task.call_at(self._due_s, self._ask_when_due)
+        elif now_s < self._due_s - loop.lead_s:
+            loop.task.call_at(self._due_s - loop.lead_s, self._ask_when_due)
         else:
-            self._due_s = now_s + self._period_s  # a refusal may come at once
-            self._ask().on_done = self._ask_when_due
+            send_s = max(now_s, self._due_s)
+            self._due_s = send_s + self._period_s  # a refusal may come at once
+            self._ask(send_s).on_done = self._ask_when_due
 
-    def _ask(self) -> PendingOperation:
+    def _ask(self, due_s: float) -> PendingOperation:
         loop, slot, name = self._loop, self._slot, self._operation
         spec = loop.operation_spec(name)
         context = loop.pool.describe_next_operation(slot, name, loop.plan.keys)
@@ -147,4 +148,4 @@ class FaultClient:
         if spec.stays:
             boards = [loop.boards[slot.client % len(loop.boards)]]
         timeout_s = loop.attempt_timeout_s if self._is_for_store else loop.plan.operation_timeout_s
-        return loop.start_operation(slot, (name, key, value, expected), boards, timeout_s)
+        return loop.start_operation(slot, (name, key, value, expected), boards, timeout_s, not_before_s=due_s)
