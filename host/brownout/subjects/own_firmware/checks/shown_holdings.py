@@ -61,6 +61,10 @@ class ShownStateMeter(SpreadMeter):
         duration = self.catch_up(start.at_ns, board)
         return duration.with_error(duration.error_ms + start.error_ms)
 
+    def was_any_left_behind(self, start: Dated, catch_up: Duration, usual_ms: float) -> bool:
+        """How long an update usually takes in the user's firmware is not known, so any wait counts."""
+        return catch_up.is_unfinished or catch_up.ms > 0
+
     def catch_up(self, healed_ns: int, board: str | None = None) -> Duration:
         """As for Brownout's firmware, it counts from when the boards whose power has returned have booted."""
         boots_ns = [until_ns for from_ns, until_ns in self._booting_periods_ns if from_ns <= healed_ns < until_ns]
