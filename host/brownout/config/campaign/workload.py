@@ -111,9 +111,9 @@ class WorkloadPlan:
         4.0, stretch=LOAD, needs=replace(GOSSIP, idle_value=0))
     deletes: float = declare(SHARE, "the share of the gossip updates that delete a key", 0.2, needs=RUMOURS)
     around_faults_per_s: float = declare(number_in(0, 100),
-        "how often, at least, the log and the gossip store are each asked while a fault lasts. Further requests fill the"
-        " pauses in the load, so that a downtime's error is about the time between two requests. They come during the"
-        " first minute of a fault, and after its end", 0.0, stretch=LOAD)
+        "how often, at least, the log and the gossip store are each asked while a fault lasts. Further requests fill"
+        " the pauses in the load, so that a downtime's error is about the time between two requests. They come during"
+        " the first minute of a fault, and after its end", 0.0, stretch=LOAD)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
         "how long a client waits for an answer, including retries, before it gives up. The final reads at the end of a"
         " run use `progress_within_s` instead. With the protocol `work`, the default is eight times what its"
