@@ -23,7 +23,7 @@ from ..util.plurals import format_count, inflect
 from .analysis.boots import Boot
 from .analysis.excuses import FAULTS
 from .analysis.interval_index import Span
-from .analysis.mishaps import ABSENCE_KINDS, STALL_KINDS
+from .analysis.mishaps import ABSENCE_KINDS, STALL_KINDS, is_outage_of_own_gateway
 from .analysis.run import Run
 from .analysis.run_index import POWER_OFF_KINDS
 from .analysis.views import RESEND_NS
@@ -314,7 +314,7 @@ def _has_ended_before_cable_caught_up(run: Run, boot: Boot) -> bool:
 
 
 def _may_have_lost_power_before_reporting(run: Run, board: str, boot_number: int) -> bool:
-    """Whether a power fault may have ended this boot before it could send anything.
+    """Whether a power fault, or a reboot of its gateway, may have ended this boot before anybody could hear it.
 
     Whatever such a boot stored shows in the boot event of the next one.
     """
@@ -328,7 +328,12 @@ def _may_have_lost_power_before_reporting(run: Run, board: str, boot_number: int
     next_boot = next((boot for boot in later_boots if boot is not own_boot), None)
     from_ns = 0 if previous_boot is None else previous_boot.events[-1].received_ns
     until_ns = run.ended_ns if next_boot is None else next_boot.events[0].received_ns
-    return run.stretches.is_excused(board, from_ns - BOOT_SLACK_NS, until_ns, POWER_OFF_KINDS)
+    if run.stretches.is_excused(board, from_ns - BOOT_SLACK_NS, until_ns, POWER_OFF_KINDS):
+        return True
+    # A gateway that boots may power its hub, and reset it again, before it opens any port.
+    return any(
+        is_outage_of_own_gateway(run, mishap, board) for mishap in run.timeline.mishaps_between(from_ns, until_ns)
+    )
 
 
 def _check_operation_count(run: Run, findings: Findings) -> None:

@@ -28,6 +28,7 @@ from .rig_setup import setup, setup_gateway
 
 if TYPE_CHECKING:
     from ..config.rig.ledger import WearLedger
+    from ..labs.lab import Lab
 
 
 @click.group()
@@ -139,7 +140,8 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
     with code 4 if not. A campaign is refused if its faults may use a switch that failed its latest test, unless you run
     it with --trust-switches. Boards that are set aside, and Raspberry Pis without an outlet, are skipped.
-    It also measures how long switches and boots take, so that plans can leave room for them.
+    It also measures how long switches and boots take, and how many messages the gateway can carry, so that campaigns
+    can be fitted to them.
 
     A switch is reported as `untried` if the board's serial port remains while the switch is off, and the board's output
     does not show whether it restarted. Campaigns may still use such a switch.
@@ -209,7 +211,8 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
         except BaseException:  # even on Ctrl-C, leave no board under test switched off
             power.switch_on(names)
             raise
-    path = write_qualification(loaded_rig.source, findings)
+        capacity, capacity_line = _measure_gateway(lab)
+    path = write_qualification(loaded_rig.source, findings, capacity)
     lines, outlet_width = [], max((len(finding.outlet) for finding in findings), default=0)
     for finding in findings:
         times_text = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
@@ -218,12 +221,29 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
         lines.append(
             f"{finding.board:12} {finding.outlet:{outlet_width}} {finding.verdict:8} {times_text} {finding.detail}"
         )
-    print_result(as_json, [asdict(finding) for finding in findings], [*lines, f"written to {path}"])
+    print_result(
+        as_json,
+        [asdict(finding) for finding in findings],
+        [*lines, *filter(None, [capacity_line]), f"written to {path}"],
+    )
     unusable_boards = [finding.board for finding in findings if finding.verdict not in USABLE_VERDICTS]
     if unusable_boards:
         raise RigError(
             f"rig {rig_name}: no campaign may cut the power of {', '.join(unusable_boards)} with these outlets"
         )
+
+
+def _measure_gateway(lab: Lab) -> tuple[float | None, str]:
+    """The messages that a bench's gateway can carry in a second, if that can be measured, and a line about it."""
+    from ..labs.bench.lab import SETUP_ADVICE, BenchLab
+
+    if not isinstance(lab, BenchLab) or lab.spec.only_servers:
+        return None, ""
+    try:
+        capacity = lab.measure_capacity()
+    except RigError as error:
+        return None, f"the gateway's speed was not measured ({error}); {SETUP_ADVICE}"
+    return capacity, f"gateway {lab.spec.links.gateway} can carry {capacity:.0f} messages a second"
 
 
 @rig.command()

@@ -80,7 +80,8 @@ class MishapWatch:
 
     def start(self, campaign_s: float, heartbeat_s: float) -> None:
         """heartbeat_s: how often a running board reports through its broker."""
-        self._patience_ns = int(min(MAX_PATIENCE_S, max(MIN_PATIENCE_S, campaign_s)) * 1e9)
+        min_patience_s = MIN_PATIENCE_S * self._testbed.rig.pace[1]  # a gateway that is slow also boots slowly
+        self._patience_ns = int(min(MAX_PATIENCE_S, max(min_patience_s, campaign_s)) * 1e9)
         self._boards.gone_after_ns = int(max(MIN_GONE_AFTER_S, 1.5 * heartbeat_s) * 1e9)
         self._started_ns = self._boards.started_ns = self._testbed.now_ns()
         self._task = self._testbed.clock.start(self._keep_looking, "watches for mishaps")

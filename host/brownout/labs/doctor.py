@@ -29,6 +29,7 @@ from ..hardware.transport.cable import open_port
 from ..util.interpreter import describe_passed_over, require_interpreter
 from ..util.mosquitto import NOT_INSTALLED, describe_mosquitto_problem, find_mosquitto
 from .bench import AccessPointSpec, BenchSpec, runs_only_servers
+from .bench.hub_discovery import open_wired_outlets
 from .bench.owner_script import network_tools_used
 from .bench.power import PowerSwitch
 from .bench.qualify import qualification_path, unproven_outlets
@@ -186,7 +187,7 @@ def check_switch(rig: Rig, spec: OutletsSpec) -> str:
     if not numbers:
         return "it powers no board"
     with closing(open_gateway(rig.gateways[spec.gateway]) if spec.gateway else LocalGateway()) as gateway:
-        states = PowerSwitch(gateway, open_outlets(spec)).read_outlets(list(numbers.values()))
+        states = PowerSwitch(gateway, open_wired_outlets(spec, gateway, rig.boards)).read_outlets([*numbers.values()])
     return ", ".join(f"{name} {OUTLET_STATES[states[number]]}" for name, number in numbers.items())
 
 

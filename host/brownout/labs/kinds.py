@@ -55,6 +55,10 @@ class LabKind:
         """Returns the rig with the measured speed of these boards, if the rig file does not state it."""
         return self.rig
 
+    def read_gateway_capacity(self) -> tuple[str, float] | None:
+        """The gateway that all messages pass, and how many it can carry in a second; None if that is not known."""
+        return None
+
     def create_testbed(self, run: RunSetup) -> ReplicaTestbed:
         """Returns the testbed for a run."""
         raise NotImplementedError

@@ -13,8 +13,12 @@ and works on gateways that earlier releases have set up. It ends with its input.
 A call is a byte of input. It is served once a probe that was sent after it has come back from every part, so that
 nothing from before the call can still be waiting there.
 
-The times are taken on the gateway, so neither the host nor its network has a part in them. A probe counts from when it
-was due, so a gateway that does not let this program run is slow too. Needs only Python 3.9. Must not judge.
+With `capacity_s` among the settings, it instead sends as many messages as it can for that long, and prints how many
+went into the proxy and out of it in a second, as `messages_per_s`.
+
+The times are taken on the gateway, so neither the host nor its network has a part in them. A probe that is overdue
+counts from when it was due, so a gateway that stands still as a whole is slow too. Needs only Python 3.9. Must not
+judge.
 """
 
 from __future__ import annotations
@@ -36,11 +40,15 @@ from typing import Any
 PROXY_AND_BROKER, PROXY, BROKER, SERIAL_AGENT = "proxy and broker", "proxy", "broker", "serial agent"
 PROBE_SOCKET = "probe.sock"  # in the proxy's folder: a way to the broker that no rule touches
 PROBE_INTERVAL_S = 0.33  # on average; it varies, so that probes do not fall into step with a periodic pause
+OVERDUE_S = 0.05
 REPORT_INTERVAL_S = 1.0
 RECONNECT_INTERVAL_S = 1.0
 MAX_WAITING_PROBES = 32
 KEEP_ALIVE_S = 3600
-CONNACK, PINGRESP, PINGREQ = 0x20, 0xD0, b"\xc0\x00"
+CONNECT, CONNACK, PUBLISH, SUBSCRIBE, PINGRESP, PINGREQ = 0x10, 0x20, 0x30, 0x82, 0xD0, b"\xc0\x00"
+CONNACK_BYTES, SUBACK_BYTES = 4, 5
+CAPACITY_CLIENTS, MESSAGE_BYTES = 4, 40
+ANSWER_TIMEOUT_S = 10.0
 STATE_REQUEST = b"link\0state"
 
 
@@ -58,12 +66,18 @@ def connect(address: str | tuple[str, int]) -> socket.socket:
     return connection
 
 
+def encode_text(text: str) -> bytes:
+    return struct.pack(">H", len(text.encode())) + text.encode()
+
+
+def build_packet(first_byte: int, body: bytes) -> bytes:
+    length = [len(body)] if len(body) < 128 else [len(body) & 127 | 128, len(body) >> 7]
+    return bytes([first_byte, *length]) + body
+
+
 def build_connect_packet(user: str, password: str) -> bytes:
-    texts = (f"probe-{os.getpid()}".encode(), user.encode(), password.encode())
-    body = b"\x00\x04MQTT\x04\xc2" + struct.pack(">H", KEEP_ALIVE_S)
-    body += b"".join(struct.pack(">H", len(text)) + text for text in texts)
-    length = bytes([len(body)]) if len(body) < 128 else bytes([len(body) & 127 | 128, len(body) >> 7])
-    return b"\x10" + length + body
+    header = b"\x00\x04MQTT\x04\xc2" + struct.pack(">H", KEEP_ALIVE_S)
+    return build_packet(CONNECT, header + b"".join(map(encode_text, (f"probe-{os.urandom(6).hex()}", user, password))))
 
 
 class Prober:
@@ -162,11 +176,11 @@ class PathProbe:
                 self._add_link_probers(settings)
 
     def _add_link_probers(self, settings: dict[str, str]) -> None:
-        # The address of a socket is too short for some paths, so these are relative to the proxy's folder.
-        os.chdir(os.path.dirname(shutil.which(settings["control"]) or settings["control"]) + "/..")
+        enter_proxy_folder(settings)
         connect_packet = build_connect_packet(settings["user"], settings["password"])
         self._state_prober = RequestProber("control.sock", STATE_REQUEST)
-        if has_listener(PROBE_SOCKET):
+        is_starting = os.path.exists(PROBE_SOCKET) and not has_listener("control.sock")  # as after a reboot
+        if is_starting or has_listener(PROBE_SOCKET):
             self._probers[PROXY_AND_BROKER] = MqttProber(PROBE_SOCKET, connect_packet)
             return
 
@@ -180,7 +194,8 @@ class PathProbe:
         probe_due_s = report_due_s = time.monotonic()
         while self._receive_until(min(probe_due_s, report_due_s)):
             while probe_due_s <= time.monotonic():
-                self._send_probes(probe_due_s)
+                is_overdue = time.monotonic() - probe_due_s > OVERDUE_S
+                self._send_probes(probe_due_s if is_overdue else time.monotonic())
                 probe_due_s += PROBE_INTERVAL_S * random.uniform(0.7, 1.3)
                 # The next report follows the answers, so that its work does not hold them up.
                 report_due_s = max(report_due_s, probe_due_s - PROBE_INTERVAL_S / 2)
@@ -232,6 +247,56 @@ class PathProbe:
         return report
 
 
+def enter_proxy_folder(settings: dict[str, str]) -> None:
+    """The address of a socket is too short for some paths, so all are relative to that folder."""
+    os.chdir(os.path.dirname(shutil.which(settings["control"]) or settings["control"]) + "/..")
+
+
+def measure_capacity(settings: dict[str, str]) -> float:
+    """Each client sends itself one message at a time, as boards do. Many at once would cost far less apiece.
+
+    Boards that are running use the gateway meanwhile, so their messages count too.
+    """
+    enter_proxy_folder(settings)
+    packets = {}
+    for index in range(CAPACITY_CLIENTS):
+        connection, topic = connect(PROBE_SOCKET), encode_text(f"brownout-capacity/{os.getpid()}/{index}")
+        connection.settimeout(ANSWER_TIMEOUT_S)
+        connection.sendall(build_connect_packet(settings["user"], settings["password"]))
+        receive_exactly(connection, CONNACK_BYTES)
+        connection.sendall(build_packet(SUBSCRIBE, b"\x00\x01" + topic + b"\x00"))
+        receive_exactly(connection, SUBACK_BYTES)
+        packets[connection] = build_packet(PUBLISH, topic + bytes(MESSAGE_BYTES))
+
+    message_count, started_s = -read_message_count(), time.monotonic()
+    for connection, packet in packets.items():
+        connection.sendall(packet)
+    while time.monotonic() - started_s < float(settings["capacity_s"]):
+        for connection in select.select(list(packets), [], [], ANSWER_TIMEOUT_S)[0]:
+            receive_exactly(connection, len(packets[connection]))
+            connection.sendall(packets[connection])
+            message_count += 2
+    return (message_count + read_message_count()) / (time.monotonic() - started_s)
+
+
+def read_message_count() -> int:
+    """How many messages of boards the proxy has passed on since it started."""
+    with connect("control.sock") as connection:
+        connection.settimeout(ANSWER_TIMEOUT_S)
+        connection.sendall(STATE_REQUEST)
+        connection.shutdown(socket.SHUT_WR)
+        with connection.makefile("rb") as answer:
+            return int(json.loads(answer.read().partition(b"\n")[2])["messages"])
+
+
+def receive_exactly(connection: socket.socket, byte_count: int) -> None:
+    while byte_count:
+        data = connection.recv(byte_count)
+        if not data:
+            raise ConnectionResetError("the broker has closed the connection")
+        byte_count -= len(data)
+
+
 def has_listener(address: str) -> bool:
     try:
         connect(address).close()
@@ -246,6 +311,17 @@ def send_if_possible(prober: Prober, due_s: float) -> None:
             prober.send(due_s)
 
 
+def main() -> None:
+    settings = json.loads(sys.stdin.readline())
+    if "capacity_s" not in settings:
+        with contextlib.suppress(BrokenPipeError):  # the session has ended
+            PathProbe(settings).run()
+        return
+    try:
+        print(json.dumps({"now_s": time.monotonic(), "messages_per_s": measure_capacity(settings)}))
+    except OSError as error:
+        print(json.dumps({"now_s": time.monotonic(), "error": str(error)}))
+
+
 if __name__ == "__main__":
-    with contextlib.suppress(BrokenPipeError):  # the session has ended
-        PathProbe(json.loads(sys.stdin.readline())).run()
+    main()

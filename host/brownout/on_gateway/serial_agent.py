@@ -118,6 +118,7 @@ class GatewayPort:
         self.identity = None  # as `read_usb_identity` gave it when the port was first opened
         self.usb_socket = None  # in which it was when it was last opened
         self.renamed_since_s = None
+        self.next_search_s = 0.0  # for a device under another name
         self.descriptor = None
         self.refusal = ""
         self.pending_bytes = bytearray()
@@ -192,6 +193,10 @@ class GatewayPort:
 
     def find_renamed_device(self):
         """The device that has this port's identity, once udev has had the time to give it its old name back."""
+        # Reading sysfs is dear on a small gateway, and a board that is off is missing for a long time.
+        if self.renamed_since_s is None and time.monotonic() < self.next_search_s:
+            return None
+        self.next_search_s = time.monotonic() + self.udev_wait_s / 2
         description, usb_socket = self.identity or (None, None)
         terminals = self.list_usb_terminals() if self.identity else {}
         names = [
@@ -529,6 +534,8 @@ class PortMultiplexer:
             if port.has_disappeared():
                 while data := port.read():
                     self.send_frame(port_number, FRAME_DATA, data)
+            elif port.descriptor is not None and not isinstance(port, NetworkPort):
+                continue  # it is open and still there
             change = port.poll()
             if change is not None:
                 self.send_frame(port_number, change, port.refusal.encode())

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import fit_campaign_to_rig, sets_all_times
+from ..config.campaign.message_rate import describe_gateway_speed, estimate_needed_capacity, find_gateway_factor
 from ..config.campaign.plan_part import PlanPart
 from ..config.campaign.planner import Plan
 from ..config.campaign.planner import plan as make_plan
@@ -23,6 +24,8 @@ from ..labs.run_part import RunPart
 
 if TYPE_CHECKING:
     from ..labs.simulated.network import NetworkNoise
+
+TOO_SLOW = "the gateway is too slow for this campaign, so the run may end unknown"
 
 
 @dataclass(frozen=True)
@@ -94,16 +97,33 @@ def _require_runnable(planned: PlannedRun) -> None:
 
 
 def _adapt_to_speed(planned: PlannedRun) -> PlannedRun:
-    """Plans again if the boards turn out to be slow, unless the campaign or the rig file has settled their pace."""
-    request, plan = planned.request, planned.plan
-    if sets_all_times(request.campaign) or planned.rig.pace[1] != 1 or not PlanPart.of(plan.subject).can_slow_down:
+    """Plans again if the boards or their gateway are slow, unless the campaign has settled its times."""
+    request, plan, rig = planned.request, planned.plan, planned.rig
+    if not PlanPart.of(plan.subject).can_slow_down:
         return planned
-    rig = lab_kind_for(planned.rig).rig_with_measured_speed([board.name for board in plan.boards])
-    if rig.pace[1] <= 1:
-        return replace(planned, rig=rig)
-    slower = fit_and_plan(request, rig)
-    request.progress(slower.manifest["pace"], 1, 1)
-    return slower
+    kind = lab_kind_for(rig)
+    gateway = kind.read_gateway_capacity()
+    if not sets_all_times(request.campaign):
+        if rig.pace[1] == 1:  # otherwise the rig file has settled the boards' pace
+            rig = kind.rig_with_measured_speed([board.name for board in plan.boards])
+        if gateway is not None:
+            rig = _slow_down_for_gateway(planned, rig, *gateway)
+    if rig.pace[1] > planned.rig.pace[1]:
+        planned = fit_and_plan(request, rig)
+        request.progress(planned.manifest["pace"], 1, 1)
+    if gateway is not None and estimate_needed_capacity(planned.campaign) > gateway[1]:
+        reason = describe_gateway_speed(planned.campaign, *gateway)
+        request.progress(f"warning: {TOO_SLOW}: {reason}; use fewer boards, less load or a quicker gateway", 1, 1)
+    return replace(planned, rig=rig)
+
+
+def _slow_down_for_gateway(planned: PlannedRun, rig: Rig, gateway: str, capacity: float) -> Rig:
+    """Returns the rig with the gateway's pace, if that is slower than its boards'."""
+    campaign = replace(planned.request.campaign, voters=planned.campaign.voters, learners=planned.campaign.learners)
+    factor = find_gateway_factor(campaign, capacity)
+    if factor <= rig.pace[1]:
+        return rig
+    return replace(rig, measured=(describe_gateway_speed(campaign, gateway, capacity), factor))
 
 
 def _describe_fit(planned: PlannedRun) -> dict[str, Any]:

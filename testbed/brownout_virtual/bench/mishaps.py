@@ -108,8 +108,7 @@ class Mishaps:
                 self._shut_down_gateway(gateway)
                 self._switch_all_outlets(gateway, on=False)
             case ["reboot", "on", "hub"]:
-                self._switch_all_outlets(gateway, on=True)
-                await self._boot_gateway(gateway)
+                await self._boot_gateway(gateway, powers_hub=True)
             case ["disk", "full" | "free" as disk_state]:
                 self._set_disk_full(gateway, disk_state == "full")
             case ["clock", seconds]:
@@ -160,11 +159,13 @@ class Mishaps:
         kill_node_processes(bench.network.gateways[gateway])
         bench.network.remove_gateway(gateway)
 
-    async def _boot_gateway(self, gateway: str) -> None:
+    async def _boot_gateway(self, gateway: str, *, powers_hub: bool = False) -> None:
         """Boots the gateway, with a network that has no rules and with the services that start automatically."""
         bench = self._bench
         await asyncio.to_thread(bench.network.restore_gateway, gateway)
         bench.access_points[gateway].restart()
+        if powers_hub:  # only now, since boards that get power need their links
+            self._switch_all_outlets(gateway, on=True)
         await self._start_sshd(gateway)
         if gateway == bench.broker_gateway.name and bench.broker is not None:
             await bench.broker.start()

@@ -106,6 +106,7 @@ class BenchBroker(Broker):
 
     def __init__(self, node: Node, directory: Path, secrets: Path, acl: str, log: BoundedLog) -> None:
         self.host, self.port = node.address, BROKER_PORT
+        self._port_holders = []  # nothing else can take a port in the gateway's own namespace
         self._log = log
         mosquitto = program("mosquitto")
         self.kind, self.version = "mosquitto", mosquitto_version(mosquitto)

@@ -975,6 +975,18 @@ def test_telemetry_detects_silent_boot() -> None:
     assert_check_unknown(telemetry.check, builder, "boot 2 of b2 was never heard")
 
 
+@pytest.mark.parametrize(("gateway", "verdict"), [("east", Verdict.VALID), ("west", Verdict.UNKNOWN)])
+def test_silent_boot_belongs_to_reboot_of_own_gateway(gateway: str, verdict: Verdict) -> None:
+    builder = build_healthy_run()
+    outage = {"what": f"gateway {gateway}", "how": "out of reach", "from_ns": builder.now_ns + 10**9}
+    builder.advance_time(20.0)
+    builder.boards["b2"].boot += 1
+    builder.boot("b2")
+    surroundings = [{**outage, "until_ns": builder.now_ns}]
+    history = builder.history(surroundings=surroundings, board_gateways={"b2": ["east"]})
+    assert telemetry.check(Run(history)).verdict is verdict
+
+
 def test_boot_cut_before_first_event_is_not_gap() -> None:
     builder = build_healthy_run()
     builder.boards["b2"].boot += 1

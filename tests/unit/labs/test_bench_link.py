@@ -109,6 +109,21 @@ def test_hung_gateway_does_not_block_others(mechanism: str, apply_fragment: str,
     bench.link.close()
 
 
+def test_each_step_of_an_isolation_takes_one_nft_and_no_memory_of_the_table() -> None:
+    bench = TwoGatewayBench("nftables")
+    element = {"elem": {"val": "10.0.0.1", "counter": {"packets": 3}}}
+    bench.east.stdout = json.dumps(
+        {"nftables": [{"set": {"name": name, "elem": [element]}} for name in ("up", "down")]}
+    )
+    for isolation_count in (1, 2):  # the gateway may have rebooted in between
+        bench.link.apply([isolation_rule("up", "b1"), LinkRule("down", "drop", ("*",), ("b1",))])
+        assert [count.matched for count in bench.link.counts(["up", "down"])] == [3, 3]
+        bench.link.clear(["up", "down"])
+        assert bench.east.count_commands("nft") == 3 * isolation_count
+        assert bench.east.count_commands("add table") == isolation_count
+    bench.link.close()
+
+
 @FOR_EACH_ISOLATION_MECHANISM
 def test_isolated_board_is_expected_to_be_silent(mechanism: str, apply_fragment: str, clear_fragment: str) -> None:
     """What turned its packets away does not see those that an access point bridges; the broker does."""
@@ -218,8 +233,8 @@ def test_later_command_counts_and_clears_a_rule_of_tc(has_expired: bool, tmp_pat
         (
             "nftables",
             isolation_rule("old", "b1"),
-            {"nftables": [{"set": {"elem": [{"elem": {"val": "10.0.0.1", "counter": {"packets": 3}}}]}}]},
-            {"nftables": [{"set": {}}]},
+            {"nftables": [{"set": {"name": "up", "elem": [{"elem": {"val": "10.0.0.1", "counter": {"packets": 3}}}]}}]},
+            {"nftables": [{"set": {"name": "up"}}]},
         ),
         ("hostapd", isolation_rule("old", "b1"), {"air,wlan0,02:00:00:00:00:01": {"stations": []}}, {}),
         ("tc", LinkRule("old", "loss", ("b2",), ("b1",), amount=5), {"line,lan1": {"drops": 3}}, {}),

@@ -137,13 +137,16 @@ def is_gateway_outage(mishap: Mishap) -> bool:
     return mishap.kind is MishapKind.HOST_BLIND and not is_stall_of_host(mishap)
 
 
+def is_outage_of_own_gateway(run: RunIndex, mishap: Mishap, board: str) -> bool:
+    """Whether the gateway of this board's port or switch was away."""
+    gateways = run.history.manifest.get(BOARD_GATEWAYS_KEY, {}).get(board, ())
+    return is_gateway_outage(mishap) and mishap.subject in [f"gateway {name}" for name in gateways]
+
+
 def has_lost_power_with(run: RunIndex, outage: Mishap, incident: UnplannedIncident) -> bool:
     """Whether a board lost its power while its gateway was away. Many hubs drop their ports when their host reboots."""
-    if incident.kind != POWER_LOSS or not is_gateway_outage(outage):
-        return False
-    gateways = run.history.manifest.get(BOARD_GATEWAYS_KEY, {}).get(incident.board, ())
-    is_own_gateway = outage.subject in [f"gateway {name}" for name in gateways]
-    return is_own_gateway and outage.overlaps(incident.from_ns, incident.until_ns)
+    is_own_outage = incident.kind == POWER_LOSS and is_outage_of_own_gateway(run, outage, incident.board)
+    return is_own_outage and outage.overlaps(incident.from_ns, incident.until_ns)
 
 
 def _add_power_losses(run: RunIndex, outage: Mishap, incidents: Sequence[UnplannedIncident]) -> Mishap:
@@ -227,7 +230,7 @@ def _is_same_stall(stall: Mishap, from_ns: int, until_ns: int) -> bool:
 def _add_slow_paths(run: RunIndex, stalls: Sequence[Mishap]) -> list[Mishap]:
     """Probes are also slow during a standstill. That is one mishap, which gets what they tell about the gateway."""
     mishaps = list(stalls)
-    for period in run.slow_paths:
+    for period in _merge_slow_parts(run.slow_paths):
         index = next((index for index, stall in enumerate(stalls) if _is_within_standstill(period, stall)), None)
         if index is None:
             mishaps.append(convert_slow_path(run, period))
@@ -235,6 +238,19 @@ def _add_slow_paths(run: RunIndex, stalls: Sequence[Mishap]) -> list[Mishap]:
         stall, ending = stalls[index], f" (on gateway {period.gateway}, {_describe_load(period)})"
         mishaps[index] = replace(stall, text=stall.text + ending, detail=stall.detail + ending)
     return mishaps
+
+
+def _merge_slow_parts(periods: Sequence[PathDelay]) -> list[PathDelay]:
+    """The parts of a gateway are often slow together. That is one period, which is told by the slowest part."""
+    merged: list[PathDelay] = []
+    for period in sorted(periods, key=lambda period: (period.gateway, period.from_ns)):
+        if not merged or merged[-1].gateway != period.gateway or merged[-1].until_ns < period.from_ns:
+            merged.append(period)
+            continue
+        last = merged[-1]
+        slowest = max(last, period, key=lambda part: part.mean_ms * part.probes)
+        merged[-1] = replace(slowest, from_ns=last.from_ns, until_ns=max(last.until_ns, period.until_ns))
+    return merged
 
 
 def _is_within_standstill(period: PathDelay, stall: Mishap) -> bool:

@@ -31,6 +31,10 @@ class MishapNews:
             # A silence may turn out to be events that were held up, or a board that has gone.
             if mishap.kind in (MishapKind.SILENCE, MishapKind.NO_NETWORK) and not is_final:
                 continue
+            # A gateway is often slow for a few seconds only, which is told once, when it is over.
+            is_brief = mishap.until_ns - mishap.from_ns < RECORD_LAG_NS
+            if mishap.kind is MishapKind.SLOW_GATEWAY and is_brief and _find_stage(run, mishap) != "over":
+                continue
             # The start of a stall may move a little once it has ended, if the host then finds that it lagged too.
             near_keys = (key for key in self._stages if _is_same_mishap(key, mishap))
             key, stage = next(near_keys, (mishap.kind, mishap.subject, mishap.from_ns)), _find_stage(run, mishap)

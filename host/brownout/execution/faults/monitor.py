@@ -18,6 +18,7 @@ from ...util.clock import Signal
 from .testbed import FaultTestbed
 
 MAX_POLLS = 200  # the maximum number of polls per fault, since each may run a command on a gateway
+MAX_POLLING_SHARE = 0.25  # of the time; a slow gateway needs the rest for the boards' messages
 PROLONG_POLL_S = 0.2
 END_POLL_S = 0.05  # how often it is asked whether a fault that has no fixed end is over
 
@@ -55,7 +56,7 @@ def hold_fault(
     """
     started_ns = testbed.now_ns() if started_ns is None else started_ns
     deadline_ns = started_ns + int(for_s * 1e9)
-    poll_interval_s = max(testbed.poll_interval_s, for_s / MAX_POLLS)
+    poll_interval_s = shortest_interval_s = max(testbed.poll_interval_s, for_s / MAX_POLLS)
     polled_ns = testbed.now_ns()
     wait_s = max(0.0, (deadline_ns - polled_ns) / 1e9)
     while not stop.wait(min(wait_s, poll_interval_s if poll else wait_s, END_POLL_S if is_over else wait_s)):
@@ -73,6 +74,7 @@ def hold_fault(
                 evidence = (
                     {"error": f"could not confirm that the fault lasted until its end: {error}"} if is_last else {}
                 )
+            poll_interval_s = max(shortest_interval_s, (testbed.now_ns() - polled_ns) / 1e9 / MAX_POLLING_SHARE)
             if evidence:
                 on_unproven(evidence)
                 poll = None

@@ -142,6 +142,10 @@ def _wait_for_link_silence(
         if not is_listening() and not active.shared.holds_on(BROKER).held_boards():
             listening_since_ns = testbed.now_ns()
         silent_s = listener.silence_duration_s(listening_since_ns)
+        # Reading the counters takes a command on a gateway, and is of no use until the boards have been silent.
+        if silent_s < MIN_SILENCE_S and not stop.is_set() and testbed.now_ns() < deadline_ns:
+            stop.wait(POLL_INTERVAL_S)
+            continue
         disconnected = {count.source for count in testbed.link.counts(rule_ids) if count.matched}
         evidence = {board: {"link_gone": board in disconnected} for board in active.boards} | {
             "silent_s": round(silent_s, 2)

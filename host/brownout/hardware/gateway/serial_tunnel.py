@@ -140,6 +140,7 @@ class SerialTunnel:
         self._stream: CommandStream | None = None
         self._last_heard_ns = time.monotonic_ns()
         self.broken_since_ns: int | None = None  # while it has no session: when the gateway was last heard from
+        self.last_break_ns: tuple[int, int] | None = None  # from when and until when it was last without a session
         self.lock_error: BenchInUseError | None = None  # set if the bench went to somebody else during a break
         self._send_lock = threading.Lock()  # keeps frames whole
         self._lock = threading.Lock()  # guards the local ports
@@ -163,6 +164,8 @@ class SerialTunnel:
     def _open_session(self) -> CommandStream:
         stream = self._gateway.open_stream(self._command)
         self._port_changed.clear()
+        if self.broken_since_ns is not None:
+            self.last_break_ns = self.broken_since_ns, time.monotonic_ns()
         self._last_heard_ns, self.broken_since_ns = time.monotonic_ns(), None
         return stream
 

@@ -19,7 +19,7 @@ from . import gateways_needing_netem, require_gateway
 from .lab import BenchLab
 from .plan_validation import validate_bench_plan
 from .power import PowerFeed
-from .qualify import saved_benchmark_times
+from .qualify import read_saved_capacity, saved_benchmark_times
 
 
 class BenchKind(FlashedLabKind):
@@ -35,6 +35,10 @@ class BenchKind(FlashedLabKind):
             if board in boards
         }
         return rig_with_slowest_pace(self.rig, benchmark_us) if benchmark_us else self.rig
+
+    def read_gateway_capacity(self) -> tuple[str, float] | None:
+        capacity = read_saved_capacity(self.rig.source)
+        return None if capacity is None else (self.spec.links.gateway, capacity)
 
     @contextmanager
     def open_lab(self, holder: str, setup: LabSetup | None = None, *, read_only: bool = False) -> Iterator[Lab]:

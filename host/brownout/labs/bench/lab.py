@@ -50,7 +50,7 @@ from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
 from .links_service import plain_board_names
 from .outages import GatewayPresence, ProxyFailureLog
-from .path_watch import PathWatch, ProbeReports
+from .path_watch import PathWatch, ProbeReports, measure_capacity
 from .plan_validation import boards_without_reset_pin
 from .power import POLL_INTERVAL_S, PORT_LOSS_TIMEOUT_S, PowerFeed
 from .qualify import boards_with_self_powered_ports
@@ -474,6 +474,11 @@ class BenchLab(Lab):
             if settings := self._choose_probe_settings(name):
                 watch = PathWatch(spec, settings, ProbeReports(name, slow_from_ms, self._proxy_log.add_state))
                 self._path_watches.append(self._exit_stack.enter_context(closing(watch)))
+
+    def measure_capacity(self) -> float:
+        """How many messages a second the gateway with the proxy can carry. Raises RigError."""
+        name = self.spec.links.gateway
+        return measure_capacity(self.rig.gateways[name], self._choose_probe_settings(name))
 
     def flush_gateways(self) -> None:
         for watch in self._path_watches:

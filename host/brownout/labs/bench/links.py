@@ -25,6 +25,7 @@ from ...on_gateway.links.rules import are_all_resets
 from ..virtual.switches import LabControlClient, VirtualLinkSwitch
 
 HOST = "host"
+SET_NAMES = ("up", "down")
 PROXY_TIMEOUT_S = 10.0
 
 
@@ -53,7 +54,7 @@ class NftTable:
         lines = [f"add table {self.path}"]
         lines += [
             f"add set {self.path} {set_name} {{ type {self.element_type}; flags timeout; counter; }}"
-            for set_name in ("up", "down")
+            for set_name in SET_NAMES
         ]
         lines.append(f"flush table {self.path}")
         for hook in self.hooks:
@@ -149,6 +150,11 @@ class LinkMechanism:
         """Applies a rule that it has claimed."""
         raise NotImplementedError
 
+    def apply_together(self, rules: Sequence[LinkRule]) -> None:
+        """The same for the rules of one fault, which a mechanism may be able to apply with fewer commands."""
+        for rule in rules:
+            self.apply(rule)
+
     def clear(self, ids: Sequence[str]) -> None:
         raise NotImplementedError
 
@@ -182,6 +188,9 @@ class NftablesIsolation(LinkMechanism):
 
     addresses: board -> its element of `table`. A gateway sees only packets that it routes or receives. If the access
     point is bridged to another machine's broker, they bypass it unless the kernel has br_netfilter.
+
+    Starting nft through sudo is dear on a small gateway, so each step takes one command there. Nothing is remembered
+    about the table, which a reboot removes.
     """
 
     silences = True
@@ -198,7 +207,6 @@ class NftablesIsolation(LinkMechanism):
         self._addresses = addresses
         self._board_gateways = board_gateways
         self._lease_s = lease_s
-        self._prepared_gateways: set[str] = set()
         # One operation at a time per gateway, or a renewal could bring back an address that was just released.
         self._gateway_locks = {gateway.name: threading.Lock() for gateway in board_gateways.values()}
         self._addresses_to_renew: dict[tuple[str, str], set[str]] = {}  # gateway, set -> addresses
@@ -213,46 +221,49 @@ class NftablesIsolation(LinkMechanism):
         )
 
     def apply(self, rule: LinkRule) -> None:
-        set_name, boards = isolation_set_and_boards(rule)
-        for gateway, addresses in self._addresses_by_gateway(boards):
-            with self._gateway_locks[gateway.name]:
-                if gateway.name not in self._prepared_gateways:
-                    gateway.run(["nft", self._table.ruleset])
-                    self._prepared_gateways.add(gateway.name)
-                gateway.run(nft_add_command(set_name, addresses, self._lease_s, self._table))
-                self._addresses_to_renew.setdefault((gateway.name, set_name), set()).update(addresses)
+        self.apply_together([rule])
 
-    def _addresses_by_gateway(self, boards: Sequence[str]) -> list[tuple[Gateway, list[str]]]:
-        grouped: dict[str, tuple[Gateway, list[str]]] = {}
-        for board in boards:
-            gateway = self._board_gateways[board]
-            grouped.setdefault(gateway.name, (gateway, []))[1].append(self._addresses[board])
+    def apply_together(self, rules: Sequence[LinkRule]) -> None:
+        for gateway, addresses_by_set in self._group_by_gateway(rules):
+            additions = [
+                nft_add_command(set_name, sorted(addresses), self._lease_s, self._table)[1]
+                for set_name, addresses in addresses_by_set.items()
+            ]
+            with self._gateway_locks[gateway.name]:
+                gateway.run(["nft", self._table.ruleset + "\n".join(additions)])
+                for set_name, addresses in addresses_by_set.items():
+                    self._addresses_to_renew.setdefault((gateway.name, set_name), set()).update(addresses)
+
+    def _group_by_gateway(self, rules: Sequence[LinkRule]) -> list[tuple[Gateway, dict[str, set[str]]]]:
+        """For each gateway that these rules concern: the name of a set -> the addresses that they put into it."""
+        grouped: dict[str, tuple[Gateway, dict[str, set[str]]]] = {}
+        for set_name, boards in map(isolation_set_and_boards, rules):
+            for board in boards:
+                gateway = self._board_gateways[board]
+                _gateway, addresses_by_set = grouped.setdefault(gateway.name, (gateway, {}))
+                addresses_by_set.setdefault(set_name, set()).add(self._addresses[board])
         return list(grouped.values())
 
     def clear(self, ids: Sequence[str]) -> None:
         cleared_rules = [self._rules.pop(rule_id) for rule_id in ids if rule_id in self._rules]
         run_all_collecting_errors(
-            partial(self._release_addresses, gateway, set_name, addresses)
-            for set_name, boards in map(isolation_set_and_boards, cleared_rules)
-            for gateway, addresses in self._addresses_by_gateway(boards)
+            partial(self._release_addresses, gateway, addresses_by_set)
+            for gateway, addresses_by_set in self._group_by_gateway(cleared_rules)
         )
 
-    def _release_addresses(self, gateway: Gateway, set_name: str, addresses: Sequence[str]) -> None:
+    def _release_addresses(self, gateway: Gateway, addresses_by_set: Mapping[str, set[str]]) -> None:
         with self._gateway_locks[gateway.name]:
-            active_isolations = map(isolation_set_and_boards, list(self._rules.values()))
-            still_isolated = {
-                self._addresses[board]
-                for other_set_name, boards in active_isolations
-                if other_set_name == set_name
-                for board in boards
-            }
-            addresses = [address for address in addresses if address not in still_isolated]
-            if not addresses:
+            still_isolated = {other.name: sets for other, sets in self._group_by_gateway(self.active_rules(None))}
+            removals = []
+            for set_name, addresses in addresses_by_set.items():
+                if released := addresses - still_isolated.get(gateway.name, {}).get(set_name, set()):
+                    # Stop renewing first, so that the lease expires if the removal fails.
+                    self._addresses_to_renew.get((gateway.name, set_name), set()).difference_update(released)
+                    removals.append(nft_remove_command(set_name, sorted(released), self._table)[1])
+            if not removals:
                 return
-            # Stop renewing first, so that the lease expires if the removal fails.
-            self._addresses_to_renew.get((gateway.name, set_name), set()).difference_update(addresses)
-            result = gateway.run(nft_remove_command(set_name, addresses, self._table), check=False)
-            if result.exit_code and self._probe_nft_table(gateway):
+            result = gateway.run(["nft", "; ".join(removals)], check=False)
+            if result.exit_code and self._read_table(gateway) is not None:
                 raise RigError(f"gateway {gateway.name}: nft: {result.stderr.strip()[-300:]}", definite=False)
 
     def forget_rules(self) -> None:
@@ -267,56 +278,57 @@ class NftablesIsolation(LinkMechanism):
 
     def _clear_gateway(self, gateway: Gateway) -> int:
         with self._gateway_locks[gateway.name]:
-            self._prepared_gateways.discard(gateway.name)
-            if not self._probe_nft_table(gateway):
+            if (sets := self._read_table(gateway)) is None:
                 return 0
-            isolated_count = sum(len(self._read_packet_counts(gateway, set_name)) for set_name in ("up", "down"))
-            gateway.run(["nft", f"delete table inet {self._table.name}"])
-            return isolated_count
+            gateway.run(["nft", f"delete table {self._table.path}"])
+            return sum(map(len, sets.values()))
 
-    def _probe_nft_table(self, gateway: Gateway) -> bool:
-        """Whether the gateway has the table, which a restart of the gateway removes."""
-        exists = gateway.run(["nft", f"list table inet {self._table.name}"], check=False).exit_code == 0
-        if not exists:
-            self._prepared_gateways.discard(gateway.name)
-        return exists
-
-    def _read_packet_counts(self, gateway: Gateway, set_name: str) -> dict[str, int]:
-        return parse_nft_elements(gateway.run(["nft", "-j", f"list set inet {self._table.name} {set_name}"]).stdout)
+    def _read_table(self, gateway: Gateway) -> dict[str, dict[str, int]] | None:
+        """The name of each set -> address -> its matched packets. None if the gateway lacks the table."""
+        result = gateway.run(["nft", "-j", f"list table {self._table.path}"], check=False)
+        return None if result.exit_code else {name: parse_nft_elements(result.stdout, name) for name in SET_NAMES}
 
     def renewals(self) -> list[LeaseRenewal]:
         gateways = {gateway.name: gateway for gateway in self._board_gateways.values()}
         return [LeaseRenewal(gateway, partial(self._renew_gateway_leases, gateway)) for gateway in gateways.values()]
 
     def _renew_gateway_leases(self, gateway: Gateway) -> None:
+        """Renews the gateway's addresses. BenchLink adds expired ones again, once it has noted the gap."""
         with self._gateway_locks[gateway.name]:
-            run_all_collecting_errors(partial(self._renew_set_leases, gateway, set_name) for set_name in ("up", "down"))
+            due = {name: self._addresses_to_renew.get((gateway.name, name), set()) for name in SET_NAMES}
+            if not any(due.values()):
+                return
+            sets, renewals, expired = self._read_table(gateway) or {}, [], set()
+            for set_name, addresses in due.items():
+                packet_counts = sets.get(set_name, {})
+                expired |= addresses - packet_counts.keys()
+                if unexpired := {address: count for address, count in packet_counts.items() if address in addresses}:
+                    renewals.append(nft_renew_command(set_name, unexpired, self._lease_s, self._table)[1])
+            if renewals:
+                gateway.run(["nft", "; ".join(renewals)])
+            if expired:
+                problem = f"{', '.join(sorted(expired))}: {_lease_expired_message()}"
+                raise RigError(f"gateway {gateway.name}: {problem}", definite=False)
 
-    def _renew_set_leases(self, gateway: Gateway, set_name: str) -> None:
-        """Renews the set's addresses. BenchLink adds expired ones again, once it has noted the gap."""
-        addresses = self._addresses_to_renew.get((gateway.name, set_name))
-        if not addresses:
-            return
-        packet_counts = self._read_packet_counts(gateway, set_name)
-        unexpired = {address: packet_counts[address] for address in sorted(addresses) if address in packet_counts}
-        if unexpired:
-            gateway.run(nft_renew_command(set_name, unexpired, self._lease_s, self._table))
-        if len(unexpired) < len(addresses):
-            expired = ", ".join(sorted(addresses - set(unexpired)))
-            raise RigError(f"gateway {gateway.name}: {expired}: {_lease_expired_message()}", definite=False)
+    def counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
+        return self._count_packets(self.active_rules(ids))
 
     def counts_for_rule(self, rule: LinkRule) -> list[LinkCount]:
-        set_name, boards = isolation_set_and_boards(rule)
-        packets_by_address: dict[str, int] = {}
-        for gateway, addresses in self._addresses_by_gateway(boards):
-            packet_counts = self._read_packet_counts(gateway, set_name) if self._probe_nft_table(gateway) else {}
-            if set(addresses) - set(packet_counts):
-                raise LeaseExpiredError(f"gateway {gateway.name}: {', '.join(boards)}: {_lease_expired_message()}")
-            packets_by_address |= packet_counts
-        pairs = {board: (board, HOST) if set_name == "up" else (HOST, board) for board in boards}
-        return [
-            LinkCount(rule.id, *pairs[board], packets_by_address[self._addresses[board]], passed=0) for board in boards
-        ]
+        return self._count_packets([rule])
+
+    def _count_packets(self, rules: Sequence[LinkRule]) -> list[LinkCount]:
+        tables = {gateway.name: self._read_table(gateway) or {} for gateway, _sets in self._group_by_gateway(rules)}
+        counts = []
+        for rule in rules:
+            set_name, boards = isolation_set_and_boards(rule)
+            for board in boards:
+                gateway_name = self._board_gateways[board].name
+                packet_count = tables[gateway_name].get(set_name, {}).get(self._addresses[board])
+                if packet_count is None:
+                    raise LeaseExpiredError(f"gateway {gateway_name}: {board}: {_lease_expired_message()}")
+                pair = (board, HOST) if set_name == "up" else (HOST, board)
+                counts.append(LinkCount(rule.id, *pair, packet_count, passed=0))
+        return counts
 
 
 class LeaseHolder(Protocol):
@@ -367,12 +379,13 @@ class BenchLink:
             return
         self._renewer.start()
         assignments = [(rule, self._assign_rule(rule)) for rule in rules]
-        for rule, mechanism in assignments:
-            if mechanism is not None:
-                mechanism.apply(rule)
-                with self._lock:
-                    self._applied_ids = (self._applied_ids | {rule.id}).intersection(self._mechanism_by_rule_id)
-                    self._interrupted_ids -= {rule.id}
+        for mechanism in self._mechanisms:
+            own_rules = [rule for rule, owner in assignments if owner is mechanism]
+            mechanism.apply_together(own_rules)
+            own_ids = {rule.id for rule in own_rules}
+            with self._lock:
+                self._applied_ids = (self._applied_ids | own_ids).intersection(self._mechanism_by_rule_id)
+                self._interrupted_ids -= own_ids
         shaped_rules = [
             rule for rule, mechanism in assignments if mechanism is not None and mechanism.takes_all_inbound
         ]

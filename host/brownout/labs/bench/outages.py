@@ -16,6 +16,7 @@ from ...history.types import InfrastructureFailure
 PROXY_LABEL = "links' proxy"
 PROBE_INTERVAL_NS = 2_000_000_000
 PROBE_TIMEOUT_S = 3.0
+BREAK_ECHO_NS = 1_200_000_000  # a run looks twice a second
 
 
 class GatewayPresence:
@@ -37,7 +38,7 @@ class GatewayPresence:
         for tunnel in self._tunnels.values():
             if tunnel.lock_error is not None:
                 raise tunnel.lock_error
-        broken_since_ns = {name: tunnel.broken_since_ns for name, tunnel in self._tunnels.items()}
+        broken_since_ns = {name: _find_break_start_ns(tunnel) for name, tunnel in self._tunnels.items()}
         unreachable = {name: since_ns for name, since_ns in broken_since_ns.items() if since_ns is not None}
         for name, gateway in self._probed.items():
             if time.monotonic_ns() - self._answered_ns[name] < PROBE_INTERVAL_NS:
@@ -50,6 +51,17 @@ class GatewayPresence:
             except RigError:
                 unreachable[name] = self._answered_ns[name]
         return unreachable
+
+
+def _find_break_start_ns(tunnel: SerialTunnel) -> int | None:
+    """A session that has died in silence, as when the host's address changes, is replaced as soon as that is noticed.
+
+    So a break still counts for a moment after its end. Otherwise only the boards would seem to have been away.
+    """
+    since_ns, last_break_ns = tunnel.broken_since_ns, tunnel.last_break_ns
+    if since_ns is None and last_break_ns is not None and time.monotonic_ns() - last_break_ns[1] < BREAK_ECHO_NS:
+        return last_break_ns[0]
+    return since_ns
 
 
 class ProxyFailureLog:

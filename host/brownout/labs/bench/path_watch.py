@@ -10,7 +10,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +29,7 @@ from .outages import PROXY_LABEL
 COMMAND = ["python3", "-IS", "-c", "import json; exec(json.loads(input()))"]
 RETRY_S = 2.0
 FLUSH_TIMEOUT_S = 10.0
+CAPACITY_S = 3.0
 CLOCK_REPORTS = 60  # the two clocks drift apart, so only the latest reports relate them
 BROKER_BACKLOG_NS = 1_000_000_000  # after a planned stall, the broker first has to deliver what has piled up
 # A broker that stands still is noticed by the host, which has to do that on rigs without gateways too.
@@ -125,8 +126,7 @@ class PathWatch:
 
     def __init__(self, spec: GatewaySpec, settings: Mapping[str, str], reports: ProbeReports) -> None:
         self.reports = reports
-        is_local = spec.transport == "local"
-        self._gateway = LocalGateway(spec.name) if is_local else SshGateway(with_dead_peer_timeout(spec))
+        self._gateway = _open_own_connection(spec)
         self._settings = settings
         self._stream: CommandStream | None = None
         self._stop = threading.Event()
@@ -138,13 +138,19 @@ class PathWatch:
     def _keep_probing(self) -> None:
         while not self._stop.is_set():
             with suppress(RigError, OSError):  # a gateway that is away is a mishap of its own
-                for report in self._iter_reports():
-                    self.reports.add(report, time.monotonic_ns())
-                    self._note_served_calls(report["flushed"])
+                self._follow_session()
             self.reports.forget_session()
             self._note_served_calls(None)
             self._stop.wait(RETRY_S)
         self._gateway.close()
+
+    def _follow_session(self) -> None:
+        with closing(self._gateway.open_stream(COMMAND)) as self._stream:
+            for report in _iter_reports(self._stream, self._settings):
+                if self._stop.is_set():
+                    return
+                self.reports.add(report, time.monotonic_ns())
+                self._note_served_calls(report["flushed"])
 
     def _note_served_calls(self, count: int | None) -> None:
         with self._changed:
@@ -162,20 +168,35 @@ class PathWatch:
             count = self._call_count = self._call_count + 1
             self._changed.wait_for(lambda: self._served_count is None or self._served_count >= count, FLUSH_TIMEOUT_S)
 
-    def _iter_reports(self) -> Iterator[dict[str, Any]]:
-        stream = self._stream = self._gateway.open_stream(COMMAND)
-        try:
-            program = Path(path_probe.__file__).read_text(encoding="utf-8")
-            stream.send(f"{json.dumps(program)}\n{json.dumps(self._settings)}\n".encode())
-            rest = b""
-            while not self._stop.is_set() and (data := stream.receive()):
-                *lines, rest = (rest + data).split(b"\n")
-                # A login script of the gateway's user may print something too.
-                yield from (json.loads(line) for line in lines if line.startswith(b'{"now_s"'))
-        finally:
-            stream.close()
-
     def close(self) -> None:
         self._stop.set()
         if self._stream is not None:
             self._stream.close()
+
+
+def measure_capacity(spec: GatewaySpec, settings: Mapping[str, str]) -> float:
+    """How many messages a second the gateway's proxy and broker can carry. Raises RigError."""
+    report = {"error": "python3 does not run there"}
+    with closing(_open_own_connection(spec)) as gateway, closing(gateway.open_stream(COMMAND)) as stream:
+        try:
+            report = next(_iter_reports(stream, {**settings, "capacity_s": str(CAPACITY_S)}), report)
+        except OSError as error:
+            report = {"error": str(error)}
+    if "error" in report:
+        raise RigError(f"gateway {spec.name}: {report['error']}")
+    return float(report["messages_per_s"])
+
+
+def _open_own_connection(spec: GatewaySpec) -> LocalGateway | SshGateway:
+    return LocalGateway(spec.name) if spec.transport == "local" else SshGateway(with_dead_peer_timeout(spec))
+
+
+def _iter_reports(stream: CommandStream, settings: Mapping[str, str]) -> Iterator[dict[str, Any]]:
+    """Starts the probe in a session that runs COMMAND, and yields what it prints. Raises OSError."""
+    program = Path(path_probe.__file__).read_text(encoding="utf-8")
+    stream.send(f"{json.dumps(program)}\n{json.dumps(settings)}\n".encode())
+    rest = b""
+    while data := stream.receive():
+        *lines, rest = (rest + data).split(b"\n")
+        # A login script of the gateway's user may print something too.
+        yield from (json.loads(line) for line in lines if line.startswith(b'{"now_s"'))

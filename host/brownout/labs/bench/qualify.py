@@ -48,6 +48,7 @@ LOAD_TEST_S = 2.0  # how long a hub is watched with all its boards on
 # It must not match the firmware's own lines, which begin with "brownout:".
 BROWN_OUT_PATTERN = re.compile(rb"brown.?out[ _](detector|reset|rst)", re.IGNORECASE)
 CONSOLE_TAIL_BYTES = 64
+CAPACITY_KEY = "gateway_messages_per_s"
 USABLE_VERDICTS = ("proven", "untried")  # verdicts of outlets that campaigns may switch
 
 
@@ -361,8 +362,8 @@ def qualification_path(rig_file: str) -> Path:
     return path_beside(rig_file, ".qualified.json")
 
 
-def write_qualification(rig_file: str, findings: Sequence[OutletFinding]) -> Path:
-    """Saves the findings. Boards that were not tried this time keep their earlier ones."""
+def write_qualification(rig_file: str, findings: Sequence[OutletFinding], messages_per_s: float | None = None) -> Path:
+    """Saves the findings, and the gateway's capacity if known. Boards that were not tried keep their earlier ones."""
     path = qualification_path(rig_file)
     try:
         earlier_findings = read_saved_findings(rig_file)
@@ -372,6 +373,7 @@ def write_qualification(rig_file: str, findings: Sequence[OutletFinding]) -> Pat
         "rig": Path(rig_file).name,
         "qualified_utc": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
         "boards": earlier_findings | {finding.board: asdict(finding) for finding in findings},
+        **({} if messages_per_s is None else {CAPACITY_KEY: round(messages_per_s)}),
     }
     write_text(path, json.dumps(document, indent=2) + "\n")
     return path
@@ -422,6 +424,14 @@ def saved_hardware_times(rig: Rig, boards: Sequence[str]) -> tuple[float, dict[s
         for board, entry in entries.items()
         if entry.get("switch_ms")
     }
+
+
+def read_saved_capacity(rig_file: str) -> float | None:
+    """How many messages a second the gateway carried in the last `rig qualify`; None if that was not measured."""
+    if not read_saved_findings(rig_file):
+        return None
+    capacity = json.loads(qualification_path(rig_file).read_text(encoding="utf-8")).get(CAPACITY_KEY)
+    return float(capacity) if isinstance(capacity, int | float) and capacity > 0 else None
 
 
 def read_saved_findings(rig_file: str) -> dict[str, Any]:
