@@ -73,7 +73,7 @@ class ServiceReach:
     def find_outages(self, requests: Sequence[Request], served_ns: Sequence[int]) -> list[Span]:
         """The periods without service, in order. served_ns: the times of all answers, in order."""
         evidence = [piece for request in requests for piece in self._iter_waits(request, served_ns)]
-        evidence += self._iter_dark_periods(requests, served_ns)
+        evidence += self._iter_dark_periods(served_ns) if requests else ()
         outages: list[Span] = []
         for from_ns, until_ns, max_gap_ns in sorted(evidence):
             if outages:
@@ -105,21 +105,18 @@ class ServiceReach:
             if until_ns is not None and until_ns >= sent_ns:
                 yield Evidence(sent_ns, until_ns, unserved_until_ns - sent_ns)
 
-    def _iter_dark_periods(self, requests: Sequence[Request], served_ns: Sequence[int]) -> Iterator[Evidence]:
-        served = sorted((request.planned_ns, request.until_ns) for request in requests if request.is_served)
-        for period in self._timeline.periods_between(0, self._end_ns) if requests else ():
+    def _iter_dark_periods(self, served_ns: Sequence[int]) -> Iterator[Evidence]:
+        for period in self._timeline.periods_between(0, self._end_ns):
             if not self._find_reach(period).is_dark:
                 continue
             from_ns, until_ns = max(0, period.from_ns), min(self._end_ns, period.until_ns)
 
-            # The boards may have a way that the timeline does not know, such as a cable. An answer shows that.
-            asked = served[bisect_left(served, (from_ns,)) : bisect_left(served, (until_ns,))]
-            if any(answered_ns < until_ns for _, answered_ns in asked):
-                continue
-
-            # Answers to earlier requests may still have been on their way.
-            late_answers_ns = served_ns[bisect_left(served_ns, from_ns) : bisect_left(served_ns, until_ns)]
-            yield Evidence(max([from_ns, *late_answers_ns]), until_ns, 0)
+            # A stop is dated to the earliest possible moment, so answers may still come just after it. But a late
+            # answer shows that the boards have a way which the timeline does not know, such as a cable.
+            answers_ns = served_ns[bisect_left(served_ns, from_ns) : bisect_left(served_ns, until_ns)]
+            dark_from_ns = max([from_ns, *answers_ns])
+            if 2 * dark_from_ns < from_ns + until_ns:
+                yield Evidence(dark_from_ns, until_ns, 0)
 
     def find_dark_end_ns(self, from_ns: int, until_ns: int) -> int | None:
         """When the last time in that period ended in which no board could have answered; None if there was none."""

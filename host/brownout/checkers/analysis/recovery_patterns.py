@@ -5,15 +5,17 @@ Each rule asks for a large difference, so that a sound night shows none.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
-from statistics import median
+from statistics import NormalDist, correlation, median
 from typing import NamedTuple
 
 from .confidence import median_interval
-from .fault_summary import MEASURED, RECOVERY, FaultRow, group_by_kind, list_slowest, read_state
+from .fault_summary import MEASURED, RECOVERY, FaultRow, group_by_kind, list_samples, list_slowest, read_state
 
 MIN_GROUP_SIZE = 6  # fewer values give no interval for their median
 MIN_RATIO, MIN_DIFFERENCE_MS = 1.5, 100.0
+MIN_COMMON_RATIO, MAX_CHANCE = 1.3, 0.005
 MIN_OUTLIER_RATIO, MIN_OUTLIER_GROUP_SIZE = 3.0, 10
 
 
@@ -79,9 +81,35 @@ def iter_drifts(rows: Sequence[FaultRow]) -> Iterator[Drift]:
             yield Drift(kind, median(first_ms), median(last_ms))
 
 
+def find_common_drift(rows: Sequence[FaultRow]) -> float | None:
+    """The factor by which all recoveries together have changed from the first third to the last, if that is clear.
+
+    It shows a drift for which each kind alone has too few faults. Each time counts relative to its kind's median.
+    """
+    measured = _select_measured(rows)
+    medians_ms = {kind: median(row[RECOVERY]["ms"] for row in own) for kind, own in group_by_kind(measured).items()}
+    shares = [row[RECOVERY]["ms"] / max(1.0, medians_ms[row["kind"]]) for row in measured]
+    third = len(shares) // 3
+    if third < MIN_GROUP_SIZE:
+        return None
+    first, last = shares[:third], shares[-third:]
+    if not median(first) or not median(last):
+        return None
+    factor = median(last) / median(first)
+    if max(factor, 1 / factor) < MIN_COMMON_RATIO:
+        return None
+
+    # Spearman's test uses the order of all faults, and so needs fewer of them than a comparison of the two thirds.
+    indexes_by_rank = sorted(range(len(shares)), key=shares.__getitem__)
+    deviations = abs(correlation(range(len(shares)), indexes_by_rank)) * math.sqrt(len(shares) - 1)
+    return factor if 2 * NormalDist().cdf(-deviations) < MAX_CHANCE else None
+
+
 def iter_outliers(rows: Sequence[FaultRow]) -> Iterator[Outlier]:
-    for kind_rows in group_by_kind(_select_measured(rows)).values():
-        if len(kind_rows) >= MIN_OUTLIER_GROUP_SIZE:
-            slowest, second = list_slowest(kind_rows)[:2]
-            if slowest[RECOVERY]["ms"] >= MIN_OUTLIER_RATIO * max(MIN_DIFFERENCE_MS, second[RECOVERY]["ms"]):
-                yield Outlier(slowest, second[RECOVERY]["ms"])
+    """The slowest case is also the most likely to be cut short, so its lower bound counts."""
+    for kind_rows in group_by_kind(rows).values():
+        times_ms = sorted(sample.ms for sample in list_samples(kind_rows, RECOVERY))
+        if len(times_ms) < MIN_OUTLIER_GROUP_SIZE:
+            continue
+        if times_ms[-1] >= MIN_OUTLIER_RATIO * max(MIN_DIFFERENCE_MS, times_ms[-2]):
+            yield Outlier(list_slowest(kind_rows)[0], times_ms[-2])

@@ -20,7 +20,7 @@ from ...checkers.analysis.fault_summary import (
     summarise_by_kind,
     summarise_figure,
 )
-from ...checkers.analysis.recovery_patterns import iter_drifts, iter_outliers, iter_slow_boards
+from ...checkers.analysis.recovery_patterns import find_common_drift, iter_drifts, iter_outliers, iter_slow_boards
 from .convergence import NO_VALUE, Table, format_ms, format_statistic, format_time
 
 UNSAMPLED_WORDS = {NOTHING: "left nobody behind", NOT_JUDGED: "not judged"}
@@ -86,6 +86,11 @@ def list_remarks(rows: Sequence[FaultRow], format_moment: Callable[[float], str]
         ]
         if clauses:
             remarks.append(f"The recovery {change} from the run's first third to its last: {', '.join(clauses)}.")
+    if not drifts and (factor := find_common_drift(rows)):
+        change = "grew" if factor > 1 else "fell"
+        remarks.append(
+            f"The recovery {change} over the run: in the last third it took {factor:.1f} times as long as at first."
+        )
     for row, next_ms in iter_outliers(rows):
         remarks.append(
             f"One fault stands out: {describe_case(row, format_moment)}."

@@ -72,6 +72,18 @@ def test_what_is_planted_is_named_and_nothing_else(plant, expected):
         assert [remark[: len(expected)] for remark in remarks] == [expected] * bool(plant), (seed, remarks)
 
 
+def test_drift_of_several_rare_kinds_is_named():
+    rows = [{**row, "kind": f"kind {index % 10}"} for index, row in enumerate(draw_night(1, "drift"))]
+    assert [remark[:30] for remark in list_remarks(rows, str)] == ["The recovery grew over the run"]
+
+
+def test_outlier_is_named_although_it_was_cut_short():
+    rows = draw_night(1, "outlier")
+    rows[77]["states"]["recovery"], rows[77]["recovery"]["cut_short_after_ms"] = "cut_short", 7000
+    (remark,) = list_remarks(rows, str)
+    assert "f77" in remark and "took > 7.00 s" in remark
+
+
 def test_chart_of_eight_hours_is_small():
     chart = draw_recoveries(draw_night(1, count=2000), time_scale(NIGHT_S * 10**9), {"cut": "first"})
     assert chart.count("<title>f") == 2000 and len(chart) < 2**19
