@@ -87,7 +87,7 @@ class Follower:
                 self._answer_order(data)
             elif not self.is_led or (source == schema.HOST and self.released_ms is None):
                 kept.append((source, data))
-            elif len(self._early_messages) < MAX_EARLY_MESSAGES:
+            elif data and len(self._early_messages) < MAX_EARLY_MESSAGES:  # only an order says that the link is up
                 self._early_messages.append((source, data))
         self._replica.inbox = kept + self._replica.inbox
 

@@ -190,6 +190,11 @@ def with_hooks(protocol_class, name, only_observes):
         def on_tick(self, *arguments):
             return self._deliver_input(self, tick_method, arguments)
 
+    def on_reachable(self, *arguments):
+        return self._deliver_input(self, protocol_class.on_reachable, arguments)
+
+    if hasattr(protocol_class, "on_reachable"):
+        Hooked.on_reachable = on_reachable
     return Hooked
 
 

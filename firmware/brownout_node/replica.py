@@ -45,6 +45,13 @@ class Replica:
         if waited_ms:
             self._report_flash_wait()
         self._listen()
+        if node.config.mesh == "serial":  # a cable needs no connecting
+            self.note_link_up()
+
+    def note_link_up(self):
+        """Lets the protocols know in the next step that the link to the other boards has come up."""
+        if getattr(self.node, "listeners", None):  # a degraded board has none
+            self.inbox.append((self.node.board, b""))
 
     def _listen(self):
         self.node.handle(schema.TRAP, self._on_trap)

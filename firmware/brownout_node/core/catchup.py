@@ -5,6 +5,9 @@ a snapshot of the peer's state (its "frozen" state). Learners, and voters that m
 poll at boot, when they hear of a later height, and occasionally otherwise, because a voter that missed decisions hears
 nothing while the cluster is idle. Peers answer only if they have newer decisions. A voter that lost its journal first
 catches up, then asks through the log to be readmitted. This module decides nothing: it passes values to vote.py.
+
+With `catch_up_early`, a board also asks at once when its link has come up, when a peer has returned, and when it first
+hears of a later height. Its FETCH tells its own height, so a peer that is behind asks in turn.
 """
 
 from . import codec, const, schema
@@ -14,6 +17,7 @@ from .schema import ENTRIES, FETCH, STATE_FETCH, STATE_PAGE
 ENTRY = "ub"  # journal record of a decided value. It includes the height, because the ring's slots are reused
 _MAX_VALUES_BYTES = const(420)  # per ENTRIES message: a 384-byte value fits, and the message stays within 512
 _EAGER_POLLS = const(4)  # polls at the normal rate by a voter that has booted or caught up
+_MAX_ASKED = const(2)  # voters that a board asks when its link has come up, and each may answer with a full message
 _IDLE_FACTOR = const(8)  # after those, a voter that knows of nothing newer polls this many times less often
 _SNAPSHOT_TIMEOUT_MS = const(5000)  # a snapshot is dropped after this long without a request for it
 
@@ -58,15 +62,28 @@ class CatchUp:
         # Boards that boot together must not poll together.
         self._last_poll_ms = -self._random.below(vote.node.config.fetch_period_ms)
 
-    def hint(self, height, source):
-        """Notes that `source` has decided all heights below `height`."""
+    def hint(self, height, source, is_urgent=False):
+        """Notes that `source` has decided all heights below `height`. is_urgent: they will not come by themselves."""
         if height > self.known:
+            # A board that already knew that it is behind has asked, or will when its timer expires.
+            if is_urgent and self.known <= self.register.next_height < height and self.node.config.catch_up_early:
+                self._fetch_entries(source)
             self.known = height
             self._leading_peer = source
 
+    def on_reachable(self, board):
+        """Asks the peer that has returned, or a few voters if this board's own link has come up."""
+        peers = (board,)
+        if board == schema.ALL:
+            self._poll_count = 0  # the eager polls before it were lost
+            voters = [voter for voter, _weight in self.node.config.voters if voter != self.node.board]
+            peers = self._random.sample(voters, _MAX_ASKED)
+        for peer in peers:
+            self._fetch_entries(peer)
+
     def on_message(self, source, kind, fields):
         if kind == FETCH:
-            self.hint(fields[0], source)
+            self.hint(fields[0], source, True)
             self.offer(source, fields[0])
         elif kind == ENTRIES:
             self._on_entries(source, fields[0], fields[1], fields[2])

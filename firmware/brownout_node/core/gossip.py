@@ -40,6 +40,7 @@ _MAX_HIDDEN = const(8)  # entries of `base` that only the next boot needs; beyon
 _MAX_LINES = const(280)
 _LINEAGE_SHIFT = const(24)
 _COUNT_MASK = const(0xFFFFFF)
+_MAX_COMPARED = const(4)  # peers with which a board compares its store when its link has come up
 _MAX_CLIENTS = const(16)  # clients whose last request is remembered, so that a duplicate is not applied again
 
 # An entry of `items`: [the update, its journal slot, pushes left, bit mask of the peers that have seen its tombstone].
@@ -179,6 +180,13 @@ class Gossip:
 
     # Messages.
 
+    def on_reachable(self, board):
+        peers = self.node.config.neighbours or self._peers
+        if board == schema.ALL:
+            self._repair.compare(self._random.sample(peers, _MAX_COMPARED))
+        elif board in peers:
+            self._repair.compare((board,))
+
     def on_message(self, source, kind, fields):
         if source not in (self.node.config.neighbours or self._peers):
             return
@@ -190,7 +198,8 @@ class Gossip:
             self._on_news(fields[0])
         elif self.ready:
             for update in fields[0]:
-                self.merge(update, False)
+                if self.merge(update, False) and not known(self.vector, update):
+                    self._repair.on_gap(source)
             news = [(update[0], update[2]) for update in fields[0] if self._new_updates.get(update[0]) == update]
             if news:
                 self.node.send(source, schema.NEWS, (news,))

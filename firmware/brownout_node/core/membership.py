@@ -9,6 +9,8 @@ and declares it dead after the suspicion time. State changes are piggybacked on 
 - A death reported by another board only raises a suspicion, and the local timeout decides. So after a partition, the
   deaths that one side believed in do not spread to the other side.
 - Dead boards stay in the lap, so that a board is found again after it restarts or a partition heals.
+- With `catch_up_early`, the node is told when a peer returns, and one more absent peer is pinged, since boards often
+  return together. A board that misses the majority, or hears nobody at all, pings more often to notice the end of that.
 At boot all boards count as alive. Incarnations are persisted before use and never decrease; a board that lost its
 journal learns its old incarnation from the others. Must not make decisions for the other protocols.
 """
@@ -23,6 +25,7 @@ _DEAD = const(2)
 _HELPER_COUNT = const(3)
 _MAX_UPDATES = const(8)  # per message, as in the schema
 _MAX_RELAYS = const(8)  # outstanding pings on behalf of other boards; beyond that, the oldest is dropped
+_MAX_RETURNS = const(4)  # acted on per probe period, so that the end of a large split causes no stampede
 _MAX_INCARNATION = const(0x3FFFFFFF)  # no board boots or refutes that often, so a higher incarnation is ignored
 
 
@@ -56,6 +59,10 @@ class Membership:
         self._probe = 0
         self._answered = True
         self._next_period_ms = self._due = self._helpers_due_ms = self._random.below(node.config.probe_period_ms)
+        self._returns_left = 0  # of _MAX_RETURNS
+        self._heard_ms = None  # when the link came up or a peer was last heard; only with `catch_up_early`
+        self._call_ms = 0  # when to ping somebody, if nobody has been heard until then
+        self._call_count = 0  # such pings since `_heard_ms`
         packed = stored.get(schema.JOURNAL_INCARNATION)
         self._incarnate(1 if packed is None else codec.unpack("u", packed)[0] + 1)
 
@@ -79,10 +86,38 @@ class Membership:
     def fill_boot(self, state):
         state[9] = self._incarnations[self._me]
 
+    def on_reachable(self, board):
+        if board == schema.ALL and self._peer_indexes:
+            self._end_silence()
+            self._call_next_peer()  # that peer learns of this board's return, and tells the others
+        if board == schema.ALL or self._index.get(board) == self._target:
+            self._answered = True  # the ping under way had no chance, and must not raise a new suspicion
+
+    def _ping_absent_peer(self, tolerated_count):
+        absent = [index for index in self._peer_indexes if self._states[index] != _ALIVE]
+        if len(absent) > tolerated_count:
+            self._send_ping(absent[self._random.below(len(absent))])
+
+    def _call_next_peer(self):
+        # Each board begins with another peer, so that none is flooded after a blackout.
+        self._send_ping(self._peer_indexes[(self._me + self._call_count) % len(self._peer_indexes)])
+
+    def _end_silence(self):
+        # A board that is in touch hears an answer in each period.
+        config = self.node.config
+        self._heard_ms = self.node.now_ms
+        self._call_ms = self._heard_ms + (config.probe_period_ms + config.probe_timeout_ms) * (self.health + 1)
+        self._call_count = 0
+
     # Time.
 
     def on_tick(self):
         now_ms = self.node.now_ms
+        if self._heard_ms is not None and now_ms >= self._call_ms:
+            # These pings raise no suspicion. They become rarer as the silence lasts: one per 1/256 of its length.
+            self._call_ms = now_ms + max(self.node.config.probe_period_ms // 12, (now_ms - self._heard_ms) >> 8)
+            self._call_count += 1
+            self._call_next_peer()
         if now_ms < self._due:
             return
         for index in sorted(self._deadlines):
@@ -95,6 +130,8 @@ class Membership:
             self._helpers_due_ms = self._next_period_ms
             if not self._answered and self._states[self._target] != _DEAD:
                 self._ask_helpers()
+            if self.node.config.catch_up_early:
+                self._ping_absent_peer(len(self._boards) // 2)  # only the smaller side of a split looks for the other
         self._due = min(self._helpers_due_ms, self._next_period_ms)
         for index in self._deadlines:
             self._due = min(self._due, self._deadlines[index])
@@ -109,6 +146,7 @@ class Membership:
     def _start_probe_period(self, now_ms):
         config = self.node.config
         period_ms = config.probe_period_ms * (self.health + 1)
+        self._returns_left = _MAX_RETURNS * config.catch_up_early
         self._next_period_ms += period_ms
         if self._next_period_ms <= now_ms:  # ticks came late: periods are skipped, not made up for
             self._next_period_ms = now_ms + period_ms
@@ -141,6 +179,11 @@ class Membership:
         peer = self._index.get(source)
         if peer is None:
             return
+        if self._heard_ms is not None:
+            was_isolated = self._call_count > 2  # a few pings may have gone to peers that are down
+            self._end_silence()
+            if was_isolated:
+                self.node.announce(schema.ALL)
         self._hear_from(peer, fields[-1])
         number = fields[0]
         if kind == schema.PING:
@@ -221,6 +264,10 @@ class Membership:
         if state != old_state:
             self._alive_cache = None
             self.node.emit(schema.MEMBER, (self._boards[index], state, incarnation))
+            if state == _ALIVE and self._returns_left:
+                self._returns_left -= 1
+                self.node.announce(self._boards[index])
+                self._ping_absent_peer(0)
 
 
 PROTOCOL = Membership

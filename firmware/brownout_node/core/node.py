@@ -10,6 +10,7 @@ A protocol is a class with:
     on_message(source, kind, fields)             fields in the order of the schema, already validated
     on_tick()                                    called every config.tick_ms
     on_command(client, request, operation, key, value, expected)
+    on_reachable(board)                          optional: that peer is back; schema.ALL if this board's link came up
     digest() -> 8 bytes                          a hash of its state, for comparing boards
     fill_boot(state)                             built-in protocols only: adds their state to the event emitted at boot
 A protocol reads `board` (its own id), `boot` (the boot number), `now_ms`, `config` and `clock` (the logical clock) from
@@ -58,6 +59,7 @@ class Node:
         self.persist(schema.JOURNAL_BOOT, codec.pack("u", (self.boot,)))
         stamp = self.clock.now()
         self.protocols = []
+        self.listeners = []  # the protocols that want to know when a board can be reached again
         for name in config.protocols:
             self._load_protocol(name, stored)
         self._emit_boot_event(about, stamp)
@@ -77,6 +79,8 @@ class Node:
         protocol = module.PROTOCOL(self, stored)
         protocol.name = getattr(module, "NAME", name)
         self.protocols.append(protocol)
+        if self.config.catch_up_early and hasattr(protocol, "on_reachable"):
+            self.listeners.append(protocol)
         handler = protocol.kinds and protocol.on_message  # once: each lookup allocates a bound method
         for kind in protocol.kinds:
             self._handlers[kind] = handler
@@ -110,6 +114,11 @@ class Node:
         """Registers handler(source, kind, fields) for a kind that no protocol handles, such as acknowledgements."""
         self._handlers[kind] = handler
 
+    def announce(self, board):
+        """Tells the protocols that a peer can be reached again; with schema.ALL, that any of them may be."""
+        for protocol in self.listeners:
+            protocol.on_reachable(board)
+
     def random(self, name):
         """The random stream labelled `name` (any string). Each name, board, boot and seed gives a different stream."""
         # Kept in `_handlers` to save heap. The keys cannot clash: names are strings, and message kinds are integers.
@@ -123,9 +132,13 @@ class Node:
     def receive(self, source, data, now_ms):
         """Handles one incoming message. Malformed data is rejected without raising an exception.
 
-        source: a board id, or HOST for the test host and clients.
+        source: a board id, or HOST for the test host and clients. An empty message from this board itself says that
+        its link has come up. Transports never pass on a board's own messages, so only the event loop can say that.
         """
         self.now_ms = now_ms
+        if source == self.board and not data:
+            self.announce(schema.ALL)
+            return
         try:
             cluster, sender, self.heard_boot, self._heard_sequence, kind, fields = codec.decode_message(data)
             if cluster != self.cluster:

@@ -20,7 +20,7 @@ since the previous entry (5 bits; 31 means that a number with the remainder foll
     HEARD    source + 2 as a number (0 is the host), then the CRC-32 of the message
     NEXT     one number: (distance - 1) * (highest board id + 1) + source
     OTHER    one byte that says which of these it is, then its data:
-             REFUSED  source + 2, size and bytes of a rejected message
+             REFUSED  source + 2, size and bytes of a rejected message, or of the empty one for a link that came up
              EMITTED  nothing; the board's event loop, not a protocol, emitted an event
              STATE    CRC-32 of the state of one protocol or of the clock
              OUTPUT   the running CRC-32
@@ -211,7 +211,7 @@ class RecordedNode(Node):
         self._is_handling_input = True
         Node.receive(self, source, data, now_ms)
         self._is_handling_input = False
-        if self.rejected != rejected_before:
+        if self.rejected != rejected_before or not data:
             self._start_entry(OTHER, now_ms, REFUSED)
             stream = self._stream
             put_number(stream, source + 2)

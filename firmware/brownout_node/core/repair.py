@@ -9,6 +9,10 @@ items, and says how far they complete each line (REPAIR). The puller asks again 
 only after the last page. If the peer lacks updates, it pulls in turn. Between messages, the answering side keeps only
 the pages of one vector. Items after a gap, which no vector covers, are added four at a time while the states differ.
 
+With `catch_up_early`, a board that has a reason does not wait for the period. It sends its vector to several peers as a
+"comparison", a SYNC of exchange 0. Only those that are ahead answer, and without items, so that a slow board is not
+flooded. The board pulls from the first of them, and then once more from the last. Those that are behind pull from it.
+
 Must not decide how an update changes the state: gossip.py does that.
 """
 
@@ -22,6 +26,7 @@ _MAX_BATCH_BYTES = const(280)  # room for items: MAX_MESSAGE less the longest he
 _MAX_ENTRIES = const(280)  # per vector: one for each writer, and one for each journal that a writer lost
 _MAX_PAGES = const(14)
 _MAX_ATTEMPTS = const(4)
+_COMPARISON = const(0)  # in place of an exchange's number, which is never 0
 # A bit of an exchange's number: the puller may have dropped a tombstone without covering the update that it hid.
 _HAS_HORIZON = const(1 << 29)
 _LINEAGE_SHIFT = const(24)  # bits of a number below its lineage
@@ -114,11 +119,14 @@ class Repair:
         self._is_reply = False  # the peer need not pull from us in turn
         self._attempts = 0
         self._has_just_requested = False
+        self._next_peer = None  # a peer that is known to be ahead, to pull from after this repair
+        self._may_fill_gap = False  # once per sync period, a rumour that skips an update may start a repair
 
     # The side that pulls.
 
     def begin(self, peers, alive):
         """Starts a repair with the next peer in a shuffled lap over `peers`."""
+        self._may_fill_gap = self._node.config.catch_up_early
         if not self._is_idle():
             return
         for _peer in peers:
@@ -133,6 +141,17 @@ class Repair:
                 self._start_pull(peer, False, False)
                 break
 
+    def compare(self, peers):
+        """Finds out whether this board or any of these peers is behind the other, which then pulls."""
+        for peer in peers:
+            self._send_vector(peer, _COMPARISON, self._gossip.vector, False, None)
+
+    def on_gap(self, source):
+        """Called for a rumour that shows that this board has missed an earlier update of the same writer."""
+        if self._may_fill_gap and self._peer is None:
+            self._may_fill_gap = False
+            self._start_pull(source, True, False)
+
     def on_period(self):
         """Called once per gossip period. Repeats the request if the answer is late."""
         if self._peer is not None:
@@ -143,12 +162,23 @@ class Repair:
             else:
                 self._peer = None
 
-    def _is_idle(self):
+    def _is_idle(self, is_urgent=False):
         # Whether there is no repair under way, or only one whose peer does not seem to answer.
-        return self._peer is None or (self._attempts > 1 and not self._is_reply)
+        # is_urgent: another peer is known to be ahead, and need not wait for one that has not answered yet.
+        is_unanswered = self._attempts > 1 or is_urgent
+        return self._peer is None or (is_unanswered and not self._is_reply)
+
+    def _pull_soon(self, peer):
+        # Pulls from a peer that is ahead: now, or after the repair that is under way.
+        is_early = self._node.config.catch_up_early
+        if self._is_idle(is_early):
+            self._start_pull(peer, True, False)
+        elif is_early and peer != self._peer:
+            self._next_peer = peer
 
     def _start_pull(self, peer, is_reply, is_copy):
         self._peer = peer
+        self._next_peer = None
         self._vector = {} if is_copy else dict(self._gossip.vector)
         self.items = {}
         self.is_copy = is_copy
@@ -164,15 +194,20 @@ class Repair:
         if self._gossip.horizon:
             self._exchange |= _HAS_HORIZON
         digest = None if self._is_reply else self._gossip.digest()
-        pages = pages_of(self._vector)
         # If all boards have lost their journals, none answers, and each has to hear from all the others.
         is_stranded = self._attempts > 1 and self._gossip.empty_peers and not self._gossip.ready
+        to = schema.ALL if is_stranded else self._peer
+        self._send_vector(to, self._exchange, self._vector, self._is_reply, digest)
+
+    def _send_vector(self, to, exchange, vector, is_reply, digest):
+        pages = pages_of(vector)
         for page in range(len(pages)):
-            fields = (self._exchange, page, len(pages), self._is_reply, pages[page], digest)
-            self._node.send(schema.ALL if is_stranded else self._peer, schema.SYNC, fields)
+            self._node.send(to, schema.SYNC, (exchange, page, len(pages), is_reply, pages[page], digest))
 
     def on_repair(self, source, fields):
         exchange, is_last, items, versions, stamp = fields
+        if exchange == _COMPARISON and advance(dict(self._gossip.vector), versions, self._names):
+            self._pull_soon(source)
         if source != self._peer or exchange != self._exchange:
             return
         boot = self._node.heard_boot
@@ -197,6 +232,8 @@ class Repair:
             self._peer = None
             if all_merged and is_last:
                 self._gossip.complete(self._vector, self.items, self.is_copy)
+            if self._next_peer:
+                self._pull_soon(self._next_peer)
 
     # The side that answers.
 
@@ -212,6 +249,15 @@ class Repair:
         if partial[2]:
             return
         gossip = self._gossip
+        lagging_lines = [line for line in vector if vector[line] > gossip.vector.get(line, 0)]
+        if exchange == _COMPARISON:
+            # All comparisons have the same number, so these pages may belong to two of them. They are only a hint.
+            if lagging_lines:
+                self._pull_soon(source)
+            ahead = [entry for entry in entries_of(gossip.vector) if entry[1] > vector.get(line_of(*entry), 0)]
+            if ahead and gossip.ready:
+                self._node.send(source, schema.REPAIR, (exchange, False, [], ahead[:_MAX_CLAIMS], 0))
+            return
         states_differ = digest is not None and digest != gossip.digest()
         if gossip.ready:
             self._send_repair(source, exchange, vector, states_differ)
@@ -221,14 +267,11 @@ class Repair:
             gossip.note_seen(source, vector)
         elif not vector:
             gossip.note_empty(source)
-        is_idle = self._is_idle()
-        lagging_lines = [line for line in vector if vector[line] > gossip.vector.get(line, 0)]
         if lagging_lines:
-            if is_idle:
-                self._start_pull(source, True, False)
+            self._pull_soon(source)
         elif entries_of(vector) == entries_of(gossip.vector):
             self._digest_mismatches = self._digest_mismatches + 1 if states_differ else 0
-            if self._digest_mismatches > 1 and is_idle and gossip.ready:
+            if self._digest_mismatches > 1 and self._is_idle() and gossip.ready:
                 self._digest_mismatches = 0
                 self._start_pull(source, True, True)
 

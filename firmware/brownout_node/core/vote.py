@@ -168,6 +168,9 @@ class Vote:
         elif accepted is False:
             self.node.reply(client, request, schema.BUSY, None, 0)
 
+    def on_reachable(self, board):
+        self.catchup.on_reachable(board)
+
     def propose(self, command):
         """Submits a command of the board itself; False if the pool is full. `register.outcome` has the result later."""
         accepted = self.pool.submit(command)
@@ -219,7 +222,8 @@ class Vote:
                 self.catchup.offer(source, height)
             return
         if height > next_height:
-            self.catchup.hint(height, source)
+            # A vote for the next height may overtake the last votes for this one, which then decide it soon.
+            self.catchup.hint(height, source, height > next_height + 1 or not self.active)
             if height == next_height + 1 and self.voting and len(self._early_votes) < _MAX_EARLY_VOTES:
                 self._early_votes.append((source, kind, fields))
             return

@@ -29,7 +29,7 @@ _SEGMENT_BYTES = const(768)  # bytes per write; with a PINGREQ and TLS they fit 
 _WINDOW_SIZE = const(8)  # maximum number of unacknowledged QoS-1 messages
 _RESEND_MS = const(3000)  # these are resent after this time, in case they were dropped on the way to the broker
 _CONNECT_TIMEOUT_MS = const(5000)
-_MIN_DELAY_MS = const(100)  # reconnect delay; it doubles up to _MAX_DELAY_MS, and its second half is random
+_MIN_DELAY_MS = const(100)  # reconnect delay; it grows up to _MAX_DELAY_MS, and its second half is random
 _MAX_DELAY_MS = const(2000)
 _STABLE_CONNECTION_MS = const(1000)  # a connection that lasted this long resets the reconnect delay
 _CHECK_INTERVAL_MS = const(250)  # interval for checking the keep-alive and the unacknowledged messages
@@ -93,6 +93,7 @@ class MqttClient:
     """
 
     max_segments = 8  # see ports/__init__.py
+    backoff_divisor = 1  # after each attempt the reconnect delay grows by itself, divided by this
 
     def __init__(self, options, name, will, subscriptions, on_message, on_batch, on_connected, below):
         self._options = options
@@ -354,7 +355,7 @@ class MqttClient:
             if self._handshake_stage == 2 and time.ticks_diff(time.ticks_ms(), start_ms) > _STABLE_CONNECTION_MS:
                 delay_ms = _MIN_DELAY_MS
             yield from pause(delay_ms // 2 + self._below(delay_ms // 2))
-            delay_ms = min(2 * delay_ms, _MAX_DELAY_MS)
+            delay_ms = min(delay_ms + delay_ms // self.backoff_divisor, _MAX_DELAY_MS)
 
     def close(self):
         """Closes the socket without sending DISCONNECT, so the broker publishes the will."""

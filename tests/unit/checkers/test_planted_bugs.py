@@ -18,6 +18,14 @@ BUGS = {
     "transfer-of-one-digit": (
         "commit", "commit", "(target, int(amount)) if", "(target, int(amount[0])) if", "answers", "the transfers leave",
     ),
+    "transfer-of-one-byte": (
+        "commit", "commit", "(target, int(amount)) if", "(target, int(amount) & 255) if",
+        "answers", "the transfers leave",
+    ),
+    "transfer-applied-with-one-byte": (
+        "commit", "commit_shard", "-txn[7] if key == txn[5] else txn[7])", "(txn[7] & 255) * (key != txn[5] or -1))",
+        "answers", "the transfers leave",
+    ),
     "never-readmitted": (
         "wiped-voter", "catchup", "self.vote.pool.submit(command)", "pass", "examination", "its right to vote",
     ),

@@ -15,6 +15,7 @@ from rich.text import Text
 
 from ...errors import RigError, UsageError
 from . import (
+    catching_up,
     checking,
     chip,
     clocks,
@@ -63,6 +64,7 @@ BENCHMARKS: BenchmarkTable = {
     "observe": observing.measure,
     "sweep": sweep.measure,
     "minority": minority.measure,
+    "catch-up": catching_up.measure,
     "chip": chip.measure,
     "power-cuts": power_cuts.measure,
 }

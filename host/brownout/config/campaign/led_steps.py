@@ -34,6 +34,7 @@ KEYS_BY_ACTION = {
     "request": (("board", "key"), ("value", "expected", "client", "again")),
     "power": (("board",), ("write", "byte")),
     "starts": (("board",), ()),
+    "connects": (("board",), ()),
     "late_ms": (("board",), ()),
     "drift_ppm": (("board",), ("ahead_ms",)),
 }
@@ -66,6 +67,8 @@ class Step:
     write: int = declare(integer_in(1, 100_000), "which flash write or erase from now on is interrupted", 1)
     byte: int = declare(integer_in(0, 4096), "how far that write gets", 0)
     starts: bool | None = declare(BOOLEAN, "it learns that the campaign has begun, and calls `on_start`", None)
+    connects: bool | None = declare(BOOLEAN,
+        "its protocols learn that its link has come up; this needs `catch_up_early = 1` in `[timing]`", None)
     late_ms: float | None = declare(number_in(0, MAX_WAIT_MS),
         "it has booted so much later than the first board; only before the first wait", None)
     drift_ppm: int | None = declare(integer_in(-1_000_000, 10_000_000),
@@ -91,8 +94,8 @@ class Step:
 
 STEP_KEYS = TableKeys(CAMPAIGN_FILE, "[[step]]",
     "One input through which the host [leads the boards](rules.md#steps) before the rest of the campaign begins."
-    " `shrink --rig` writes these. Each has one of `wait_ms`, `gets`, `request`, `power`, `starts`, `late_ms` and"
-    " `drift_ppm`.", keys_of(Step))  # fmt: skip
+    " `shrink --rig` writes these. Each has one of `wait_ms`, `gets`, `request`, `power`, `starts`, `connects`,"
+    " `late_ms` and `drift_ppm`.", keys_of(Step))  # fmt: skip
 
 
 def read_steps(document: TomlTable, model: str | None, protocols: tuple[str, ...]) -> tuple[Step, ...]:

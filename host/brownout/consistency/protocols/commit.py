@@ -13,6 +13,7 @@ from .steps import (
     LONGEST_KEYS,
     MAX_AMOUNT,
     MAX_KEY_BYTES,
+    SPARSE_AMOUNT,
     Examiner,
     Script,
     Step,
@@ -160,7 +161,7 @@ class CommitModel(ProtocolModel):
         boards = sample(examiner, self.cluster.boards)
         examiner.run(self._read_and_transfer(board, keys, has_room, bool(examiner.wiped_boards)) for board in boards)
         send_malformed(examiner, boards[0], "transfer", "account:1x")
-        if len(self._accounts) + 3 * len(self.cluster.boards) + 2 <= MAX_ACCOUNTS and not examiner.wiped_boards:
+        if len(self._accounts) + 3 * len(self.cluster.boards) + 3 <= MAX_ACCOUNTS and not examiner.wiped_boards:
             examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
         for board in [] if examiner.wiped_boards else pick_filling_board(examiner, self.cluster.boards):
             if examiner.seed % 2:
@@ -191,10 +192,18 @@ class CommitModel(ProtocolModel):
         yield Step(board, "balance", accounts[1], spreads=True, follows_copy_of=first)
 
     def _reach_limits(self, board: str) -> Script:
-        """Asks for the largest amount, and moves all that one account with the longest name has to another."""
+        """Asks for the largest amounts. Then it gathers all that three accounts have, and moves that at once."""
         (source, target), accepts = LONGEST_KEYS, has_status("ok", "mismatch")
-        for amount in (MAX_AMOUNT, min(MAX_AMOUNT, max(1, self._options["initial"]))):
-            yield Step(board, "transfer", source, f"{target}:{amount}", accepts=accepts, spreads=True)
+        initial = max(1, self._options["initial"])
+        transfers = (
+            (source, target, MAX_AMOUNT),
+            (source, target, SPARSE_AMOUNT),
+            (source, target, initial),
+            (own_key("payer"), target, initial),
+            (target, source, 3 * initial),
+        )
+        for payer, payee, amount in transfers:
+            yield Step(board, "transfer", payer, f"{payee}:{min(MAX_AMOUNT, amount)}", accepts=accepts, spreads=True)
         for key in LONGEST_KEYS:
             yield Step(board, "balance", key, spreads=True)
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from ...history.types import Operation, Outcome
 from .model import ProtocolModel
-from .steps import CLOSING, Script, Step, has_status
+from .steps import CLOSING, SPARSE_AMOUNT, Script, Step, has_status
 from .values import Tally, describe_range, parse_amount, parse_integer
 
 STAKE_PREFIX = "stake/"
@@ -129,8 +129,9 @@ class Stakes:
         voters, accepts = list(self._stakes), has_status("ok", "mismatch")
         for index, board in enumerate(boards):
             voter = voters[index % len(voters)]
-            for name in self.operations:
-                yield Step(board, name, str(voter), "1", accepts=accepts)
+            for amount in (1, SPARSE_AMOUNT) if index == 0 else (1,):
+                for name in self.operations:
+                    yield Step(board, name, str(voter), str(amount), accepts=accepts)
             yield Step(board, "get", f"{STAKE_PREFIX}{voter}")
 
     @staticmethod

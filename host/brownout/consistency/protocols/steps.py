@@ -12,6 +12,7 @@ from ...history.types import Operation
 Acceptance = Callable[[Operation], bool]
 MAX_KEY_BYTES, MAX_VALUE_BYTES = 32, 64
 MAX_AMOUNT = 999_999_999
+SPARSE_AMOUNT = 2**29 + 1  # too much for any account, but only 1 for firmware that drops its high bits
 LIMIT_TURNS = 3  # one in so many brief examinations goes to the limits
 MAX_CHEAP_KEYS = 32  # a larger store is costly to fill
 FILLING_TURNS = 7  # the same for filling a table, which costs more

@@ -130,6 +130,8 @@ class Leader:
         if step.starts:
             start = codec.encode_message(self._cluster, follower.LEADER, 0, 1, hooks.START, (1,))
             self._order(step.board, follower.DELIVER, schema.HOST, start)
+        if step.connects:
+            self._order(step.board, follower.DELIVER, self._numbers[step.board])  # an empty message from itself
         return True
 
     def _deliver(self, letter: Letter | None) -> bool:

@@ -12,8 +12,9 @@ from typing import Any
 from brownout_node.core import schema
 from brownout_node.transport.routes import LOOK_MS, REROUTED, Routes
 
-FIRST_RETRY_MS = 100  # as in transport/mqtt.py: the delay before reconnecting, which doubles up to MAX_RETRY_MS
+FIRST_RETRY_MS = 100  # as in transport/mqtt.py: the delay before reconnecting, which grows up to MAX_RETRY_MS
 MAX_RETRY_MS = 2000
+GENTLE_BACKOFF_DIVISOR = 8  # as in shell.py: with `catch_up_early` the delay grows by an eighth, and does not double
 MAX_SILENCE_NS = 15_000_000_000  # 1.5 keep-alive periods, after which either side ends the connection
 MAX_UNACKNOWLEDGED = 8  # as in transport/mqtt.py: QoS 1 messages in flight
 RESEND_NS = 3_000_000_000  # as in transport/mqtt.py: when an unacknowledged message is resent
@@ -81,6 +82,7 @@ class SimUplink:
             board.node.emit_at(board.now_ms(), schema.CONNECTED, ("mqtt",))
         else:  # a degraded board, or the firmware of an earlier release
             board.node.emit(schema.CONNECTED, ("mqtt",))
+        board.note_link_up()
         board.work()
         for packet in list(self._unacknowledged):
             self._transmit_packet(packet, life)
@@ -91,7 +93,9 @@ class SimUplink:
             self._schedule_connect(self.routes.pause_ms(self._random.randrange))
             return
         pause_ms = self._retry_ms // 2 + self._random.randrange(self._retry_ms // 2)
-        self._retry_ms = min(2 * self._retry_ms, MAX_RETRY_MS)
+        is_gentle = getattr(self._board.config, "catch_up_early", 0)  # earlier firmware lacks the setting
+        growth_ms = self._retry_ms // GENTLE_BACKOFF_DIVISOR if is_gentle else self._retry_ms
+        self._retry_ms = min(self._retry_ms + growth_ms, MAX_RETRY_MS)
         self._schedule_connect(pause_ms)
 
     def _schedule_connect(self, pause_ms: int) -> None:

@@ -429,6 +429,8 @@ def _is_same_event(recorded: BoardEvent, array: list[Any]) -> bool:
 
 
 def describe_entry(entry: StreamEntry) -> str:
+    if entry.kind == REFUSED and not entry.data:
+        return "the news that its link is up"
     descriptions = {
         TICK: "a tick",
         TIMER: "a timer",

@@ -34,6 +34,7 @@ class Recording:
     def __init__(self, plan: Plan, rig: Rig, noise: NetworkNoise | None, progress: Progress = quiet) -> None:
         self.timed_steps: list[tuple[int, Step]] = []
         self.first_boots_ns: dict[str, int] = {}
+        self.has_listeners = False  # whether protocols were told that their link had come up
         self._post = Post(plan)
         self._letters: dict[tuple[str, bytes], Letter] = {}  # by receiver and message
         self._requests: set[tuple[int, int]] = set()
@@ -70,6 +71,9 @@ class Recording:
         """The step that gives the board this message; None if steps cannot."""
         if source == schema.HOST:
             return self._name_request(board, data)
+        if not data:
+            self.has_listeners = True
+            return Step(board=board, connects=True)
         if (letter := self._letters.get((board, data))) is None:
             return None
         step = replace(self._post.name(letter, 0), sent_in=None)
