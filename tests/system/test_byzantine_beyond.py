@@ -12,11 +12,11 @@ from brownout.config.campaign.planner import plan
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.rig.file import load_rig
 from brownout.labs.simulated.runs import simulate
-from brownout.search.explicit import read_failed_run
 from brownout.search.explore import explore_seeds
 from brownout.search.failure_oracle import rig_for_attempt
 from brownout.search.shrink import shrink_run, violated_checks
 from brownout.search.swarm import draw_swarm_run
+from brownout.shrinking.explicit import read_failed_run
 
 BEYOND_CAMPAIGN = load_campaign("byzantine-beyond")
 RIG = load_rig("sim")

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from ..config.campaign.file import Campaign
     from ..config.rig.file import Rig
     from ..history.verdict import CheckDocument
-    from ..search.explicit import FailedRun
     from ..search.shrink import ShrinkResult
+    from ..shrinking.explicit import FailedRun
 
     RunOnRig = Callable[[Campaign, int], list[CheckDocument]]  # takes a seed
 
@@ -111,7 +111,7 @@ def shrink(
     """
     prepare_to_execute(run, recorded_firmware_source(run) or firmware)
     from ..config.rig.file import load_rig
-    from ..search.explicit import read_failed_run
+    from ..shrinking.explicit import read_failed_run
 
     is_rig_given = click.get_current_context().get_parameter_source("rig_name") is not ParameterSource.DEFAULT
     rig = load_rig(rig_name)

@@ -15,7 +15,7 @@ def expand_rows(rows: dict[str, str]) -> dict[str, str]:
 # Former package -> current package. A row also covers each module of the package that has no row in MODULES.
 PACKAGES = expand_rows(
     {
-        "": "course=execution former=compat lab=labs search.power_cuts",
+        "": "course=execution former=compat lab=labs search.power_cuts search.steps=shrinking",
         "checkers": "analysis",
         "cli": "bench=benchmarks benchmarks",
         "config": "campaign faults rig",
@@ -144,6 +144,8 @@ MODULES = expand_rows(
         " search.exhaustive_symmetry=steps search.exhaustive_ticks=steps"
         " search.exhaustive_words=messages sim.exhaustive=search sim.exhaustive_board=board"
         " sim.exhaustive_words=messages",
+        "search.reproduce": "search.steps.for_rig=by_steps",
+        "shrinking": "search.breaks search.explicit",
         "subjects.own_firmware": "output.live.firmware=live_status output.report.excerpts output.report.outage=report"
         " power_cuts.in_campaign=power_cut_search",
         "subjects.own_firmware.lab": "subjects.own_firmware.lab.ordered_injector=outage_script",

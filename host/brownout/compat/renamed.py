@@ -894,7 +894,7 @@ RENAMED = {
     " StateSpaceSearch.parents=visits StateSpaceSearch.path=describe_path"
     " StateSpaceSearch.transitions=transition_count search=search_exhaustively"
     " search_exhaustively(most_states=max_states)",
-    "search.explicit": "FailedRun(document=plan_json,violated=violated_checks,weather=noise)"
+    "shrinking.explicit": "FailedRun(document=plan_json,violated=violated_checks,weather=noise)"
     " FailedRun.document=plan_json FailedRun.violated=violated_checks FailedRun.weather=noise"
     " LONGEST_NAME=MAX_NAME_LENGTH MOST_CLIENTS=MAX_CLIENTS Recorded=FailedRun"
     " WINDOW_S=MESSAGE_WINDOW_S explicit=make_explicit_campaign"

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 import mmap
-import os
 import time
 from collections import deque
 from collections.abc import Callable, Hashable
@@ -17,6 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..errors import UsageError
+from ..util.operating_system import count_usable_cores
 from ..util.plurals import format_times
 from .cut_trial import CutTrial, CutTrialRunner, Effort, expected_after_recovery
 from .findings import Findings
@@ -78,10 +78,6 @@ class _PendingBatch:
 
 class _SearchStoppedError(Exception):
     """The time is over, or the user has interrupted the search."""
-
-
-def count_usable_cores() -> int:
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
 def search_states(

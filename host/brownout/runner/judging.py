@@ -94,7 +94,7 @@ def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None
     from ..checkers.analysis.reported_causes import find_reported_causes
     from ..checkers.streaming.stored import is_long_run
     from ..history.folder import load_history
-    from ..search.steps.causes import find_causes
+    from ..shrinking.causes import find_causes
 
     causes = find_causes(plan, rig, noise, verdict, read_json_object(folder, MANIFEST))
     has_reports = rig.rung != "sim" and plan.observed_protocols

@@ -15,8 +15,8 @@ from pathlib import Path
 from ..config.campaign.toml_format import format_campaign
 from ..config.rig.file import load_rig
 from ..errors import require_writable_file
+from ..shrinking.explicit import read_failed_run
 from ..util.earlier_files import write_and_keep_earlier
-from .explicit import read_failed_run
 from .regression import regression_seeds
 from .shrink import ShrinkResult, shrink_run
 

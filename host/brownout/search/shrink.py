@@ -29,8 +29,7 @@ from ..labs.simulated import require_sim_spec
 from ..labs.simulated.counterpart import has_counterpart
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
-from ..util.plurals import format_count
-from .explicit import (
+from ..shrinking.explicit import (
     FailedRun,
     find_planned_time_s,
     make_exact_campaign,
@@ -39,16 +38,17 @@ from .explicit import (
     name_boards_for_rig,
     noise_to_faults,
 )
+from ..util.plurals import format_count
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
 from .outage_shrinker import OutageShrinker
 from .record_shrinker import RecordShrinker
 from .reproduce.aim import SAMPLE_SIZE, aim_at_rig
+from .reproduce.by_steps import shrink_to_steps
 from .reproduce.on_rig import RigOracle, RigShrinker
 from .reproduce.own_firmware import aim_outages_at_rig
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
-from .steps.for_rig import shrink_to_steps
 from .windows import Window, cut_window, iter_beginnings, iter_windows
 
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried

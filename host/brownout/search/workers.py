@@ -20,6 +20,7 @@ from typing import Any, Protocol
 
 from ..errors import UsageError, extra_install_command
 from ..execution.recording.firmware import is_imported, select_firmware
+from ..util.operating_system import count_usable_cores
 
 TASKS_PER_WORKER = 3  # tasks in flight for each of the other workers
 DASK_TIMEOUT_S = 10  # for a scheduler to answer
@@ -38,7 +39,7 @@ def start_workers(job: Job, jobs: int | None, dask_address: str | None, firmware
     """jobs: the number of processes, or None for all cores. firmware: the folder that they import it from."""
     if dask_address is not None:
         return DaskWorkers(job, dask_address)
-    process_count = jobs or os.cpu_count() or 1
+    process_count = jobs or count_usable_cores()
     if firmware is not None and not is_imported(firmware):
         return ProcessPoolWorkers(job, process_count, firmware)
     return InProcessWorker(job) if process_count == 1 else ProcessPoolWorkers(job, process_count)

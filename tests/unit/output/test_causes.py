@@ -12,7 +12,7 @@ from brownout.config.campaign.plan_file import read_plan
 from brownout.history.causes import CAUSES_FILE
 from brownout.history.folder import load_history
 from brownout.output.story import read_story
-from brownout.search.steps.causes import find_causes
+from brownout.shrinking.causes import find_causes
 from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG
 from small_election import ONE_VOTE, write_election
@@ -47,7 +47,7 @@ def test_story_has_the_two_votes_and_the_restart_between_them(failure):
 
 
 def test_own_error_while_shrinking_is_told_and_spares_the_run(failure, monkeypatch):
-    monkeypatch.setattr("brownout.search.steps.causes.Recording", lambda *_arguments: 1 / 0)
+    monkeypatch.setattr("brownout.shrinking.causes.Recording", lambda *_arguments: 1 / 0)
     history = load_history(failure.folder)
     with pytest.warns(UserWarning, match="ZeroDivisionError"):
         assert find_causes(read_plan(dict(history.plan)), SIM_RIG, None, failure.document, history.manifest) is None

@@ -8,10 +8,10 @@ from brownout import load_campaign, plan, simulate
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.labs.simulated.transcript import BoardFactories
 from brownout.protocols.registry import MESSAGE_IDS
-from brownout.search.explicit import FailedRun, make_exact_campaign
 from brownout.search.explore import plan_seed
 from brownout.search.failure_oracle import FailureOracle
 from brownout.search.shrink import _measure_size
+from brownout.shrinking.explicit import FailedRun, make_exact_campaign
 from brownout_node.core import codec
 from brownout_node.core.node import Node
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim

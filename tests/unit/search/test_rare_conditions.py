@@ -16,8 +16,8 @@ from brownout.labs.simulated.runs import simulate
 from brownout.on_gateway.links.rules import message_content
 from brownout.protocols.operations import OperationContext
 from brownout.protocols.registry import check_options, operation_definition
-from brownout.search.explicit import FailedRun, make_explicit_campaign
 from brownout.search.swarm import draw_swarm_run
+from brownout.shrinking.explicit import FailedRun, make_explicit_campaign
 from brownout_node.core import codec, schema
 from brownout_node.core.config import Config
 from brownout_node.core.errors import MessageError

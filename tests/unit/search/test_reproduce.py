@@ -16,12 +16,12 @@ from brownout.on_gateway.links.rule import LinkRule
 from brownout.on_gateway.links.rules import RuleBook
 from brownout.protocols.registry import MESSAGE_IDS
 from brownout.search.calibrate import format_saved_delays
-from brownout.search.explicit import FailedRun
 from brownout.search.failure_oracle import violated_checks
 from brownout.search.reproduce.model_oracle import ModelOracle
 from brownout.search.reproduce.needs import PRECISION, find_needed_speed
 from brownout.search.reproduce.rig_times import model_rig
 from brownout.search.shrink import shrink_run
+from brownout.shrinking.explicit import FailedRun
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
 from patched_firmware import copy_firmware_with_bug, run_with_firmware
 from sim_runner import SIM_RIG, run_on_sim

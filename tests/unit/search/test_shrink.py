@@ -26,11 +26,11 @@ from brownout.history.folder import load_history
 from brownout.history.types import Outcome
 from brownout.labs.simulated.network import AffectedMessage, NetworkNoise
 from brownout.labs.simulated.runs import Simulated
-from brownout.search.explicit import FailedRun, make_explicit_campaign, noise_to_faults, read_failed_run
 from brownout.search.failure_oracle import REQUIRED_FAILURE_RATE, FailureOracle
 from brownout.search.reductions import stretch_campaign
 from brownout.search.shrink import CampaignShrinker, campaign_size, shrink_run
 from brownout.search.swarm import draw_swarm_run
+from brownout.shrinking.explicit import FailedRun, make_explicit_campaign, noise_to_faults, read_failed_run
 from brownout.util import resources
 from brownout.util.ddmin import minimal_failing_subset
 from cli_runner import BROWNOUT_ARGV

@@ -19,14 +19,14 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import UsageError
 from brownout.history.types import Check, Verdict
 from brownout.labs.simulated.network import NetworkNoise
-from brownout.search.explicit import FailedRun
 from brownout.search.explore import plan_seed
 from brownout.search.failure_oracle import violated_checks
 from brownout.search.shrink import shrink_run
-from brownout.search.steps.endings import Draft, iter_drafts
-from brownout.search.steps.recording import Recording
-from brownout.search.steps.shrinker import ENDING_SEEDS, shrink_steps
-from brownout.search.steps.trials import BrokenRule, Failure, StepTrials
+from brownout.shrinking.endings import Draft, iter_drafts
+from brownout.shrinking.explicit import FailedRun
+from brownout.shrinking.recording import Recording
+from brownout.shrinking.shrinker import ENDING_SEEDS, shrink_steps
+from brownout.shrinking.trials import BrokenRule, Failure, StepTrials
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
 from sim_runner import SIM_RIG, find_check, run_on_sim
 

@@ -16,9 +16,9 @@ from brownout.config.campaign.plan_file import read_plan
 from brownout.config.campaign.workload import PlannedOperation
 from brownout.errors import UsageError
 from brownout.history.types import FaultStage
-from brownout.search.explicit import make_explicit_campaign, read_failed_run
 from brownout.search.shrink import shrink_run
 from brownout.search.windows import cut_window, iter_windows
+from brownout.shrinking.explicit import make_explicit_campaign, read_failed_run
 
 RIG = load_rig("sim")
 # It blames a board that boots after so many decisions, and has been off for 3 s. Only the listed cut is that long.

@@ -18,10 +18,11 @@ from statistics import fmean
 from ...errors import RigError
 from ...power_cuts.command_runner import search_command
 from ...power_cuts.dialogue import Dialogue
-from ...power_cuts.engine import SearchOptions, count_usable_cores
+from ...power_cuts.engine import SearchOptions
 from ...power_cuts.flash_file import FlashFileTarget
 from ...power_cuts.folder import FolderTarget
 from ...power_cuts.target import Target
+from ...util.operating_system import count_usable_cores
 from .measurements import Measurement
 from .workbench import Workbench, run_script_in_subprocess
 

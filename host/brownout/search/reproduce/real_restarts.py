@@ -13,7 +13,7 @@ from ...config.campaign.planner import plan
 from ...config.rig.file import Rig
 from ...history.types import FORGOTTEN_KEY, History
 from ...labs.simulated.runs import simulate
-from ..explicit import FailedRun, make_exact_campaign
+from ...shrinking.explicit import FailedRun, make_exact_campaign
 from ..failure_oracle import violated_checks
 from ..reductions import truncate_campaign
 

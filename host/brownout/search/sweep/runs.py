@@ -6,7 +6,6 @@ take turns, and all keep their folders. Must not print.
 
 from __future__ import annotations
 
-import os
 import shutil
 import threading
 from collections.abc import Callable, Generator, Mapping, Sequence
@@ -53,6 +52,7 @@ from ...labs.simulated.transcript import BoardFactories
 from ...output.report.fault_csv import list_fault_lines
 from ...protocols.programs.journal_store import STORE_ADDRESS
 from ...protocols.registry import single_board_config
+from ...util.operating_system import count_usable_cores
 from ...util.renamed_metrics import avoid_own_names
 from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
@@ -123,7 +123,7 @@ def estimate_run_s(cell: Cell, jobs: int | None) -> float:
     if not cell.is_simulated:
         return duration_s + board_count * START_BOARD_S
     board_share = INTERPRETER_SHARE if plan.under_test else _estimate_steps_per_s(plan) * SIMULATED_STEP_S
-    return duration_s * board_count * board_share / (jobs or os.cpu_count() or 1)
+    return duration_s * board_count * board_share / (jobs or count_usable_cores())
 
 
 def _estimate_steps_per_s(plan: Plan) -> float:

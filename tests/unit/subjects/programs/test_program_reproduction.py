@@ -17,8 +17,8 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.workload import PlannedOperation
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.output.story import read_story
-from brownout.search.explicit import FailedRun, make_explicit_campaign
 from brownout.search.reductions import replace_faults_with_repeats
+from brownout.shrinking.explicit import FailedRun, make_explicit_campaign
 from brownout.util.resources import sample_node_programs
 from register_nodes import apply_replacements, write_node_campaign
 from sim_runner import SIM_RIG, run_on_sim

@@ -11,18 +11,18 @@ from brownout_node import hooks
 from brownout_node.core import codec, schema
 from brownout_node.core.errors import MessageError
 
-from ...config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
-from ...config.campaign.planner import Plan
-from ...config.rig.file import Rig
-from ...consistency.workloads import client_operations, operation_id
-from ...contracts import Progress, quiet
-from ...execution.steps.leader import NS_PER_MS
-from ...execution.steps.post import Letter, Post
-from ...labs.simulated.board import SimBoard
-from ...labs.simulated.network import NetworkNoise
-from ...labs.simulated.runs import simulate
-from ...labs.simulated.testbed import SimTestbed
-from ...labs.simulated.world import HOST_SOURCE
+from ..config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
+from ..config.campaign.planner import Plan
+from ..config.rig.file import Rig
+from ..consistency.workloads import client_operations, operation_id
+from ..contracts import Progress, quiet
+from ..execution.steps.leader import NS_PER_MS
+from ..execution.steps.post import Letter, Post
+from ..labs.simulated.board import SimBoard
+from ..labs.simulated.network import NetworkNoise
+from ..labs.simulated.runs import simulate
+from ..labs.simulated.testbed import SimTestbed
+from ..labs.simulated.world import HOST_SOURCE
 
 
 class Recording:

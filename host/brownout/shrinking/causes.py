@@ -9,17 +9,17 @@ from dataclasses import replace
 from io import StringIO
 from typing import Any
 
-from ...checkers import check_to_json, find_violated_check
-from ...checkers.analysis.timebase import TIME_KEYS, TimeConverter
-from ...config.campaign.file import Campaign
-from ...config.campaign.planner import Plan, can_follow_steps
-from ...config.rig.file import Rig, load_rig
-from ...errors import RigError, UsageError
-from ...history.causes import Causes, ShrunkSteps, find_first_check
-from ...history.evidence_types import EvidenceType, evidence_time_s, evidence_type
-from ...history.verdict import VerdictDocument
-from ...labs.simulated.network import NetworkNoise
-from ...protocols.registry import user_code_location
+from ..checkers import check_to_json, find_violated_check
+from ..checkers.analysis.timebase import TIME_KEYS, TimeConverter
+from ..config.campaign.file import Campaign
+from ..config.campaign.planner import Plan, can_follow_steps
+from ..config.rig.file import Rig, load_rig
+from ..errors import RigError, UsageError
+from ..history.causes import Causes, ShrunkSteps, find_first_check
+from ..history.evidence_types import EvidenceType, evidence_time_s, evidence_type
+from ..history.verdict import VerdictDocument
+from ..labs.simulated.network import NetworkNoise
+from ..protocols.registry import user_code_location
 from .endings import Draft, iter_drafts
 from .narration import Narrator
 from .recording import Recording

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal
 
-from ...checkers import evidence
-from ...config.campaign.led_steps import OFF, ON, RESET, TORN, WIPED
-from ...execution.steps.post import Letter
-from ...history.causes import ToldStep
-from ...history.types import History
-from ...output.story import words
-from ...protocols.hooks import STARTED_EVENT
-from ...protocols.registry import MESSAGE_IDS, MESSAGES, PROTOCOLS
-from ...util.plurals import join_names
-from ...util.value_changes import describe_value_changes, format_value
+from ..checkers import evidence
+from ..config.campaign.led_steps import OFF, ON, RESET, TORN, WIPED
+from ..execution.steps.post import Letter
+from ..history.causes import ToldStep
+from ..history.types import History
+from ..output.story import words
+from ..protocols.hooks import STARTED_EVENT
+from ..protocols.registry import MESSAGE_IDS, MESSAGES, PROTOCOLS
+from ..util.plurals import join_names
+from ..util.value_changes import describe_value_changes, format_value
 from .watch import Line, StepWatch
 
 ROUTINE_EVENTS = ("boot", "connected", "digest", "metrics", "rejected", "update_held", "submitted", STARTED_EVENT)

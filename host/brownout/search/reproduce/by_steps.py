@@ -14,12 +14,12 @@ from ...config.rig.file import Rig
 from ...contracts import Support
 from ...errors import RigError, UsageError
 from ...labs.simulated.network import NetworkNoise
+from ...shrinking.endings import iter_drafts
+from ...shrinking.recording import Recording
+from ...shrinking.shrinker import ENDING_SEEDS, shrink_steps
+from ...shrinking.trials import BrokenRule, StepTrials
 from ...util import resources
 from ..failure_oracle import FailureOracle, ShrinkTimeLimitError
-from .endings import iter_drafts
-from .recording import Recording
-from .shrinker import ENDING_SEEDS, shrink_steps
-from .trials import BrokenRule, StepTrials
 
 MAX_RECORDED_S = 90.0  # a longer run is first cut down by its faults and requests
 

@@ -6,15 +6,15 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from ...config.campaign.file import Campaign
-from ...execution.steps.injector import StepInjector
-from ...execution.steps.leader import Turn
-from ...execution.steps.post import Letter
-from ...history.types import Operation
-from ...labs.simulated.board import SimBoard
-from ...labs.simulated.observer import copy_plain_value
-from ...labs.simulated.testbed import SimTestbed
-from ...protocols.registry import custom_protocols
+from ..config.campaign.file import Campaign
+from ..execution.steps.injector import StepInjector
+from ..execution.steps.leader import Turn
+from ..execution.steps.post import Letter
+from ..history.types import Operation
+from ..labs.simulated.board import SimBoard
+from ..labs.simulated.observer import copy_plain_value
+from ..labs.simulated.testbed import SimTestbed
+from ..protocols.registry import custom_protocols
 
 Values = dict[str, Any]
 DIGEST_ATTRIBUTE = "_digest_reported"  # Brownout adds it to a protocol that promises to converge

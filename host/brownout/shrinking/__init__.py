@@ -6,7 +6,8 @@
     shrinker.py   leaves steps out for as long as they do
     watch.py      sees what each step does to its board
     narration.py  tells the steps that are left
-    causes.py     does all that for the story of a run, and for_rig.py for `shrink --rig`
+    causes.py     does all that for the story of a run; search/reproduce/by_steps.py does it for `shrink --rig`
+    explicit.py   turns a run into a campaign that names its faults and requests; breaks.py helps with a resumed one
 
 execution/steps leads the boards, here as on any rig.
 """

@@ -8,9 +8,9 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from ...config.campaign.file import Campaign
-from ...config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
-from ...util.ddmin import minimal_failing_subset
+from ..config.campaign.file import Campaign
+from ..config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
+from ..util.ddmin import minimal_failing_subset
 from .endings import Draft, hurry_ending
 from .trials import StepTrials
 from .watch import StepWatch

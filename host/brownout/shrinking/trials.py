@@ -8,23 +8,21 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from ...checkers import find_violated_check
-from ...checkers.evidence import summarise_check
-from ...config.campaign.check_table import LEADING_ROWS, TRAILING_ROWS
-from ...config.campaign.file import Campaign
-from ...config.campaign.planner import plan
-from ...config.rig.file import Rig
-from ...errors import RigError, UsageError
-from ...execution.base_session import RunStoppedError
-from ...execution.session import RunSession
-from ...execution.steps.clients import LedWorkload
-from ...execution.steps.injector import StepInjector
-from ...execution.steps.leader import NS_PER_MS, Leader
-from ...history.finding_kinds import FindingKind
-from ...history.types import Check, History
-from ...labs.simulated.runs import simulate
-from ..assumptions import DELAYS
-from ..custom_protocols import link_delay_ms
+from ..checkers import find_violated_check
+from ..checkers.evidence import summarise_check
+from ..config.campaign.check_table import LEADING_ROWS, TRAILING_ROWS
+from ..config.campaign.file import Campaign
+from ..config.campaign.planner import plan
+from ..config.rig.file import Rig
+from ..errors import RigError, UsageError
+from ..execution.base_session import RunStoppedError
+from ..execution.session import RunSession
+from ..execution.steps.clients import LedWorkload
+from ..execution.steps.injector import StepInjector
+from ..execution.steps.leader import NS_PER_MS, Leader
+from ..history.finding_kinds import FindingKind
+from ..history.types import Check, History
+from ..labs.simulated.runs import simulate
 
 SETUP_CALLS = 300  # what it costs to start and check a run, in calls of the simulator
 USUAL_TRANSIT_MS = 60.0  # a message that takes longer counts as delayed; a board may erase its flash for nearly as long
@@ -153,9 +151,10 @@ def keeps_assumptions(campaign: Campaign, leader: Leader) -> bool:
     Leaving steps out makes no new copy, power cut or drift, and the leader loses no message if none may be lost. But it
     can make a message late, or let another overtake it.
     """
-    if DELAYS.isdisjoint(campaign.explore_without):
+    if {"hold", "delay"}.isdisjoint(campaign.explore_without):
         return True
-    max_transit_ns = (USUAL_TRANSIT_MS + link_delay_ms(campaign)) * NS_PER_MS
+    link_delay_ms = campaign.network.worst_conditions[0] if campaign.network else 0.0
+    max_transit_ns = (USUAL_TRANSIT_MS + link_delay_ms) * NS_PER_MS
     last_places: dict[tuple[str, str], int] = {}
     for letter in leader.post.letters:
         if letter.delivered_ns is None:

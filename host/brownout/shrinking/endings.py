@@ -6,16 +6,16 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from ...checkers.analysis.timebase import TimeConverter
-from ...config.campaign.file import Campaign, FaultSpec
-from ...config.campaign.ineffective import list_unread_settings
-from ...config.campaign.workload import WorkloadPlan
-from ...config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS
-from ...execution.steps.injector import FAULT_DELAY_S
-from ...history.evidence_types import EvidenceType, evidence_type
-from ...history.types import Check
-from ...labs.simulated.network import NetworkNoise
-from ..explicit import FailedRun, make_planned_campaign
+from ..checkers.analysis.timebase import TimeConverter
+from ..config.campaign.file import Campaign, FaultSpec
+from ..config.campaign.ineffective import list_unread_settings
+from ..config.campaign.workload import WorkloadPlan
+from ..config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS
+from ..execution.steps.injector import FAULT_DELAY_S
+from ..history.evidence_types import EvidenceType, evidence_type
+from ..history.types import Check
+from ..labs.simulated.network import NetworkNoise
+from .explicit import FailedRun, make_planned_campaign
 from .recording import Recording
 
 ENDING_S = 0.5  # the run then goes on by itself for as long as its checks need
