@@ -107,7 +107,7 @@ class Leader:
         self._stopped: set[str] = set()
         self._cut: set[str] = set()  # the boards whose power is off, or is to fail in a write
         self._armed_cuts: dict[str, Step] = {}  # by board: a power cut that waits for a write
-        self._unnamed = plan.leading and UnnamedMessages(plan.leading, self.post, self._numbers)
+        self._unnamed = None if plan.leading is None else UnnamedMessages(plan.leading, self.post, self._numbers)
         self._step = Step()
         self._places = itertools.count()
 

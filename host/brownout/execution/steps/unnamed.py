@@ -72,7 +72,7 @@ class UnnamedMessages:
         """Those that have to arrive first, because they were sent earlier on the same link."""
         if not self._leading.in_order:
             return []
-        ahead = []
+        ahead: list[Letter] = []
         for other in self._letters[self._next_index :]:
             if other is letter:
                 return ahead
