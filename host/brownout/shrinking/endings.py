@@ -11,7 +11,6 @@ from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.ineffective import list_unread_settings
 from ..config.campaign.workload import WorkloadPlan
 from ..config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS
-from ..consistency.workloads import operation_definition
 from ..execution.steps.injector import FAULT_DELAY_S
 from ..history.evidence_types import EvidenceType, evidence_type
 from ..history.finding_kinds import FindingKind
@@ -39,7 +38,7 @@ class Draft(NamedTuple):
 
 
 def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
-    """The cheapest to shrink comes first. Clients go on after the steps, unless that hides the failure."""
+    """The cheapest to shrink comes first. Clients go on after the steps if a stall needs them, or the steps show all."""
     history, run_plan = recording.run.history, recording.plan
     planned = make_planned_campaign(FailedRun(dict(history.plan), NetworkNoise(), history, ()), run_plan)
     unread_names = set(list_unread_settings(planned)) - {"seed"}  # the search sets those too
@@ -99,7 +98,7 @@ def hurry_ending(campaign: Campaign) -> Campaign:
 
 
 def _list_workloads(original: WorkloadPlan, *, avoids_writes: bool) -> list[WorkloadPlan]:
-    """A light load like the run's, if that had any, and none. avoids_writes: its reads alone come before those."""
+    """A light load like the run's, if that had any, and none. avoids_writes: the silent one comes first."""
     silent = WorkloadPlan(
         operations_per_s=0.0,
         rumours_per_s=0.0,
@@ -113,12 +112,7 @@ def _list_workloads(original: WorkloadPlan, *, avoids_writes: bool) -> list[Work
     if not (original.has_load and original.mix):
         return [silent]
     light = replace(silent, operations_per_s=OPERATIONS_PER_S)
-    if not avoids_writes:
-        return [light, silent]
-    reads = {
-        name: share for name, share in original.mix.items() if not operation_definition(original.model, name).is_write
-    }
-    return [replace(light, mix=reads), light, silent] if any(reads.values()) else [silent, light]
+    return [silent, light] if avoids_writes else [light, silent]
 
 
 def _lasts_through(fault: FaultSpec, at_s: float) -> bool:

@@ -312,7 +312,7 @@ def _count_stream_messages(
         for entry in step:
             if entry.kind == RECEIVED:
                 summary = tapped.find_summary(entry, last_ids)
-            elif entry.kind == REFUSED:
+            elif entry.kind == REFUSED and entry.data:  # an empty one only says that the link has come up
                 summary = summarise_message(entry.data)
             else:
                 continue
