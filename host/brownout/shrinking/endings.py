@@ -38,7 +38,7 @@ class Draft(NamedTuple):
 
 
 def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
-    """The cheapest to shrink comes first. Clients go on after the steps if a stall needs them, or the steps show all."""
+    """The cheapest to shrink comes first."""
     history, run_plan = recording.run.history, recording.plan
     planned = make_planned_campaign(FailedRun(dict(history.plan), NetworkNoise(), history, ()), run_plan)
     unread_names = set(list_unread_settings(planned)) - {"seed"}  # the search sets those too

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ...history.types import Operation, Outcome
 from .model import NEVER_NS, ProtocolModel, answerer, went_to_one_board
-from .steps import Examiner, Script, Step, is_answered, own_key, sample
+from .steps import CLOSING, Examiner, Script, Step, is_answered, own_key, sample
 
 OPERATOR_OPERATIONS = ("trip", "reset", "hand_over")
 CLOCK_MARGIN = 0.8  # a board's timer is taken to be running for this share of its time
@@ -29,6 +29,7 @@ class Breakers:
         self._trips: dict[str, Operation] = {}  # board -> the trip that is in force
         self._reset_ns: dict[str, int] = {}  # board -> when its last reset ended
         self._tripped_boards: set[str] = set()  # those that were ever asked to trip
+        self._is_examined = False
         self._doubted_trips: set[str] = set()  # those at which a trip may still arrive
         # board -> how many more successes it takes until its past failures cannot open it any more
         self._successes_due: dict[str, int] = {}
@@ -39,6 +40,11 @@ class Breakers:
         self._successes_due[board] = self._options["window"] + 1
 
     def begin(self, operation: Operation) -> None:
+        if operation.purpose == CLOSING and operation.operation == "trip" and not self._is_examined:
+            # All faults have ended, and the boards have answered later requests. An unanswered reset is lost by now.
+            self._is_examined = True
+            if not self._model.cluster.has_repeats:
+                self._reset_ns = {board: min(at_ns, operation.invoked_ns) for board, at_ns in self._reset_ns.items()}
         if operation.operation == "trip":
             self._tripped_boards.add(operation.board)
             self._doubt(operation.board)

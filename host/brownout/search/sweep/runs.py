@@ -196,7 +196,7 @@ class CountingNode(Node):
         super().__init__(*arguments)
 
     def receive(self, source: int, data: bytes, now_ms: int) -> None:
-        if source != schema.HOST:
+        if source != schema.HOST and data:  # an empty one only says that the link has come up
             self._log_message(data)
         Node.receive(self, source, data, now_ms)
 
