@@ -138,7 +138,7 @@ def encode_control(kind: int, *fields: int) -> bytes:
 class PtyBoard:
     """One process on a pseudo-terminal; a thread reads the cable, which the test can stop."""
 
-    def __init__(self, micropython: str, folder: Path, script: str = "main.py") -> None:
+    def __init__(self, micropython: str, folder: Path, script: str = "main.py", heap_kib: int = 224) -> None:
         self.folder = folder
         self._master, slave = pty.openpty()
         tty.setraw(slave)
@@ -146,7 +146,7 @@ class PtyBoard:
         settings[3] |= termios.ISIG
         termios.tcsetattr(slave, termios.TCSANOW, settings)
         self._process = subprocess.Popen(
-            [micropython, "-X", "heapsize=224k", "-i", script],
+            [micropython, "-X", f"heapsize={heap_kib}k", "-i", script],
             cwd=folder,
             stdin=slave,
             stdout=slave,
