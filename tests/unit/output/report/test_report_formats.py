@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from brownout.checkers import check_run_folder
 from brownout.cli import main
-from brownout.output.report.convergence import format_ms
+from brownout.output.report.convergence import format_ms, format_time
 from brownout.output.report.formats import report_to_github
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import event_matcher
@@ -45,7 +45,7 @@ def test_every_format_matches_verdict(tmp_path: Path, capsys: pytest.CaptureFixt
     delay = analysis["metrics"]["prevote_to_precommit_ms"]
     assert f"| prevote to precommit | {format_ms(delay['median'])} | {delay['count']} |" in texts["md"]
     for row in analysis["faults"]:
-        assert f"| {row['fault']} {row['kind']} | {format_ms(row['unavailable_ms'])}" in texts["md"]
+        assert f"| {row['fault']} {row['kind']} | {format_time(row['during']['outage']['log'])}" in texts["md"]
     assert "_ms" not in texts["md"].partition("\n## ")[2]
 
     suite = ElementTree.fromstring(texts["junit"].encode())
