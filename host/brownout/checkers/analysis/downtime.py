@@ -14,14 +14,12 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from .client_request import Request
 from .interval_index import Span
 from .link_faults import CUT, DOUBTFUL, HOST
 from .timeline import Period, Timeline
-
-if TYPE_CHECKING:
-    from .waiting import Request
 
 
 class Reach(NamedTuple):

@@ -18,6 +18,7 @@ from ...config.campaign.network import Network
 from ...history.types import History
 from . import theory
 from .boots import Outage
+from .client_request import Request
 from .confidence import round_significant
 from .distribution import Duration, duration_percentile, duration_to_json, round_error, summarise_durations
 from .divergence import Divergence
@@ -31,7 +32,7 @@ from .leaders import measure_leader_changes
 from .link_faults import SLOWED
 from .run import Run
 from .views import Suspicion
-from .waiting import GOSSIP, LOG, Request
+from .waiting import GOSSIP, LOG
 
 STALENESS_DELAYS_MS = (10, 100, 1000)
 MAX_ROUNDS = 23

@@ -11,12 +11,12 @@ from collections.abc import Container, Iterable
 from functools import cached_property
 from itertools import accumulate, pairwise
 from statistics import median_low
-from typing import NamedTuple
 
 from ...consistency.workloads.model import STRONG
 from ...history.fault_dates import Dated
 from ...history.types import Operation, Outcome
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
+from .client_request import Request
 from .delays import Delays
 from .distribution import Duration
 from .downtime import ServiceReach
@@ -29,24 +29,6 @@ LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself;
 REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
 ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
 AFTERMATH_NS = 2_000_000_000  # waiting that begins this soon after a fault's end may be due to the fault
-
-
-class Request(NamedTuple):
-    """until_ns: when it was served, or else how long its client would have waited."""
-
-    planned_ns: int
-    until_ns: int
-    is_served: bool
-    is_refused: bool
-    name: str
-    shows_service: bool = True  # false for a read that a board may answer alone: it neither begins nor ends an outage
-    tries: tuple[tuple[int, str], ...] = ()  # when it was sent to which board
-    turned_down_ns: int | None = None  # when a refusal or an error came
-    touched_by: tuple[str, ...] = ()  # as in Duration
-
-    @property
-    def latency(self) -> Duration:
-        return Duration((self.until_ns - self.planned_ns) / 1e6, not self.is_served).mark_touched_by(self.touched_by)
 
 
 def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = False) -> dict[str, list[Request]]:
