@@ -57,14 +57,11 @@ def test_fault_that_the_rig_cannot_cause_is_refused(fault, complaint):
         require_rig_support(make_plan(OUTAGE + fault), emulators, trust_switches=False)
 
 
-def test_lone_program_that_merely_runs_counts_as_working_only_beside_a_state():
+def test_lone_program_may_count_as_working_while_it_merely_runs():
     quiet = "[under_test]\nworks = { running = true }\n"
     campaign = parse_campaign_text(HEAD + quiet + "state = { expression = 'x' }")
     assert campaign.under_test.alone is None
     assert parse_campaign_text(format_campaign(campaign)).under_test == campaign.under_test
-    outage = "[[fault]]\nkind = 'isolate'\nat_s = 0\nfor_s = 1\n"
-    with pytest.raises(UsageError, match="`state` or `leads`"):
-        require_rig_support(make_plan("boards = 1\n" + quiet + outage), load_rig("virtual"), trust_switches=False)
 
 
 def test_unknown_peer_names_the_key_that_would_make_it_known():
