@@ -47,7 +47,9 @@ def bring_link_up(cluster, board):
 
 def make_silent_store(count=5, is_early=1):
     """Rumours are lost, and no repair is due."""
-    cluster = GossipCluster(count, protocols=["gossip"], sync_period_ms=LONG_MS, latency_ms=(1, 1), catch_up_early=is_early)
+    cluster = GossipCluster(
+        count, protocols=["gossip"], sync_period_ms=LONG_MS, latency_ms=(1, 1), catch_up_early=is_early
+    )
     cluster.drop = lambda sent, _target: sent.kind == schema.RUMOUR
     return cluster
 
@@ -84,7 +86,9 @@ def test_full_answer_of_earlier_release_starts_repair():
 
 
 def test_rumour_after_gap_starts_repair():
-    cluster = GossipCluster(2, protocols=["gossip"], sync_period_ms=5000, gossip_rounds=1, latency_ms=(1, 1), catch_up_early=1)
+    cluster = GossipCluster(
+        2, protocols=["gossip"], sync_period_ms=5000, gossip_rounds=1, latency_ms=(1, 1), catch_up_early=1
+    )
     cluster.require_eventually(lambda: (1, schema.SYNC) in [(sent.source, sent.kind) for sent in cluster.sent], 6000)
     cluster.run(300)
     cluster.cut_link(2, 1)
