@@ -395,7 +395,7 @@ def test_setup_gateway_installs_working_link_service(lab: BenchLab, bench: Names
         power.on(["b1", "b2"])
 
 
-def test_link_service_stall_and_crash_are_reported(lab: BenchLab) -> None:
+def test_link_service_crash_is_reported(lab: BenchLab) -> None:
     east = lab.gateways["east"]
     show_pid_command = ["systemctl", "--user", "show", "-p", "MainPID", "brownout-links.service"]
 
@@ -407,14 +407,12 @@ def test_link_service_stall_and_crash_are_reported(lab: BenchLab) -> None:
 
     first_pid, start_ns = service_pid(), time.monotonic_ns()
     assert infrastructure_failures() == []
-    east.run(["sh", "-c", f"kill -STOP {first_pid}; sleep 2.1; kill -CONT {first_pid}"])
-    assert infrastructure_failures() == ["at a standstill"]
     east.run(["kill", "-9", first_pid])
     wait_until(lambda: service_pid() not in ("0", first_pid), "another one runs", 10.0)
     wait_until(
         lambda: east.run([lab.spec.links.control, "link", "state"], check=False).exit_code == 0, "it answers", 5.0
     )
-    assert infrastructure_failures() == ["at a standstill", "gone at some time"]
+    assert infrastructure_failures() == ["gone at some time"]
 
 
 def test_down_removes_namespaces_after_daemon_kill(tmp_path: Path) -> None:

@@ -283,14 +283,20 @@ class SlowServer(paramiko.ServerInterface):
 
 
 @contextmanager
-def serve_one_connection(sshd: Sshd, server: SlowServer) -> Iterator[GatewaySpec]:
+def serve_one_connection(sshd: Sshd, server: SlowServer, greeting_s: float = 0.0) -> Iterator[GatewaySpec]:
+    """greeting_s: it leaves a first connection unanswered, and says nothing for so long on a second."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         known_hosts = sshd.directory / "slow_hosts"
         known_hosts.write_bytes(f"[127.0.0.1]:{port} ".encode() + (sshd.directory / "host_key.pub").read_bytes())
 
         def serve() -> None:
-            transport = paramiko.Transport(listener.accept()[0])
+            connection = listener.accept()[0]
+            if greeting_s:
+                with connection:
+                    connection = listener.accept()[0]
+                time.sleep(greeting_s)
+            transport = paramiko.Transport(connection)
             transport.add_server_key(paramiko.PKey.from_path(sshd.directory / "host_key"))
             transport.start_server(server=server)
 
@@ -313,6 +319,14 @@ def test_failed_logins_leave_no_connection_open(sshd: Sshd, tmp_path: Path) -> N
             if isinstance(thread, paramiko.Transport) and thread not in old_transports
         ]
         assert not any(transport.is_active() for transport in new_transports)
+
+
+@pytest.mark.long
+def test_gateway_that_was_slow_to_greet_gets_more_time(sshd: Sshd) -> None:
+    with serve_one_connection(sshd, SlowServer(), CONNECT_TIMEOUT_S + 1) as spec, closing(SshGateway(spec)) as gateway:
+        with pytest.raises(RigError, match="no connection"):
+            gateway.run(["echo", "in"])
+        assert gateway.run(["echo", "in"]).stdout == "in\n"
 
 
 def test_slow_login_is_not_rejection(sshd: Sshd) -> None:

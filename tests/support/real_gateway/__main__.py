@@ -27,12 +27,12 @@ SEEDS = (1, 2, 3)
 # The reset comes after the first isolation, so the second finds that the gateway has lost its table of nftables.
 RESET_CAMPAIGN = """
 fault = [
-    { kind = "isolate", select = ["b1"], at_s = 2, for_s = 3 },
-    { kind = "isolate", select = ["b2"], at_s = 14, for_s = 3 },
+    { kind = "isolate", select = ["b1"], at_s = 6, for_s = 2 },
+    { kind = "isolate", select = ["b2"], at_s = 17, for_s = 2 },
 ]
 [campaign]
 name = "reset"
-duration_s = 22
+duration_s = 20
 voters = 5
 [workload]
 operations_per_s = 0.8

@@ -39,6 +39,7 @@ from .ssh_config import ADDRESS_FAMILIES, SshLogin, parse_destination, resolve_l
 from .ssh_keys import HostKeyMismatchError, KnownHostPolicy, RevokedHostKeyError, UnknownHostError
 
 CONNECT_TIMEOUT_S = 5.0
+MAX_HANDSHAKE_TIMEOUT_S = 20.0
 CHANNEL_TIMEOUT_S = 5.0  # on a dead link a new command would otherwise wait for an hour
 KEEP_ALIVE_S = 5
 KILL_GRACE_S = 1  # between SIGTERM and SIGKILL, for a command that has timed out
@@ -324,6 +325,7 @@ class SshGateway(_CommandRunner):
         self._refusal_reason = ""  # why the last login was refused
         self._backoff_s = MIN_BACKOFF_S
         self._retry_at_s = 0.0  # when to try to connect next
+        self._handshake_timeout_s = CONNECT_TIMEOUT_S
 
     def _execute_shell_line(self, line: str, host_timeout_s: float) -> Any:
         with self._session_slots:
@@ -427,18 +429,19 @@ class SshGateway(_CommandRunner):
         login = self.login
         configured_timeout = login.option("connecttimeout")
         timeout_s = max(CONNECT_TIMEOUT_S, int(configured_timeout) if configured_timeout.isdigit() else 0)
+        handshake_timeout_s = max(timeout_s, self._handshake_timeout_s)
         connection = _SingleOpenConnection(
             login.host,
             user=login.user,
             port=login.port,
-            connect_timeout=timeout_s,
+            connect_timeout=handshake_timeout_s,
             config=fabric.Config(
                 overrides={"load_ssh_configs": False, "runners": {"remote": _FastRemoteRunner}}, lazy=True
             ),
             connect_kwargs={
                 "auth_strategy": keys,
                 "transport_factory": host_policy.create_transport,
-                "banner_timeout": timeout_s,
+                "banner_timeout": handshake_timeout_s,
                 "auth_timeout": LOGIN_TIMEOUT_S,
                 "channel_timeout": CHANNEL_TIMEOUT_S,
             },
@@ -452,7 +455,7 @@ class SshGateway(_CommandRunner):
                 connection.connect_kwargs["sock"] = paramiko.ProxyCommand(shlex.join(command))
             elif not login.is_indirect:
                 connection.connect_kwargs["sock"] = _open_socket(login, timeout_s)
-            connection.open()
+            self._shake_hands(connection, handshake_timeout_s)
         except Exception as error:
             # Fabric closes only connections that logged in. With ten failed ones left open, sshd refuses new ones.
             connection.client.close()
@@ -462,6 +465,21 @@ class SshGateway(_CommandRunner):
             message = explain_login_error(self.spec, login, error, keys, host_policy)
             raise (error_class if is_refusal else absence_class)(message) from error
         return connection
+
+    def _shake_hands(self, connection: _SingleOpenConnection, timeout_s: float) -> None:
+        """A gateway that accepts the connection, but is too slow to go on, gets twice as long at the next attempt.
+
+        Each login that is given up still costs it time. With a fixed limit, the attempts of a run's connections can
+        keep a gateway that has just booted too busy for any of them to succeed.
+        """
+        started_s = time.monotonic()
+        try:
+            connection.open()
+        except Exception:
+            if time.monotonic() - started_s >= timeout_s:
+                self._handshake_timeout_s = min(2 * timeout_s, MAX_HANDSHAKE_TIMEOUT_S)
+            raise
+        self._handshake_timeout_s = CONNECT_TIMEOUT_S
 
     def open_stream(self, argv: Sequence[str]) -> CommandStream:
         """Starts a long-running interactive command, in a separate session on the same connection."""

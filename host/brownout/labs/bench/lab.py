@@ -503,7 +503,7 @@ class BenchLab(Lab):
 
     def infrastructure_failures(self) -> list[InfrastructureFailure]:
         """When the link proxy was gone, and when it or a serial agent stood still."""
-        if time.monotonic_ns() - self._proxy_log.answered_ns > PROXY_STATE_LIFE_NS:
+        if not self._path_watches or time.monotonic_ns() - self._proxy_log.answered_ns > PROXY_STATE_LIFE_NS:
             self._ask_proxy_for_state()
         standstills = [failure for watch in self._path_watches for failure in watch.reports.list_standstills()]
         return [*self._proxy_log.failures, *standstills]
