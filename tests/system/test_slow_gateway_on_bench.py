@@ -4,7 +4,7 @@ import json
 import subprocess
 import threading
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 import psutil
 import pytest
@@ -54,7 +54,7 @@ def throttled(process, pause_s, for_s):
 
     def throttle():
         while time.monotonic() < end_s and not stop.wait(0.02) and process.is_running():
-            with suspended(process):
+            with suppress(psutil.NoSuchProcess), suspended(process):  # the serial agent ends with its run
                 stop.wait(pause_s)
 
     (thread := threading.Thread(target=throttle)).start()
