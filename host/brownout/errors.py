@@ -167,7 +167,7 @@ def extra_install_command(extra: str, prefix: Path | None = None) -> str:
 
 def micropython_install_advice(processor: str = "", python_version: tuple[int, int] = sys.version_info[:2]) -> str:
     """Says how to get the `micropython` command. processor: as `uname -m` prints it, if it is not this machine's."""
-    own_build = "put MicroPython 1.24 or later on the PATH, such as Debian 13's or conda-forge's `micropython`"
+    own_build = "put a recent MicroPython on the PATH, such as conda-forge's `micropython`"
     if (processor or os.uname().machine) != "x86_64":
         return own_build
     if python_version <= NEWEST_PYTHON_WITH_MICROPYTHON:

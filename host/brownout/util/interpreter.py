@@ -20,6 +20,8 @@ CHOICE_VARIABLE = "BROWNOUT_MICROPYTHON"
 CONDA_FOLDER = Path(sys.prefix, "conda")  # where `make` installs conda-forge's packages
 PROBE_TIMEOUT_S = 30.0
 WHEEL_MODULE = b"micropython_unix"  # what the wheel's launcher imports
+NO_RAW_REPL = "it has no raw REPL, through which boards are flashed"  # such a build still runs users' projects
+ENTER_AND_LEAVE_RAW_REPL = b"\x01\x02\x04"  # Ctrl-A, Ctrl-B, Ctrl-D
 
 
 @dataclass(frozen=True)
@@ -53,6 +55,8 @@ def find_interpreter() -> Interpreter | None:
     tried = list(try_interpreters())
     if tried and not tried[-1].problem:
         return tried[-1]
+    if unflashable := [interpreter for interpreter in tried if interpreter.problem == NO_RAW_REPL]:
+        return unflashable[0]
     if os.environ.get(CHOICE_VARIABLE):
         raise RigError(f"{CHOICE_VARIABLE} names {tried[0].describe()}, but {tried[0].problem}; change or unset it")
     return None
@@ -69,7 +73,13 @@ def require_interpreter() -> Interpreter:
 def describe_passed_over() -> list[str]:
     """Says for each interpreter that would have come first why it was not taken."""
     unsuitable = [interpreter for interpreter in try_interpreters() if interpreter.problem]
-    return [f"passed over {interpreter.describe()}, because {interpreter.problem}" for interpreter in unsuitable]
+    taken = find_interpreter()
+    return [
+        f"it can run only your own projects, because {interpreter.problem}"
+        if interpreter == taken
+        else f"passed over {interpreter.describe()}, because {interpreter.problem}"
+        for interpreter in unsuitable
+    ]
 
 
 def _list_candidates() -> list[str]:
@@ -124,4 +134,17 @@ def _probe(path: str) -> Interpreter:
         last_line = (result.stdout + result.stderr).strip().rpartition("\n")[2] or f"exit code {result.returncode}"
         return Interpreter(path, "", is_from_wheel, f"it failed the trial ({last_line})")
     release, answer = lines[0], lines[-1]
-    return Interpreter(path, release, is_from_wheel, "" if answer == "suitable" else answer)
+    if answer != "suitable":
+        return Interpreter(path, release, is_from_wheel, answer)
+    return Interpreter(path, release, is_from_wheel, "" if _has_raw_repl(path) else NO_RAW_REPL)
+
+
+def _has_raw_repl(path: str) -> bool:
+    try:
+        command = [path, "-i", "-c", "pass"]
+        result = subprocess.run(
+            command, input=ENTER_AND_LEAVE_RAW_REPL, capture_output=True, timeout=PROBE_TIMEOUT_S, check=False
+        )
+    except subprocess.TimeoutExpired:
+        return False
+    return b"raw REPL" in result.stdout

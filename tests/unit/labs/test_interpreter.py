@@ -38,10 +38,12 @@ def write_program(path, text):
     return path
 
 
-def write_build(folder, prelude="", remark=""):
+def write_build(folder, prelude="", remark="", has_raw_repl=True):
     """Writes a `micropython` that runs the real one, with some code ahead of the script."""
     script = folder / "start.py"
-    program = write_program(folder / "micropython", f'# {remark}\nexec {require_interpreter().path} {script} "$@"')
+    real = require_interpreter().path
+    prompt = f'exec {real} "$@"' if has_raw_repl else "exit 0"
+    program = write_program(folder / "micropython", f'# {remark}\n[ "$1" = -i ] && {prompt}\nexec {real} {script} "$@"')
     script.write_text(f"{FAKE}\nsys.argv.pop(0)\n{prelude}\nexec(open(sys.argv[0]).read())\n")
     return program
 
@@ -85,6 +87,17 @@ def test_distribution_wins_over_wheel_and_old_build(tmp_path):
         result = run_in_bare_environment(tmp_path, [program.parent for program in programs], show)
         assert json.loads(result.stdout) == [str(expected), passed_over], result.stderr
     assert passed_over[0] in run_in_bare_environment(tmp_path, [old.parent], show).stderr
+
+
+def test_build_without_raw_repl_is_the_last_resort(tmp_path):
+    """Debian 13's is such a build."""
+    limited = write_build(tmp_path / "limited", has_raw_repl=False)
+    wheel = write_build(tmp_path / "wheel", remark="from micropython_unix import main")
+    show = "from brownout.labs.doctor import check_micropython; print(check_micropython())"
+    with_wheel = run_in_bare_environment(tmp_path, [limited.parent, wheel.parent], show).stdout
+    assert with_wheel.startswith(str(wheel)) and "no raw REPL" in with_wheel
+    alone = run_in_bare_environment(tmp_path, [limited.parent], show).stdout
+    assert alone.startswith(str(limited)) and "only your own projects" in alone
 
 
 @pytest.mark.parametrize("behaviour", ["works", "fails", "hangs"])
