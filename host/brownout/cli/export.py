@@ -89,15 +89,15 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
     """
     from ..history.folder import PLAN, TRIALS_FOLDER, read_json_object
     from ..history.runs import list_run_folders
-    from ..output.export import bundle as exporter
+    from ..output.export.bundle import SUFFIX, export
     from ..output.export.bundled_project import BundledProject
 
-    path = require_writable_file(out or Path(run.resolve().name + exporter.SUFFIX))
+    path = require_writable_file(out or Path(run.resolve().name + SUFFIX))
     if len(trials := list_run_folders(run / TRIALS_FOLDER)) == 1:  # A single kind of outage goes by its own name.
         run, path = trials[0], path.with_name(f"{trials[0].name}-{path.name}")
     project = BundledProject(run, all_files=all_files)
     with keep_foreign_text(path):
-        print_path(exporter.export(run, path, project=project))
+        print_path(export(run, path, project=project))
     if names := project.list_names():
         echo_line(f"included are these files of your project, which may hold passwords: {', '.join(names)}", err=True)
     if names and not (project.knows_use or all_files):
