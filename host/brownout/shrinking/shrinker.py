@@ -45,7 +45,7 @@ class StepShrinker:
     """
 
     def __init__(self, draft: Draft, trials: StepTrials, on_smaller: Callable[[Campaign], None]) -> None:
-        self.campaign, self._needs_ending, self._is_from_file = draft
+        self.campaign, self._needs_ending = draft
         self._trials, self._on_smaller = trials, on_smaller
         self._seeds = [ENDING_SEEDS[0]]  # a smaller campaign has to fail with each of these
         self._accepted: list[Campaign] = []  # those that have been the smallest, in their order
@@ -144,10 +144,7 @@ class StepShrinker:
         if key in self._passing or (self._trials.is_exhausted and not is_free):
             return False
         for seed in self._seeds:
-            # The code may have changed since a campaign's own steps were written. Their waits are then added to them.
-            is_patient = self._is_from_file and not self._accepted
-            failure = self._trials.run(campaign, seed, has_ending=self._needs_ending, is_patient=is_patient)
-            if failure is None:
+            if (failure := self._trials.run(campaign, seed, has_ending=self._needs_ending)) is None:
                 self._passing.add(key)
                 return False
         assert failure is not None

@@ -120,23 +120,14 @@ class StepTrials:
         seed: int = 1,
         *,
         has_ending: bool = True,
-        is_patient: bool = False,
         on_injector: Callable[[StepInjector], None] = lambda _injector: None,
     ) -> Failure | None:
-        """None if the rule holds, or the steps go beyond what the campaign assumes. The seed acts only after them.
-
-        is_patient: a step waits for its message, as in a real run. Otherwise it is skipped at once.
-        """
+        """None if the rule holds, or the steps go beyond what the campaign assumes. The seed acts only after them."""
         sessions = []
-
-        def prepare_injector(injector: StepInjector) -> None:
-            if not is_patient:
-                injector.leader.patience_ms = 0.0
-            on_injector(injector)
 
         def make_session(*arguments: Any) -> TrialSession:
             session = TrialSession(*arguments)
-            session.stops_after_steps, session.on_injector = not has_ending, prepare_injector
+            session.stops_after_steps, session.on_injector = not has_ending, on_injector
             sessions.append(session)
             return session
 
@@ -151,30 +142,25 @@ class StepTrials:
         if check is None or self.rule.find_in(check) is None or "steps" not in run.history.manifest:
             return None
         leader = sessions[0].injector.leader
-        return Failure(leader, check, run.history) if is_patient or keeps_assumptions(campaign, leader) else None
+        return Failure(leader, check, run.history) if keeps_assumptions(campaign, leader) else None
 
 
 def keeps_assumptions(campaign: Campaign, leader: Leader) -> bool:
-    """Whether the steps did without the sorts of fault that the failed run lacked, or that the campaign leaves out.
+    """Whether the steps did without the kinds of fault that the campaign leaves out.
 
-    Leaving steps out makes no new copy, power cut or drift, and the leader loses no more messages than it may. But it
+    Leaving steps out makes no new copy, power cut or drift, and the leader loses no message if none may be lost. But it
     can make a message late, or let another overtake it.
     """
-    max_transit_ms = USUAL_TRANSIT_MS + (campaign.network.worst_conditions[0] if campaign.network else 0.0)
-    if (leading := campaign.leading) is not None:
-        max_transit_ms, is_in_order = max(max_transit_ms, leading.arrive_within_ms), leading.in_order
-    elif {"hold", "delay"}.isdisjoint(campaign.explore_without):
+    if {"hold", "delay"}.isdisjoint(campaign.explore_without):
         return True
-    else:
-        is_in_order = True
+    link_delay_ms = campaign.network.worst_conditions[0] if campaign.network else 0.0
+    max_transit_ns = (USUAL_TRANSIT_MS + link_delay_ms) * NS_PER_MS
     last_places: dict[tuple[str, str], int] = {}
     for letter in leader.post.letters:
         if letter.delivered_ns is None:
             continue
         link = letter.sender, letter.receiver
-        if letter.delivered_ns - letter.sent_ns > max_transit_ms * NS_PER_MS:
-            return False
-        if is_in_order and letter.place < last_places.get(link, 0):
+        if letter.delivered_ns - letter.sent_ns > max_transit_ns or letter.place < last_places.get(link, 0):
             return False
         last_places[link] = letter.place
     return True

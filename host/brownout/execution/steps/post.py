@@ -32,9 +32,7 @@ class Letter:
     sent_ns: int
     delivered_ns: int | None = None
     place: int = 0  # how many deliveries came before its own
-    is_lost: bool = False  # a power cut or a boot keeps it from arriving by itself
-    is_unclaimed: bool = False  # it has arrived by itself, and no step has named it since
-    is_overdue: bool = False  # the steps have waited in vain meanwhile, so it is too late for them
+    is_lost: bool = False  # its receiver has been without power since it was sent
 
 
 class Post:
@@ -110,19 +108,7 @@ class Post:
     ) -> Iterator[Letter]:
         """The newest first."""
         letters = self._by_link_and_kind[sender, receiver, kind]
-        return (
-            letter
-            for letter in reversed(letters)
-            if not letter.is_overdue and (may_be_copy or letter.delivered_ns is None)
-        )
-
-    def claim_arrived(self, step: Step) -> bool:
-        """Whether such a message has arrived by itself, before this step could deliver it."""
-        for letter in reversed(self._by_link_and_kind[step.sender, step.board, step.gets]):
-            if letter.is_unclaimed:
-                letter.is_unclaimed = False
-                return True
-        return False
+        return (letter for letter in reversed(letters) if may_be_copy or letter.delivered_ns is None)
 
     def lose_letters_to(self, board: str) -> None:
         for letter in self.letters:
