@@ -18,7 +18,7 @@ from functools import partial
 from ...config.faults.planned import PlannedFault
 from ...history.types import FaultRecord, FaultStage
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
-from .background import has_witnesses
+from .background import can_read_store
 from .requests import PendingOperation, RequestLoop
 from .slots import ClientSlot
 from .source import RequestSource
@@ -50,7 +50,7 @@ class AroundFaultClients(RequestSource):
             return
         if name := self._choose_log_operation():
             self._clients.append(FaultClient(loop, name))
-        if plan.rumours_per_s and has_witnesses(loop):
+        if plan.rumours_per_s and can_read_store(loop):
             self._clients.append(FaultClient(loop, "read"))
 
     def _choose_log_operation(self) -> str | None:

@@ -17,9 +17,14 @@ WITNESS_PROBABILITY = 0.5  # the share of gossip writes after which some board i
 MAX_WITNESS_DELAY_S = 0.4
 
 
+def can_read_store(loop: RequestLoop) -> bool:
+    """False if a user's protocol has given `read` another meaning."""
+    return loop.operation_spec("read").key is random_gossip_key
+
+
 def has_witnesses(loop: RequestLoop) -> bool:
     """Whether the run reads its gossip keys while the load goes on."""
-    return not loop.plan.is_brief and loop.operation_spec("read").key is random_gossip_key
+    return not loop.plan.is_brief and can_read_store(loop)
 
 
 class RumourClients(RequestSource):
