@@ -194,6 +194,7 @@ def test_bundle_is_one_archive_that_runs_elsewhere(tmp_path):
         assert files == {"main.py", "link.py", "level.txt", *extra_files}
         assert all((b"notes.txt" in copy.read_bytes()) == bool(extra_files) for copy in run.rglob("program.zip"))
     run_brownout("check", str(run), code=1)
+    assert "brownout replay" not in (run / "README.txt").read_text()
     command = (run / "README.txt").read_text().splitlines()[-1].split()[1:]
     rows = run_brownout_json(run.parent, *command, allowed_codes=(1,))["outages"]
     assert {row["outage"]: row["result"] for row in rows}["broker restart"] == "invalid"

@@ -157,7 +157,7 @@ class RunCommand:
         if not any(campaign.expects for campaign in self._campaigns.values()):
             warn_of_idle_options(["require_expected"], "no campaign has `expects`")
         if not self._rig.place.is_wired:
-            warn_of_idle_options(["resume", "afresh"], "only a run on real boards can be resumed")
+            warn_of_idle_options(["resume", "afresh"], "only a run on real boards can be resumed; name them with --rig")
 
     # Running.
 

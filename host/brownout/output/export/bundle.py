@@ -22,7 +22,7 @@ from ...errors import UsageError
 from ...execution.recording.rerun_command import CAMPAIGN_COPY
 from ...history import integrity
 from ...history.checkpoint import RESUME_FOLDER
-from ...history.folder import FAULTS, MANIFEST, REPORT, TRIALS_FOLDER, VERDICT, read_json_object
+from ...history.folder import FAULTS, MANIFEST, PLAN, REPORT, TRIALS_FOLDER, VERDICT, read_json_object
 from ...history.runs import list_run_folders
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...util.atomic_write import replace_atomically
@@ -32,9 +32,9 @@ SUFFIX = ".tar.gz"
 README_TEMPLATE = """The run {run}, of brownout. In the folder where you have unpacked it:
 
     brownout check {run}
-    brownout replay {run}
     brownout report {run}
 """
+REPLAY_README_TEMPLATE = "    brownout replay {run}\n"
 PROJECT_README_TEMPLATE = """
 The folder {run}/project has the project. To run the test again on that copy:
 
@@ -72,6 +72,8 @@ def _format_readme(folders: Sequence[Path], project: BundledProject) -> str:
     """folders: that of the run, and then those of its trials."""
     run_name, manifest = folders[0].resolve().name, read_json_object(folders[0], MANIFEST)
     text = README_TEMPLATE.format(run=run_name)
+    if not read_json_object(folders[0], PLAN).get("under_test"):  # a user's own firmware records nothing to replay
+        text += REPLAY_README_TEMPLATE.format(run=run_name)
     campaigns = [folder / CAMPAIGN_COPY for folder in folders if (folder / CAMPAIGN_COPY).exists()]
     if not (project.files and campaigns):
         return text
