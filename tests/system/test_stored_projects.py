@@ -38,7 +38,7 @@ def test_bundle_can_be_shrunk_without_the_project(tmp_path):
     write_files(here, {"app.toml": CAMPAIGN, **files})
     assert run_in_process("run", "app.toml", "--rig", "sim", "--seed", "1", folder=here).returncode == 1
     stderr = run_in_process("bundle", folder=here).stderr
-    assert "may hold passwords: main.py\n" in stderr and "(--all-files): secrets.py\n" in stderr
+    assert "may hold passwords: main.py, secrets.py\n" in stderr
     with tarfile.open(next(here.glob("*.tar.gz"))) as archive:
         for member in archive:
             (there / member.name).parent.mkdir(parents=True, exist_ok=True)
