@@ -84,7 +84,7 @@ def test_verdict_of_the_judging_process_is_that_of_check(long_run):
 
 def test_long_report_has_kinds_trends_and_every_fault(long_run):
     page, verdict = write_report(long_run).read_text(), json.loads((long_run / "verdict.json").read_text())
-    for heading in ("Each kind of fault", "The worst faults", "Median spread of an update"):
+    for heading in ('id="recovery-parts"', "The slowest cases", "Median spread of an update"):
         assert heading in page
     lines = (long_run / "faults.csv").read_text().splitlines()[1:]
     assert len(lines) == len(verdict["metrics"]["faults"]) > 200
