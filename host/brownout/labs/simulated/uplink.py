@@ -82,7 +82,8 @@ class SimUplink:
             board.node.emit_at(board.now_ms(), schema.CONNECTED, ("mqtt",))
         else:  # a degraded board, or the firmware of an earlier release
             board.node.emit(schema.CONNECTED, ("mqtt",))
-        board.note_link_up()
+        if hasattr(board, "note_link_up"):  # earlier firmware is not told
+            board.note_link_up()
         board.work()
         for packet in list(self._unacknowledged):
             self._transmit_packet(packet, life)
