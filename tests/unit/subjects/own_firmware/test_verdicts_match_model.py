@@ -101,7 +101,8 @@ def describe_row_error(case):
     writes = (proof.evidence.get(board, {}).get("wrote", True) for proof in proofs for board in proof.boards)
     if (case.rig.under_test.only, case.verdict) == ("power cut in a write", "valid") and not any(writes):
         return f"no cut met a write, but the trial has the rows {rows}" if rows else None
-    if not rows and case.verdict == "invalid":
+    # An outage is acquitted of what came before it. A later one of the same trial may still be in doubt.
+    if case.verdict == "invalid" and all(row["result"] == "unknown" for row in rows):
         failed_s = min(device.misbehaved_s for device in case.rig.devices.values() if device.has_misbehaved)
         return None if failed_s * 1e9 < case.history.faults[0].at_ns else "its outage was acquitted, but came first"
     (row,) = rows
