@@ -438,7 +438,7 @@ def test_board_that_gives_up_on_its_peer_is_told_so(tmp_path, new_outage):
     display = "while radio.recv(10_000)[0]: print('got')\ntime.sleep(9999)"
     new_outage(RADIO + display, RADIO + "while True: radio.send(PEER, 'x'), time.sleep(1)")
     run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "power cut")
-    assert "it looks for b2 only once" in run_in_process(*run, folder=tmp_path).stdout
+    assert "b2, which it needs, was off too" in run_in_process(*run, folder=tmp_path).stdout
 
 
 def test_outage_that_leaves_no_difference_does_not_spoil_the_run(tmp_path, new_outage):

@@ -251,7 +251,11 @@ class SimulatedBoard(ProgramBoard):
         requests = files.take_contents(files.requests_fd)
         for line in requests.splitlines():
             request, _, argument = line.decode(errors="replace").partition(" ")
-            self._handle_rom_request(request, argument)
+            if request == "overflows":
+                # The board's wait there begins at the end of this turn, which may have lasted some milliseconds.
+                self.overflow_ns = 1000 * (busy_until_us - ORIGIN_US)
+            else:
+                self._handle_rom_request(request, argument)
         if kind == WAIT:
             if held_until_us := self._pace_console(output):
                 busy_until_us, until_us = max(busy_until_us, held_until_us), max(until_us, held_until_us)
@@ -277,8 +281,6 @@ class SimulatedBoard(ProgramBoard):
         number, _, rest = argument.partition(" ")
         if request == "send":
             self._sockets[int(number)].write(bytes.fromhex(rest))
-        elif request == "overflows":
-            self.overflow_ns = self._engine.now_ns
         elif request == "connect":
             self._sockets[int(number)] = self._connect(int(rest))
         elif request == "close":
