@@ -40,6 +40,7 @@ from .ssh_keys import HostKeyMismatchError, KnownHostPolicy, RevokedHostKeyError
 
 CONNECT_TIMEOUT_S = 5.0
 MAX_HANDSHAKE_TIMEOUT_S = 20.0
+CLOSE_PATIENCE_S = 1.0  # how long closing waits for a login that is under way
 CHANNEL_TIMEOUT_S = 5.0  # on a dead link a new command would otherwise wait for an hour
 KEEP_ALIVE_S = 5
 KILL_GRACE_S = 1  # between SIGTERM and SIGKILL, for a command that has timed out
@@ -326,6 +327,7 @@ class SshGateway(_CommandRunner):
         self._backoff_s = MIN_BACKOFF_S
         self._retry_at_s = 0.0  # when to try to connect next
         self._handshake_timeout_s = CONNECT_TIMEOUT_S
+        self._unfinished_login: _SingleOpenConnection | None = None
 
     def _execute_shell_line(self, line: str, host_timeout_s: float) -> Any:
         with self._session_slots:
@@ -473,12 +475,15 @@ class SshGateway(_CommandRunner):
         keep a gateway that has just booted too busy for any of them to succeed.
         """
         started_s = time.monotonic()
+        self._unfinished_login = connection
         try:
             connection.open()
         except Exception:
             if time.monotonic() - started_s >= timeout_s:
                 self._handshake_timeout_s = min(2 * timeout_s, MAX_HANDSHAKE_TIMEOUT_S)
             raise
+        finally:
+            self._unfinished_login = None
         self._handshake_timeout_s = CONNECT_TIMEOUT_S
 
     def open_stream(self, argv: Sequence[str]) -> CommandStream:
@@ -525,8 +530,14 @@ class SshGateway(_CommandRunner):
             self._connection = None
 
     def close(self) -> None:
-        with self._connect_lock:
+        # A login holds the lock until its timeout if the gateway hangs, and other threads may be waiting to try theirs.
+        while not self._connect_lock.acquire(timeout=CLOSE_PATIENCE_S):
+            if (login := self._unfinished_login) is not None:
+                login.client.close()
+        try:
             self._close_connection()
+        finally:
+            self._connect_lock.release()
         if self._jump_host is not None:
             self._jump_host.close()
 
