@@ -30,7 +30,8 @@ def run_under_systemd(root: Path, machine_dir: Path, program: str, *args: str) -
         "/usr/bin/env",
         f"PYTHONPATH={support_dir}",
     ]
-    path = os.pathsep.join([str(Path(sys.executable).parent), os.defpath, "/usr/sbin", "/sbin"])
+    own_folders = [Path(sys.executable).parent, Path(sys.prefix, "conda", "bin"), Path(sys.prefix, "conda", "sbin")]
+    path = os.pathsep.join([*map(str, own_folders), os.defpath, "/usr/sbin", "/sbin"])
     result = subprocess.run(
         ["unshare", "-m", *command, sys.executable, str(support_dir / program), *args, str(result_file)],
         env={"PATH": path}, capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
