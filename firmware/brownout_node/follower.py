@@ -22,6 +22,7 @@ DELIVER = 1  # argument: the message's source
 WAKE = 2  # timers that are due expire
 TICK = 3
 RELEASE = 4  # argument: after how many milliseconds
+RESEND = 5  # argument: an address, to which the board sends the message once it runs freely
 JOURNAL_RELEASED = 14  # a journal key; a boot that finds it is not led
 MAX_EARLY_MESSAGES = 32  # from boards that were released a moment sooner
 # In a flight recording (core/recorder.py), an order is an entry of the kind OTHER with this byte, and then ORDER_DATA.
@@ -43,6 +44,7 @@ class Follower:
         self.node_hooks = replica.hooks
         self._replica = replica
         self._early_messages = []
+        self._resent_messages = []
         self._order_number = 0
         self._answer = b""
         self._is_booting = True
@@ -108,6 +110,10 @@ class Follower:
             uptime = codec.pack("u", (self._replica.now(),))[1:]
             ready[2][:] = [_replace_time(event, uptime) for event in ready[2]]
         self._is_booting = False
+        if self._resent_messages and not self.is_led:  # the node has counted and recorded these already
+            ready = ready or ([], [], [])
+            ready = (ready[0], self._resent_messages + ready[1], ready[2])
+            self._resent_messages = []
         return ready
 
     # Orders.
@@ -125,7 +131,9 @@ class Follower:
 
     def obey(self, action, now_ms, argument, data):
         """Carries out one order. The simulator calls this directly."""
-        if action == FETCH:
+        if action == RESEND:
+            self._resent_messages.append((argument, data))
+        if action in (FETCH, RESEND):
             return
         replica = self._replica
         self.led_ms = now_ms

@@ -112,7 +112,8 @@ def test_last_screen(name, tmp_path, request):
         golden_file.write_text(text, encoding="utf-8")
 
     assert exit_code == expected_code, text
-    assert len(lines) < LINES and max(map(len, lines)) <= COLUMNS, text
+    assert max(map(len, lines)) <= COLUMNS, text
+    assert len(lines) < LINES or "these steps alone" in text, text  # a shrunk story is told whole
     expected_text = golden_file.read_text(encoding="utf-8")
     # The times of a MicroPython project move with each change to a stand-in, so only the words around them count.
     if "outage" in command:

@@ -5,11 +5,13 @@ A run that missed them has not tested what the script was written for, so it is 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from ..history.finding_kinds import Remedy
 from ..history.manifest import StepsRecord, WaitRecord
 from ..history.types import Check, Verdict
+from ..history.verdict import LEFT_STEPS_KEY
 from ..util.plurals import format_count, join_names
 from .analysis.run import Run
 from .evidence import Findings
@@ -54,23 +56,45 @@ def _describe_steps(run: Run, record: StepsRecord, findings: Findings) -> str:
         return "the run ended before the boards ran freely"
     findings.metrics |= {"skipped_steps": len(skipped), "clocks_held_s": record["held_s"]}
     detail = f"the boards followed {format_count(len(steps), 'step')}"
-    if skipped:
-        step = steps[skipped[0]]
-        reason = (
-            f"{step['board']} got no {step['gets']} from {step['sender']}" if "gets" in step else "it was impossible"
-        )
-        detail = f"the boards left the steps at number {skipped[0] + 1} of {len(steps)}: {reason}"
-        if not run.limits.allow_idle_faults:
-            findings.open(detail, remedy="correct that step, or set allow_idle_faults in [checks]")
+    # A step that can no longer work says most, even if the boards have left an earlier one.
+    stale = [*record.get("renamed", ()), *record.get("unstruck", ())]
+    if departures := stale or skipped or record.get("differing"):
+        index = min(departures)
+        detail = f"the boards left the steps at number {index + 1} of {len(steps)}: "
+        detail += _explain_departure(steps[index], index, record)
+        remedy: str = Remedy.STALE_STEPS if stale else Remedy.LEFT_STEPS
+        if skipped and not run.limits.allow_idle_faults:
+            remedy = "correct that step, or set allow_idle_faults in [checks]"
+            findings.open(detail, remedy=remedy)
+        elif stale and "leading" in run.history.plan:  # the files of earlier releases only get the warning
+            findings.open(detail, remedy=remedy)
+        findings.metrics[LEFT_STEPS_KEY] = {"number": index + 1, "detail": detail, "remedy": str(remedy)}
     return f"{detail}; their protocols' clocks were held for {record['held_s']:.1f} s"
 
 
+def _explain_departure(step: Mapping[str, Any], index: int, record: StepsRecord) -> str:
+    if index in record.get("renamed", ()):
+        return f"the code no longer has the message {step['gets']}"
+    if index in record.get("unstruck", ()):
+        return f"the power cut of {step['board']} never struck"
+    if index not in record["skipped"]:
+        return f"{step.get('board', 'they')} sent, stored or scheduled something else than in the failed run"
+    if "gets" in step:
+        return f"{step['board']} got no {step['gets']} from {step['sender']}"
+    return "it was impossible"
+
+
 def drop_doubts_beside_violation(checks: Sequence[Check]) -> list[Check]:
-    """A run that has failed needs no warning that it may have missed its failure."""
-    has_failed = any(check.verdict is Verdict.INVALID for check in checks)
-    return [
-        check for check in checks if not (has_failed and check.name == "order" and check.verdict is Verdict.UNKNOWN)
-    ]
+    """A run that has failed needs no warning that it may have missed its failure. It still says where it left steps."""
+    if not any(check.verdict is Verdict.INVALID for check in checks):
+        return list(checks)
+    kept = []
+    for check in checks:
+        if check.name != "order" or check.verdict is not Verdict.UNKNOWN:
+            kept.append(check)
+        elif left := check.metrics.get(LEFT_STEPS_KEY):
+            kept.append(Check(check.name, Verdict.VALID, left["detail"], metrics=check.metrics))
+    return kept
 
 
 def _describe_unmet_wait(wait: WaitRecord) -> str:

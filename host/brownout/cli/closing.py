@@ -1,6 +1,7 @@
 """Prints the end of a run: why it has its verdict, the verdict, and what to type next.
 
-On a terminal this fits one screen: the first violation is told in full, and the other checks are folded into a line.
+On a terminal this fits one screen, unless a shrunk story is longer: the first violation is told in full, and the other
+checks are folded into a line.
 Scripts read the output of a pipe or of --plain, so there each check keeps a line of its own.
 """
 
@@ -10,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ..history.verdict import CheckDocument, VerdictDocument
+from ..history.verdict import LEFT_STEPS_KEY, CheckDocument, VerdictDocument
 from ..util.plurals import format_count, join_names
 from .printing import align_columns, rich_console, styled_text
 from .runs import VERDICT_COLOURS
@@ -101,6 +102,8 @@ def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
     headline = layout.wrap("", story.title.capitalize(), "bold red", 1) if story.title else []
     headline += layout.wrap("", f"{story.check}: {story.headline}", "bold", MAX_HEADLINE_LINES)
     headline += layout.wrap("", story.heading, "yellow", MAX_OMISSION_LINES) if story.heading else []
+    if story.is_shrunk:  # each of its steps is needed, and so is each of their words
+        return [*headline, *_list_steps(story, story.steps, layout, ())]
     # Before a step is left out, the lesser ones on the way to the offence are cut to one line.
     ranked = [story.steps[index] for index in rank_steps(story.steps)]
     leading = [step for step in ranked if step.distance and step.cause][:MAX_FULL_STEPS]
@@ -143,16 +146,18 @@ def _list_steps(story: Story, steps: Sequence[Step], layout: Layout, brief_steps
         if column and step in brief_steps:
             lines += layout.wrap(head, step.brief or text, style, 1)
         else:
-            lines += _wrap_unlike(lines, layout, head, text, style)
+            lines += _wrap_unlike(lines, layout, head, text, style, None if story.is_shrunk else MAX_STEP_LINES)
     return lines
 
 
-def _wrap_unlike(earlier: Sequence[Line], layout: Layout, head: str, text: str, style: str) -> list[Line]:
+def _wrap_unlike(
+    earlier: Sequence[Line], layout: Layout, head: str, text: str, style: str, max_lines: int | None
+) -> list[Line]:
     """Similar steps can end in the same words. Such a step is broken earlier, so that no line seems to be repeated."""
-    lines = layout.wrap(head, text, style, MAX_STEP_LINES)
+    lines = layout.wrap(head, text, style, max_lines)
     is_repeated = any(line == other for line, _ in lines[1:] for other, _ in earlier)
     if is_repeated and layout.width is not None and layout.width > len(head) + 2 * LABEL_WIDTH:
-        return _wrap_unlike(earlier, Layout(layout.width - LABEL_WIDTH), head, text, style)
+        return _wrap_unlike(earlier, Layout(layout.width - LABEL_WIDTH), head, text, style, max_lines)
     return lines
 
 
@@ -206,6 +211,10 @@ def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool
     for check in document["checks"] if verdict == "valid" and is_folded else ():
         if check.get("metrics", {}).get("unmet_waits"):  # it has passed without reaching what the script aims at
             lines += layout.label(check["name"], check["detail"], "yellow", MAX_STEP_LINES)
+    for check in document["checks"] if verdict != "unknown" else ():
+        if left := check.get("metrics", {}).get(LEFT_STEPS_KEY):
+            lines += layout.label("steps", left["detail"], "yellow")
+            lines += layout.label("to do", left["remedy"]) if verdict == "valid" else []
     if judged_text := describe_judged_share(document):
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:
@@ -224,6 +233,8 @@ def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[
     lines = [(f"{'report':{LABEL_WIDTH}}{folder / REPORT}", "")] if (folder / REPORT).exists() else []
     if story is not None and (advice := advise_on_violation(story)):
         lines = layout.label("to do", advice) + lines
+    if story is not None and story.is_cut_short:
+        lines += layout.label("note", "shrinking this story was cut short; the command `smaller` finishes it")
     commands = {"run again": rerun_command.command_for_run(folder, relative=True, outage=story.outage if story else "")}
     for label, command in (commands | (list_next_commands(story, folder) if story else {})).items():
         lines += layout.command(label, command) if command else ()

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import math
+import shlex
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
     RunOnRig = Callable[[Campaign, int], list[CheckDocument]]  # takes a seed
 
 DEFAULT_TIME_LIMIT = "5m"
+LONGER_FACTOR = 6  # for the time limit of a command that finishes the shrinking
+MAX_UNFINISHED_STEPS = 60  # a result that was cut short is told only if it is this small
 SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
 
 
@@ -134,7 +138,11 @@ def shrink(
         notes = [f"the smallest so far is kept in {file}" if job.is_written and file.exists() else "", str(interrupt)]
         raise KeyboardInterrupt("\n".join(filter(None, notes))) from None
     document = _shrink_result_to_json(result, file, rig_name, verified)
-    print_result(as_json, document, lambda: _print_shrink_result(result, run, file, rig_name, verified))
+    finish = ""
+    if result.ended == "time limit":
+        options = {"--rig": target and rig_name, "--check": check, "--firmware": firmware, "--out": file}
+        finish = document["finish"] = _format_longer_command(run, options, max(time_limit_s, result.seconds))
+    print_result(as_json, document, lambda: _print_shrink_result(result, run, file, rig_name, verified, finish))
     return 1
 
 
@@ -289,12 +297,15 @@ def _shrink_result_to_json(result: ShrinkResult, file: Path, rig: str, verified:
     return document
 
 
-def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, verified: Verification) -> None:
+def _print_shrink_result(
+    result: ShrinkResult, run: Path, file: Path, rig: str, verified: Verification, finish: str
+) -> None:
     from ..execution.recording import rerun_command
 
     console = rich_console()
     rates = list(_describe_failure_rates(result, rig, verified))
-    if is_screen_folded() and result.ended == "smallest" and not result.runs_on_rig:
+    is_told = result.ended == "smallest" or 0 < len(result.campaign.steps) <= MAX_UNFINISHED_STEPS
+    if is_screen_folded() and is_told and not result.runs_on_rig:
         _print_story_of(result.campaign, SCREEN_LINES - SUMMARY_LINES - len(rates))
     window = "" if result.window_s is None else ", from {:.0f} s to {:.0f} s of the run".format(*result.window_s)
     console.print(f"from      {_format_campaign_size(result.before)}{window}")
@@ -309,6 +320,17 @@ def _print_shrink_result(result: ShrinkResult, run: Path, file: Path, rig: str, 
     # Use the run's firmware, since the campaign may pass with the installed firmware.
     fails_on_rig = result.rig and not result.campaign.chance
     console.print(f"run it    {rerun_command.command_for_campaign(file, run, rig if fails_on_rig else 'sim')}")
+    if finish:
+        console.print("note      the time limit has cut the shrinking short")
+        console.print(f"finish it {finish}", soft_wrap=True)
+
+
+def _format_longer_command(run: Path, options: Mapping[str, object], spent_s: float) -> str:
+    """The same command with more time."""
+    arguments = ["brownout", "shrink", str(run), "--time-limit", f"{math.ceil(LONGER_FACTOR * spent_s / 60)}m"]
+    for option, value in options.items():
+        arguments += [option, str(value)] if value else []
+    return shlex.join(arguments)
 
 
 def _print_story_of(campaign: Campaign, max_lines: int) -> None:
@@ -326,6 +348,7 @@ def _print_story_of(campaign: Campaign, max_lines: int) -> None:
 def _describe_failure_rates(result: ShrinkResult, rig: str, verified: Verification) -> Iterator[str]:
     if counts := result.runs_on_rig:
         yield f"in {counts['violated']} of its {format_count(counts['runs'], 'run')} on {rig} while it was shrunk"
+        yield "only boards show this failure; the simulator did not reproduce it"
     else:
         yield f"in {100 * result.rate:.0f}% of simulated runs"
     if result.rate_on_model is not None:

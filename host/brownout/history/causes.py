@@ -42,7 +42,11 @@ class ToldStep(TypedDict):
     is_fault: bool  # a loss of power, a boot, a copy or a late message
 
 
-class ShrunkSteps(TypedDict):
+class FurtherShrunkSteps(TypedDict, total=False):
+    has_other_arrivals: bool  # messages that the steps do not tell have arrived, without an effect
+
+
+class ShrunkSteps(FurtherShrunkSteps):
     steps: list[ToldStep]
     board_count: int  # there may be fewer than in the run
     ended_s: float
@@ -53,6 +57,7 @@ class ShrunkSteps(TypedDict):
 
 class FurtherCauses(TypedDict, total=False):
     shrunk: ShrunkSteps  # with it, the lists and values of Causes are empty
+    is_cut_short: bool  # shrinking has used up its work; without `shrunk`, the file says nothing else
     is_traced: bool  # False if all comes from the observations that boards have reported, which show only restarts
     # Only earlier releases wrote the following.
     enough: list[str]  # the ids of faults with which alone a simulation broke the same rule

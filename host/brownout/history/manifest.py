@@ -94,7 +94,15 @@ class ScriptRecord(TypedDict):
     waits: list[WaitRecord]
 
 
-class StepsRecord(TypedDict):
+class StaleSteps(TypedDict, total=False):
+    """Signs that the code has changed since the steps were written. Each list has indexes of steps."""
+
+    unstruck: list[int]  # power cuts that never came
+    renamed: list[int]  # deliveries of a type of message that the code no longer has
+    differing: list[int]  # the boards did something else than the step's `did` says
+
+
+class StepsRecord(StaleSteps):
     skipped: list[int]  # the indexes of the steps that were not possible, as when their message was never sent
     held_s: float  # for how long the protocols' clocks stood still, in all
     released_ns: int | None  # when the boards began to run freely; None if the run ended before that

@@ -7,6 +7,7 @@ from typing import Any, NotRequired, TypedDict
 from .evidence_types import Evidence, NoteEvidence
 
 NOT_TRIED = "not tried"  # a result in an OutageRow
+LEFT_STEPS_KEY = "left_steps"  # a metric of `order`: the `number` of the step that boards left, `detail` and `remedy`
 
 
 class FindingFields(TypedDict, total=False):

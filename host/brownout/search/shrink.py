@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import takewhile
 
@@ -44,7 +44,7 @@ from .outage_shrinker import OutageShrinker
 from .record_shrinker import RecordShrinker
 from .reproduce.aim import SAMPLE_SIZE, aim_at_rig
 from .reproduce.by_steps import shrink_to_steps
-from .reproduce.on_rig import RigOracle, RigShrinker
+from .reproduce.on_rig import RigOracle, RigShrinker, iter_scripts
 from .reproduce.own_firmware import aim_outages_at_rig
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
@@ -280,7 +280,13 @@ def shrink_on_rig(run: FailedRun, oracle: RigOracle, progress: Callable[[str, di
     has_same_boards = {board.name for board in run_plan.boards} <= {board.name for board in rig.boards}
     campaign = replace(make_planned_campaign(run, run_plan, keeps_names=has_same_boards), sim={})
     shrinker = RigShrinker(oracle, campaign, progress)
-    if not shrinker.find_failing_stretch(find_planned_time_s(run, run_plan, oracle.check)):
+    scripts: Iterable[Campaign] = ()
+    if run_plan.subject.has_clients and not (run_plan.waits or run_plan.steps):
+        # With the run's own requests the failure no longer depends on a random load, and so not on the seed.
+        listed = make_explicit_campaign(run, run_plan, include_after_heal=True, keeps_names=has_same_boards)
+        scripts = iter_scripts(replace(listed, sim={}), run.violation_times_s.get(oracle.check))
+    planned_s = find_planned_time_s(run, run_plan, oracle.check)
+    if not (shrinker.find_failing_script(scripts) or shrinker.find_failing_stretch(planned_s)):
         advice = "try a longer --time-limit" if oracle.is_out_of_time else "look at its report instead"
         raise oracle.rig_error or UsageError(
             f"the run's faults did not violate {oracle.check} again on rig {rig.name!r},"

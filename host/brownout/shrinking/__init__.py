@@ -1,6 +1,7 @@
 """Shrinks a simulated failure to the few inputs that cause it, after the idea of DEMi (Scott and others, NSDI 2016).
 
     recording.py  simulates the run again, and notes what each board received
+    link_record.py  measures how far that run's messages were late or lost
     endings.py    makes campaigns of those steps, with what has to follow them
     trials.py     leads simulated boards through a list of steps, and says whether they break the same rule
     shrinker.py   leaves steps out for as long as they do

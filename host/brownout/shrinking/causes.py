@@ -32,6 +32,7 @@ FIRST_TRIAL_CALLS = 80_000  # for all trials together, unless they get the list 
 MAX_TRIAL_CALLS = 200_000  # if they do
 PROMISING_STEPS = 150
 MAX_TOLD_STEPS = 60  # more would say less than the check's own proof does
+MAX_TOLD_OWN_STEPS = 500  # of a campaign with steps, whose user has asked for them
 
 
 def find_causes(
@@ -43,20 +44,25 @@ def find_causes(
     has_hang = any(crash.get("is_hang") for crash in manifest.get("crashes", ()))
     if first is None or has_hang or "storm" in manifest or not (can_follow_steps(plan) and (is_short or plan.steps)):
         return None
-    shrunk = None
+    shrunk, is_cut_short = None, False
     # The user's code may print, and may fail in any way on a shorter run. The run must still get its report.
     try:
         with redirect_stdout(StringIO()):
-            shrunk = _find_steps(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"])
+            shrunk, is_cut_short = _find_steps(
+                plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"]
+            )
     except Exception as error:
         if not isinstance(error, RigError | UsageError) and user_code_location(error) is None:
             warnings.warn(f"an error in Brownout has left this run's story without steps: {error!r}", stacklevel=1)
-    if shrunk is None:
+    if shrunk is None and not is_cut_short:
         return None
     at_s = first["first"]["at_s"]
-    return Causes(
-        check=first["name"], at_s=at_s, faults=[], effects=[], offence=None, path=[], values={}, shrunk=shrunk
-    )
+    causes = Causes(check=first["name"], at_s=at_s, faults=[], effects=[], offence=None, path=[], values={})
+    if shrunk is not None:
+        causes["shrunk"] = shrunk
+    if is_cut_short:
+        causes["is_cut_short"] = True
+    return causes
 
 
 def _estimate_calls(plan: Plan, manifest: Mapping[str, Any]) -> float:
@@ -66,27 +72,29 @@ def _estimate_calls(plan: Plan, manifest: Mapping[str, Any]) -> float:
     return calls * max(1.0, plan.duration_s * 1e9 / ended_ns)
 
 
-def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str) -> ShrunkSteps | None:
+def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str) -> tuple[ShrunkSteps | None, bool]:
+    """Also returns whether shrinking was cut short."""
     recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise)
     if (check := find_violated_check(recording.run.history, check_name)) is None:
-        return None
+        return None, False
     trials = StepTrials(rig, BrokenRule.of(check), FIRST_TRIAL_CALLS)
     drafts = iter_drafts(recording, check)
     if plan.steps:  # the story is that of the campaign's own steps
-        return next(filter(None, (tell_steps(draft, trials) for draft in drafts)), None)
+        return next(filter(None, (tell_steps(draft, trials) for draft in drafts)), None), False
 
     def allow_more_trials(smallest: Campaign) -> None:
         if len(smallest.steps) <= PROMISING_STEPS:
             trials.max_calls = MAX_TRIAL_CALLS
 
     draft = shrink_steps(drafts, trials, allow_more_trials)
-    return None if draft is None else tell_steps(draft, trials)
+    is_cut_short = trials.is_out_of_calls
+    return None if draft is None else tell_steps(draft, trials), is_cut_short
 
 
 def tell_steps(draft: Draft, trials: StepTrials) -> ShrunkSteps | None:
     """None if they keep the rule, or are none or too many."""
     narrator = Narrator(draft.campaign)
-    failure = trials.run(draft.campaign, has_ending=draft.needs_ending, on_injector=narrator.attach)
+    failure = trials.run(draft.campaign, has_ending=draft.needs_ending, is_patient=True, on_injector=narrator.attach)
     if failure is None:
         return None
     document = TimeConverter(failure.history).convert_times(check_to_json(failure.check))
@@ -95,10 +103,12 @@ def tell_steps(draft: Draft, trials: StepTrials) -> ShrunkSteps | None:
     steps = narrator.tell(failure.history, {(one["board"], one.get("boot"), one.get("sequence")) for one in events})
     # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
     is_only_silence = draft.needs_ending and failure.leader.now_ns > 0
-    if len(steps) > MAX_TOLD_STEPS or not (steps or is_only_silence):
+    is_too_long = len(steps) > (MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS)
+    if is_too_long or not (steps or is_only_silence):
         return None
     return ShrunkSteps(
         steps=steps,
+        has_other_arrivals=any(line.turn.is_unnamed for line in narrator.lines),
         board_count=draft.campaign.boards,
         ended_s=failure.leader.now_ns / 1e9,
         ending=_describe_ending(draft) if draft.needs_ending else "",

@@ -13,6 +13,7 @@ from ..config.campaign.workload import WorkloadPlan
 from ..config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS
 from ..execution.steps.injector import FAULT_DELAY_S
 from ..history.evidence_types import EvidenceType, evidence_type
+from ..history.finding_kinds import FindingKind
 from ..history.types import Check
 from ..labs.simulated.network import NetworkNoise
 from .explicit import FailedRun, make_planned_campaign
@@ -33,21 +34,23 @@ class Draft(NamedTuple):
 
     campaign: Campaign
     needs_ending: bool
+    is_from_file: bool = False  # the failed run followed these steps itself
 
 
 def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
-    """The cheapest to shrink comes first. Clients go on after the steps, unless that hides the failure."""
+    """The cheapest to shrink comes first."""
     history, run_plan = recording.run.history, recording.plan
     planned = make_planned_campaign(FailedRun(dict(history.plan), NetworkNoise(), history, ()), run_plan)
     unread_names = set(list_unread_settings(planned)) - {"seed"}  # the search sets those too
     timing = {name: value for name, value in planned.timing.items() if name not in unread_names}
     planned = replace(planned, timing={"seed": run_plan.seed, **timing})  # boards keep their random numbers
     if run_plan.steps:  # it is a list of steps already
-        steps = tuple(replace(step, label=label) for label, step in enumerate(planned.steps))
-        yield from (Draft(replace(planned, steps=steps), needs_ending) for needs_ending in (False, True))
+        steps = tuple(replace(step, label=label, did=None) for label, step in enumerate(planned.steps))
+        yield from (
+            Draft(replace(planned, steps=steps), needs_ending, is_from_file=True) for needs_ending in (False, True)
+        )
         return
-    bare = replace(planned, duration_s=ENDING_S, faults=(), waits=(), sim={})
-    endings = [replace(bare, workload=workload) for workload in _list_workloads(planned.workload)]
+    bare = replace(planned, duration_s=ENDING_S, faults=(), waits=(), sim={}, leading=recording.measure_leading())
 
     began_ns, ended_ns = history.manifest["began_ns"], history.manifest["ended_ns"]
     healed_ns = history.manifest.get("healed_ns", ended_ns)
@@ -57,8 +60,10 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
 
     def iter_until(until_ns: int, *, needs_ending: bool, **changes: object) -> Iterator[Draft]:
         steps = tuple(recording.list_steps(until_ns))
-        for ending in endings:
-            yield Draft(replace(ending, steps=steps, **changes), needs_ending)  # type: ignore[arg-type]
+        # A write after the steps could become part of the cause, and would then come at a random time.
+        avoids_writes = needs_ending and check.kind != FindingKind.REFUSAL
+        for workload in _list_workloads(planned.workload, avoids_writes=avoids_writes):
+            yield Draft(replace(bare, workload=workload, steps=steps, **changes), needs_ending)  # type: ignore[arg-type]
 
     if not deadlines:
         yield from iter_until(violation_ns, needs_ending=False)
@@ -90,8 +95,8 @@ def hurry_ending(campaign: Campaign) -> Campaign:
     return replace(campaign, checks=checks, workload=workload)
 
 
-def _list_workloads(original: WorkloadPlan) -> list[WorkloadPlan]:
-    """A light load like the run's, if that had any, and none."""
+def _list_workloads(original: WorkloadPlan, *, avoids_writes: bool) -> list[WorkloadPlan]:
+    """A light load like the run's, if that had any, and none. avoids_writes: the silent one comes first."""
     silent = WorkloadPlan(
         operations_per_s=0.0,
         rumours_per_s=0.0,
@@ -104,7 +109,8 @@ def _list_workloads(original: WorkloadPlan) -> list[WorkloadPlan]:
     )
     if not (original.has_load and original.mix):
         return [silent]
-    return [replace(silent, operations_per_s=OPERATIONS_PER_S), silent]
+    light = replace(silent, operations_per_s=OPERATIONS_PER_S)
+    return [silent, light] if avoids_writes else [light, silent]
 
 
 def _lasts_through(fault: FaultSpec, at_s: float) -> bool:

@@ -70,7 +70,12 @@ def read_failed_run(folder: Path) -> FailedRun:
 
 
 def make_explicit_campaign(
-    run: FailedRun, run_plan: Plan, *, include_after_heal: bool = False, spread_clients: bool = False
+    run: FailedRun,
+    run_plan: Plan,
+    *,
+    include_after_heal: bool = False,
+    spread_clients: bool = False,
+    keeps_names: bool = False,
 ) -> Campaign:
     """Converts the run into a campaign that leaves only latencies to the seed.
 
@@ -78,8 +83,10 @@ def make_explicit_campaign(
 
     include_after_heal: also list the operations after the last fault was healed, which makes the campaign longer.
     spread_clients: spread the operations over all clients, so that an unanswered one does not delay the next.
+    keeps_names: the boards keep the names that they have on the run's rig.
     """
-    return _number_boards(_list_steps(run, run_plan, include_after_heal, spread_clients))
+    campaign = _list_steps(run, run_plan, include_after_heal, spread_clients)
+    return replace(campaign, names=()) if keeps_names else _number_boards(campaign)
 
 
 def _number_boards(campaign: Campaign) -> Campaign:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from hashlib import sha256
 from typing import Literal
 
 from ..checkers import evidence
@@ -15,12 +16,14 @@ from ..protocols.hooks import STARTED_EVENT
 from ..protocols.registry import MESSAGE_IDS, MESSAGES, PROTOCOLS
 from ..util.plurals import join_names
 from ..util.value_changes import describe_value_changes, format_value
+from .stored_words import describe_contents, describe_writes
 from .watch import Line, StepWatch
 
 ROUTINE_EVENTS = ("boot", "connected", "digest", "metrics", "rejected", "update_held", "submitted", STARTED_EVENT)
 MAX_EVENTS = 2  # of one line
-MAX_BODY_LENGTH = 80
+MAX_BODY_LENGTH = 200
 ORDER_S = 1e-6  # steps at one time are this far apart in the story, so that sorting keeps their order
+SAME_TIME_S = 0.0005  # the story shows whole milliseconds
 POWER_WORDS = {OFF: "loses power", WIPED: "loses power, and its journal", ON: "restarts", RESET: "restarts"}
 
 
@@ -31,7 +34,10 @@ class Narrator(StepWatch):
         """cited_events: those in the proof of the violation, each by its board, boot and number."""
         self._history, self._cited_events = history, cited_events
         # Built-in protocols say in their events what they do.
+        self._built_in_names = {name for name in self._state_names if "." in name and "._" not in name}
         self._state_names = {name for name in self._state_names if "." not in name}
+        self._told_letters: set[Letter] = set()
+        self._repeats: dict[int, list[Line]] = {}  # by the id of a line: the earlier ones that it stands for
         self._events = {(event.board, event.boot, event.sequence): event for event in history.events}
         told, sent_s = [], dict[Letter, float]()
         for index, line in enumerate(self._select_lines()):
@@ -39,7 +45,7 @@ class Narrator(StepWatch):
             sent_s |= dict.fromkeys(line.turn.sent, at_s)
             label, action = self._describe_action(line)
             effects = "; ".join(self._iter_effects(line))
-            letter = line.turn.received
+            letter, step = line.turn.received, line.turn.step
             told.append(
                 ToldStep(
                     boards=[line.turn.board],
@@ -49,44 +55,62 @@ class Narrator(StepWatch):
                     effects=effects,
                     sources=[letter.sender] if letter else [],
                     sent_s=sent_s.get(letter, letter.sent_ns / 1e9) if letter else None,
-                    is_fault=bool(line.turn.step.power or line.stop or line.turn.step.again or line.turn.step.older),
+                    is_fault=bool(line.stop or (not line.turn.is_unnamed and (step.power or step.again or step.older))),
                 )
             )
         return _join_alike(told)
 
     def _select_lines(self) -> list[Line]:
         selected: list[Line] = []
-        for line in filter(self._is_worth_telling, self.lines):
-            step, board = line.turn.step, line.turn.board
-            earlier = next((other for other in reversed(selected) if other.turn.board == board), None)
-            # A power cut is told with the boot that follows it, and all that a board does in one wait together.
-            if earlier is not None and step.power == ON and earlier.turn.step.power == OFF and earlier is selected[-1]:
-                selected.pop()
-            elif earlier is not None and step.wait_ms is not None and earlier.turn.step is step:
-                selected = [other for other in selected if other is not earlier]
-                line.old, line.events = earlier.old, earlier.events + line.events
-                line.answered[:0], line.turn.sent[:0] = earlier.answered, earlier.turn.sent
-            selected.append(line)
+        for line in self._list_lines_worth_telling():
+            last = selected[-1] if selected else None
+            if last is None or last.turn.board != line.turn.board:
+                selected.append(line)
+            elif line.turn.step.power == ON and last.turn.step.power == OFF and last.at_ns == line.at_ns:
+                selected[-1] = line  # a power cut is told with the boot that follows it at once
+            elif _is_repetition(last, line):
+                self._repeats[id(line)] = [*self._repeats.get(id(last), ()), last]
+                line.old, line.events = last.old, last.events + line.events
+                selected[-1] = line
+            else:
+                selected.append(line)
         return selected
 
-    def _is_worth_telling(self, line: Line) -> bool:
-        """Most ticks do nothing, or only send what nobody gets."""
-        step = line.turn.step
-        if step.board is not None and step.late_ms is None:
-            return step.power != TORN
+    def _list_lines_worth_telling(self) -> list[Line]:
+        """Most ticks do nothing, or only send what nobody gets, and most messages that no step names change nothing."""
+        lines = []
+        for line in reversed(self.lines):
+            turn = line.turn
+            is_heard = not self._told_letters.isdisjoint(turn.sent)
+            if turn.step.board is not None and turn.step.late_ms is None and not turn.is_unnamed:
+                is_told = turn.step.power != TORN
+            elif turn.is_unnamed:
+                is_told = self._has_effect(line) or is_heard
+            else:  # a message that a tick only repeats needs no line of its own, since its delivery names it
+                is_told = self._has_effect(line) or (is_heard and bool(self._list_events(line)))
+            if is_told:
+                lines.append(line)
+                self._told_letters.update(filter(None, [turn.received]))
+        return lines[::-1]
+
+    def _has_effect(self, line: Line) -> bool:
         is_cited = any((line.turn.board, *event) in self._cited_events for event in line.events)
         has_changed = not (self._observed_names or self._state_names).isdisjoint(line.changed_names)
-        is_heard = any(letter.delivered_ns is not None for letter in line.turn.sent)
-        # A message that a tick only repeats needs no line of its own, since its delivery names it.
-        return bool(line.stop or line.answered or is_cited or has_changed or (is_heard and self._list_events(line)))
+        return bool(line.stop or line.answered or is_cited or has_changed or self._describe_writes(line))
+
+    def _describe_writes(self, line: Line) -> str:
+        return describe_writes(line.turn.stored, is_program=self._campaign.program is not None)
 
     def _describe_action(self, line: Line) -> tuple[str, str]:
         """In a word or two, and in full."""
         step = line.turn.step
         if (letter := line.turn.received) is not None:
-            head = "gets a copy of" if step.again else "gets an old" if step.older else "gets"
+            head = "gets"
+            if not line.turn.is_unnamed and (step.again or step.older):
+                head = "gets a copy of" if step.again else "gets an old"
             is_own = any(letter.kind in PROTOCOLS[name].handled_messages for name in self._own_protocols)
-            return f"{head} {letter.kind}", f"{head} {letter.kind}{_describe_content(letter, is_own=is_own)}"
+            content = _describe_content(letter, self._history.board_names(), is_own=is_own)
+            return f"{head} {letter.kind}", f"{head} {letter.kind}{content}"
         if step.request is not None:
             entry = {"operation": step.request, "key": step.key, "value": step.value, "expected": step.expected}
             head = "is asked again to" if step.again else "is asked to"
@@ -95,24 +119,39 @@ class Narrator(StepWatch):
             text = POWER_WORDS[step.power]
         elif step.drift_ppm is not None:
             text = f"has a clock that gains {step.drift_ppm / 1e4:g} % and is {step.ahead_ms} ms ahead"
+        elif step.connects:
+            text = "connects"
         elif step.wait_ms is None:
             text = "starts"
         else:
             text = "lets time pass" if line.timer is None else f"runs its timer {line.timer!r}"
+        if repeats := self._repeats.get(id(line)):
+            return text, f"{text} ({len(repeats) + 1} times since {repeats[0].at_ns / 1e9:.3f} s)"
         return text, text
 
     def _iter_effects(self, line: Line) -> Iterator[str]:
         names = [name for name in line.changed_names if name in self._observed_names | self._state_names]
-        if line.turn.step.power not in (ON, RESET):  # what a restart takes away is often not observed
+        is_boot = line.turn.step.power in (ON, RESET)
+        if is_boot and (self._own_protocols or self._campaign.program is not None):
+            yield describe_contents(line.journal, is_program=self._campaign.program is not None)
+        if is_boot:  # what a restart takes away is often not observed
+            names += [name for name in line.changed_names if name in self._built_in_names]
+        else:
             names = [name for name in names if name in self._observed_names] or names
         if names:
             yield describe_value_changes(*({name: values[name] for name in names} for values in (line.old, line.new)))
+        kept_names = [name for name in line.new if is_boot and name in self._observed_names and name not in names]
+        if kept_names:
+            yield "has " + ", ".join(f"{name} {format_value(line.new[name])}" for name in kept_names)
         events = self._list_events(line)
         cited = [event for event in events if event in self._cited_events]
-        for event in cited or ([] if names else events[-MAX_EVENTS:]):
+        is_explained = names and (self._own_protocols or self._campaign.program is not None)
+        for event in cited or ([] if is_explained else events[-MAX_EVENTS:]):
             yield words.describe_event(evidence.step(self._events[event]), self._history.board_names())
-        heard = [letter.kind for letter in line.turn.sent if letter.delivered_ns is not None]
-        if heard and line.turn.step.wait_ms is not None:
+        if writes := self._describe_writes(line):
+            yield writes
+        heard = [letter.kind for letter in line.turn.sent if letter in self._told_letters]
+        if heard and line.turn.received is None and line.turn.step.request is None:
             yield f"sends {join_names(list(dict.fromkeys(heard)))}"
         for entry in map(evidence.operation, line.answered):
             yield f"answers {entry['operation']} {entry['key']} with {words.describe_answer(entry)}"
@@ -126,11 +165,11 @@ class Narrator(StepWatch):
 
 
 def _join_alike(steps: list[ToldStep]) -> list[ToldStep]:
-    """Makes one step of a message that several boards get in a row, or that one board gets from several."""
+    """Makes one step of a message that several boards get at one time, or that one board gets from several."""
     joined = steps[:1]
     for step in steps[1:]:
         last = joined[-1]
-        if step["action"] != last["action"]:
+        if step["action"] != last["action"] or step["at_s"] - last["at_s"] >= SAME_TIME_S:
             joined.append(step)
         elif (step["sources"], step["effects"]) == (last["sources"], last["effects"]) and _adds(last, step, "boards"):
             last["boards"] += step["boards"]
@@ -146,13 +185,43 @@ def _adds(last: ToldStep, step: ToldStep, key: Literal["boards", "sources"]) -> 
     return not set(step[key]) <= set(last[key])
 
 
-def _describe_content(letter: Letter, *, is_own: bool) -> str:
-    """Most fields of a built-in protocol are codes, which say nothing to a reader."""
+def _is_repetition(last: Line, line: Line) -> bool:
+    """Whether a tick or a timer has only gone on counting, as it did the last time."""
+    for one in (last, line):
+        if one.turn.step.wait_ms is None or one.turn.received or one.turn.stored or one.answered or one.stop:
+            return False
+        if any(letter.delivered_ns is not None for letter in one.turn.sent):
+            return False
+    return (last.timer, last.changed_names) == (line.timer, line.changed_names)
+
+
+def _describe_content(letter: Letter, board_names: Mapping[int, str], *, is_own: bool) -> str:
     if isinstance(letter.content, bytes):  # a program's body
         text = letter.content.decode(errors="replace")
         return f" {text[:MAX_BODY_LENGTH]}" + ("…" if len(text) > MAX_BODY_LENGTH else "")
     assert isinstance(letter.content, tuple | list)
     names = [declaration.partition(":")[0] for declaration in MESSAGES[MESSAGE_IDS[letter.kind]][2].split()]
-    pairs = zip(names, letter.content, strict=False)
-    fields = [f"{name} {format_value(value)}" for name, value in pairs if is_own or name in ("height", "round")]
+    values = dict(zip(names, letter.content, strict=False))
+    if not is_own:  # a built-in protocol has codes, and empty fields
+        named = words.name_codes(values, board_names)
+        values = {
+            name: _decode_built_in(letter.kind, name, value)
+            for name, value in named.items()
+            if value is not None or name == "value_id"
+        }
+    fields = [f"{name} {format_value(value)}" for name, value in values.items()]
     return f"({', '.join(fields)})" if fields else ""
+
+
+def _decode_built_in(kind: str, name: str, value: object) -> object:
+    """A proposal is shown by the hash with which votes name it, so that the story gives both the same letter."""
+    if (kind, name) == ("proposal", "value") and isinstance(value, bytes):
+        return _Word(sha256(value).hexdigest()[:16])
+    return _Word(value.hex()) if name == "value_id" and isinstance(value, bytes) else value
+
+
+class _Word(str):
+    """A text that is shown without quotes."""
+
+    def __repr__(self) -> str:
+        return str(self)

@@ -11,7 +11,7 @@ from brownout_node import hooks
 from brownout_node.core import codec, schema
 from brownout_node.core.errors import MessageError
 
-from ..config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
+from ..config.campaign.led_steps import OFF, ON, TORN, WIPED, Leading, Step
 from ..config.campaign.planner import Plan
 from ..config.rig.file import Rig
 from ..consistency.workloads import client_operations, operation_id
@@ -23,6 +23,7 @@ from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import simulate
 from ..labs.simulated.testbed import SimTestbed
 from ..labs.simulated.world import HOST_SOURCE
+from .link_record import LinkRecord
 
 
 class Recording:
@@ -34,6 +35,7 @@ class Recording:
     def __init__(self, plan: Plan, rig: Rig, noise: NetworkNoise | None, progress: Progress = quiet) -> None:
         self.timed_steps: list[tuple[int, Step]] = []
         self.first_boots_ns: dict[str, int] = {}
+        self.links = LinkRecord()
         self._post = Post(plan)
         self._letters: dict[tuple[str, bytes], Letter] = {}  # by receiver and message
         self._requests: set[tuple[int, int]] = set()
@@ -44,6 +46,14 @@ class Recording:
         self.run = simulate(
             plan, rig, weather=noise, traced=False, checked=False, make_testbed=make_testbed, progress=progress
         )
+
+    def measure_leading(self) -> Leading:
+        """What the run's faults have done to its messages."""
+        letters = self._post.letters
+        leading = self.links.measure(letters, self.run.history.manifest["ended_ns"])
+        if self.plan.program is None:
+            return leading
+        return replace(leading, message_types=tuple(sorted({letter.kind for letter in letters})))
 
     def list_steps(self, until_ns: int) -> list[Step]:
         """The steps up to that time, with the waits between them, and each with its own label."""
@@ -62,11 +72,11 @@ class Recording:
             yield step
         yield Step(wait_ms=max(0, until_ns - now_ns) / NS_PER_MS)
 
-    def note_sent(self, board: str, address: int, data: bytes) -> None:
-        for letter in self._post.add(board, address, data, 0, 0):
+    def note_sent(self, board: str, address: int, data: bytes, at_ns: int) -> None:
+        for letter in self._post.add(board, address, data, 0, at_ns):
             self._letters[letter.receiver, data] = letter
 
-    def name_input(self, board: str, source: int, data: bytes) -> Step | None:
+    def name_input(self, board: str, source: int, data: bytes, at_ns: int) -> Step | None:
         """The step that gives the board this message; None if steps cannot."""
         if source == schema.HOST:
             return self._name_request(board, data)
@@ -75,7 +85,7 @@ class Recording:
         if (letter := self._letters.get((board, data))) is None:
             return None
         step = replace(self._post.name(letter, 0), sent_in=None)
-        letter.delivered_ns = 0
+        self._post.note_delivery(letter, at_ns)
         return step
 
     def _name_request(self, board: str, data: bytes) -> Step | None:
@@ -118,7 +128,12 @@ class _RecordedBoard(SimBoard):
         if self.name in self._recording.first_boots_ns:
             self._note(Step(board=self.name, power=ON))
         self._recording.first_boots_ns.setdefault(self.name, self.engine.now_ns)
+        self._recording.links.note_boot(self.name, self.engine.now_ns)
         super().begin(*arguments)
+
+    def note_link_up(self) -> None:
+        self._recording.links.note_link_up(self.name, self.engine.now_ns)
+        super().note_link_up()
 
     def work(self, *, tick: bool = False) -> None:
         if self.node is None or self.halted or self.is_paused:
@@ -126,20 +141,21 @@ class _RecordedBoard(SimBoard):
         self._step_count, self._has_effects = len(self._steps), False
         self._write_count, self._torn_count = self.flash.operation_count, self.flash.torn_count
         for source, data in self.inbox if isinstance(self.inbox, list) else ():
-            if (step := self._recording.name_input(self.name, source, bytes(data))) is not None:
+            if (step := self._recording.name_input(self.name, source, bytes(data), self.engine.now_ns)) is not None:
                 self._note(step)
         super().work(tick=tick)
         self._has_effects = True
 
     def _send(self, destination: int, data: bytes) -> None:
         if destination < schema.FIRST_CLIENT:
-            self._recording.note_sent(self.name, destination, bytes(data))
+            self._recording.note_sent(self.name, destination, bytes(data), self.engine.now_ns)
         super()._send(destination, data)
         self._has_effects = True
 
     def _drop_volatile_state(self) -> None:
         if self.node is not None:
             self._note_stop()
+            self._recording.links.note_stop(self.name, self.engine.now_ns)
         super()._drop_volatile_state()
 
     def _note_stop(self) -> None:

@@ -29,10 +29,15 @@ def shrink_steps(
     drafts: Iterable[Draft], trials: StepTrials, on_smaller: Callable[[Campaign], None] = lambda _campaign: None
 ) -> Draft | None:
     """Shrinks the first draft that breaks the rule. None if none does."""
+    shrinker = None
     for draft in drafts:
-        shrinker = StepShrinker(draft, trials, on_smaller)
-        if shrinker.try_campaign(draft.campaign) and shrinker.run():
-            return draft._replace(campaign=shrinker.campaign)
+        campaign = draft.campaign
+        if shrinker is not None and not draft.needs_ending:
+            # It has only another load after the steps than the last draft, so it would shrink in just the same way.
+            campaign = replace(shrinker.campaign, workload=campaign.workload)
+        shrinker = StepShrinker(draft._replace(campaign=campaign), trials, on_smaller)
+        if shrinker.try_campaign(campaign) and shrinker.run():
+            return draft._replace(campaign=shrinker.campaign, needs_ending=shrinker.needs_ending)
         if trials.is_exhausted:
             break
     return None
@@ -41,11 +46,11 @@ def shrink_steps(
 class StepShrinker:
     """Searches for fewer steps that break the same rule.
 
-    `campaign` is the smallest so far.
+    `campaign` is the smallest so far, and `needs_ending` is as in a Draft.
     """
 
     def __init__(self, draft: Draft, trials: StepTrials, on_smaller: Callable[[Campaign], None]) -> None:
-        self.campaign, self._needs_ending = draft
+        self.campaign, self.needs_ending, self._is_from_file = draft
         self._trials, self._on_smaller = trials, on_smaller
         self._seeds = [ENDING_SEEDS[0]]  # a smaller campaign has to fail with each of these
         self._accepted: list[Campaign] = []  # those that have been the smallest, in their order
@@ -58,10 +63,9 @@ class StepShrinker:
 
     def run(self) -> bool:
         """Returns whether the result breaks the rule in a whole run, whatever the seed."""
-        if not self._needs_ending:
+        if not self.needs_ending:
             self._shrink()
-            # A check may object to a run that stops after its steps only because it stops there.
-            return self._trials.run(self.campaign) is not None
+            return self._confirm_in_whole_run()
         if not self._shrink_in_a_hurry():
             self._shrink()
         # One seed is nearly always enough to shrink with. Another that refutes the result has its say from then on.
@@ -72,6 +76,15 @@ class StepShrinker:
                 return False
             self._shrink()
         return True
+
+    def _confirm_in_whole_run(self) -> bool:
+        """A check may object to a run that stops after its steps only because it stops there."""
+        failure = self._trials.run(self.campaign)
+        if failure is None or not failure.comes_after_steps:
+            return failure is not None
+        # The rule is broken only once the boards run freely, so the steps need their ending after all.
+        self.needs_ending = True
+        return self._find_passing_seed() is None
 
     def _shrink_in_a_hurry(self) -> bool:
         """Shrinks with short deadlines, and keeps what also misses the true ones. Returns whether that was all."""
@@ -144,7 +157,10 @@ class StepShrinker:
         if key in self._passing or (self._trials.is_exhausted and not is_free):
             return False
         for seed in self._seeds:
-            if (failure := self._trials.run(campaign, seed, has_ending=self._needs_ending)) is None:
+            # The code may have changed since a campaign's own steps were written. Their waits are then added to them.
+            is_patient = self._is_from_file and not self._accepted
+            failure = self._trials.run(campaign, seed, has_ending=self.needs_ending, is_patient=is_patient)
+            if failure is None:
                 self._passing.add(key)
                 return False
         assert failure is not None

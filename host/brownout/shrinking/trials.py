@@ -6,9 +6,11 @@ import math
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, NamedTuple
 
 from ..checkers import find_violated_check
+from ..checkers.analysis.timebase import TimeConverter
 from ..checkers.evidence import summarise_check
 from ..config.campaign.check_table import LEADING_ROWS, TRAILING_ROWS
 from ..config.campaign.file import Campaign
@@ -20,6 +22,7 @@ from ..execution.session import RunSession
 from ..execution.steps.clients import LedWorkload
 from ..execution.steps.injector import StepInjector
 from ..execution.steps.leader import NS_PER_MS, Leader
+from ..execution.steps.post import Letter
 from ..history.finding_kinds import FindingKind
 from ..history.types import Check, History
 from ..labs.simulated.runs import simulate
@@ -74,6 +77,13 @@ class Failure(NamedTuple):
     check: Check
     history: History
 
+    @property
+    def comes_after_steps(self) -> bool:
+        """Whether the check dates it to the time in which the boards ran freely."""
+        manifest = self.history.manifest
+        at_s = TimeConverter(self.history).convert_times(self.check.first or {}).get("at_s")
+        return at_s is not None and manifest["began_ns"] + at_s * 1e9 > manifest["steps"]["released_ns"]
+
 
 class TrialSession(RunSession):
     injector: StepInjector
@@ -120,14 +130,25 @@ class StepTrials:
         seed: int = 1,
         *,
         has_ending: bool = True,
+        is_patient: bool = False,
         on_injector: Callable[[StepInjector], None] = lambda _injector: None,
     ) -> Failure | None:
-        """None if the rule holds, or the steps go beyond what the campaign assumes. The seed acts only after them."""
+        """None if the rule holds. The seed acts only after the steps.
+
+        is_patient: a step waits for its message, as in a real run. Otherwise it is skipped at once, and so is one that
+        would go beyond what the campaign assumes.
+        """
         sessions = []
+
+        def prepare_injector(injector: StepInjector) -> None:
+            if not is_patient:
+                injector.leader.patience_ms = 0.0
+                injector.leader.may_deliver = partial(keeps_assumptions, campaign, injector.leader)
+            on_injector(injector)
 
         def make_session(*arguments: Any) -> TrialSession:
             session = TrialSession(*arguments)
-            session.stops_after_steps, session.on_injector = not has_ending, on_injector
+            session.stops_after_steps, session.on_injector = not has_ending, prepare_injector
             sessions.append(session)
             return session
 
@@ -141,26 +162,22 @@ class StepTrials:
             return None
         if check is None or self.rule.find_in(check) is None or "steps" not in run.history.manifest:
             return None
-        leader = sessions[0].injector.leader
-        return Failure(leader, check, run.history) if keeps_assumptions(campaign, leader) else None
+        return Failure(sessions[0].injector.leader, check, run.history)
 
 
-def keeps_assumptions(campaign: Campaign, leader: Leader) -> bool:
-    """Whether the steps did without the kinds of fault that the campaign leaves out.
+def keeps_assumptions(campaign: Campaign, leader: Leader, letter: Letter) -> bool:
+    """Whether this message can arrive now, without a sort of fault that the failed run lacked or the campaign excludes.
 
-    Leaving steps out makes no new copy, power cut or drift, and the leader loses no message if none may be lost. But it
+    Leaving steps out makes no new copy, power cut or drift, and the leader loses no more messages than it may. But it
     can make a message late, or let another overtake it.
     """
-    if {"hold", "delay"}.isdisjoint(campaign.explore_without):
+    leading = campaign.leading
+    is_copy = letter.delivered_ns is not None
+    if is_copy or (leading is None and {"hold", "delay"}.isdisjoint(campaign.explore_without)):
         return True
-    link_delay_ms = campaign.network.worst_conditions[0] if campaign.network else 0.0
-    max_transit_ns = (USUAL_TRANSIT_MS + link_delay_ms) * NS_PER_MS
-    last_places: dict[tuple[str, str], int] = {}
-    for letter in leader.post.letters:
-        if letter.delivered_ns is None:
-            continue
-        link = letter.sender, letter.receiver
-        if letter.delivered_ns - letter.sent_ns > max_transit_ns or letter.place < last_places.get(link, 0):
-            return False
-        last_places[link] = letter.place
-    return True
+    if (leading is None or leading.in_order) and leader.post.is_overtaken(letter):
+        return False
+    max_transit_ms = USUAL_TRANSIT_MS + (campaign.network.worst_conditions[0] if campaign.network else 0.0)
+    if leading is not None:
+        max_transit_ms = max(max_transit_ms, leading.arrive_within_ms)
+    return leader.now_ns - letter.sent_ns <= max_transit_ms * NS_PER_MS

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ..config.campaign.file import Campaign
+from ..config.campaign.led_steps import ON, RESET
 from ..execution.steps.injector import StepInjector
 from ..execution.steps.leader import Turn
 from ..execution.steps.post import Letter
@@ -14,7 +15,9 @@ from ..history.types import Operation
 from ..labs.simulated.board import SimBoard
 from ..labs.simulated.observer import copy_plain_value
 from ..labs.simulated.testbed import SimTestbed
+from ..protocols.programs.journal_store import LAST_KEY
 from ..protocols.registry import custom_protocols
+from .stored_words import FIRST_OWN_KEY
 
 Values = dict[str, Any]
 DIGEST_ATTRIBUTE = "_digest_reported"  # Brownout adds it to a protocol that promises to converge
@@ -29,6 +32,7 @@ class Line:
     old: Values
     new: Values
     timer: object = None  # the name of one that has expired
+    journal: dict[int, bytes | None] = field(default_factory=dict)  # after a restart: what users' code has stored
     stop: str = ""  # why the board did not finish the turn
     events: list[tuple[int, int]] = field(default_factory=list)  # their boots and numbers
     answered: list[Operation] = field(default_factory=list)
@@ -66,6 +70,8 @@ class StepWatch:
         else:
             line.timer = board.hooks and board.hooks.expired_name
             boot = board.node.boot
+            if turn.step.power in (ON, RESET) and board.journal is not None:
+                line.journal = {key: board.journal.get(key) for key in board.journal.keys(FIRST_OWN_KEY, LAST_KEY)}
             first_event = self._last_events.get((turn.board, boot), 0) + 1
             line.events = [(boot, number) for number in range(first_event, board.telemetry.sequence + 1)]
             self._last_events[turn.board, boot] = board.telemetry.sequence
@@ -94,6 +100,7 @@ class StepWatch:
             for protocol in board.node.protocols:
                 if protocol.name not in self._own_protocols:
                     attributes |= {f"{protocol.name}.{name}": value for name, value in vars(protocol).items()}
+                    attributes |= _read_built_in_store(protocol)
                     continue
                 attributes |= {name: value for name, value in vars(protocol).items() if name != DIGEST_ATTRIBUTE}
                 with suppress(Exception):  # it has no `observe`
@@ -123,12 +130,22 @@ class StepWatch:
                 or line.events
                 or line.answered
                 or line.stop
+                or (self._campaign.program is not None and line.turn.stored)
                 or not needed_letters.isdisjoint(line.turn.sent)
             ):
                 needed_letters.add(line.turn.received)
-            else:
+            elif not line.turn.is_unnamed:
                 idle_labels.add(line.turn.step.label)
         return idle_labels
+
+
+def _read_built_in_store(protocol: Any) -> Values:
+    """The keys and values that clients have written, which the built-in protocols keep inside other objects."""
+    if protocol.name == "vote":
+        return {"voted store": {key: row[-1] for key, row in protocol.register.values.items()}}
+    if protocol.name == "gossip":
+        return {"gossip store": {key: entry[0][1] for key, entry in protocol.items.items()}}
+    return {}
 
 
 def _is_time(new: object, old: object, now_ms: int) -> bool:

@@ -80,8 +80,13 @@ def test_damaged_causes_leave_the_plain_story(failure, tmp_path):
 @pytest.mark.rest
 def test_failure_that_needs_only_a_silence_has_a_story_in_the_order_of_time(tmp_path):
     firmware = copy_firmware_with_bug(tmp_path / "firmware", "suspect-never-refuted")
-    arguments = ("split-brain", "--firmware", str(firmware), "--seed", "1")
-    command = [sys.executable, "-m", "brownout", "explore", *arguments]  # a process can import only one firmware
+    (tmp_path / "apart.toml").write_text("""
+        campaign = { name = "apart", duration_s = 4, voters = 3, protocols = ["membership"] }
+        fault = [{ kind = "isolate", select = ["b1"], at_s = 0.2, for_s = 3 }]
+        checks = { converge_within_s = 2 }
+    """)
+    arguments = ("apart.toml", "--rig", "sim", "--firmware", str(firmware), "--seed", "1")
+    command = [sys.executable, "-m", "brownout", "run", *arguments]  # a process can import only one firmware
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, encoding="utf-8", check=False).stdout
     story = output.partition("these steps alone break the same rule")[2]
     assert "the boards start, and no message arrives" in story

@@ -255,8 +255,9 @@ def test_replay_has_the_steps_before_a_power_cut(tmp_path, capsys, rig):
 
 def test_step_whose_message_never_comes_is_named(tmp_path):
     campaign = write_campaign(tmp_path, "lease", SOUND, LATE_GRANT)
-    order = find_check(run_on_sim(replace(campaign, steps=(Step(wait_ms=1), campaign.steps[-1]))), "order")
-    assert order["verdict"] == "unknown" and "number 2 of 2: b2 got no lease_grant from b1" in order["detail"]
+    steps = Step(wait_ms=1), Step(board="b2", gets="lease_grant", sender="b3")
+    order = find_check(run_on_sim(replace(campaign, steps=steps)), "order")
+    assert order["verdict"] == "unknown" and "number 2 of 2: b2 got no lease_grant from b3" in order["detail"]
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ from .fault_spec import MAX_DURATION_S as MAX_DURATION_S
 from .fault_spec import FaultSpec as FaultSpec
 from .fault_spec import Selector as Selector
 from .field_failures import CHURN_KEYS, OUTAGES_KEYS, Churn, derive_field_names, read_churn, read_outages
-from .led_steps import STEP_KEYS, Step, read_steps
+from .led_steps import LEADING_KEYS, STEP_KEYS, Leading, Step, read_leading, read_steps
 from .network import LISTED, NETWORK_KEYS, Network, read_network
 from .under_test import UnderTest
 from .waits import WAIT_KEYS, Wait, read_waits
@@ -191,6 +191,7 @@ class Campaign:
     waits: tuple[Wait, ...] = ()
     checker_path: str = field(default="", compare=False, repr=False)  # the `__file__` of the check, if it needs one
     steps: tuple[Step, ...] = ()  # the boards are led through these first; all times count from their end
+    leading: Leading | None = None
 
     @property
     def subject(self) -> Subject:
@@ -306,6 +307,7 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
 CAMPAIGN_TABLES = {keys.header.strip("[]"): keys for keys in (
     CAMPAIGN_KEYS, TIMING_KEYS, BOUND_KEYS, SITE_KEYS, WORKLOAD_KEYS, OPERATION_KEYS, FAULT_KEYS, NEMESIS_KEYS,
     CHECK_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS, CHANCE_KEYS, WAIT_KEYS, STEP_KEYS,
+    LEADING_KEYS,
 )}  # fmt: skip
 
 
@@ -372,7 +374,8 @@ def parse_replica_campaign(
         checks=CheckLimits(**limits),
         sites=read_sites(document.get_table("sites")) if "sites" in document else None,
     )
-    campaign = replace(campaign, steps=read_steps(document, campaign.workload.model, protocols))
+    steps = read_steps(document, campaign.workload.model, protocols, is_shrunk=campaign.checks.allow_idle_faults)
+    campaign = replace(campaign, steps=steps, leading=read_leading(document))
     if not campaign.workload.has_load and "operations_at_least" not in document.get_table("checks", {}):
         campaign = replace(campaign, checks=replace(campaign.checks, operations_at_least=0))
     return _add_surroundings(campaign, document)

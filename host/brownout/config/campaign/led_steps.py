@@ -13,6 +13,7 @@ from ...util.toml_keys import (
     BOOLEAN,
     CAMPAIGN_FILE,
     TEXT,
+    TEXTS,
     TableKeys,
     declare,
     integer_in,
@@ -51,7 +52,7 @@ class Step:
     board: str | None = declare(TEXT, "the board that takes the step", None)
     gets: str | None = declare(TEXT,
         "it receives the newest message of this type that `sender` has sent to it, and that it has not had yet. Without"
-        " such a message, the step is skipped", None)
+        " such a message, the step [waits for one](rules.md#steps)", None)
     sender: str | None = declare(TEXT, "the board that sent the message", None)
     older: int = declare(integer_in(0, 1_000_000), "so many newer messages of that type are passed over", 0)
     request: str | None = declare(TEXT, "a client asks it for this operation", None)
@@ -74,6 +75,8 @@ class Step:
     drift_ppm: int | None = declare(integer_in(-1_000_000, 10_000_000),
         "from now until the last step, its clock gains so many millionths", None)
     ahead_ms: int = declare(integer_in(-(2**30), 2**30), "beside that drift, its clock is so far ahead", 0)
+    did: str | None = declare(TEXT,
+        "a checksum of what the boards sent, stored and scheduled in this step when `shrink` wrote it", None)
     # fmt: on
     label: int = field(default=-1, compare=False, repr=False)
     sent_in: int | None = field(default=None, compare=False, repr=False)  # the label of the step that sent the message
@@ -98,23 +101,66 @@ STEP_KEYS = TableKeys(CAMPAIGN_FILE, "[[step]]",
     " `late_ms` and `drift_ppm`.", keys_of(Step))  # fmt: skip
 
 
-def read_steps(document: TomlTable, model: str | None, protocols: tuple[str, ...]) -> tuple[Step, ...]:
-    return tuple(_read_step(table, model, protocols) for table in document.get_table_array("step"))
+@dataclass(frozen=True)
+class Leading:
+    """The table [leading]: how far the messages that no step names may be late or lost."""
+
+    # fmt: off
+    arrive_within_ms: int = declare(integer_in(1, MAX_WAIT_MS),
+        "such a message arrives after so much of the steps' time, unless it is lost", 5)
+    in_order: bool = declare(BOOLEAN, "it also arrives before a later one of its link that a step names", True)
+    lost_for_ms: int = declare(integer_in(0, MAX_WAIT_MS),
+        "a link loses such messages for so long in a row, and then lets one through", 0)
+    lost_at_cuts: bool = declare(BOOLEAN, "those that are on their way when their sender stops are lost", False)
+    join_ms: int = declare(integer_in(0, MAX_WAIT_MS),
+        "those to and from a board are lost for so long after its boot, or until a step gives it an input", 0)
+    message_types: tuple[str, ...] = declare(TEXTS,
+        "the types of message that a program sent in the failed run, by which a renamed one is noticed", ())
+    # fmt: on
+
+    def to_table(self) -> dict[str, Any]:
+        return LEADING_KEYS.values_of(self, "arrive_within_ms", "lost_for_ms")
+
+    @classmethod
+    def from_table(cls, table: Mapping[str, Any]) -> Leading:
+        return cls(**{**table, "message_types": tuple(table.get("message_types", ()))})
 
 
-def _read_step(table: TomlTable, model: str | None, protocols: tuple[str, ...]) -> Step:
+LEADING_KEYS = TableKeys(CAMPAIGN_FILE, "[leading]",
+    "What becomes of the messages that no [`[[step]]`](#step) names; without this table, they are lost. `shrink` writes"
+    " here what the faults of the failed run did to its messages. With it, a run whose steps have"
+    " [gone stale](rules.md#steps) is `unknown`.", keys_of(Leading))  # fmt: skip
+
+
+def read_leading(document: TomlTable) -> Leading | None:
+    if "leading" not in document:
+        return None
+    if "step" not in document:
+        raise document.make_error("leading", "there are no steps", "a campaign with [[step]] tables")
+    return Leading.from_table(LEADING_KEYS.read(document.get_table("leading")))
+
+
+def read_steps(
+    document: TomlTable, model: str | None, protocols: tuple[str, ...], *, is_shrunk: bool = False
+) -> tuple[Step, ...]:
+    """is_shrunk: an unknown message is then no typing error, but shows that the code has changed. The run says so."""
+    checks_messages = not is_shrunk and PROGRAM not in protocols  # a program does not declare its types of message
+    return tuple(_read_step(table, model, protocols, checks_messages) for table in document.get_table_array("step"))
+
+
+def _read_step(table: TomlTable, model: str | None, protocols: tuple[str, ...], checks_messages: bool) -> Step:
     table.reject_unknown_keys(*STEP_KEYS)
     actions = [name for name in KEYS_BY_ACTION if name in table]
     if len(actions) != 1:
         place = actions[-1] if actions else "gets"
         raise table.make_error(place, "a step does exactly one thing", f"one of {', '.join(KEYS_BY_ACTION)}")
     needed, optional = KEYS_BY_ACTION[actions[0]]
-    table.reject_unknown_keys(*actions, *needed, *optional)
+    table.reject_unknown_keys(*actions, *needed, *optional, "did")
     for name in needed:
         table.get_text(name)
     if "request" in table:
         table.get_choice("request", workloads.client_operations(model, protocols))
-    if "gets" in table and PROGRAM not in protocols:  # a program does not declare its types of message
+    if "gets" in table and checks_messages:
         table.get_choice("gets", tuple(MESSAGE_IDS))
     return Step(**STEP_KEYS.read(table))
 

@@ -10,7 +10,7 @@ from ..faults.planned import PlannedFault
 from ..rig.file import PlannedBoard
 from ..rig.sites import Sites
 from .file import CampaignPart
-from .led_steps import Step
+from .led_steps import Leading, Step
 from .network import Network
 from .planner import Plan, load_code_of
 from .waits import Wait
@@ -36,6 +36,7 @@ def read_plan(document: dict[str, Any]) -> Plan:
         "network": Network.from_json(document["network"]) if "network" in document else None,
         "waits": tuple(Wait.from_table(entry) for entry in document.get("waits", ())),
         "steps": tuple(Step(**entry) for entry in document.get("steps", ())),
+        "leading": Leading.from_table(document["leading"]) if "leading" in document else None,
         "explore_without": tuple(document.get("explore_without", ())),
         "left_out": tuple(document.get("left_out", ())),
     }

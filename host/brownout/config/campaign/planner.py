@@ -43,7 +43,7 @@ from ..rig.sites import Sites, validate_site_boards
 from .fault_draws import NEMESIS, draw_faults, draw_nemesis_specs
 from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
 from .fit import fit_campaign_to_rig
-from .led_steps import STEPS_OPTION, Step, list_fault_kinds
+from .led_steps import STEPS_OPTION, Leading, Step, list_fault_kinds
 from .network import Network, abbreviate_boards
 from .plan_part import PlanPart
 from .topology_support import connect_boards
@@ -65,6 +65,7 @@ COPIED_FIELDS = (
     "network",
     "sim",
     "steps",
+    "leading",
     "explore_without",
 )
 NONE_DRAWN = ("the random faults (this seed has drawn none within `duration_s`)",)
@@ -104,6 +105,7 @@ class Plan:
     steps: tuple[Step, ...] = ()
     explore_without: tuple[str, ...] = ()  # the kinds of fault that the protocol does not claim to survive
     random_faults: tuple[str, ...] = field(default=(), compare=False)  # the ids of the nemesis's; not in plan.json
+    leading: Leading | None = None
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -136,7 +138,7 @@ class Plan:
         # These are written only if they are set.
         optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
         optional_fields.update(
-            FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "explore_without", "random_faults"]
+            FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "leading", "explore_without", "random_faults"]
         )
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
@@ -157,6 +159,8 @@ class Plan:
             document["waits"] = _to_sorted_json([wait.to_table() for wait in self.waits])
         if self.steps:
             document["steps"] = [step.to_table() for step in self.steps]
+        if self.leading is not None:
+            document["leading"] = _to_sorted_json(self.leading.to_table())
         if self.explore_without:
             document["explore_without"] = list(self.explore_without)
         if self.needs_chance:

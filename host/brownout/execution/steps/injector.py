@@ -22,7 +22,8 @@ from ..base_session import SessionTestbed
 from ..faults.injector import FaultInjector
 from .clients import LedWorkload
 from .leader import NS_PER_MS, Leader
-from .orders import Answer, BrokerOrders, Order, Orders
+from .orders import Answer, BrokerOrders, Order, Orders, Records
+from .staleness import checksum_turns, list_renamed_steps
 
 POLL_S = 0.05
 EVENT_TIMEOUT_S = 2.0
@@ -34,7 +35,8 @@ SIMULATED_DELAY_S = 0.01
 class StepInjector(FaultInjector):
     """A fault injector that first carries out the campaign's steps.
 
-    on_step: is called before each step, with its index. on_last_step: is called before the boards are released.
+    on_step: is called before each step, with its index, and after_step with the step that is over.
+    on_last_step: is called before the boards are released.
     """
 
     testbed: SessionTestbed
@@ -53,6 +55,7 @@ class StepInjector(FaultInjector):
         self.leader = Leader(plan, cluster, self, clients)
         self.steps_record: StepsRecord = {"skipped": [], "held_s": 0.0, "released_ns": None}
         self.on_step: Callable[[int], None] = lambda _index: None
+        self.after_step: Callable[[Step], None] = lambda _step: None
         self.on_last_step: Callable[[], None] = lambda: None
         self._plan, self.clients = plan, clients
         self._is_exact = plan.rung == "sim"  # the simulator sees each change of a board, and its time
@@ -87,14 +90,22 @@ class StepInjector(FaultInjector):
         self.clients.begin_load()
 
     def _lead(self) -> None:
-        leader = self.leader
+        leader, record = self.leader, self.steps_record
         leader.begin()
         for index, step in enumerate(self._plan.steps):
             self.on_step(index)
             leader.take(step)
-            if len(leader.skipped) > len(self.steps_record["skipped"]):
-                self.steps_record["skipped"].append(index)
+            if len(leader.skipped) > len(record["skipped"]):
+                record["skipped"].append(index)
+            elif step.did is not None and step.did != checksum_turns(leader.turns, self._plan):
+                record.setdefault("differing", []).append(index)
+            self.after_step(step)
         leader.finish(may_lose_messages={"drop", "loss"}.isdisjoint(self._plan.explore_without))
+        for index, step in enumerate(self._plan.steps if leader.unstruck else ()):
+            if any(step is cut for cut in leader.unstruck):
+                record.setdefault("unstruck", []).append(index)
+        if renamed := list_renamed_steps(self._plan, record["skipped"], leader.post.letters):
+            record["renamed"] = renamed
         for board in self.testbed.names:
             self._wait_for_events(board)
         self.clients.give_up_requests()
@@ -102,6 +113,7 @@ class StepInjector(FaultInjector):
 
     def _release(self) -> int:
         """Returns when the boards will run freely."""
+        self.leader.return_letters()
         delay_s = SIMULATED_DELAY_S if self._is_exact else RELEASE_DELAY_S
         if any(fault.at_s == 0 for fault in self.faults):
             delay_s = FAULT_DELAY_S
@@ -126,6 +138,9 @@ class StepInjector(FaultInjector):
             transit_ns = MAX_BENCH_TRANSIT_NS if self._plan.rung == "bench" else MAX_TRANSIT_NS
             self._sleep_until(self._observed_ns + 2 * transit_ns)
         return answer
+
+    def take_stored(self, board: str) -> list[Records]:
+        return self._orders.take_stored(board)
 
     def let_time_pass(self, duration_ns: int) -> None:
         """It really passes, so that no timeout of a board looks too short in the record."""

@@ -17,6 +17,7 @@ from ..base_session import SessionTestbed
 REPEAT_S = 0.25
 MAX_ATTEMPTS = 120
 NOT_FOLLOWING = "does not follow the steps; its firmware may be that of an earlier release"
+Records = list[tuple[int, bytes | None]]  # one write to the journal: keys, and their values
 
 
 class Order(NamedTuple):
@@ -35,6 +36,9 @@ class Answer(NamedTuple):
 class Orders(Protocol):
     def give(self, board: str, order: Order) -> Answer | None:
         """Waits until the board has carried it out. None if it has crashed or lost its power instead."""
+
+    def take_stored(self, board: str) -> list[Records]:
+        """The writes that the board has completed since the last call, if the host can see them."""
 
     def close(self) -> None: ...
 
@@ -67,6 +71,9 @@ class BrokerOrders:
                 return Answer(timer_ms, last_event, messages)
             order = Order(follower.FETCH, order.now_ms)
         return None
+
+    def take_stored(self, board: str) -> list[Records]:
+        return []
 
     def _exchange(self, board: str, order: Order) -> bytes | None:
         number = next(self._numbers)

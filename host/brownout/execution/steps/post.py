@@ -30,9 +30,12 @@ class Letter:
     data: bytes
     sent_in: int
     sent_ns: int
-    delivered_ns: int | None = None
-    place: int = 0  # how many deliveries came before its own
-    is_lost: bool = False  # its receiver has been without power since it was sent
+    index: int  # among all letters
+    delivered_ns: int | None = None  # of its first delivery, since a copy is a fault of its own, and no delay
+    has_come_out_of_order: bool = False
+    is_lost: bool = False  # a power cut or a boot keeps it from arriving by itself
+    is_unclaimed: bool = False  # it has arrived by itself, and no step has named it since
+    is_overdue: bool = False  # the steps have waited in vain meanwhile, so it is too late for them
 
 
 class Post:
@@ -48,6 +51,7 @@ class Post:
         self._addressed[schema.ALL] = [board.name for board in plan.boards]
         self._addressed[schema.VOTERS] = [board.name for board in plan.boards if board.weight]
         self._by_link_and_kind: dict[tuple[str | None, ...], list[Letter]] = defaultdict(list)
+        self._newest_arrivals: dict[tuple[str, str], int] = {}  # by link: the highest index that has arrived
 
     def add(self, sender: str, address: int, data: bytes, sent_in: int, sent_ns: int) -> list[Letter]:
         """Takes a message from a board. Returns a letter for each receiver."""
@@ -55,11 +59,22 @@ class Post:
         letters = []
         for receiver in self._addressed.get(address, ()):
             if receiver != sender and (self._network is None or self._network.has_link(sender, receiver)):
-                letter = Letter(sender, receiver, kind, content, data, sent_in, sent_ns)
+                letter = Letter(sender, receiver, kind, content, data, sent_in, sent_ns, len(self.letters))
+                self.letters.append(letter)
                 self._by_link_and_kind[sender, receiver, kind].append(letter)
                 letters.append(letter)
-        self.letters += letters
         return letters
+
+    def is_overtaken(self, letter: Letter) -> bool:
+        """Whether a message has arrived that was sent after this one, on the same link."""
+        return letter.index < self._newest_arrivals.get((letter.sender, letter.receiver), 0)
+
+    def note_delivery(self, letter: Letter, at_ns: int) -> None:
+        if letter.delivered_ns is not None:
+            return
+        letter.delivered_ns, letter.has_come_out_of_order = at_ns, self.is_overtaken(letter)
+        if not letter.has_come_out_of_order:
+            self._newest_arrivals[letter.sender, letter.receiver] = letter.index
 
     def _read(self, data: bytes) -> tuple[str, object]:
         """A message's type and its fields. A program says the type in the body, if at all."""
@@ -108,7 +123,19 @@ class Post:
     ) -> Iterator[Letter]:
         """The newest first."""
         letters = self._by_link_and_kind[sender, receiver, kind]
-        return (letter for letter in reversed(letters) if may_be_copy or letter.delivered_ns is None)
+        return (
+            letter
+            for letter in reversed(letters)
+            if not letter.is_overdue and (may_be_copy or letter.delivered_ns is None)
+        )
+
+    def claim_arrived(self, step: Step) -> bool:
+        """Whether such a message has arrived by itself, before this step could deliver it."""
+        for letter in reversed(self._by_link_and_kind[step.sender, step.board, step.gets]):
+            if letter.is_unclaimed:
+                letter.is_unclaimed = False
+                return True
+        return False
 
     def lose_letters_to(self, board: str) -> None:
         for letter in self.letters:

@@ -22,6 +22,7 @@ from brownout_node.storage.journal import Journal, format_genesis
 from brownout_node.transport.serial import read_events
 
 from ...config.campaign.led_steps import STEPS_OPTION
+from ...execution.steps.orders import Records
 from ...hardware.flashing import next_release
 from ...history.types import Crash
 from ...protocols.own_modules import copy_config, own_modules
@@ -114,6 +115,7 @@ class SimBoard(PoweredBoard, Replica):
     hooks: Any = None  # the node's start and timers, if a protocol uses them
     observer: Observer | None = None
     follower: Follower | None = None  # if the host leads this boot through a campaign's steps
+    stored_batches: list[Records] | None = None  # if it is a list, each write to the journal is added to it
     _timer_call_ns: int | None = None  # when the earliest call of `_on_timer` is scheduled
 
     has_addressed_peer = False  # in any of its boots
@@ -552,6 +554,8 @@ class SimBoard(PoweredBoard, Replica):
             self._count_effect()
             self._simulate_allocation()
         self.journal.append(records)
+        if self.stored_batches is not None:
+            self.stored_batches.append(records)
         self._depart_ns += self.flash.busy_ns
         self.flash.busy_ns = 0
         if may_fail:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from brownout_node import follower
 
-from ...execution.steps.orders import Answer, Order
+from ...execution.steps.orders import Answer, Order, Records
 from ...util.clock import Clock
 from .board import SimBoard
 
@@ -17,6 +17,8 @@ POLL_S = 0.001
 class DirectOrders:
     def __init__(self, boards: Mapping[str, SimBoard], clock: Clock) -> None:
         self._boards, self._clock = boards, clock
+        for board in boards.values():
+            board.stored_batches = []
 
     def give(self, board: str, order: Order) -> Answer | None:
         led = self._boards[board]
@@ -33,5 +35,11 @@ class DirectOrders:
         messages, led.follower.outbox = led.follower.outbox, []
         return Answer(led.follower.next_timer_ms(), led.telemetry.sequence, messages)
 
+    def take_stored(self, board: str) -> list[Records]:
+        led = self._boards[board]
+        batches, led.stored_batches = led.stored_batches, []
+        return batches or []
+
     def close(self) -> None:
-        """There is no connection to close."""
+        for board in self._boards.values():
+            board.stored_batches = None

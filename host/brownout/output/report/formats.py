@@ -19,7 +19,7 @@ from ...execution.recording import rerun_command
 from ...history.folder import MANIFEST, REPORT, count_events, read_json_object
 from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
-from ...history.verdict import OutageRow, VerdictDocument
+from ...history.verdict import LEFT_STEPS_KEY, OutageRow, VerdictDocument
 from ...util.renamed_metrics import current_metric_name
 from ..story import Story, read_story
 from . import convergence, evidence
@@ -136,12 +136,17 @@ def format_junit_suite(
         case = ElementTree.SubElement(suite, "testcase", attributes, time="0")
         if check_status(check) == NOT_TESTED:
             ElementTree.SubElement(case, "skipped", message=_sanitize_for_xml(f"{NOT_TESTED}: {check['detail']}"))
+        elif check["verdict"] == "valid" and (left := check.get("metrics", {}).get(LEFT_STEPS_KEY)):
+            warning = f"warning: {left['detail']}; {left['remedy']}"
+            ElementTree.SubElement(case, "system-out").text = _sanitize_for_xml(warning)
         elif check["verdict"] != "valid":
             element_name = "failure" if check["verdict"] == "invalid" else "error"
             failure = ElementTree.SubElement(
                 case, element_name, message=_sanitize_for_xml(check["detail"]), type=check["verdict"]
             )
             evidence_lines = [evidence.format_evidence_line(entry) for entry in check["evidence"][:MAX_EVIDENCE_ROWS]]
+            if left := check.get("metrics", {}).get(LEFT_STEPS_KEY):
+                evidence_lines.append(f"to do: {left['remedy']}")
             footer_lines = [f"{name}: {value}" for name, value in footer.items()]
             failure.text = _sanitize_for_xml("\n".join([*evidence_lines, *footer_lines]))
     if output is not None:

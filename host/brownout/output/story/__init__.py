@@ -66,6 +66,7 @@ class Story:
     has_all_faults: bool = False  # its steps have every fault that led to the violation
     heading: str = ""  # a sentence before the steps, on what is enough to break the rule; empty if that is not known
     is_shrunk: bool = False  # its steps, and their times, are those of a shorter run that breaks the same rule
+    is_cut_short: bool = False  # the search for those steps has used up its time
     run_offence: Step | None = None  # then this is the offending step of the run itself
 
     @property
@@ -118,6 +119,9 @@ def tell_story(verdict: VerdictDocument, history: History, folder: Path | None =
     causes = read_causes(folder)
     if causes is not None and (causes["check"], causes["at_s"]) != (story.check, story.at_s):
         causes = None  # the run has been judged again since, with another result
+    if causes is not None and causes.get("is_cut_short"):
+        story = replace(story, is_cut_short=True)
+        causes = causes if "shrunk" in causes else None
     if causes is not None and "shrunk" in causes:
         story = _tell_shrunk_steps(story, history, causes["shrunk"])
     else:
@@ -170,7 +174,8 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         # Among many faults, the last one before the violation says little.
         has_few_faults = len(list_fault_spans(history)) <= MAX_SMALL_CAMPAIGN_FAULTS
         story = _add_faults(story, history, None) if has_few_faults else replace(story, when="")
-        heading = "these steps alone break the same rule; no other message arrives"
+        others = "other messages change nothing" if shrunk.get("has_other_arrivals") else "no other message arrives"
+        heading = f"these steps alone break the same rule; {others}"
         if shrunk["board_count"] < len(history.board_names()):
             heading = f"on {shrunk['board_count']} boards, {heading}"
     steps = build_shrunk_steps(shrunk, story.board, history.board_names())

@@ -60,6 +60,8 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
     has_uptime_fault = any(fault.get("kind") == "uptime" for fault in plan.get("faults", ()))
     if plan.get("boards") and plan.get("rung") in ("virtual", "bench") and (rig := _find_rig_argument(folder)):
         commands["smaller"] = ["shrink", str(folder), "--rig", rig]
+    elif story.is_cut_short:  # only with a rig does `shrink` look for steps
+        commands["smaller"] = ["shrink", str(folder), "--rig", "virtual"]
     elif plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
         commands["smaller"] = ["shrink", str(folder)]
     if _has_recording(folder, story.board):

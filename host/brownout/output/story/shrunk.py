@@ -30,7 +30,6 @@ def build_shrunk_steps(shrunk: ShrunkSteps, board: str, board_names: Mapping[int
 
 
 def _build_told_step(told: ToldStep, distance: int) -> Step:
-    """On a crowded screen, the steps that change nothing are left out first, and faults last."""
     cause = CauseStep(
         board=told["boards"][0],
         at_s=told["at_s"],

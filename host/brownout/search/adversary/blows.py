@@ -169,6 +169,17 @@ class Blows:
         if setting.mix.names:
             self._send_request(asked, random.choice(self._writes or setting.mix.names), 0)
 
+    def begin_last_exchange(self) -> None:
+        """Asks a board that has served a write before, since the others may leave writes to a leader."""
+        mix, started = self._setting.mix, self._moves.started_requests
+        served = [pending.operation.board for _entry, pending in started if pending.operation.status == "ok"]
+        if mix.names:
+            board = self._random.choice(served or self._moves.boards)
+            self._send_request(board, self._random.choice(self._writes or mix.names), 0)
+
+    def make_last_restart(self, board: str) -> None:
+        self._moves.restart([board], "cut" if self._setting.campaign.subject.stores_by_itself else "reset")
+
     # Requests.
 
     def request(self, board: str, *, is_steady: bool = False) -> None:

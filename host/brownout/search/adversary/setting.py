@@ -44,6 +44,7 @@ MAX_SIEGE_S = 20.0  # a longer one would cost as much as many seeds
 SIEGE_MARGIN_S = 2.0
 MAX_LONG_CUT_S = 8.0
 LAST_CUT_PERIOD = 3  # in seeds
+LAST_RESTART_PERIOD, LAST_RESTART_TURN = 6, 2  # in seeds; those have no last cut
 LAST_CUT_TIMEOUTS = 2  # the boards beside the last cut are disturbed for at most so long
 # A means is forbidden if the campaign excludes one of these. A late copy also overtakes, as a held message does.
 KINDS_BY_MEANS = {
@@ -75,8 +76,9 @@ class Setting:
     mix: RequestMix
     clock_faults: Sequence[FaultSpec]
     excluded_kinds: frozenset[str]
-    last_cut_ms: int  # the longest time for which the attack's last cut stays in place; 0 if it heals all instead
+    last_cut_ms: int  # the longest time that the attack's last cut or last restart takes; 0 if it has neither
     silence_ms: int  # the last part of that, in which the clients are silent
+    has_last_restart: bool  # the attack ends with a restart in the middle of an exchange
 
     @property
     def strikes_at_cues(self) -> bool:
@@ -85,6 +87,7 @@ class Setting:
 
 def draw_setting(campaign: Campaign, tactics: Tactics, random: Random, seed: int) -> Setting:
     has_last_cut = seed % LAST_CUT_PERIOD == 0 and _can_judge_last_cut(campaign)
+    has_last_restart = seed % LAST_RESTART_PERIOD == LAST_RESTART_TURN and _can_judge_last_restart(campaign)
     # Little can go wrong among the two boards that such a cut would leave of three.
     drawn = _with_few_boards(campaign, (max(BOARD_COUNTS),) if has_last_cut else BOARD_COUNTS, random)
     drawn, timeout_ms = _with_short_times(drawn, Means.LOW_LIMITS in tactics.means, random)
@@ -97,7 +100,7 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random, seed: int
     siege_s = min(drawn.checks.progress_within_s, MAX_SIEGE_S) + SIEGE_MARGIN_S
     longest_cut_s = min(campaign.duration_s, MAX_LONG_CUT_S)
     silence_s = last_cut_s = 0.0
-    if has_last_cut:
+    if has_last_cut or has_last_restart:
         silence_s = drawn.checks.converge_within_s + SIEGE_MARGIN_S + LAST_CUT_TIMEOUTS * timeout_ms / 1e3
         last_cut_s = silence_s + min(MAX_SIEGE_S, drawn.workload.operation_timeout_s)
     mix = RequestMix(campaign, random)
@@ -135,6 +138,7 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random, seed: int
         excluded_kinds=list_excluded_kinds(campaign),
         last_cut_ms=round(1000 * last_cut_s),
         silence_ms=round(1000 * silence_s),
+        has_last_restart=has_last_restart,
     )
 
 
@@ -144,6 +148,16 @@ def _can_judge_last_cut(campaign: Campaign) -> bool:
     return (
         has_rule and campaign.checks.converge_within_s <= MAX_SIEGE_S and "split" not in list_excluded_kinds(campaign)
     )
+
+
+def _can_judge_last_restart(campaign: Campaign) -> bool:
+    """Whether a user's code has to reach a state by itself, without further requests, and may be restarted."""
+    has_rule = EVENTUALLY in list_check_parts(campaign.checker, campaign.sources)
+    has_digests = any(PROTOCOLS[name].same for name in custom_protocols.custom_protocol_names(campaign))
+    is_allowed = can_restart_boards(campaign) and list_excluded_kinds(campaign).isdisjoint(
+        KINDS_BY_MEANS[Means.RESTARTS]
+    )
+    return (has_rule or has_digests) and is_allowed and campaign.checks.converge_within_s <= MAX_SIEGE_S
 
 
 def _with_few_boards(campaign: Campaign, counts: Sequence[int], random: Random) -> Campaign:

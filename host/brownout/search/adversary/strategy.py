@@ -40,6 +40,7 @@ FOLLOWER_WEIGHT = 0.3  # a board that only answers is one of several
 FOLLOW_UP_WEIGHT = 0.5  # within a timeout of the last strike, so that not every strike cuts the one before short
 DELAYED_SHARE = 0.25  # of the strikes at cues: they come a few steps later
 MAX_DELAY_STEPS = 4
+MAX_LAST_EXCHANGE_STEPS = 10  # the last restart hits the board that takes one of so many steps after the last request
 STEADY_SHARE = 0.5  # of the load; the other requests come at cues
 
 
@@ -82,6 +83,7 @@ class Adversary:
         self._busiest: str | None = None  # by those counts, of the boards that are not cut off
         self._victim: str | None = None
         self._awaited_action: Action | None = None
+        self._steps_until_restart = 0  # of all boards, in the last exchange
 
         self._begin_round()
         if setting.mix.names:
@@ -93,7 +95,10 @@ class Adversary:
             return
         if self._setting.last_cut_ms:
             self._wait()
-            self._blows.make_last_cut()
+            if self._setting.has_last_restart:
+                self._moves.heal()
+            else:
+                self._blows.make_last_cut()
             latest_ms = self._moves.next_ms + self._setting.last_cut_ms - self._setting.silence_ms
             self._call_after(POLL_TIMEOUTS, self._begin_silence, latest_ms)
         else:
@@ -105,7 +110,11 @@ class Adversary:
         if moves.next_ms < latest_ms and not all(pending.has_ended for _entry, pending in moves.started_requests):
             self._call_after(POLL_TIMEOUTS, self._begin_silence, latest_ms)
             return
-        self._blows.make_last_request(self._busiest)
+        if self._setting.has_last_restart:
+            self._steps_until_restart = self._random.randint(1, MAX_LAST_EXCHANGE_STEPS)
+            self._blows.begin_last_exchange()
+        else:
+            self._blows.make_last_request(self._busiest)
         moves.call_at(moves.next_ms + self._setting.silence_ms, self._end)
 
     def _end(self) -> None:
@@ -127,6 +136,10 @@ class Adversary:
     def on_step(self, board: str, actions: Sequence[Action]) -> None:
         if self.is_over:
             return
+        if self._steps_until_restart and actions:
+            self._steps_until_restart -= 1
+            if not self._steps_until_restart:  # no later request will repair what this restart breaks
+                self._blows.make_last_restart(board)
         sent_count = sum(means is Means.MESSAGE_CUES for means, _what in actions)
         has_reconnected = RECONNECTED in actions
         has_changed = len(actions) > sent_count + has_reconnected

@@ -7,12 +7,14 @@ from dataclasses import replace
 
 from ...checkers import find_violated_check
 from ...config.campaign.file import Campaign
-from ...config.campaign.led_steps import OFF, ON, RESET, list_fault_kinds
+from ...config.campaign.led_steps import OFF, ON, RESET, Step, list_fault_kinds
 from ...config.campaign.plan_part import PlanPart
-from ...config.campaign.planner import Plan, can_follow_steps
+from ...config.campaign.planner import Plan, can_follow_steps, plan
 from ...config.rig.file import Rig
 from ...contracts import Support
 from ...errors import RigError, UsageError
+from ...execution.steps.injector import StepInjector
+from ...execution.steps.staleness import checksum_turns
 from ...labs.simulated.network import NetworkNoise
 from ...shrinking.endings import iter_drafts
 from ...shrinking.recording import Recording
@@ -25,7 +27,11 @@ MAX_RECORDED_S = 90.0  # a longer run is first cut down by its faults and reques
 
 
 def shrink_to_steps(
-    plan: Plan, noise: NetworkNoise | None, oracle: FailureOracle, target: Rig, on_smaller: Callable[[Campaign], None]
+    run_plan: Plan,
+    noise: NetworkNoise | None,
+    oracle: FailureOracle,
+    target: Rig,
+    on_smaller: Callable[[Campaign], None],
 ) -> Campaign | None:
     """None if the plan does not fail in the simulator, or needs more than steps can say or the target can do.
 
@@ -33,11 +39,11 @@ def shrink_to_steps(
     """
     # A run brings its own firmware, which may be that of an earlier release.
     has_follower = (resources.firmware_package_directory() / "follower.py").exists()
-    if not (has_follower and can_follow_steps(plan)) or plan.duration_s >= MAX_RECORDED_S:
+    if not (has_follower and can_follow_steps(run_plan)) or run_plan.duration_s >= MAX_RECORDED_S:
         return None
     rig = oracle.rig
     try:
-        recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise, oracle.abort_at_time_limit)
+        recording = Recording(replace(run_plan, rig=rig.name, rung=rig.rung), rig, noise, oracle.abort_at_time_limit)
     except (RigError, UsageError, ShrinkTimeLimitError):
         return None
     if (check := find_violated_check(recording.run.history, oracle.check)) is None:
@@ -49,11 +55,29 @@ def shrink_to_steps(
     if draft is None:
         return None
     if _can_run_on(draft.campaign, target):
-        return draft.campaign
+        return _add_checksums(draft.campaign, trials)
     for campaign in _iter_variants_with_resets(draft.campaign):
         if _can_run_on(campaign, target) and all(trials.run(campaign, seed) for seed in ENDING_SEEDS):
-            return campaign
+            return _add_checksums(campaign, trials)
     return None
+
+
+def _add_checksums(campaign: Campaign, trials: StepTrials) -> Campaign:
+    """Notes in each step what the boards do in it, so that a later run can say where changed code leaves the steps."""
+    # A board that is still off restarts after the last step. As a step of its own, that gets a checksum too.
+    last_powers = {step.board: step.power for step in campaign.steps if step.power is not None}
+    restarts = [Step(board=board, power=ON) for board, power in last_powers.items() if power not in (ON, RESET)]
+    campaign = replace(campaign, steps=(*campaign.steps, *sorted(restarts, key=lambda step: int(str(step.board)[1:]))))
+    run_plan, steps = plan(campaign, trials.rig, 1), []
+
+    def watch(injector: StepInjector) -> None:
+        def note_step(step: Step) -> None:
+            steps.append(replace(step, did=checksum_turns(injector.leader.turns, run_plan)))
+
+        injector.after_step = note_step
+
+    trials.run(campaign, has_ending=False, is_patient=True, on_injector=watch)
+    return replace(campaign, steps=tuple(steps)) if len(steps) == len(campaign.steps) else campaign
 
 
 def _iter_variants_with_resets(campaign: Campaign) -> Iterator[Campaign]:

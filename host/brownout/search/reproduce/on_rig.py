@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
@@ -19,12 +19,15 @@ from ...errors import RigError
 from ...util.ddmin import minimal_failing_subset
 from ..failure_oracle import FailureOracle
 from ..shrinker import READABLE_FAULT_COUNT, CampaignShrinker, campaign_size
+from ..windows import FIRST_WIDTH_S, Window, cut_window
 
 WIDENING = 8  # each further stretch before the violation has this many times as many faults
 MAX_FIRST_TRIES = 6  # a failure that comes in half of the runs is missed by so many in one case of 64
 MAX_PASSES = 3  # how often the same halves are tried, before smaller parts are removed
 ENOUGH_RUNS = 30  # once the campaign is short enough to read, shrinking stays within this many runs
 MEASURING_RUNS = 3
+TAIL_S = 1.0  # after the violation
+MAX_SCRIPT_S = 600.0  # a longer stretch keeps its random load, so that the time between its faults can be left out
 
 
 @dataclass
@@ -72,6 +75,7 @@ class RigOracle(FailureOracle):
 
 class RigShrinker(CampaignShrinker):
     oracle: RigOracle
+    _keeps_requests = False  # a failure that needs chance would come less often with fewer of the run's requests
 
     def find_failing_stretch(self, violation_s: float | None) -> bool:
         """Tries the last few faults before the violation, then more, and the whole campaign last."""
@@ -83,11 +87,21 @@ class RigShrinker(CampaignShrinker):
                 return True
         return False
 
+    def find_failing_script(self, scripts: Iterable[Campaign]) -> bool:
+        """Tries campaigns that list the run's requests, each twice, since a run may pass by chance."""
+        for candidate in scripts:
+            self._progress("reproducing the violation", campaign_size(candidate))
+            if self.oracle.still_violates(candidate) or self.oracle.still_violates(candidate):
+                self.campaign, self._keeps_requests = candidate, True
+                return True
+        return False
+
     def run(self) -> None:
         self._stage("faults", lambda: self._remove_faults_by(keep_faults_in_less_time))
         if len(self.campaign.faults) > READABLE_FAULT_COUNT:  # the failure may need the time that the others took
             self._stage("faults", lambda: self._remove_faults_by(_keep_faults))
-        self._stage("operations", self._remove_operations)
+        if not self._keeps_requests:
+            self._stage("operations", self._remove_operations)
         self._stage("inputs", self._remove_inputs)
         self._progress("how often it fails", campaign_size(self.campaign))
         for _run in range(MEASURING_RUNS):
@@ -106,6 +120,19 @@ class RigShrinker(CampaignShrinker):
             return self._accept_candidate_if_failing(keep_faults(campaign, faults))
 
         minimal_failing_subset(campaign.faults, fails, self._should_stop, passes=MAX_PASSES)
+
+
+def iter_scripts(listed: Campaign, violation_s: float | None) -> Iterator[Campaign]:
+    """Stretches of a campaign that lists its requests. They end soon after the violation, and begin ever earlier."""
+    until_s = listed.duration_s if violation_s is None else min(listed.duration_s, max(0.0, violation_s) + TAIL_S)
+    width_s = FIRST_WIDTH_S
+    while width_s <= MAX_SCRIPT_S:
+        from_s = until_s - width_s if until_s > 1.5 * width_s else 0.0
+        if (script := cut_window(listed, Window(from_s, until_s))) is not None:
+            yield script
+        if not from_s:
+            return
+        width_s *= WIDENING
 
 
 def _iter_stretches(campaign: Campaign, violation_s: float | None) -> Iterator[Campaign]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -64,6 +65,15 @@ class Programs(Subject, CampaignPart, PlanPart):
     def format_table(self) -> str:
         values = {**asdict(self.program), "operations": self.program.operations or None}
         return format_table("[program]", values)
+
+    def with_paths_from(self, campaign: Campaign, folder: Path) -> Campaign:
+        def shorten(word: str) -> str:
+            is_own_file = word.startswith(f"{self.program.folder}{os.sep}") and Path(word).is_file()
+            return f"./{os.path.relpath(word, self.program.folder)}" if is_own_file else word
+
+        run = tuple(map(shorten, self.program.run))
+        relative_folder = os.path.relpath(self.program.folder, folder.resolve())
+        return replace(campaign, program=replace(self.program, run=run, folder=relative_folder))
 
     def list_own_files(self) -> list[Path]:
         """Its code, and what its command names."""

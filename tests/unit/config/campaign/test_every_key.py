@@ -53,6 +53,7 @@ CONTEXTS = {
     **{f"step.{name}": STEP + "drift_ppm = 1" for name in ("drift_ppm", "ahead_ms")},
     "step.starts": STEP + "starts = true",
     "step.connects": STEP + "connects = true",
+    "leading": "[[step]]\nwait_ms = 1",
     "step.late_ms": STEP + "late_ms = 1",
     "nemesis": '[nemesis]\nkinds = ["cut"]\nevery_s = [3, 4]\nfor_s = [3, 4]',
     "under_test": OUTAGE,
