@@ -140,6 +140,11 @@ class _FastRemoteRunner(Remote):
     def send_start_message(self, command: str) -> None:
         _start_command(self.channel, command)
 
+    def kill(self) -> None:
+        """A timer's thread calls this, which would print a traceback if the connection has broken meanwhile."""
+        with contextlib.suppress(EOFError, OSError):
+            super().kill()
+
     def wait(self) -> None:
         while not self.channel.status_event.wait(_READER_CHECK_INTERVAL_S) and not self.has_dead_threads:
             continue
