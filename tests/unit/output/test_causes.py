@@ -40,7 +40,7 @@ def test_story_has_the_two_votes_and_the_restart_between_them(failure):
     own_steps = [step for step in story.steps if step.boards == ("b3",)]
     assert story.board == "b3" and len(story.steps) <= 8
     assert [step.label for step in own_steps] == ["gets poll_ask", "restarts", "gets poll_ask", "breaks the rule"]
-    assert own_steps[1].text == "restarts: voted 1 → 0"
+    assert own_steps[1].text == "restarts: finds stored 0x30000 = (1, 0); voted 1 → 0; has term 1, leads False"
     assert own_steps[2].text == "gets poll_ask(term 1) from b2: voted 0 → 2"
     assert sum(step.label == "restarts" for step in story.steps) == 1
     assert own_steps[1].text in (failure.folder / "report.html").read_text(encoding="utf-8")
