@@ -96,7 +96,7 @@ class Steps:
 
     def outlast_reset(self):
         def reset_after_first_fault(line):
-            if " f01 isolate " in line and "downtime" in line:
+            if " f01 isolate " in line:  # that fault is over
                 os.kill(self._hardware_pid, signal.SIGUSR1)
 
         (self._owner.home / "reset.toml").write_text(RESET_CAMPAIGN)
