@@ -181,6 +181,7 @@ def test_restore_racing_peer_copy_converges(seed: int) -> None:
 def test_cut_between_storing_and_reporting_admission_is_valid() -> None:
     text = (
         '[campaign]\nname = "t"\nvoters = 3\nduration_s = 5\nprotocols = ["vote", "recovery"]\n'
+        "[timing]\ncatch_up_early = 0\n"  # or the board would catch up from the others before its backup arrives
         '[workload]\noperations_per_s = 5\n[[fault]]\nkind = "restore"\nselect = ["b2"]\nat_s = 1\nfor_s = 0.5\n'
         '[[fault]]\nkind = "trap"\nselect = ["b2"]\nat_s = 2.3\n'
     )

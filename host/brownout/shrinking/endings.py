@@ -43,6 +43,8 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
     planned = make_planned_campaign(FailedRun(dict(history.plan), NetworkNoise(), history, ()), run_plan)
     unread_names = set(list_unread_settings(planned)) - {"seed"}  # the search sets those too
     timing = {name: value for name, value in planned.timing.items() if name not in unread_names}
+    if recording.has_listeners:
+        timing["catch_up_early"] = 1  # a campaign with steps has to ask for it
     planned = replace(planned, timing={"seed": run_plan.seed, **timing})  # boards keep their random numbers
     if run_plan.steps:  # it is a list of steps already
         steps = tuple(replace(step, label=label, did=None) for label, step in enumerate(planned.steps))

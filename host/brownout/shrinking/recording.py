@@ -35,6 +35,7 @@ class Recording:
     def __init__(self, plan: Plan, rig: Rig, noise: NetworkNoise | None, progress: Progress = quiet) -> None:
         self.timed_steps: list[tuple[int, Step]] = []
         self.first_boots_ns: dict[str, int] = {}
+        self.has_listeners = False  # whether protocols were told that their link had come up
         self.links = LinkRecord()
         self._post = Post(plan)
         self._letters: dict[tuple[str, bytes], Letter] = {}  # by receiver and message
@@ -81,6 +82,7 @@ class Recording:
         if source == schema.HOST:
             return self._name_request(board, data)
         if not data:
+            self.has_listeners = True
             return Step(board=board, connects=True)
         if (letter := self._letters.get((board, data))) is None:
             return None

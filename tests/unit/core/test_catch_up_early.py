@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from brownout import load_campaign
+from brownout import load_campaign, plan
 from brownout.cli.benchmarks.catching_up import CASES, CatchUp, iter_catch_ups, make_campaign
 from brownout.config.rig.sim_timing import SimSettings
 from brownout_node.core import schema
 from cli_runner import run_in_process
 from gossip_cluster import GossipCluster
-from sim_runner import run_on_sim
+from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 from vote_cluster import make_vote_cluster, submit_many_puts, vote_protocol
 
 LONG_MS = 600_000  # no timer of this length expires in a test
@@ -45,18 +45,16 @@ def bring_link_up(cluster, board):
     cluster.receive(board, board, b"")
 
 
-def make_silent_store(count=5, is_early=1):
+def make_silent_store(count=5, **options):
     """Rumours are lost, and no repair is due."""
-    cluster = GossipCluster(
-        count, protocols=["gossip"], sync_period_ms=LONG_MS, latency_ms=(1, 1), catch_up_early=is_early
-    )
+    cluster = GossipCluster(count, protocols=["gossip"], sync_period_ms=LONG_MS, latency_ms=(1, 1), **options)
     cluster.drop = lambda sent, _target: sent.kind == schema.RUMOUR
     return cluster
 
 
 @pytest.mark.parametrize("is_early", [0, 1])
 def test_link_up_repairs_stores_in_both_directions(is_early):
-    cluster = make_silent_store(is_early=is_early)
+    cluster = make_silent_store(catch_up_early=is_early)
     for number in range(20):
         cluster.write(2 + number % 4, f"theirs-{number}", "v")
     cluster.write(1, "ours", "v")
@@ -86,9 +84,7 @@ def test_full_answer_of_earlier_release_starts_repair():
 
 
 def test_rumour_after_gap_starts_repair():
-    cluster = GossipCluster(
-        2, protocols=["gossip"], sync_period_ms=5000, gossip_rounds=1, latency_ms=(1, 1), catch_up_early=1
-    )
+    cluster = GossipCluster(2, protocols=["gossip"], sync_period_ms=5000, gossip_rounds=1, latency_ms=(1, 1))
     cluster.require_eventually(lambda: (1, schema.SYNC) in [(sent.source, sent.kind) for sent in cluster.sent], 6000)
     cluster.run(300)
     cluster.cut_link(2, 1)
@@ -102,7 +98,7 @@ def test_rumour_after_gap_starts_repair():
 
 @pytest.mark.parametrize("put_count", [30, 80])  # within the log, and beyond it
 def test_link_up_fetches_log_without_pause(put_count):
-    cluster = make_vote_cluster(3, latency_ms=(1, 1), fetch_period_ms=LONG_MS, propose_timeout_ms=20, catch_up_early=1)
+    cluster = make_vote_cluster(3, latency_ms=(1, 1), fetch_period_ms=LONG_MS, propose_timeout_ms=20)
     cluster.power_off(3)
     submit_many_puts(cluster, put_count)
     cluster.run(200)
@@ -113,7 +109,7 @@ def test_link_up_fetches_log_without_pause(put_count):
 
 
 def test_isolated_board_pings_ever_less_often():
-    cluster = GossipCluster(3, protocols=["membership"], catch_up_early=1)
+    cluster = GossipCluster(3, protocols=["membership"])
     bring_link_up(cluster, 1)
     cluster.isolate(1)
     cluster.run(200_000)
@@ -122,7 +118,7 @@ def test_isolated_board_pings_ever_less_often():
 
 
 def test_end_of_large_split_causes_few_comparisons():
-    cluster = GossipCluster(24, catch_up_early=1)
+    cluster = GossipCluster(24)
     cluster.split([range(1, 13), range(13, 25)])
     cluster.run(12_000)
     cluster.heal()
@@ -153,7 +149,7 @@ def test_own_protocol_hears_of_returns_and_replays(tmp_path, monkeypatch):
     (tmp_path / "listener.py").write_text(LISTENER, encoding="utf-8")
     (tmp_path / "listen.toml").write_text(
         '[campaign]\nname = "listen"\nduration_s = 7\nvoters = 3\nprotocols = ["membership", "listener.py"]\n'
-        '[timing]\ncatch_up_early = 1\n[[fault]]\nkind = "cut"\nselect = ["b3"]\nat_s = 1\nfor_s = 4\n',
+        '[[fault]]\nkind = "cut"\nselect = ["b3"]\nat_s = 1\nfor_s = 4\n',
         encoding="utf-8",
     )
     events = run_on_sim(load_campaign("listen.toml")).history.events
@@ -162,3 +158,9 @@ def test_own_protocol_hears_of_returns_and_replays(tmp_path, monkeypatch):
     assert sorted(heard) == sorted([*first_links, ("b3", 2, schema.ALL), ("b1", 1, 3), ("b2", 1, 3)])
     assert run_in_process("run", "listen.toml", "--rig", "sim", "--seed", "1").returncode == 0
     assert run_in_process("replay").returncode == 0
+
+
+@pytest.mark.parametrize(("timing", "is_early"), [("", 0), ("[timing]\ncatch_up_early = 1", 1)])
+def test_steps_keep_the_timers_unless_they_ask(timing, is_early):
+    campaign = parse_campaign_text(f'step = [{{ wait_ms = 1 }}]\n[campaign]\nname = "c"\nduration_s = 1\n{timing}')
+    assert plan(campaign, SIM_RIG, 1).configuration["catch_up_early"] == is_early

@@ -159,7 +159,7 @@ def step_without_persisting(node, journal, send, emit, after=None) -> bool:
     return True
 
 
-MUTANTS = ["quorum-off-by-one", "prevote-twice-after-reboot", "wiped-board-votes", "lock-ignored"]
+MUTANTS = ["quorum-off-by-one", "prevote-twice-after-reboot", "wiped-board-votes"]  # a broken lock needs disputes
 LOCK_MUTANTS = ["lock-ignored", "lock-forgotten-at-boot", "lock-not-persisted"]
 DISPUTE_SEED_COUNT = 40
 
@@ -199,7 +199,7 @@ def test_locks_hold_in_disputes(voter_count: int, seed_count: int) -> None:
 
 @pytest.mark.parametrize(("seed", "voter_count", "height"), [(126, 3, 3), (221, 3, 6), (426, 5, 5)])
 def test_unsent_prevote_counts_when_its_step_ends_in_the_next_round(seed, voter_count, height):
-    cluster = run_storm(seed, voters=voter_count, has_disputes=True)
+    cluster = run_storm(seed, voters=voter_count, has_disputes=True, catch_up_early=0)  # the seeds rely on that
     prevotes = cluster.find_events("prevoted", height=height)
     unsent, following = [event for event in prevotes if event.board == 2][:2]
     assert unsent.time_ms == following.time_ms and following.fields["round"] == 1

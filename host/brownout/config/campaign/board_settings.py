@@ -59,7 +59,8 @@ TIMING_KEYS = TableKeys(CAMPAIGN_FILE, "[timing]", "The intervals and timeouts o
         " none polls less often; a board that knows that it is behind asks every `resend_ms`", None, stretch=TIME),
     "catch_up_early": Key(integer_in(0, 1),
         "if 1, a board [asks for what it has missed](../concepts/convergence.md#how-boards-catch-up) as soon as it has"
-        " a reason; if 0, it waits for its timers, and no protocol's `on_reachable` is called", None),
+        " a reason; if 0, it waits for its timers, and no protocol's `on_reachable` is called. In a campaign with"
+        " `[[step]]` tables, the default is 0", None),
     "digest_period_ms": Key(integer_in(10, 600_000),
         "interval at which a board reports a hash of its state; most protocols skip the report if nothing has changed",
         None, stretch=TIME),

@@ -123,9 +123,11 @@ class Plan:
         options = {**self.options, **extra_options}
         if self.rung != "sim" and self.observed_protocols:  # the simulator looks into its boards by itself
             options[OBSERVE_KEY] = dict.fromkeys(self.observed_protocols, WITH_MASKS)
+        timing = dict(self.timing)
         if self.steps:
             options[STEPS_OPTION] = {}
-        return {**self.timing, **protocol_config_entries(self.protocols, options)}
+            timing.setdefault("catch_up_early", 0)  # steps name messages, so they keep the behaviour that they had
+        return {**timing, **protocol_config_entries(self.protocols, options)}
 
     @property
     def observed_protocols(self) -> tuple[str, ...]:

@@ -15,6 +15,7 @@ import json
 import os
 import re
 from collections import Counter, defaultdict
+from dataclasses import replace
 from itertools import compress
 from pathlib import Path
 from random import Random
@@ -213,7 +214,8 @@ def test_figures_match_the_boards_real_state(seeds):
 
 
 def test_board_that_degrades_at_once_is_not_dated_before_its_fault():
-    observation = observe_run(generate_campaign(520, draw_kinds(520)), 520)
+    campaign = generate_campaign(520, draw_kinds(520))
+    observation = observe_run(replace(campaign, timing={**campaign.timing, "catch_up_early": 0}), 520)
     results = judge_figures(observation, measure_run(observation.history))
     assert [path for path, result in results.items() if result[0] == "wrong"] == []
 
@@ -488,6 +490,7 @@ for_s = 2.0
 """
 LATE_CONVERGENCE = """
 [timing]
+catch_up_early = 0
 sync_period_ms = 10000
 [[operation]]
 at_s = 1.5
