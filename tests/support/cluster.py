@@ -198,13 +198,16 @@ class Cluster:
         config_values.update(
             registry.signing_keys_entry(self.overrides.get("protocols", ()), self.seed, board, self.boards)
         )
-        config = Config(config_values)
         state.journal.open()
         state.start_count += 1
         state.booted_ms = self.now_ms
-        state.node = Node(config, state.journal, BOOT_INFO, self.random.getrandbits(24))
+        state.node = self.create_node(config_values, state.journal, BOOT_INFO, self.random.getrandbits(24))
+        first_tick_ms = self.now_ms + 1 + state.phase_ms % state.node.config.tick_ms
         self._run_step(state)
-        self.call_at(self.now_ms + 1 + state.phase_ms % config.tick_ms, self._tick, board, state.start_count)
+        self.call_at(first_tick_ms, self._tick, board, state.start_count)
+
+    def create_node(self, config_values: dict[str, Any], *arguments: Any) -> Node:
+        return Node(Config(config_values), *arguments)
 
     def power_off(self, board: int) -> None:
         self.boards[board].node = None

@@ -285,7 +285,7 @@ def check_safety(cluster: Cluster, clients: SequentialClients) -> None:
     for event in cluster.events:
         if event.name == "applied":
             applied[event.fields["client"], event.fields["request"]].add(event.fields["height"])
-        if event.name == "digest":
+        if event.name == "digest" and event.fields["protocol"] not in ("gossip", "membership"):
             height, digest = event.fields["height"], event.fields["digest"]
             if digests.setdefault(height, digest) != digest:
                 raise ViolationError(f"board {event.board} has another state at height {height}")

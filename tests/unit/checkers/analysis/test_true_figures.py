@@ -118,6 +118,9 @@ def iter_shifted_truths(observation, run):
         shifts = {board: random.choice((-5 * MS, 0, 5 * MS, random.randint(-5 * MS, 5 * MS))) for board in run.boards}
         shift_update = random.choice((None, lambda *_: random.choice((-5 * MS, 0, 5 * MS))))
         yield Truth(observation, lambda board, _, shifts=shifts: shifts[board], shift_update, stops)
+    # No switch stops a board whose flash fails. That moment is dated by its own clock, so it may also seem earlier.
+    if degraded_boards := {event.board for event in run.of("degraded")}:
+        yield Truth(observation, lambda *_: -5 * MS, None, dict.fromkeys(degraded_boards, -5 * MS))
 
 
 def judge_figures(observation, figures):
@@ -213,9 +216,10 @@ def test_figures_match_the_boards_real_state(seeds):
     assert outcomes["right"] > least_share * outcomes.total(), "too few figures were held to the truth"
 
 
-def test_board_that_degrades_at_once_is_not_dated_before_its_fault():
+@pytest.mark.parametrize("is_early", [0, 1])
+def test_board_that_degrades_at_once_is_not_dated_before_its_fault(is_early):
     campaign = generate_campaign(520, draw_kinds(520))
-    observation = observe_run(replace(campaign, timing={**campaign.timing, "catch_up_early": 0}), 520)
+    observation = observe_run(replace(campaign, timing={**campaign.timing, "catch_up_early": is_early}), 520)
     results = judge_figures(observation, measure_run(observation.history))
     assert [path for path, result in results.items() if result[0] == "wrong"] == []
 
