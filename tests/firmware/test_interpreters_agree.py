@@ -269,11 +269,9 @@ def test_unrecorded_append_is_reported(
     assert lines[0].endswith("the recording has P, which did not happen")
 
 
-def test_mutated_firmware_is_reported(
-    board_transcript: tuple[str, bytes, list[TranscriptItem]], replay: ReplayRunner, tmp_path: Path
-) -> None:
+def test_mutated_firmware_is_reported(replay: ReplayRunner, tmp_path: Path) -> None:
     mutant = copy_firmware_with_bug(tmp_path / "firmware", "votes-sent-once")
-    name, data, _ = board_transcript
-    exit_code, lines = replay({name: data}, firmware=mutant)
-    assert exit_code == 1 and "the output differs" in lines[0]
-    assert replay({name: data})[0] == 0
+    transcripts = recorded_transcripts(*SHORT_RUN)  # not every board has had to send a vote again
+    exit_code, lines = replay(transcripts, firmware=mutant)
+    assert exit_code == 1 and any("the output differs" in line for line in lines)
+    assert replay(transcripts)[0] == 0
