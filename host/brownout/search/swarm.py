@@ -48,6 +48,7 @@ TIMING_GROUPS = (
     ("gossip_period_ms", "sync_period_ms"),
     ("probe_period_ms", "probe_timeout_ms", "suspicion_ms"),
 )
+TIMERS_ONLY_PROBABILITY = 0.5  # the fraction of runs in which boards do not catch up early
 LOSSLESS_NOISE = NetworkNoise(duplicate_percent=10.0, late_percent=10.0, late_ms=300.0)
 
 
@@ -93,6 +94,9 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     drawn = extremes.with_extremes(original, run.campaign, run.faulty_s, chosen_extremes, extremes_random)
     if custom_protocols.custom_protocol_names(campaign):
         drawn = custom_protocols.restore_campaign_settings(original, drawn)
+    elif Random(f"timers {campaign.name}:{seed}").random() < TIMERS_ONLY_PROBABILITY:
+        # An early catch-up repairs what some bugs break, and does the work of timers that may be faulty.
+        drawn = replace(drawn, timing={"catch_up_early": 0, **drawn.timing})
     drawn, excluded = endings.with_ending(original, drawn, run.faulty_s, seed), list_excluded_kinds(original)
     drawn = replace(drawn, faults=tuple(fault for fault in drawn.faults if fault.kind not in excluded))
     return replace(run, campaign=drawn, noise=drop_excluded_noise(run.noise, excluded))
