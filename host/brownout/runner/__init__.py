@@ -185,7 +185,7 @@ def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecor
     use, awaits_resume = planned.rig.use, planned.request.resume and not resuming.is_script(planned.plan)
     record = FolderRecord(
         folder,
-        has_lasting_faults=not planned.rig.place.creates_boards,
+        has_lasting_faults=use is not None or not planned.rig.place.creates_boards,
         is_resumable=use is not None,
         syncs_requests=use is not None and awaits_resume,
     )
