@@ -136,8 +136,6 @@ class Narrator(StepWatch):
             yield describe_contents(line.journal, is_program=self._campaign.program is not None)
         if is_boot:  # what a restart takes away is often not observed
             names += [name for name in line.changed_names if name in self._built_in_names]
-        else:
-            names = [name for name in names if name in self._observed_names] or names
         if names:
             yield describe_value_changes(*({name: values[name] for name in names} for values in (line.old, line.new)))
         kept_names = [name for name in line.new if is_boot and name in self._observed_names and name not in names]

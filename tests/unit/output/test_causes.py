@@ -41,7 +41,7 @@ def test_story_has_the_two_votes_and_the_restart_between_them(failure):
     assert story.board == "b3" and len(story.steps) <= 8
     assert [step.label for step in own_steps] == ["gets poll_ask", "restarts", "gets poll_ask", "breaks the rule"]
     assert own_steps[1].text == "restarts: finds stored 0x30000 = (1, 0); voted 1 → 0; has term 1, leads False"
-    assert own_steps[2].text == "gets poll_ask(term 1) from b2: voted 0 → 2"
+    assert own_steps[2].text == "gets poll_ask(term 1) from b2: voted 0 → 2; stores 0x30000 = (1, 0)"
     assert sum(step.label == "restarts" for step in story.steps) == 1
     assert own_steps[1].text in (failure.folder / "report.html").read_text(encoding="utf-8")
 
@@ -84,6 +84,7 @@ def test_failure_that_needs_only_a_silence_has_a_story_in_the_order_of_time(tmp_
         campaign = { name = "apart", duration_s = 4, voters = 3, protocols = ["membership"] }
         fault = [{ kind = "isolate", select = ["b1"], at_s = 0.2, for_s = 3 }]
         checks = { converge_within_s = 2 }
+        timing = { catch_up_early = 0 }
     """)
     arguments = ("apart.toml", "--rig", "sim", "--firmware", str(firmware), "--seed", "1")
     command = [sys.executable, "-m", "brownout", "run", *arguments]  # a process can import only one firmware
