@@ -94,12 +94,19 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     drawn = extremes.with_extremes(original, run.campaign, run.faulty_s, chosen_extremes, extremes_random)
     if custom_protocols.custom_protocol_names(campaign):
         drawn = custom_protocols.restore_campaign_settings(original, drawn)
-    elif Random(f"timers {campaign.name}:{seed}").random() < TIMERS_ONLY_PROBABILITY:
-        # An early catch-up repairs what some bugs break, and does the work of timers that may be faulty.
-        drawn = replace(drawn, timing={"catch_up_early": 0, **drawn.timing})
+    else:
+        drawn = _vary_catch_up(drawn, Random(f"timers {campaign.name}:{seed}"))
     drawn, excluded = endings.with_ending(original, drawn, run.faulty_s, seed), list_excluded_kinds(original)
     drawn = replace(drawn, faults=tuple(fault for fault in drawn.faults if fault.kind not in excluded))
     return replace(run, campaign=drawn, noise=drop_excluded_noise(run.noise, excluded))
+
+
+def _vary_catch_up(campaign: Campaign, random: Random) -> Campaign:
+    """An early catch-up repairs what some bugs break, and does the work of timers that may be faulty."""
+    has_setting = hasattr(single_board_config({}), "catch_up_early")  # the firmware may be an earlier release's
+    if has_setting and random.random() < TIMERS_ONLY_PROBABILITY:
+        return replace(campaign, timing={"catch_up_early": 0, **campaign.timing})
+    return campaign
 
 
 def _shorten_to_burst(run: SwarmRun) -> SwarmRun:
