@@ -48,7 +48,7 @@ def test_bridge_lasts_as_planned_and_has_membership_figures():
     row = first_fault_row(run_on_sim(make_campaign(header, fault, name="bridge")))
     assert row["lasted_ms"] == pytest.approx(3500, abs=15)
     assert row["membership"]["fault"]["first"] == {
-        "ms": pytest.approx(535, abs=2),
+        "ms": pytest.approx(688, abs=2),
         "error_ms": 2.0,
         "more_than": False,
         "uncertain": False,

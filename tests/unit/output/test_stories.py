@@ -54,6 +54,7 @@ def test_board_that_is_only_late_has_lost_nothing(monkeypatch):
 
     def start_slowly(gossip, node, stored):
         node.config.sync_period_ms *= 30
+        node.config.catch_up_early = 0
         start(gossip, node, stored)
 
     monkeypatch.setattr(Gossip, "__init__", start_slowly)
