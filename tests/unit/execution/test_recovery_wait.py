@@ -24,6 +24,8 @@ every_s = [1.0, 1.1]
 for_s = [0.8, 0.9]
 [sim]
 connect_ms = 400
+[timing]
+catch_up_early = 0
 """
 
 
