@@ -16,6 +16,7 @@ from .types import BOOT_SERIES_GAP, FIRST_UNCOUNTED_BOOT, BoardEvent, Gap
 # largest gap before a last event: a board keeps some 160 events, and reports those that it drops
 MAX_FINAL_SEQUENCE_GAP = 256
 SLACK_NS = 1_000_000_000
+MAX_STEP_PAUSE_MS = 10_000  # a board takes no step while it computes a TLS handshake
 GAP_REASON = "what came by this number cannot be the board's own"
 
 
@@ -100,13 +101,17 @@ def _find_outlier_events(boot_events: Sequence[BoardEvent]) -> list[BoardEvent]:
     if len(boot_events) > 1 and previous.kind != "boot" and previous.stamp > boot_events[1].stamp:
         outliers.append(previous)
         previous = boot_events[1]
+    previous_ms = previous.now_ms
     for event, following in pairwise(boot_events[1:]):
+        # A connection has its true time. Other events between two steps have that of the last step, which is earlier.
+        is_ahead = event.kind == "connected" and 0 < event.now_ms - following.now_ms <= MAX_STEP_PAUSE_MS
+        now_ms = following.now_ms if is_ahead else event.now_ms
         if _is_out_of_order(previous.stamp, event.stamp, following.stamp) or _is_out_of_order(
-            previous.now_ms, event.now_ms, following.now_ms
+            previous_ms, now_ms, following.now_ms
         ):
             outliers.append(event)
         else:
-            previous = event
+            previous, previous_ms = event, now_ms
     if boot_events[-1].sequence - previous.sequence > MAX_FINAL_SEQUENCE_GAP:
         outliers.append(boot_events[-1])
     return outliers

@@ -206,3 +206,16 @@ def test_boots_heard_only_over_mqtt_before_wipes_are_valid(seed: int) -> None:
 
     stale_events = [replace(event, stamp=1) for event in lone_events]
     assert len(remove_outliers(sort_events([*history.events, *stale_events]))[1]) == 3
+
+
+@pytest.mark.parametrize(("connected_ms", "gap_count"), [(109, 0), (90, 1), (900_000, 1)])
+@pytest.mark.parametrize("later_count", [1, 2])
+def test_connection_may_be_dated_after_the_events_that_follow_it(connected_ms, gap_count, later_count):
+    """Those have the time of the last step."""
+    times = [("boot", 0), ("decided", 100), ("connected", connected_ms), *[("rerouted", 100)] * later_count]
+    times += [("decided", 120), ("decided", 130)]
+    events = [
+        BoardEvent("b1", 1, number, now_ms, number, kind, {}, 0, "serial")
+        for number, (kind, now_ms) in enumerate(times, 1)
+    ]
+    assert len(remove_outliers(events)[1]) == gap_count
