@@ -7,6 +7,7 @@ seed that failed in a search fails here too. Searches must not use this class, b
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import copy
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,20 @@ from ...protocols.programs.exit_reason import LineListener
 from .network import NetworkNoise
 from .testbed import SimTestbed
 from .transcript import BoardFactories
+
+
+class _UnreadableJournalError(Exception):
+    """The recorder could not read a value, which the board itself may never need."""
+
+
+class _UnnoticedRecorder(RecordedSimNode):
+    """At a boot the recorder reads the whole journal. A search does not, so the reads must leave no trace."""
+
+    def snapshot(self, stored: Journal, entropy: int) -> Any:
+        try:
+            return super().snapshot(copy(stored), entropy)  # a failed read marks a journal as failed
+        except JournalError as error:
+            raise _UnreadableJournalError from error
 
 
 class RecordedSimTestbed(SimTestbed):
@@ -44,10 +59,10 @@ class RecordedSimTestbed(SimTestbed):
     def _create_node(
         self, listener: LineListener | None, config: Config, stored: Journal, about: tuple[Any, ...], entropy: int
     ) -> Node:
-        """The recorder reads the whole journal. If that fails, the boot goes on unrecorded, as it does in a search."""
+        """If the recorder cannot read the journal, the boot goes on unrecorded, as it does in a search."""
         try:
-            return RecordedSimNode(self.recording_writer, config, stored, about, entropy, listener)
-        except JournalError:
+            return _UnnoticedRecorder(self.recording_writer, config, stored, about, entropy, listener)
+        except _UnreadableJournalError:
             return Node(config, stored, about, entropy)
 
     def _release_resources(self) -> None:
