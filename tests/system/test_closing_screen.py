@@ -1,4 +1,7 @@
-"""For each known bug, the end of a run fits a terminal of 24 by 80, in words, and its proof bears out its sentence."""
+"""For each known bug, the end of a run fits a terminal of 24 by 80, in words, and its proof bears out its sentence.
+
+Only the steps of a shrunk story may take more lines, since each of them is needed.
+"""
 
 from __future__ import annotations
 
@@ -20,8 +23,9 @@ NAMES = [mutant.name for mutant in mutants.read_catalogue() if not mutant.weight
 SAMPLE = ("lock-not-persisted", "quorum-of-the-living", "vector-jumps-gaps", "stale-read", "idle-voter-never-polls")
 RAW_CODE_PATTERN = re.compile(
     r"\b(operation|status|state|journal|cause|type|board|writer|proposer|coordinator|origin) \d+\b(?! of|\))"
-    r"|round -1|\b(None|True|False)\b|\b[0-9a-f]{16}\b|stamp \d|\['|\b[a-z]+_(id|ns)\b"
+    r"|round -1|\bNone\b|\b[0-9a-f]{16}\b|stamp \d|(?<!\w)\['|\b[a-z]+_(id|ns)\b"
 )
+STEP_LINE_PATTERN = re.compile(r"[> ] +\d+\.\d+ s | {13,}\S")  # the first line of a step, or a further one
 
 
 @pytest.mark.parametrize(
@@ -33,10 +37,14 @@ def test_known_bug_explains_itself_on_one_screen(name: str, tmp_path: Path) -> N
     folder = max((tmp_path / "runs").iterdir())
     verdict = json.loads((folder / "verdict.json").read_text())
     story = require_true_story(verdict, load_history(folder))
-    assert len(lines) < 24 and max(map(len, lines)) <= 80, text
+    is_shrunk = read_story(verdict, folder).is_shrunk
+    counted_lines = [line for line in lines if not (is_shrunk and STEP_LINE_PATTERN.match(line))]
+    assert len(counted_lines) < 24 and max(map(len, lines)) <= 80, text
     assert lines[0] == story.title.capitalize() and lines[1].startswith(f"{verdict['first']['check']}: "), text
     assert not RAW_CODE_PATTERN.search(text), text
-    assert len(set(lines)) == len(lines) or read_story(verdict, folder).is_shrunk, text  # a step may come twice
+    # Only the fields of messages and states in a shrunk story are given as the firmware has them.
+    assert not re.search(r"\b(True|False)\b", "\n".join(counted_lines)), text
+    assert len(set(lines)) == len(lines) or is_shrunk, text  # a step may come twice
     entries = re.split(r"\n(?! {9,}\S)", text)
     assert sum(line.startswith(">") for line in lines) <= 1, text
     for label, command in (("smaller", "shrink"), ("replay", "replay")):

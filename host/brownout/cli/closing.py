@@ -145,19 +145,19 @@ def _list_steps(story: Story, steps: Sequence[Step], layout: Layout, brief_steps
         head = f"{mark} " + "".join(f"{cell}  " for cell in (time.rjust(time_width), column.ljust(actor_width)) if cell)
         if column and step in brief_steps:
             lines += layout.wrap(head, step.brief or text, style, 1)
+        elif story.is_shrunk:
+            lines += layout.wrap(head, text, style)
         else:
-            lines += _wrap_unlike(lines, layout, head, text, style, None if story.is_shrunk else MAX_STEP_LINES)
+            lines += _wrap_unlike(lines, layout, head, text, style)
     return lines
 
 
-def _wrap_unlike(
-    earlier: Sequence[Line], layout: Layout, head: str, text: str, style: str, max_lines: int | None
-) -> list[Line]:
+def _wrap_unlike(earlier: Sequence[Line], layout: Layout, head: str, text: str, style: str) -> list[Line]:
     """Similar steps can end in the same words. Such a step is broken earlier, so that no line seems to be repeated."""
-    lines = layout.wrap(head, text, style, max_lines)
+    lines = layout.wrap(head, text, style, MAX_STEP_LINES)
     is_repeated = any(line == other for line, _ in lines[1:] for other, _ in earlier)
     if is_repeated and layout.width is not None and layout.width > len(head) + 2 * LABEL_WIDTH:
-        return _wrap_unlike(earlier, Layout(layout.width - LABEL_WIDTH), head, text, style, max_lines)
+        return _wrap_unlike(earlier, Layout(layout.width - LABEL_WIDTH), head, text, style)
     return lines
 
 

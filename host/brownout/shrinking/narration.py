@@ -137,7 +137,7 @@ class Narrator(StepWatch):
         if is_boot:  # what a restart takes away is often not observed
             names += [name for name in line.changed_names if name in self._built_in_names]
         if names:
-            yield describe_value_changes(*({name: values[name] for name in names} for values in (line.old, line.new)))
+            yield describe_value_changes(self._name_codes(line.old, names), self._name_codes(line.new, names))
         kept_names = [name for name in line.new if is_boot and name in self._observed_names and name not in names]
         if kept_names:
             yield "has " + ", ".join(f"{name} {format_value(line.new[name])}" for name in kept_names)
@@ -155,6 +155,14 @@ class Narrator(StepWatch):
             yield f"answers {entry['operation']} {entry['key']} with {words.describe_answer(entry)}"
         if line.stop:
             yield line.stop
+
+    def _name_codes(self, state: Mapping[str, object], names: list[str]) -> dict[str, object]:
+        """These parts of a board's state. A built-in protocol keeps the same codes there as in its events."""
+        values = {name: state[name] for name in names}
+        for name in self._built_in_names.intersection(names):
+            protocol, _, field = name.partition(".")
+            values[name] = words.name_codes({"step": protocol, field: state[name]}, self._history.board_names())[field]
+        return values
 
     def _list_events(self, line: Line) -> list[tuple[str, int, int]]:
         keys = [(line.turn.board, *event) for event in line.events]
@@ -203,7 +211,7 @@ def _describe_content(letter: Letter, board_names: Mapping[int, str], *, is_own:
     if not is_own:  # a built-in protocol has codes, and empty fields
         named = words.name_codes(values, board_names)
         values = {
-            name: _decode_built_in(letter.kind, name, value)
+            name.removesuffix("_id"): _decode_built_in(letter.kind, name, value)
             for name, value in named.items()
             if value is not None or name == "value_id"
         }
