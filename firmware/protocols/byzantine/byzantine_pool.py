@@ -49,10 +49,13 @@ class Pool:
 
     def submit(self, command):
         """Adds a command from this board or its client. Returns False if the pool is full, None if it is in it."""
-        if self._find_entry(command) is not None:
+        relayed = self._find_entry(command)
+        if relayed is not None and relayed[_IS_LOCAL]:
             return None
         if len([pending for pending in self.entries if pending[_IS_LOCAL]]) >= _MAX_LOCAL_COMMANDS:
             return False
+        if relayed is not None:
+            self.entries.remove(relayed)
         node = self._node
         interval_ms = node.config.resend_ms
         entry = list(command) + [True, [node.board], node.now_ms + interval_ms, interval_ms, node.now_ms, False]
@@ -73,9 +76,13 @@ class Pool:
             raise MessageError("operation %d of client %d" % (operation, client))
         elif self._log.register.settled(command) is not None:
             return False
-        if origin == self._node.board or not origin:
-            return False  # this board knows its own clients' commands, and BEGIN is never requested
+        if not origin:
+            return False  # BEGIN is never requested
+        # A board also takes back its own clients' commands, which it has forgotten in a power cut. The others keep
+        # proposing those, and may need its vote.
         entry = self._find_entry(command)
+        if entry is not None and entry[_IS_LOCAL]:
+            return False
         if entry is None:
             if source == origin:
                 self._evict_oldest_if_full(origin)

@@ -110,6 +110,24 @@ def test_leader_only_command_costs_one_view() -> None:
     testbed.check_safety()
 
 
+@pytest.mark.parametrize("is_retried", [False, True])
+def test_command_that_its_origin_forgot_is_decided_with_the_origins_vote(is_retried: bool) -> None:
+    """Else it spoils the first view of every height, and with it the admission of a board that lost its journal."""
+    testbed = ByzantineCluster(latency_ms=(10, 10))
+    cluster = testbed.cluster
+    cluster.run(1000)
+    cluster.power_off(4)
+    request = testbed.submit(3, 1001)
+    cluster.run(15)
+    cluster.reboot(3)
+    assert cluster.run_until(lambda: testbed.protocol(3).pool.has_known(), 10000)
+    if is_retried:
+        cluster.deliver_command(3, *request, byzantine.BPUT, "a", "1")
+        assert cluster.wait_for_reply(request, 10000).status == schema.OK
+    assert cluster.run_until(lambda: len(cluster.find_events("byzantine_applied")) == 3, 10000)
+    testbed.check_safety()
+
+
 # What f malicious boards cannot do.
 
 
