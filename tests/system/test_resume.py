@@ -108,6 +108,8 @@ def test_interrupted_run_goes_on_in_its_folder(bench, tmp_path):
     assert "f01" in document["judged"]["unjudged_faults"]
     assert "resumed after a break" in (tmp_path / "told").read_text()
     assert "the run broke off" in (night.folder / "report.html").read_text()
+    detail = next(check["detail"] for check in document["checks"] if check["name"] == "faults")
+    assert "the run broke off" in detail and "No fault explains that the host was away" not in detail
 
 
 @pytest.mark.rest

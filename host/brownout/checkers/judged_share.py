@@ -130,11 +130,11 @@ def _find_shortfalls(run: Run, unjudged: Sequence[UnjudgedFault]) -> list[Findin
     shortfalls: list[Finding] = []
     allowed_count = allowed_unjudged_count(run)
     if len(unjudged) > allowed_count:
-        if unjudged_percent(run):
-            detail = f"the campaign allows {format_count(allowed_count, 'unjudged fault')},"
-            detail += f" and there {inflect(len(unjudged), 'is', 'are')} {len(unjudged)}"
-            shortfalls.append(Finding(detail, remedy=unjudged[0].reasons[0].remedy))
         shortfalls += (reason for fault in unjudged for reason in fault.reasons)
+        if unjudged_percent(run):
+            excess = f"the campaign allows {format_count(allowed_count, 'unjudged fault')},"
+            excess += f" and there {inflect(len(unjudged), 'is', 'are')} {len(unjudged)}"
+            shortfalls[0] = shortfalls[0]._replace(detail=f"{excess}: {shortfalls[0].detail}")
     lost_boards = find_lost_boards(run)
     is_allowed = len(lost_boards) <= allowed_lost_count(run)
     if lost_boards and (not is_allowed or run.lacks_quorum):

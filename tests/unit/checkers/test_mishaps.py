@@ -138,6 +138,14 @@ def test_touched_fault_needs_allowance_and_another_of_its_kind(checks, second_ki
     assert (document["verdict"], document["judged"]["unjudged_faults"]) == (verdict, ["f01"])
 
 
+def test_too_many_unjudged_faults_are_counted_once_and_explained():
+    checks = "[checks]\nunjudged_faults_percent = 10\n"
+    text = write_campaign(("cut", ["b1"], 1, 3), ("cut", ["b2"], 6, 2), duration_s=10, checks=checks)
+    detail = find_check(judge_mishaps(text, Mishap(BROKER_RESTART, 2, 1)), "faults")["detail"]
+    assert detail.startswith("the campaign allows 0 unjudged faults, and there is 1: fault f01")
+    assert "more)" not in detail
+
+
 @pytest.mark.parametrize(("checks", "verdict"), [("", "unknown"), (LENIENT, "valid")], ids=["strict", "lenient"])
 def test_lost_board_is_no_voter_and_survivors_are_examined(checks, verdict):
     """With b1 and b2 off as well, nothing can be decided for 15 s."""
