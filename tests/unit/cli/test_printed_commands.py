@@ -9,6 +9,7 @@ import html
 import json
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import xml.etree.ElementTree as ElementTree
@@ -20,6 +21,7 @@ import pytest
 from brownout import load_campaign, load_rig, runner
 from brownout.cli import main
 from brownout.execution.recording import rerun_command
+from brownout.output.export import bundle
 from patched_firmware import copy_and_patch_firmware
 
 pytestmark = pytest.mark.rest
@@ -157,3 +159,12 @@ def test_modified_campaign_is_saved_for_rerun(workdir: Path, tmp_path: Path) -> 
     assert rerun_command.command_for_run(runner.run(campaign, load_rig("sim"), 3, tmp_path).folder) == (
         f"brownout run {workdir / 'quorum.toml'} --rig sim --seed 3"
     )
+
+
+def test_rerun_finds_saved_campaign_after_run_is_bundled_or_moved(workdir: Path, tmp_path: Path) -> None:
+    smaller = replace(load_campaign(str(workdir / "quorum.toml")), voters=3, duration_s=0.8)
+    run = runner.run(smaller, load_rig("sim"), 3, tmp_path).folder
+    archive = bundle.export(run, tmp_path / "run.tar.gz")
+    shutil.unpack_archive(archive, tmp_path / "unpacked")
+    for copy in (tmp_path / "unpacked" / run.name, run.rename(tmp_path / "moved")):
+        assert rerun_command.command_for_run(copy) == f"brownout run {copy / 'campaign.toml'} --rig sim --seed 3"

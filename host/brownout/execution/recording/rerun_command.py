@@ -110,14 +110,14 @@ def command_for_run(run: Path, *, relative: bool = False, outage: str = "") -> s
     relative: paths start at the current directory. outage: it repeats only this kind, of an outage test.
     """
     manifest = read_json_object(run, MANIFEST)
-    argv = manifest.get("again") or _guess_rerun_argv(run, manifest)
+    argv = _read_rerun_argv(run, manifest) or _guess_rerun_argv(run, manifest)
     argv = [*argv, "--outage", outage] if argv and outage else argv
     return format_command(argv, _firmware_argument(run, manifest), relative=relative) if argv else None
 
 
 def command_to_resume(run: Path) -> str | None:
     """Returns the shell command that continues the run from any folder, or None. The boards keep their firmware."""
-    argv = read_json_object(run, MANIFEST).get("again")
+    argv = _read_rerun_argv(run, read_json_object(run, MANIFEST))
     if not argv:
         return None
     argv = [argument for argument in argv if argument != "--resume"]
@@ -143,6 +143,18 @@ def command_for_test(file: Path, run: Path) -> str | None:
 def _firmware_argument(run: Path, manifest: Mapping[str, Any]) -> Path | None:
     recorded_folder = manifest.get("firmware")
     return firmware.firmware_folder_for_run(run, None if recorded_folder is None else Path(recorded_folder))
+
+
+def _read_rerun_argv(run: Path, manifest: Mapping[str, Any]) -> list[str]:
+    """The recorded arguments. If they name the run's copy of its campaign, they follow it to where the run is now."""
+    argv = list(manifest.get("again") or ())
+    if len(argv) < 2 or not (run / CAMPAIGN_COPY).is_file():
+        return argv
+    # A bundle keeps only the file's name, and a run that was moved has left its old path behind.
+    recorded = Path(argv[1])
+    if recorded.name == CAMPAIGN_COPY and not (recorded.is_absolute() and recorded.is_file()):
+        argv[1] = str(run.absolute() / CAMPAIGN_COPY)
+    return argv
 
 
 def _guess_rerun_argv(run: Path, manifest: Mapping[str, Any]) -> list[str]:
