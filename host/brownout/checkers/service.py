@@ -88,6 +88,11 @@ def report_silent_boards(run: Run, models: Mapping[str, ProtocolModel], findings
         run.piece.totals.setdefault(STATE_KEY, state)
 
 
+def _was_refused_at_first(model: ProtocolModel, operation: Operation, board: str) -> bool:
+    """A client that has sent copies to several boards waits on after a refusal. That wait is no silence."""
+    return board in operation.refused_by or (bool(operation.refused_by) and model.passes_requests_on)
+
+
 class _SilenceWatch:
     def __init__(self, run: Run, findings: Findings, state: ServiceState) -> None:
         self._run, self._findings = run, findings
@@ -142,6 +147,8 @@ class _SilenceWatch:
         # While others work on the same thing, a board may leave a request to them, or to its client's next try.
         if not is_closing and (model.passes_requests_on or model.cluster.has_repeats):
             return
+        if _was_refused_at_first(model, operation, board):
+            return
         calm_from_ns = max(self._run.zero_ns, operation.invoked_ns - (0 if is_closing else self._run.progress_ns // 2))
         if not overlaps_of(self._run.stretches.of_cluster, calm_from_ns, ended_ns, ended_ns - calm_from_ns):
             return
@@ -170,6 +177,8 @@ class _SilenceWatch:
 
     def _is_unanswered(self, model: ProtocolModel, operation: Operation, board: str, ended_ns: int) -> bool:
         """Whether the first board that was asked let its client wait in vain, although answers were coming quickly."""
+        if _was_refused_at_first(model, operation, board):
+            return False
         waited_ns = ended_ns - operation.invoked_ns
         was_overtaken = operation.answered is not None and not model.is_slow
         if waited_ns < MIN_WAIT_NS or not (was_overtaken or operation.status == "timeout"):

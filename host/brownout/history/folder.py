@@ -202,6 +202,8 @@ class RunFolder:
             completion |= {"sent_ns": operation.invoked_ns, "planned_ns": operation.planned_ns}
         if operation.repeated:
             completion["repeated"] = operation.repeated
+        if operation.refused_by:
+            completion["refused_by"] = operation.refused_by
         if operation.gave_up_ns is not None:
             completion["gave_up_ns"] = operation.gave_up_ns
         self._operations_file.append([completion | {name: getattr(operation, name) for name in COMPLETION_FIELDS}])
@@ -386,6 +388,7 @@ def apply_operation_line(line: Mapping[str, Any], operations: dict[int, Operatio
         operation.invoked_ns, operation.planned_ns = line["sent_ns"], line["planned_ns"]
     operation.tried = list(line.get("tried", ()))
     operation.repeated = [(at_ns, board) for at_ns, board in line.get("repeated", ())]
+    operation.refused_by = tuple(line.get("refused_by", ()))
     for name in COMPLETION_FIELDS:
         setattr(operation, name, line.get(name))  # older runs do not record `answered`
 

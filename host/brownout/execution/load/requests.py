@@ -313,6 +313,9 @@ class RequestLoop:
             self._finish_operation(pending, Outcome.FAIL, reply)
         elif status not in ("busy", "refused"):
             self._finish_operation(pending, Outcome.INFO, reply)
+        elif reply.board is not None and len(pending.operation.tried) == 1:
+            # The client waits on, as another copy may take effect. The record must show that this board did answer.
+            pending.operation.refused_by += (reply.board,)
 
     def _update_last_value(self, pending: PendingOperation, reply: ClientReply) -> None:
         operation = pending.operation
