@@ -90,7 +90,9 @@ class SamplingModel(ProtocolModel):
     def find_needs(self, operation: Operation) -> Needs | None:
         """A poll may ask any board. Boards that have filled up with different keys decide none of them."""
         # A board that has already told a client the key's value needs no poll to tell it again.
-        earlier = self._choices[operation.key].told.get(operation.board)
+        # It is the first board whose silence is judged, and not the one that the client went on to.
+        first_board = operation.tried[0] if operation.tried else operation.board
+        earlier = self._choices[operation.key].told.get(first_board)
         if operation.operation == "chosen" or (earlier and (earlier.finished_ns or 0) <= operation.invoked_ns):
             return Needs()
         return None if len(self._proposed_keys()) > self._max_keys else Needs(1.0, tuple(self.cluster.weights))
