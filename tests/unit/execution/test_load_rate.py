@@ -30,8 +30,11 @@ def test_fault_leaves_the_schedule_unchanged(fault):
         [at_s for at_s in planned_starts_s(result.history) if 1 <= at_s < 7] for result in (disturbed, calm)
     ]
     assert during_fault[0] == pytest.approx(during_fault[1], abs=0.002) and len(during_fault[0]) > 90
-    delays_ns = [op.invoked_ns - op.planned_ns for op in disturbed.history.operations if op.planned_ns]
-    assert max(delays_ns) <= 0.11e9
+    late = [operation for operation in disturbed.history.operations if operation.planned_ns]
+    healed_ns = disturbed.history.manifest["began_ns"] + 7e9
+    assert max(op.invoked_ns - op.planned_ns for op in late if op.planned_ns < healed_ns) <= 0.11e9
+    # In the recovery, a late answer restarts the clients' patience of 0.1 s, so an operation can wait for it twice.
+    assert max(op.invoked_ns - op.planned_ns for op in late) <= 0.21e9
     assert disturbed.verdict == "valid"
 
 
