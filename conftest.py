@@ -24,17 +24,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from costs import choose_samples, draw_slice, list_dear_cases, read_costs
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
-from mixed_order import interleave_tests
 from mqtt_helpers import MosquittoBroker
 from thoroughness import list_repeated_cases, quick_or_long
+from worker_groups import assign_worker_groups
 
 if TYPE_CHECKING:
     from brownout.labs.simulated.runs import Simulated
 
-pytest_plugins = ["costs", "open_files", "second_try"]
+pytest_plugins = ["open_files", "second_try", "progress"]
 
 # A shell starts background jobs with SIGINT ignored, and child processes inherit that. Tests that interrupt a command
 # would then wait forever.
@@ -49,6 +48,8 @@ os.environ["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.envir
 os.environ["PATH"] += "".join(f"{os.pathsep}{Path(sys.prefix, 'conda', folder)}" for folder in ("sbin", "bin"))
 
 ROOT = Path(__file__).resolve().parent
+# The first of these markers that a test has decides which command runs it.
+COMMAND_BY_MARKER = {"long": "make long", "system": "make test-system", "rest": "make test-rest"}
 deselected_counts: Counter[str] = Counter()  # make command -> number of deselected tests that it runs
 SYSTEM_PATH = os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin", "/sbin"])
 
@@ -216,38 +217,18 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(tryfirst=True, specname="pytest_collection_modifyitems")
-def pytest_mark_tiers(items: list[pytest.Item]) -> None:
-    """Adds the tiers' markers before pytest selects by `-m`. The name of a hook must begin with pytest_."""
+def pytest_mark_repeated_cases(items: list[pytest.Item]) -> None:
+    """Adds the marker before pytest selects by `-m`. The name of a hook must begin with pytest_."""
     for item in list_repeated_cases(items):
         item.add_marker(pytest.mark.long)
-    quick_items = [item for item in items if not (item.get_closest_marker("long") or item.get_closest_marker("rest"))]
-    broad_cases = {item.nodeid for item in quick_items if item.get_closest_marker("broad")}
-    dear_cases = list_dear_cases([item.nodeid for item in quick_items], read_costs(), broad_cases)
-    for item in quick_items:
-        if item.nodeid in dear_cases:
-            item.add_marker(pytest.mark.rest)
-
-    quick_cases = {item.nodeid for item in quick_items} - dear_cases
-    samples = choose_samples([item.nodeid for item in items if can_be_sample(item)], quick_cases, read_costs())
-    for item in items:
-        if item.nodeid in samples:
-            item.add_marker(pytest.mark.sample)
-
-
-def can_be_sample(item: pytest.Item) -> bool:
-    """A sample needs no real time and no system package. Nor does it share a fixture, whose cost another test bears."""
-    if any(item.get_closest_marker(name) for name in ("long", "system", "needs")):
-        return False
-    fixtures = [definitions[-1] for definitions in item._fixtureinfo.name2fixturedefs.values()]
-    return not any(fixture.scope != "function" and ".py" in fixture.baseid for fixture in fixtures)
 
 
 def pytest_deselected(items: list[pytest.Item]) -> None:
     for item in items:
-        if item.get_closest_marker("long"):
-            deselected_counts["make long"] += 1
-        elif item.get_closest_marker("rest") and not item.get_closest_marker("sample"):
-            deselected_counts["make test-rest"] += 1
+        for marker, command in COMMAND_BY_MARKER.items():
+            if item.get_closest_marker(marker):
+                deselected_counts[command] += 1
+                break
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -266,13 +247,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if seed := config.getoption("--slice"):
-        drawn_cases = draw_slice([item.nodeid for item in items], read_costs(), seed)
-        items[:] = [item for item in items if item.nodeid in drawn_cases]
     if config.getoption("--backwards"):
         items.reverse()
     if hasattr(config, "workerinput"):
-        items[:] = interleave_tests(items)
+        items[:] = assign_worker_groups(items)
         config.workeroutput["deselected_counts"] = dict(deselected_counts)
 
 

@@ -74,6 +74,7 @@ def run_on_virtual_board(folder, board):
         return virtual_board.lines
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("platform", BOARDS)
 @pytest.mark.parametrize("run_probes", [run_in_simulator, pytest.param(run_on_virtual_board, marks=pytest.mark.system)])
 def test_board_answers_as_its_stock_image(tmp_path, run_probes, platform):
@@ -104,6 +105,7 @@ def test_error_constants_are_folded_only_in_code():
     }
 
 
+@pytest.mark.rest
 def test_station_gives_up_although_nobody_asks_for_its_state(tmp_path):
     """One that went on searching for its router would miss most ESP-NOW frames."""
     (tmp_path / "main.py").write_text(UNASKED_STATION)

@@ -50,7 +50,6 @@ def program_output_lines(name: str, folder: Path, expected_reset_count: int, unt
 
 
 @pytest.mark.needs(COMPILER)
-@pytest.mark.broad
 def test_c_program_can_use_chip_devices(tmp_path: Path) -> None:
     lines = program_output_lines("devices", tmp_path, 3, 100_000_000, 77_777)
     input_hash = 0

@@ -107,6 +107,7 @@ def chip() -> InspectableChip:
     return chip
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize("seed", range(3))
 def test_random_instructions_match_unicorn(chip: InspectableChip, seed: int) -> None:
     for number in range(SEQUENCE_COUNT):

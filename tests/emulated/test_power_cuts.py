@@ -201,6 +201,7 @@ class TestCPrograms:
         with pytest.raises(UsageError, match=expected_message):
             search_power_cuts(program_from_image(tmp_path / "wild.elf"), 1.0)
 
+    @pytest.mark.repeats(keep=1)
     @pytest.mark.parametrize(
         ("flags", "args", "expected_message"),
         [
@@ -229,6 +230,7 @@ class TestCPrograms:
         assert main(["power-cuts", str(tmp_path / "settings.elf"), "--promised", r"((.?){9}.?){9}(.*)*[!?]"]) == 2
         assert "takes more than" in " ".join(capsys.readouterr().err.split())
 
+    @pytest.mark.long
     def test_command_prints_loss_and_rerun_command(
         self, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
     ) -> None:
@@ -255,13 +257,13 @@ class TestCPrograms:
         assert rerun_command.startswith("power-cuts setting.uf2 --promised")
         assert capsys.readouterr().out.startswith("found number ")
 
-    @pytest.mark.rest
+    @pytest.mark.long
     def test_search_needs_nothing_that_windows_lacks(self, tmp_path: Path) -> None:
         compile_image("settings", tmp_path, "-DKIND=PLAIN")
         ((exit_code, output),) = run_commands_as_on("win32", [["power-cuts", "settings.elf", "--jobs", "2"]], tmp_path)
         assert (exit_code, output.splitlines()[-1].split()[0]) == (1, "INVALID"), output
 
-    @pytest.mark.rest
+    @pytest.mark.long
     def test_search_fits_in_small_address_space(self, tmp_path: Path) -> None:
         compile_image("settings", tmp_path, "-DKIND=PLAIN")
         limited_python = ["sh", "-c", 'ulimit -v 2000000 && exec "$@"', "-", sys.executable]
@@ -272,6 +274,7 @@ class TestCPrograms:
         else:
             assert process.returncode == 4 and "ulimit -v" in process.stderr
 
+    @pytest.mark.long
     def test_promises_over_usb_are_counted(self, tmp_path: Path) -> None:
         image = compile_image("program", tmp_path, r'-DSAYS="found a 1\r\npromised a 1\r\n"')
         (tmp_path / "usb.bin").write_bytes(image)
@@ -310,20 +313,20 @@ class TestComparisonWithUncutBoots:
 
     pytestmark = pytest.mark.needs(COMPILER)
 
+    @pytest.mark.repeats(keep=1)
     @pytest.mark.parametrize("behaviour", [*KEEPER_BEHAVIOURS, "DEFAULTS"])
     @pytest.mark.parametrize(
         ("store", "depth"), [("TWO", 1), *(pytest.param(store, 2, marks=pytest.mark.long) for store in ("TWO", "LOG"))]
     )
-    @pytest.mark.repeats(keep=3)
     def test_correct_store_is_valid(self, tmp_path: Path, store: str, depth: int, behaviour: str) -> None:
         result = search_power_cuts(build_keeper_program(tmp_path, store, behaviour), 5.0, depth=depth)
         assert (result.verdict, result.broken, result.unsure) == ("valid", [], [])
         assert result.cuts > 30
         assert result.promises == {"COUNTS": 1, "SAYS_NEXT": 1, "SELDOM": 1}.get(behaviour, 4)
 
+    @pytest.mark.repeats(keep=1)
     @pytest.mark.parametrize("behaviour", KEEPER_BEHAVIOURS)
     @pytest.mark.parametrize("store", ["ONE", pytest.param("BARE", marks=pytest.mark.long)])
-    @pytest.mark.repeats(keep=3)
     def test_single_sector_store_loses_values(self, tmp_path: Path, store: str, behaviour: str) -> None:
         result = search_power_cuts(build_keeper_program(tmp_path, store, behaviour), 5.0)
         assert {damaging_cut.what for damaging_cut in result.broken} <= {DESTROYED, FORGOTTEN, GARBAGE}
@@ -356,6 +359,7 @@ class TestComparisonWithUncutBoots:
         assert f"number was promised to be {expected_loss}\n         no power was cut" in output
         assert output.count("invalid") == 1
 
+    @pytest.mark.long
     @pytest.mark.parametrize(
         ("args", "exit_code", "expected_message"),
         [
@@ -364,8 +368,6 @@ class TestComparisonWithUncutBoots:
             (["--lasts", "100ms"], 3, "try a longer --lasts"),
         ],
     )
-    @pytest.mark.rest
-    @pytest.mark.repeats(keep=1)
     def test_ineffective_input_gets_advice(
         self, tmp_path: Path, capsys: OutputCapture, args: list[str], exit_code: int, expected_message: str
     ) -> None:

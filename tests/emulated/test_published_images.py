@@ -57,10 +57,12 @@ class TestHabits:
         """The input ends at 0.8 s or later, so the write comes after the first 1.5 s."""
         assert self.search(habit, *SET, "--lasts", "1500ms")["verdict"] == "invalid"
 
+    @pytest.mark.repeats(keep=1)
     @pytest.mark.parametrize(("lasts", "verdict"), [("5s", "valid"), ("3s", "invalid")])
     def test_lasts_limits_the_repair_after_a_cut(self, lasts: str, verdict: str) -> None:
         assert self.search("REPAIRS_SLOWLY", "--lasts", lasts, repair_ms=4000)["verdict"] == verdict
 
+    @pytest.mark.long
     @pytest.mark.parametrize(
         ("habit", "args", "repair_ms"),
         [
@@ -70,7 +72,6 @@ class TestHabits:
             ("HAS_BOOT_MENU", SET, 0),
         ],
     )
-    @pytest.mark.repeats(keep=1)
     def test_input_is_typed_while_program_listens(self, habit: str, args: tuple[str, ...], repair_ms: int) -> None:
         result = self.search(habit, *args, repair_ms=repair_ms)
         assert (result["verdict"], result["promises"]) == ("valid", 4)

@@ -75,6 +75,7 @@ BROKEN_INSTALLS: dict[str, tuple[Callable[[Path], Any], str]] = {
 }
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("name", BROKEN_INSTALLS)
 def test_three_failed_starts_enter_safe_mode(name, micropython, folder, power_on):
     break_install, message = BROKEN_INSTALLS[name]
@@ -94,6 +95,7 @@ def test_three_failed_starts_enter_safe_mode(name, micropython, folder, power_on
     board.wait_for_text(b"42")
 
 
+@pytest.mark.rest
 def test_safe_mode_retries_after_next_reset(micropython, folder, power_on):
     rewrite_config(folder, board=9)
     for _ in range(3):

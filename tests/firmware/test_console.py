@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 # A board writes a frame every 200 ms: 40 s long, some minutes in which nobody reads, and 240 s more. Prints how many
 # frames came in the first 40 s and in the last, the longest time that one took, and how often one took any.
 READER_OUTAGE_SCRIPT = """
@@ -42,6 +44,7 @@ def run(console, driver, minutes):
 """
 
 
+@pytest.mark.rest
 def test_rp2_never_blocks_without_reader(run_micropython):
     script = READER_OUTAGE_SCRIPT + "driver = usb.TinyUsb(True)\nrun(pico.Console(), driver, 2)\n"
     frames_before, frames_after, max_wait_ms, _wait_count = map(int, run_micropython(script, standins=True).split())
@@ -49,6 +52,7 @@ def test_rp2_never_blocks_without_reader(run_micropython):
     assert max_wait_ms == 0
 
 
+@pytest.mark.rest
 def test_rp2_blocks_without_packet_padding(run_micropython):
     """The stand-in would show it."""
     script = (
@@ -58,6 +62,7 @@ def test_rp2_blocks_without_packet_padding(run_micropython):
     assert int(run_micropython(script, standins=True).split()[2]) == 500
 
 
+@pytest.mark.rest
 def test_esp32_native_usb_rarely_blocks(run_micropython):
     script = READER_OUTAGE_SCRIPT + "driver = usb.TinyUsb(False)\nrun(chip.Console(64, 64), driver, 10)\n"
     frames_before, frames_after, max_wait_ms, wait_count = map(int, run_micropython(script, standins=True).split())
@@ -66,6 +71,7 @@ def test_esp32_native_usb_rarely_blocks(run_micropython):
     assert wait_count < 20
 
 
+@pytest.mark.rest
 def test_esp32_usb_serial_blocks_once(run_micropython):
     script = READER_OUTAGE_SCRIPT + "driver = usb.SerialJtag()\nrun(chip.Console(64, 64), driver, 2)\n"
     frames_before, frames_after, max_wait_ms, wait_count = map(int, run_micropython(script, standins=True).split())

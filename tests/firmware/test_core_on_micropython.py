@@ -7,10 +7,13 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 VECTORS_SCRIPT = Path(__file__).with_name("core_vectors.py")
 FIRMWARE = VECTORS_SCRIPT.parent.parent.parent / "firmware"
 
 
+@pytest.mark.rest
 def test_micropython_output_matches_cpython(run_micropython: Callable[..., str]) -> None:
     script = VECTORS_SCRIPT.read_text()
     cpython_result = subprocess.run(

@@ -60,6 +60,7 @@ def run_board_script(run_micropython: ScriptRunner, chip: str, script: str) -> t
     return lines, json.loads(results)
 
 
+@pytest.mark.repeats(keep=3)
 @pytest.mark.parametrize(("chip", "max_segments"), [("esp32", 4), ("rp2", 8)])
 @pytest.mark.parametrize("silent_s", [2, 9, 16, 60])
 def test_silent_peer_never_stalls_the_loop(

@@ -105,8 +105,8 @@ RECORDED_RUNS = [
 ]
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(("name", "seed", "randomized"), RECORDED_RUNS, ids=[row[0] for row in RECORDED_RUNS])
-@pytest.mark.repeats(keep=3)
 def test_micropython_replay_matches_simulation(name: str, seed: int, randomized: bool, replay: ReplayRunner) -> None:
     transcripts = recorded_transcripts(name, seed, randomized)
     exit_code, lines = replay(transcripts)

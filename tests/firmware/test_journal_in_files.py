@@ -99,6 +99,7 @@ assert [again.get(0x300 + key) for key in range(30)] == [b"%d" % (1470 + key) * 
     assert output == "1.0 True\n"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("port", ["esp32", "rp2"])
 def test_power_cut_leaves_old_or_new_state(run_micropython, port):
     min_cut_count = quick_or_long(40, 100)
@@ -108,6 +109,7 @@ def test_power_cut_leaves_old_or_new_state(run_micropython, port):
     assert erase_count > 0  # the run has cuts inside an erase too
 
 
+@pytest.mark.repeats(keep=1)
 @ON_BOTH_CHIPS
 def test_power_cut_during_file_creation_is_harmless(run_micropython, preamble):
     """The next start makes what is missing. Eight files, the fewest that a journal takes."""

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import mpy_cross
+import pytest
 from brownout.hardware.flashing.build import NATIVE_MARKER
 
 FIRMWARE = Path(__file__).resolve().parents[2] / "firmware"
@@ -58,6 +59,7 @@ print(turn + 1, own[0])
 """
 
 
+@pytest.mark.rest
 def test_native_appends_are_readable_after_reboot(run_micropython: Callable[..., str], tmp_path: Path) -> None:
     source = (FIRMWARE / "brownout_node/ports/quick_journal.py").read_bytes()
     script = tmp_path / "quick_journal.py"

@@ -98,6 +98,7 @@ def assert_server_rejected(board: MqttBoardProcess, server: TlsServer, cause: st
     assert [server.received.get(timeout=TIMEOUT_S) for _ in range(2)] == [b"", b""]  # and it was tried again
 
 
+@pytest.mark.rest
 def test_foreign_ca_is_rejected_until_replaced(start_board_and_server, keys_folder, tmp_path):
     foreign_keys = tmp_path / "other"
     certificates.ensure_authority_certificate(foreign_keys)

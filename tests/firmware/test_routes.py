@@ -138,6 +138,7 @@ def test_reroute_is_reported_on_first_message(start_board, brokers):
         peer.close()
 
 
+@pytest.mark.long
 @pytest.mark.needs("mosquitto")
 def test_stalled_broker_is_avoided_until_resumed(start_board, brokers):
     north, south = brokers

@@ -129,6 +129,7 @@ def test_peer_messages_arrive_and_foreign_are_rejected(start_board):
     assert board.wait_for_reply()[1] == 7
 
 
+@pytest.mark.long
 def test_events_are_resent_until_acknowledged(start_board):
     board = start_board(metrics_period_ms=600000)
     board.wait_for_event("boot")

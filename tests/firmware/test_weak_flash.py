@@ -53,6 +53,7 @@ def test_journal_lost_during_sag_is_not_rewritten(weak_board: PtyBoard) -> None:
     assert weak_board.replies.empty()
 
 
+@pytest.mark.rest
 def test_failed_starts_are_cleared_after_supply_recovers(micropython: str, tmp_path: Path) -> None:
     install_firmware(tmp_path, make_config())
     write_genesis_journal(tmp_path)

@@ -102,6 +102,7 @@ def test_rp2_rejoins_after_losing_access_point(run_micropython):
     assert output == "joined [{'pm': 16}, 'connect bed']\n"
 
 
+@pytest.mark.rest
 @ON_BOTH_CHIPS
 def test_rejected_join_is_reported_and_retried(run_micropython, preamble):
     output = run_micropython(

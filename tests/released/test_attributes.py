@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 from brownout import Findings, Run, load_campaign, load_rig, plan, simulate
 
 RELEASED_ATTRIBUTES = json.loads(
@@ -12,6 +13,7 @@ RELEASED_ATTRIBUTES = json.loads(
 )
 
 
+@pytest.mark.rest
 def test_public_objects_keep_released_attributes() -> None:
     """Those of 0.1.0, as dir() told them there."""
     campaign, rig = load_campaign("blackout"), load_rig("sim")

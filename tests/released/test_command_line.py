@@ -30,6 +30,7 @@ def find_command(command_path: str) -> click.Command:
     return command
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("command_path", "interface"), RELEASED_COMMANDS)
 def test_command_keeps_released_options_and_arguments(
     command_path: str, interface: dict[str, Any], capsys: pytest.CaptureFixture[str]

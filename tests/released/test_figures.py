@@ -63,6 +63,7 @@ def recompute_figures(folder):
     }
 
 
+@pytest.mark.rest
 def test_stored_virtual_run_gets_figures_that_match_its_events(tmp_path):
     subprocess.run(["tar", "-xzf", Path(__file__).parent / "data" / "run-demo-1.tar.gz"], cwd=tmp_path, check=True)
     report = json.loads(render_report(tmp_path / "demo-1", "json"))

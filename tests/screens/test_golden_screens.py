@@ -95,10 +95,14 @@ SCREENS = {
     "shrink": (write_failed_run, "shrink", 1),
     "new-outage": (write_project, "new outage --program lamp --boards 2", 0),
 }
+# In CI, test_firmware_tutorial.py simulates the same projects.
+TUTORIAL_SCREENS = ("lamps-pass", "lamps-fail", "sensor-fails")
 
 
 @pytest.mark.rest
-@pytest.mark.parametrize("name", SCREENS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.long) if name in TUTORIAL_SCREENS else name for name in SCREENS]
+)
 def test_last_screen(name, tmp_path, request):
     prepare, command, expected_code = SCREENS[name]
     prepare(tmp_path)

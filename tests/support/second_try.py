@@ -19,7 +19,7 @@ from pathlib import Path
 import pytest
 from slow_host import SLOW_HOST
 
-XDIST_GROUP = "@tests/"  # xdist appends a test's group to its id; mixed_order.py names groups after files
+XDIST_GROUP = "@tests/"  # xdist appends a test's group to its id; worker_groups.py names groups after files
 EXPIRED_WAIT = re.compile(r"Timeout(Error|Expired)|timed out|\b(no|not)\b[\w ]* (within [\d.]+ s|in time)\b")
 MIN_WAIT_NS = 100_000_000  # for a processor, before the host counts as slow
 WAIT_AT_START_KEY = pytest.StashKey[int]()
@@ -99,9 +99,7 @@ def pytest_cmdline_main(config: pytest.Config) -> Generator[None, int, int]:
     if exit_code != pytest.ExitCode.TESTS_FAILED or not failures.may_retry_by_test:
         return exit_code
     has_passed_by_test = {
-        test: rerun_test_alone(test, config.rootpath)
-        for test, may_retry in failures.may_retry_by_test.items()
-        if may_retry
+        test: rerun_test_alone(test, config) for test, may_retry in failures.may_retry_by_test.items() if may_retry
     }
     retry_report = "".join(
         f"retried: {test} failed, then {'passed' if passed else 'failed again'} alone\n"
@@ -114,8 +112,10 @@ def pytest_cmdline_main(config: pytest.Config) -> Generator[None, int, int]:
     return pytest.ExitCode.OK if is_green else exit_code
 
 
-def rerun_test_alone(test: str, root: Path) -> bool:
+def rerun_test_alone(test: str, config: pytest.Config) -> bool:
     print(f"once more, alone: {test}", flush=True)
     environment = {**os.environ, "PYTEST_ADDOPTS": ""}  # it may name further tests
     command = [sys.executable, "-m", "pytest", "-m", "system", test]
-    return subprocess.run(command, cwd=root, env=environment, check=False).returncode == 0
+    if progress_file := config.getoption("--progress", default=None):
+        command.append(f"--progress={progress_file}")
+    return subprocess.run(command, cwd=config.rootpath, env=environment, check=False).returncode == 0

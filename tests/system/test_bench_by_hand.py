@@ -18,6 +18,7 @@ UART_BUFFER_BYTES = 260
 bench = bench_fixture({"east": ["b1", "b2"]})
 
 
+@pytest.mark.long
 def test_split_lasts_as_long_as_the_command_says(bench):
     rig = ("--rig", str(bench.write_modified_rig("short", "lease_s = 10.0", "lease_s = 4.0")))
     started_s = time.monotonic()
@@ -42,6 +43,7 @@ def test_later_commands_see_and_clear_a_rule_of_nftables(bench):
         run_brownout("link", "clear", *rig, code=0)
 
 
+@pytest.mark.long
 def test_fault_by_hand_neither_prolongs_nor_replaces_another(bench):
     short = ("--rig", str(bench.write_modified_rig("short", "lease_s = 10.0", "lease_s = 8.0")))
     long = ("--rig", str(bench.write_modified_rig("long", "lease_s = 10.0", "lease_s = 600.0")))
@@ -58,6 +60,7 @@ def test_fault_by_hand_neither_prolongs_nor_replaces_another(bench):
     run_brownout("link", "clear", *long, code=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("leases_s", [(8, 600), (600, 8)])
 def test_two_isolations_of_one_board_end_at_their_own_times(bench, leases_s):
     rules_by_lease = {}

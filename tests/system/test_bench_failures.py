@@ -72,6 +72,7 @@ def test_harmless_gateway_failures_keep_run_valid(bench: NamespaceBench, tmp_pat
     assert (powered_off_boards(bench), active_link_faults(bench)) == ([], [])
 
 
+@pytest.mark.long
 def test_rebooted_gateway_is_healed_on_return(bench: NamespaceBench, tmp_path: Path) -> None:
     """Its partition went with it, and the board that it had switched off gets its power again from the same run."""
 

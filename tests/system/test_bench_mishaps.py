@@ -87,7 +87,6 @@ def test_swapped_ports_are_named(tmp_path):
     assert "the serial port of b1 was found to lead to b2" in mishaps
 
 
-@pytest.mark.steady
 def test_restarted_proxy_gets_its_rules_again(tmp_path):
     with NamespaceBench(tmp_path, {"east": BOARDS}) as bench, closing(bench.open_lab()) as lab:
         link = lab.open_switches().link

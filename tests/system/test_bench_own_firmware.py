@@ -44,7 +44,7 @@ def run_campaign(folder, file):
     return document["verdict"], {check["name"]: check for check in document["checks"]}
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_own_topics_are_heard_and_link_faults_are_proven(tmp_path, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
     with bench_with_sensors(tmp_path, {"b1": "none", "b2": "subscribes-once"}):
@@ -60,7 +60,7 @@ def test_own_topics_are_heard_and_link_faults_are_proven(tmp_path, monkeypatch):
         assert all(detail.startswith("b2 ") for detail in findings["still listens"]), findings
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_brownouts_own_firmware_is_pointed_out(tmp_path):
     with NamespaceBench(tmp_path, {"east": ["b1", "b2"]}):
         run_brownout("flash", code=0, folder=tmp_path)
@@ -85,7 +85,6 @@ def test_default_campaign_tells_sound_from_faulty(tmp_path, monkeypatch, bug):
 
 
 @pytest.mark.long
-@pytest.mark.steady
 def test_split_of_boards_that_use_no_broker_is_refused(tmp_path):
     (tmp_path / "main.py").write_text("import time\nwhile True:\n    print('alive')\n    time.sleep(0.2)\n")
     (tmp_path / "split.toml").write_text(

@@ -29,6 +29,7 @@ def first_processes(bench, pis=PIS):
     ]
 
 
+@pytest.mark.long
 def test_power_on_leaves_running_boards_alone(bench):
     rig = ("--rig", bench.rig.source)
     run_brownout("rig", "setup-gateway", *rig, code=0)
@@ -73,6 +74,7 @@ def test_unknown_name_counts_as_a_pi_that_is_still_booting(bench):
     assert "no such host name" in last_line
 
 
+@pytest.mark.long
 def test_guide_leads_from_ssh_to_a_valid_run(tmp_path):
     page = (Path(__file__).resolve().parents[2] / "docs/guides/raspberry-pis.md").read_text(encoding="utf-8")
     assert sum(len(text.splitlines()) for tag, text in BLOCK_PATTERN.findall(page) if tag == "sh bench") <= 5

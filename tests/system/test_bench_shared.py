@@ -66,6 +66,7 @@ def test_second_laptop_cannot_disturb_a_run(bench, other_laptop, tmp_path):
     assert "nobody" in other_laptop("rig", "who", code=0)
 
 
+@pytest.mark.long
 def test_reservation_binds_copies_and_has_a_queue(bench, other_laptop):
     rig = ("--rig", bench.rig.source)
     other_laptop("rig", "lock", "--purpose", "thesis", code=0)
@@ -95,6 +96,7 @@ def test_command_that_lost_the_bench_stops_switching(bench, other_laptop):
         wait_until(is_refused, "it notices", TIMEOUT_S)
 
 
+@pytest.mark.long
 def test_gateway_undoes_the_faults_of_a_dead_host(bench, other_laptop, tmp_path):
     rig = bench.write_modified_rig("short", "lease_s = 10.0", "lease_s = 3.0")
     with CampaignProcess(tmp_path / "first", CAMPAIGN.format(100) + CUT_AND_KILL, "--rig", str(rig)) as run:
@@ -106,6 +108,7 @@ def test_gateway_undoes_the_faults_of_a_dead_host(bench, other_laptop, tmp_path)
     assert "broker started" not in other_laptop("heal", code=0)
 
 
+@pytest.mark.long
 def test_open_console_is_named_and_nothing_is_switched(bench, other_laptop):
     command = [*BROWNOUT_ARGV, "console", "b1", "--rig", bench.rig.source]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as console:
@@ -131,7 +134,6 @@ def test_port_that_another_program_holds_is_busy(bench, other_laptop):
 
 
 @pytest.mark.long
-@pytest.mark.steady
 def test_run_reaches_a_bench_behind_a_jump_host(bench, other_laptop):
     home, address = other_laptop.folder, bench.rig.gateways["east"].host
     (home / ".ssh").mkdir()
@@ -182,8 +184,8 @@ def test_study_waits_for_a_gateway_that_reboots_with_new_buses(tmp_path):
         assert [row["verdict"] for row in csv.DictReader(file)] == ["valid", "valid"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("death", ["port gone", "frozen"])
-@pytest.mark.repeats(keep=1)
 def test_dead_board_leaves_a_report_with_advice(tmp_path, death):
     with (
         NamespaceBench(tmp_path / "bench", {"east": BOARDS}) as bench,

@@ -15,6 +15,7 @@ SECURE_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"  # 
 FAKE_SUDO_SCRIPT = f'#!/bin/sh\nexec env -i HOME=/root USER=root SUDO_USER=somebody PATH={SECURE_PATH} "$@"\n'
 
 
+@pytest.mark.long
 def test_documented_bench_commands_work_under_sudo(root: Path, tmp_path: Path) -> None:
     assert os.geteuid() == 0, "a bench makes network namespaces: run the tests as root"
     match = re.search(r"```sh root\n(.*?)```", (root / "docs/guides/bench.md").read_text(), re.DOTALL)

@@ -159,6 +159,7 @@ def test_outage_wizard_defaults_give_valid_run(plug_board: PlugBoard, capsys: An
     assert [board.read_input() for board in boards] == [b""] * 3
 
 
+@pytest.mark.long
 def test_silence_proves_cut_when_adapter_stays_powered(plug_board: PlugBoard, capsys: Any) -> None:
     """Another program has the board's MQTT port meanwhile, which only a campaign with a topic needs."""
     write_relay_rig(plug_board(arduino_firmware))
@@ -201,6 +202,7 @@ def test_failed_start_leaves_board_powered(plug_board: PlugBoard, capsys: Any) -
     assert board.relay_file.read_text() == "1\n"
 
 
+@pytest.mark.long
 def test_qualify_distinguishes_powered_adapter_from_welded_relay(plug_board: PlugBoard, capsys: Any) -> None:
     write_relay_rig(good_board := plug_board(arduino_firmware), welded_board := plug_board(arduino_firmware))
     welded_board.is_welded = True
@@ -221,6 +223,7 @@ def test_welded_relay_leaves_cut_unproven(plug_board: PlugBoard, capsys: Any) ->
     assert "could not be proven" in checks_by_name(capsys.readouterr().out)["faults"]["detail"]
 
 
+@pytest.mark.long
 def test_ctrl_c_gives_verdict_on_partial_run(plug_board: PlugBoard) -> None:
     write_relay_rig(board := plug_board(arduino_firmware))
     with CampaignProcess(Path.cwd(), CUT_CAMPAIGN, "--rig", "rig.toml", "--for", "10m", "--json") as run:

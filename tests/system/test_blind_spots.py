@@ -7,7 +7,7 @@ import json
 import pytest
 from cli_runner import run_in_process
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 PROGRAM = """
 import machine, network, socket, time
@@ -53,6 +53,7 @@ def judge(folder, keys, start="", step="", fault=CUT):
     return document, result.stdout.rpartition("(campaign spots")[2]
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("keys", "device", "detail"),
     [
@@ -76,6 +77,7 @@ def test_roles_with_displays_are_not_taken_to_have_a_radio(tmp_path, call, expec
     assert judge(tmp_path, ROLES, f"machine.SPI(1).{call}")[0]["verdict"] == expected
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("keys", "start", "step", "gaps"),
     [

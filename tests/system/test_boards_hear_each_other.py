@@ -195,6 +195,7 @@ def test_jump_steps_the_date_until_the_next_power_cut_and_leaves_the_ticks(clust
     assert board.ask("time.localtime()[:3]") == [2000, 1, 1]
 
 
+@pytest.mark.long
 def test_board_can_be_the_access_point_of_others(tmp_path):
     with run_program(tmp_path, PROGRAM + OBEY, *NAMES) as boards:
         cluster = Cluster(boards)
@@ -256,6 +257,7 @@ for _, text in e:
 """
 
 
+@pytest.mark.long
 def test_quiet_program_is_judged_by_its_state_and_espnow_outlasts_the_access_point(tmp_path):
     (tmp_path / "main.py").write_text(QUIET_PROGRAM)
     (tmp_path / "quiet.toml").write_text(QUIET_CAMPAIGN)

@@ -160,7 +160,6 @@ def converse(connect, seed):
 
 
 @pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 200), marks=pytest.mark.long)])
-@pytest.mark.broad
 def test_sessions_retained_messages_wills_and_acknowledgements(port, model, seeds):
     for seed in seeds:
         real, modelled = converse(lambda: RealConnection(port), seed), converse(lambda: ModelConnection(model), seed)
@@ -209,7 +208,6 @@ def draw_mistaken_packets(random, name):
         )
 
 
-@pytest.mark.broad
 def test_mistakes_of_clients_end_their_connections(port, model):
     differences, closed_count = [], 0
     for seed in range(600):

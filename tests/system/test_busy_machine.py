@@ -45,6 +45,7 @@ def test_lab_records_cpu_starvation(tmp_path: Path) -> None:
         lab.close()
 
 
+@pytest.mark.long
 @pytest.mark.needs("/proc/self/schedstat")
 @pytest.mark.needs("mosquitto")
 @pytest.mark.needs("nft")
@@ -67,6 +68,7 @@ def test_run_learns_that_boards_of_mock_bench_starve(tmp_path: Path) -> None:
         wait_until(is_starvation_recorded, "the run learns that its boards wait")
 
 
+@pytest.mark.long
 def test_startup_crash_is_reported_with_log(tmp_path: Path, root: Path) -> None:
     firmware = tmp_path / "firmware"
     shutil.copytree(root / "firmware", firmware, ignore=shutil.ignore_patterns("__pycache__"))

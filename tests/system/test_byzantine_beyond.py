@@ -22,7 +22,7 @@ BEYOND_CAMPAIGN = load_campaign("byzantine-beyond")
 RIG = load_rig("sim")
 
 
-@pytest.mark.broad
+@pytest.mark.rest
 def test_swarm_finds_byzantine_violation() -> None:
     exploration = explore_seeds(BEYOND_CAMPAIGN, range(1, 21), RIG, jobs=1)
     (violation,) = exploration.violations

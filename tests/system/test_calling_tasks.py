@@ -6,7 +6,7 @@ import pytest
 from brownout.history.folder import load_history
 from cli_runner import run_brownout_json
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 PROGRAM = """import _thread, asyncio, machine, network, requests, time
 wlan = network.WLAN(network.STA_IF)
@@ -107,6 +107,7 @@ def test_tasks_that_finish_or_restart_or_call_rarely_are_valid(tmp_path, additio
     assert verdict == "valid", detail
 
 
+@pytest.mark.system
 def test_virtual_board_names_its_callers_too(tmp_path):
     source = PROGRAM.format(addition="_thread.start_new_thread(report, (False,))")
     run_program(tmp_path, source, faults="", rig="virtual", duration_s=6)

@@ -21,6 +21,7 @@ from brownout.util import resources
 
 BUNDLED_CAMPAIGNS = list(resources.bundled_campaigns())
 BOARD_CAMPAIGNS = (
+    "torn-write",  # the one that CI runs
     "bitrot",
     "clocks",
     "demo",
@@ -29,7 +30,6 @@ BOARD_CAMPAIGNS = (
     "pressure",
     "rolling-upgrade",
     "sites",
-    "torn-write",
 )
 SEED = 1
 MAX_ATTEMPTS = 3
@@ -46,8 +46,8 @@ for name in sys.argv[2:]:
 """
 
 
-@pytest.mark.long
 @pytest.mark.system
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("name", BOARD_CAMPAIGNS)
 def test_bundled_campaign_ends_valid(name: str, tmp_path: Path) -> None:
     assert_campaign_ends_valid(file.load_campaign(name), tmp_path)
@@ -71,6 +71,7 @@ def assert_campaign_ends_valid(campaign: file.Campaign, out_dir: Path) -> None:
         assert {path: board["files"].get(path) for path in flashed_hashes} == flashed_hashes, board["name"]
 
 
+@pytest.mark.rest
 def test_plan_is_identical_across_processes(tmp_path: Path) -> None:
     """In each, sets have another order: in this one and in another."""
     command = [sys.executable, "-c", WRITE_PLANS_SCRIPT, str(tmp_path / "there"), *BUNDLED_CAMPAIGNS]

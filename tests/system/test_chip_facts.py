@@ -14,7 +14,7 @@ from brownout.subjects.own_firmware.projects.chip_facts import CHIP_FACTS
 from cli_runner import run_brownout, run_brownout_json
 from program_boards import run_program
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 PROGRAMS = Path(__file__).parent / "devices" / "facts"
 # The fact -> the boards that it takes, the outage that shows it, and its source. Paths are those of MicroPython.
 CASES = {
@@ -37,9 +37,13 @@ def write_default_campaign(folder, monkeypatch, fact):
     run_brownout("new", "outage", "--program", "app", "--boards", str(CASES[fact][0]), folder=folder, code=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fact", "rig"),
-    [*((fact, "sim") for fact in CHIP_FACTS), pytest.param("searching", "virtual", marks=pytest.mark.long)],
+    [
+        *((fact, "sim") for fact in CHIP_FACTS),
+        pytest.param("searching", "virtual", marks=[pytest.mark.long, pytest.mark.system]),
+    ],
 )
 def test_oversight_is_found_and_named(tmp_path, monkeypatch, fact, rig):
     write_default_campaign(tmp_path, monkeypatch, fact)
@@ -60,6 +64,7 @@ def test_sound_twin_passes_its_whole_campaign(tmp_path, monkeypatch, fact):
     run_brownout("run", "outage.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=0)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("kind", "count"), [("esp32", 6), ("pico-w", 4)])
 def test_sizes_on_a_virtual_board(tmp_path, kind, count):
     source = """

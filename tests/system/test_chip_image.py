@@ -49,6 +49,7 @@ def test_parallel_write_reports_missing_board(tmp_path: Path) -> None:
     assert f"b{BOARD_COUNT + 1} at socket://127.0.0.1:1" in (results[BOARD_COUNT].error or "")
 
 
+@pytest.mark.long
 def test_interrupted_write_resumes_with_remaining_boards(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     image, progress_file = tmp_path / "firmware.bin", tmp_path / "bench.flashed.json"
     image.write_bytes(random_program_image("esp32", 4096))
@@ -184,6 +185,7 @@ def test_silent_board_gets_esptools_reason_and_advice(tmp_path: Path, terminal: 
     assert "is the board plugged in?" in str(missing.error)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_files", [False, True])
 def test_other_firmware_is_cleared_but_files_stay(tmp_path: Path, has_files: bool) -> None:
     earlier, image, head = (tmp_path / name for name in ("earlier.bin", "micropython.bin", "head.bin"))
@@ -208,7 +210,6 @@ def test_board_of_a_locked_rig_is_not_written(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("chip", ["esp32", pytest.param("esp32s3", marks=pytest.mark.long)])
 @pytest.mark.long
-@pytest.mark.steady
 def test_boot_button_may_be_let_go_when_the_writing_begins(tmp_path: Path, chip: str) -> None:
     image = tmp_path / "micropython.bin"
     image.write_bytes(stock_micropython_image(size=0x1000) if chip == "esp32" else random_program_image(chip, 8192))

@@ -85,6 +85,7 @@ def test_link_cut_leaves_the_host_connected(shell: CliSession) -> None:
         shell.run("link", "clear")
 
 
+@pytest.mark.long
 def test_console_starts_with_board_status(shell: CliSession) -> None:
     wait_until(lambda: is_connected(shell, "b1"), "the firmware runs")
     status_pattern = re.compile(r"b1 runs the firmware: boot \d+, up for [\d.]+ s; latest events:\n +[\d.]+ s  [a-z]")
@@ -161,6 +162,7 @@ operations_per_s = 10
 """
 
 
+@pytest.mark.long
 def test_run_locks_lab_and_clears_stale_faults(shell: CliSession) -> None:
     (shell.home / "short.toml").write_text(CAMPAIGN)
     run_args = ("run", "short.toml", "--rig", "lab", "--no-live")

@@ -28,6 +28,7 @@ RAW_CODE_PATTERN = re.compile(
 STEP_LINE_PATTERN = re.compile(r"[> ] +\d+\.\d+ s | {13,}\S")  # the first line of a step, or a further one
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.rest if name in SAMPLE else pytest.mark.long) for name in NAMES]
 )

@@ -110,6 +110,7 @@ def require_right_verdict(folder, program, is_sound, *options):
         assert '<li class="offence">' in (run_folder / "report.html").read_text()
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("program", "link", "is_sound", "rig"),
     [
@@ -120,14 +121,12 @@ def require_right_verdict(folder, program, is_sound, *options):
         *(pytest.param(*case, "virtual", marks=pytest.mark.rest) for case in SAMPLE),
     ],
 )
-@pytest.mark.broad
 def test_bug_is_found_and_its_twin_passes(tmp_path, program, link, is_sound, rig):
     write_virtual_campaign(tmp_path, program, link, is_sound)
     require_right_verdict(tmp_path, program, is_sound, "--rig", rig)
 
 
 @pytest.mark.long
-@pytest.mark.steady
 def test_study_has_the_figures(tmp_path):
     write_virtual_campaign(tmp_path, "only_on_change", "udp", True)
     run_brownout("sweep", "cluster.toml", "--rig", "virtual", "--seeds", "1-1", code=0, folder=tmp_path)

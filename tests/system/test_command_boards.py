@@ -87,6 +87,7 @@ def assert_run_detects_only_planted_bug(folder: Path, command: str, bug: int) ->
     assert [cut["torn"] for cut in cuts] == [True] * 4
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("odometer_executable")
 @pytest.mark.parametrize(
     ("command", "bug"),
@@ -98,19 +99,19 @@ def assert_run_detects_only_planted_bug(folder: Path, command: str, bug: int) ->
     ],
     ids=["correct", "no checksum", "mapped, correct", "mapped, one sector"],
 )
-@pytest.mark.repeats(keep=2)
 def test_mid_write_cuts_find_bugs_in_process(tmp_path: Path, command: str, bug: int) -> None:
     assert_run_detects_only_planted_bug(tmp_path, command, bug)
 
 
+@pytest.mark.long
 @needs_qemu
 @pytest.mark.usefixtures("odometer_qemu_image")
 @pytest.mark.parametrize("bug", [NO_BUG, NO_CHECKSUM], ids=["correct", "no checksum"])
-@pytest.mark.repeats(keep=1)
 def test_mid_write_cuts_find_bugs_under_qemu(tmp_path: Path, bug: int) -> None:
     assert_run_detects_only_planted_bug(tmp_path, QEMU_COMMAND, bug)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("odometer_executable")
 def test_new_outage_generates_files_from_command(tmp_path: Path) -> None:
     command = PROCESS_COMMAND.replace("BUG", str(NO_BUG))
@@ -132,6 +133,7 @@ def test_new_outage_generates_files_from_command(tmp_path: Path) -> None:
     assert campaign.under_test.search_s
 
 
+@pytest.mark.long
 def test_new_outage_reports_failing_command(tmp_path: Path) -> None:
     result = run_brownout(
         "new", "outage", "--run", "sh -c 'echo no such machine >&2; exit 3'", folder=tmp_path, stdin_text=""
@@ -141,6 +143,7 @@ def test_new_outage_reports_failing_command(tmp_path: Path) -> None:
     assert not list(tmp_path.glob("*.toml"))
 
 
+@pytest.mark.long
 def test_each_board_gets_free_health_check_port(tmp_path: Path) -> None:
     server_command = f"{sys.executable} -m http.server --bind {{host}} {{free}}"
     (tmp_path / "rig.toml").write_text(f"[virtual]\nrun = {json.dumps(server_command)}\n")

@@ -92,6 +92,7 @@ def command_pids(commands_by_pid: dict[int, str]) -> list[int]:
     return [pid for pid, argv in commands_by_pid.items() if "app.py" in argv and "brownout_virtual" not in argv]
 
 
+@pytest.mark.long
 def test_suspended_command_is_reported_as_stalled(tmp_path: Path) -> None:
     def suspend(commands_by_pid: dict[int, str]) -> None:
         for pid in command_pids(commands_by_pid):
@@ -101,6 +102,7 @@ def test_suspended_command_is_reported_as_stalled(tmp_path: Path) -> None:
     assert "b1 was at a standstill" in run_with_disturbance(tmp_path, suspend)
 
 
+@pytest.mark.long
 def test_killed_supervisor_is_reported_without_orphans(tmp_path: Path) -> None:
     def kill_supervisor(commands_by_pid: dict[int, str]) -> None:
         (supervisor_pid,) = (pid for pid, argv in commands_by_pid.items() if "command.supervisor" in argv)
@@ -112,6 +114,7 @@ def test_killed_supervisor_is_reported_without_orphans(tmp_path: Path) -> None:
     assert "Brownout's supervisor of b1 ended with signal 9" in run_with_disturbance(tmp_path, kill_supervisor)
 
 
+@pytest.mark.long
 def test_deleted_flash_file_is_reported(tmp_path: Path) -> None:
     write_project_files(tmp_path, duration_s=5)
     detail = run_with_disturbance(tmp_path, lambda _: next(tmp_path.glob("runs/*/lab/**/flash.bin")).unlink())
@@ -119,6 +122,7 @@ def test_deleted_flash_file_is_reported(tmp_path: Path) -> None:
     assert console_lines(tmp_path).count("found count 0") == 2
 
 
+@pytest.mark.long
 def test_flash_path_needs_no_quoting(tmp_path: Path) -> None:
     write_project_files(
         tmp_path, f"sh -c {shlex.quote(f'exec {COMMAND}')}", CUT_FAULT.replace('"cut"', '"cut_mid_write"')
@@ -128,17 +132,20 @@ def test_flash_path_needs_no_quoting(tmp_path: Path) -> None:
     assert json.loads(manifest.read_text())["flash_changes"] == {"b1": {"seen": 1, "cut": 1}}
 
 
+@pytest.mark.long
 def test_early_exit_after_work_is_a_crash(tmp_path: Path) -> None:
     write_project_files(tmp_path, f"{COMMAND} exits", CUT_FAULT.replace("0.5", "2"), duration_s=3)
     assert "exit 1" in checks_by_name(run_brownout(*RUN_ARGS, folder=tmp_path, code=1).stdout)["crashes"]["detail"]
 
 
+@pytest.mark.long
 def test_wrong_command_line_is_rig_failure(tmp_path: Path) -> None:
     write_project_files(tmp_path, "sh -c 'echo no such machine >&2; exit 3' {flash}", back_within_s=5)
     result = run_brownout(*RUN_ARGS, folder=tmp_path, code=4)
     assert "the command ended with exit 3; b1 last printed 'no such machine'" in " ".join(result.stderr.split())
 
 
+@pytest.mark.long
 def test_output_flood_keeps_promises_and_boot_boundaries(tmp_path: Path) -> None:
     kinds = ('"cut"\nfor_s = 0.01', '"reset"', '"power_flap"', '"cut_mid_write"')
     faults = "".join(f"[[fault]]\nkind = {kind}\nat_s = {at_s}\n" for at_s, kind in enumerate(kinds, 1))
@@ -154,6 +161,7 @@ def test_output_flood_keeps_promises_and_boot_boundaries(tmp_path: Path) -> None
     )
 
 
+@pytest.mark.long
 def test_slow_pattern_exits_with_2(tmp_path: Path) -> None:
     write_project_files(tmp_path, f"{COMMAND} talks", works=r"^state (\w+ ?)+$", duration_s=600)
     assert r"'^state (\w+ ?)+$' takes more than" in " ".join(
@@ -161,6 +169,7 @@ def test_slow_pattern_exits_with_2(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.long
 def test_night_option_reuses_generated_rig_file(tmp_path: Path) -> None:
     (tmp_path / "app.py").write_text(PROGRAM)
     new_outage_args = ("new", "outage", "--listen", "4")

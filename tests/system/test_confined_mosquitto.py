@@ -44,7 +44,6 @@ def test_doctor_names_the_broker_that_labs_use(tmp_path, monkeypatch, case):
         doctor.check_broker_installed()
 
 
-@pytest.mark.broad
 def test_lab_falls_back_and_says_so(tmp_path, monkeypatch, capsys):
     install_mosquitto(tmp_path, monkeypatch, CONFINED)
     _print_warning.cache_clear()

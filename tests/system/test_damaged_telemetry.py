@@ -114,6 +114,7 @@ def telemetry_check(verdict: dict[str, Any]) -> dict[str, Any]:
     return next(check for check in verdict["checks"] if check["name"] == "telemetry")
 
 
+@pytest.mark.long
 def test_malformed_messages_are_counted_and_reported(
     lab: LabUnderTest, foreign_client: QueueingMqttClient, tmp_path: Path
 ) -> None:

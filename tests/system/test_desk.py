@@ -220,8 +220,8 @@ def test_power_switch_enables_all_fault_kinds(ports_dir: Path, tmp_path: Path) -
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("b1_outlet", ["", 'outlet = "own/1"'], ids=["no outlet", "one outlet"])
-@pytest.mark.repeats(keep=1)
 def test_jig_resets_boards_without_outlets_in_a_run(tmp_path: Path, b1_outlet: str) -> None:
     with start_lab(tmp_path / "boards", "b1", "b2", "b3") as lab:
         labctl = lab.description["labctl"]

@@ -33,7 +33,6 @@ outlet = "hub/1"
 """
 
 
-@pytest.mark.broad
 def test_switch_is_reached_on_a_gateway_without_boards(tmp_path):
     with Sshd(tmp_path) as sshd:
         (tmp_path / "rig.toml").write_text(RIG.format(spec=sshd.spec, folder=tmp_path))

@@ -128,6 +128,7 @@ def test_crowded_heap_pins_one_chunk(tmp_path: Path) -> None:
     assert int(bytes_after_release) <= 0
 
 
+@pytest.mark.long
 def test_flasher_measures_memory_without_the_last_program(tmp_path: Path) -> None:
     """That program has grown the heap, and leaves its sockets open."""
     with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
@@ -150,6 +151,7 @@ def run_campaign(campaign: str, rig_file: Path, *extra_args: str) -> int:
     return main(["run", campaign, "--rig", str(rig_file), "--seed", "1", "--out", runs_dir, "--json", *extra_args])
 
 
+@pytest.mark.long
 def test_protocols_exceeding_memory_are_rejected(rig_file: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_campaign("byzantine", rig_file) == 4
     assert "for Wi-Fi and MQTT" in capsys.readouterr().err
@@ -165,6 +167,7 @@ def run_and_collect_checks(
     return {check["name"]: check for check in json.loads(capsys.readouterr().out)["checks"]}
 
 
+@pytest.mark.long
 def test_event_backlog_leaves_wifi_memory_free(rig_file: Path, capsys: pytest.CaptureFixture[str]) -> None:
     checks = run_and_collect_checks(EVENT_BACKLOG_CAMPAIGN, rig_file, capsys)
     assert checks["crashes"]["verdict"] == "valid", checks["crashes"]["detail"]

@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 from program_boards import OBEY, run_program
 
-pytestmark = [pytest.mark.rest, pytest.mark.system]
+pytestmark = pytest.mark.rest
 
 PROGRAM = """
 import espnow, select

@@ -107,6 +107,7 @@ def disturb_processes(action: str, host_pid: int, stack: ExitStack) -> None:
         stack.callback(broker.kill)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("campaign", "action"),
     [*QUICK_CASES, *(pytest.param(*case, marks=pytest.mark.long) for case in ALL_CASES if case not in QUICK_CASES)],
@@ -129,6 +130,7 @@ def test_external_disturbance_is_reported_without_violation(campaign: str, actio
         assert verdict["judged"]["seconds"] < verdict["judged"]["of_seconds"] - 1
 
 
+@pytest.mark.long
 def test_broker_acl_is_not_mistaken_for_lag(tmp_path: Path) -> None:
     """A bench's broker has such an access list. Its boards have no program, and show MicroPython's banner."""
     campaign_file = tmp_path / "banner.toml"

@@ -63,8 +63,8 @@ def run_campaign(folder, command, faults, *, settings=ASK, boards=2):
     return verdict, {check["name"]: check for check in verdict["checks"]}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bug", CASES)
-@pytest.mark.repeats(keep=3)
 def test_faulty_board_is_blamed_and_its_twin_is_not(tmp_path, bug):
     faults, check_name, reason = CASES[bug]
     if bug == "wifi-at-boot":
@@ -79,8 +79,8 @@ def test_faulty_board_is_blamed_and_its_twin_is_not(tmp_path, bug):
         assert checks["comes back"]["metrics"]["survived"] >= 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("bug", "expected_verdict"), [("lockstep", "invalid"), ("none", "valid")])
-@pytest.mark.repeats(keep=1)
 def test_fleet_must_not_retry_in_lockstep(tmp_path, bug, expected_verdict):
     faults, settings = ['kind = "broker_refuse"\nfor_s = 4'], f"{ASK}\nstaggered = true"
     verdict, checks = run_campaign(tmp_path, f"{PAHO_COMMAND} {bug}", faults, settings=settings, boards=4)
@@ -91,6 +91,7 @@ def test_fleet_must_not_retry_in_lockstep(tmp_path, bug, expected_verdict):
     assert checks["presence"]["tested"]
 
 
+@pytest.mark.long
 def test_answer_may_be_the_only_sign_of_work(tmp_path):
     (tmp_path / "rig.toml").write_text(f"[virtual]\nrun = '{PAHO_COMMAND} none'\n")
     campaign = CAMPAIGN.format(duration_s=2, boards=1, settings=ASK).replace("/reading", "/state")
@@ -105,6 +106,7 @@ def write_default_campaign(folder, monkeypatch, *options, listen_s=8):
     return load_campaign(str(folder / "outage.toml")), result.stderr
 
 
+@pytest.mark.long
 def test_new_outage_plans_every_outage_and_offers_topics(tmp_path, monkeypatch):
     campaign, questions = write_default_campaign(
         tmp_path, monkeypatch, "--run", f"{PAHO_COMMAND} none", "--boards", "2", listen_s=16
@@ -135,6 +137,7 @@ def test_sound_device_passes_the_default_campaign(tmp_path, monkeypatch):
     assert [check["name"] for check in verdict["checks"] if not check["tested"]] == ["reset reasons"]
 
 
+@pytest.mark.long
 def test_refusal_outlasts_a_kill_of_the_broker_inside_it(tmp_path):
     faults = ['kind = "broker_refuse"\nfor_s = 5', 'kind = "broker_kill"\nfor_s = 1\njitter_s = 3']
     _verdict, checks = run_campaign(tmp_path, f"{PAHO_COMMAND} none", faults)

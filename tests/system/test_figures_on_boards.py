@@ -49,8 +49,8 @@ def test_every_kind_of_power_and_link_fault_is_witnessed():
     assert set(FAULTS) == {*LINK_KINDS, *kinds_where(lambda kind: kind.group == "power")} - {*WORLD_KINDS}
 
 
+@pytest.mark.long
 @pytest.mark.system
-@pytest.mark.rest
 @pytest.mark.needs("mosquitto")
 def test_sample_of_figures_is_true_on_virtual_boards(folder):
     """A machine that stands still leaves figures without a bound, and a small sample has room for a few misses."""

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cli_runner import run_in_process
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 PAGE = Path(__file__).parents[2] / "docs" / "tutorials/your-firmware.md"
 SOCKET_LINE = "    link = socket.socket()\n"

@@ -50,6 +50,7 @@ def flash_error(rig: Path) -> str:
     return str(result.error)
 
 
+@pytest.mark.long
 def test_blank_board_error_gives_working_write_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -167,6 +167,7 @@ def test_files_of_boundary_sizes_are_written(lab: LabUnderTest) -> None:
     assert len(result.written) == len(files) + 1
 
 
+@pytest.mark.long
 def test_hung_board_is_reset_and_retried(lab: LabUnderTest, firmware: Firmware) -> None:
     with BoardPrompt("b1", lab.serial_port("b1")) as prompt:
         hang_script = "import time\nwhile True:\n try:\n  while True: time.sleep(1)\n except KeyboardInterrupt: pass"

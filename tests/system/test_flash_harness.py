@@ -80,6 +80,7 @@ def test_harness_never_overwrites_a_folder(folder: Path) -> None:
     assert main(["new", "power-cuts", "--out", str(folder)]) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("optimisation", ["-O0", pytest.param("-O2", marks=pytest.mark.rest)])
 def test_one_cause_is_one_finding_with_its_line(folder: Path, optimisation: str) -> None:
     line = keep_only_one_copy(folder)
@@ -90,6 +91,7 @@ def test_one_cause_is_one_finding_with_its_line(folder: Path, optimisation: str)
     assert (cut.stack[1], cut.stack_hint) == (f"store_save at store.c:{line}", "")
 
 
+@pytest.mark.long
 def test_stack_without_debug_information_has_addresses_and_hint(folder: Path) -> None:
     keep_only_one_copy(folder)
     results = [search(folder, jobs=jobs) for jobs in (1, 2)]
@@ -98,6 +100,7 @@ def test_stack_without_debug_information_has_addresses_and_hint(folder: Path) ->
     assert len({tuple((cut.cut, cut.detail, cut.finding) for cut in result.broken) for result in results}) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("skips_torn", "verdict"), [(0, "unknown"), (1, "valid")])
 def test_torn_cells_may_be_completed_but_not_reused(folder: Path, skips_torn: int, verdict: str) -> None:
     (folder / "store.c").write_text(COUNTER_SOURCE)
@@ -106,6 +109,7 @@ def test_torn_cells_may_be_completed_but_not_reused(folder: Path, skips_torn: in
     assert all("programs over the torn cells" in reason for reason in result.unsure)
 
 
+@pytest.mark.long
 def test_reuse_of_torn_cells_is_invalid_without_a_loss(folder: Path) -> None:
     (folder / "store.c").write_text(COUNTER_SOURCE)
     assert REUSES_TORN_CELLS in {cut.what for cut in search(folder, "-DSKIPS_TORN=0", "-DVERIFIES=1").broken}

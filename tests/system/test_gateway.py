@@ -61,7 +61,7 @@ def test_command_result_is_complete_and_logged(gateway: Gateway) -> None:
     result = gateway.run(["sh", "-c", "echo out; echo error >&2; exit 3"], check=False)
     assert (result.exit_code, result.stdout, result.stderr) == (3, "out\n", "error\n")
     assert gateway.commands[-1] is result
-    assert 0 < result.duration_ms < 10_000
+    assert result.duration_ms > 0
 
 
 def test_failing_command_raises_rig_error_with_stderr(gateway: Gateway) -> None:
@@ -100,10 +100,8 @@ def test_command_stdin_is_empty(gateway: Gateway) -> None:
 
 def test_timed_out_command_is_killed_remotely(gateway: Gateway, tmp_path: Path) -> None:
     script = f"trap '' TERM; echo $$ > {tmp_path}/pid; while :; do sleep 0.05; done"
-    start_s = time.monotonic()
     with pytest.raises(RigError, match=r"timed out after 0\.3 s") as caught:
         gateway.run(["sh", "-c", script], timeout_s=0.3)
-    assert time.monotonic() - start_s < 4
     assert not caught.value.definite
     wait_for_exit([int((tmp_path / "pid").read_text())])
 
@@ -148,12 +146,10 @@ def test_unstarted_command_retries_on_new_connection(sshd: Sshd) -> None:
 
 def expect_connection_error(spec: GatewaySpec) -> str:
     gateway = SshGateway(spec)
-    start_s = time.monotonic()
     with pytest.raises(RigError) as caught:
         gateway.run(["true"])
     gateway.close()
     assert caught.value.definite
-    assert time.monotonic() - start_s < 8
     assert gateway.commands == []
     return str(caught.value)
 

@@ -24,6 +24,7 @@ def long(*values):
     return pytest.param(*values, marks=pytest.mark.long)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("level", "operation", "defect", "boards"),
     [
@@ -44,6 +45,7 @@ def test_harm_is_never_valid(tmp_path, level, operation, defect, boards):
         require_true_story(document, load_history(folder))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "workload", "check"),
     [

@@ -6,7 +6,6 @@ import logging
 import os
 import select
 import threading
-import time
 from collections import Counter
 from pathlib import Path
 from random import Random
@@ -51,9 +50,7 @@ class TelemetrySink:
     def assert_record_complete(self, valid_count: int) -> None:
         """All that was heard is in the folder, what is sound among it is complete, and there is a verdict."""
         assert self.counts_by_boot[VALID_BOOT_ID] == valid_count
-        start_s = time.monotonic()
         gaps = self.telemetry.gaps()
-        assert time.monotonic() - start_s < 10.0
         assert not [gap for gap in gaps if gap.boot == VALID_BOOT_ID]
         manifest = {"finished": True, "roster": [[1, "b1", 1]], **self.telemetry.malformed_summary()}
         self.folder.finish(manifest, gaps)

@@ -54,6 +54,8 @@ def describe_order(run):
     return next((check["verdict"], check["detail"]) for check in run.checks if check["name"] == "order")
 
 
+@pytest.mark.repeats(keep=3)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(4))
 def test_steps_come_in_the_planned_order_despite_slow_switches(seed, tmp_path):
     random = Random(seed)
@@ -77,6 +79,7 @@ def test_steps_come_in_the_planned_order_despite_slow_switches(seed, tmp_path):
         assert seen == [(start < at, end < at) for at in planned_inputs]
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("has_wait", [True, False])
 def test_wait_keeps_an_input_from_a_board_that_still_boots(has_wait, tmp_path):
     waits = '{ at_s = 2, until = "up", within_s = 10 }' * has_wait
@@ -91,7 +94,6 @@ def test_wait_in_vain_makes_the_run_unknown(tmp_path):
     assert "at 1 s it waited in vain for the faults' proofs" in detail
 
 
-@pytest.mark.broad
 def test_fault_does_not_overtake_an_earlier_step(tmp_path):
     """The input waits for b1, and the second fault has only b2, which is ready."""
     faults = CUT + ', { kind = "isolate", select = ["b2"], at_s = 2.002, for_s = 1 }'
@@ -101,6 +103,7 @@ def test_fault_does_not_overtake_an_earlier_step(tmp_path):
     assert history.manifest["began_ns"] + 4e9 < input_ns < min(one.at_ns for one in history.faults if one.id == "f02")
 
 
+@pytest.mark.rest
 def test_cut_inside_another_does_not_hold_up_the_script(tmp_path):
     faults = CUT + ', { kind = "cycle", select = ["b1"], at_s = 1.5, for_s = 2.5 }'
     history = simulate_campaign(write_campaign(tmp_path, faults, [3])).history
@@ -109,7 +112,6 @@ def test_cut_inside_another_does_not_hold_up_the_script(tmp_path):
     assert second_ns[FaultStage.APPLIED] < input_ns < second_ns[FaultStage.HEALED] < second_ns[FaultStage.APPLIED] + 4e9
 
 
-@pytest.mark.broad
 def test_input_that_missed_its_fault_is_named(tmp_path):
     faults = CUT + ', { kind = "link_flap", select = ["b2"], at_s = 1.5, for_s = 1.5 }'
     run = simulate_campaign(
@@ -131,7 +133,7 @@ def test_wait_that_cannot_work_is_refused(wait, keys, problem, tmp_path):
         write_campaign(tmp_path, CUT, [], f"{{ at_s = 1, {wait} }}", keys=keys)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_failure_shrunk_for_boards_survives_slow_boots(tmp_path):
     write_campaign(tmp_path, CUT, [0.5, 2.4], has_bug=True)
     run_brownout("run", "order.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=1)

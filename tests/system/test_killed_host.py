@@ -76,6 +76,7 @@ def test_killed_host_leaves_no_orphans_and_heals(tmp_path: Path, phase: str, max
     assert run_brownout("report", str(folder), code=0).stdout.strip() == str(folder / "report.html")
 
 
+@pytest.mark.long
 def test_interrupted_run_heals_and_ends_unknown(tmp_path: Path) -> None:
     """Here by a terminal that is closed, which Python tells as it does Ctrl-C. So it is when the connection to the host
     of a bench breaks, and what is written to the terminal then is an error.
@@ -133,7 +134,6 @@ def test_full_disk_ends_run_with_clear_error(tmp_path: Path, monkeypatch: pytest
 
 
 @pytest.mark.long
-@pytest.mark.steady
 def test_lab_shutdown_mid_run_is_not_violation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing that clients ask for after that can be sent: the boards are not to blame."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
@@ -151,6 +151,7 @@ def test_lab_shutdown_mid_run_is_not_violation(tmp_path: Path, monkeypatch: pyte
     assert not list(tmp_path.glob("runs/*/verdict.json"))
 
 
+@pytest.mark.long
 def test_check_works_on_full_disk(tmp_path: Path, run_folder: Callable[[str, Path], Path]) -> None:
     folder = run_folder("roaming", tmp_path)
     check_command = ["prlimit", "--fsize=0", *BROWNOUT_ARGV, "check", str(folder)]

@@ -49,7 +49,6 @@ def boot_counts(shell: CliSession) -> dict[str, int]:
 
 
 @pytest.mark.long  # test_cli_manual_control.py has what is refused, without a run
-@pytest.mark.steady
 def test_locked_lab_allows_only_read_only_commands(shell: CliSession) -> None:
     shell.run("flash")
     for duration_s in (12, 90):  # the second where the machine is too busy for all commands within the first

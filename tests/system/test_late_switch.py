@@ -16,6 +16,7 @@ fi
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("verbs", [("on", "off", "state"), ("on", "off")], ids=["read back", "not read back"])
 def test_late_switch_is_proven_and_measured(tmp_path, verbs):
     with start_lab(tmp_path / "lab", "b1") as lab:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from cli_runner import run_brownout_json
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 PROGRAM = """
 import machine, network, socket, time
@@ -72,6 +72,7 @@ def judge(folder, start, step, faults, board="esp32"):
     return verdict["verdict"], next(check["detail"] for check in verdict["checks"] if check["name"] == "reconnects")
 
 
+@pytest.mark.repeats(keep=5)
 @pytest.mark.parametrize(
     ("board", "start", "step", "faults", "expected"),
     [
@@ -90,6 +91,7 @@ def test_board_must_join_wifi_again(tmp_path, board, start, step, faults, expect
     assert (verdict, "did not join Wi-Fi again" in detail) == (expected, expected == "invalid"), detail
 
 
+@pytest.mark.repeats(keep=3)
 @pytest.mark.parametrize(
     ("link", "speaks", "listens", "expected"),
     [

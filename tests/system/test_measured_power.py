@@ -100,6 +100,7 @@ def test_power_persists_after_ssh_disconnect(tmp_path: Path) -> None:
                 assert kit.measured(gateway.run(kit.measure(1)).stdout, 1).volts == (3.3 if is_on else 0.0)
 
 
+@pytest.mark.long
 def test_ppk2_campaign_reports_energy(desk_shell: CliSession) -> None:
     (desk_shell.home / "short.toml").write_text(SHORT_CAMPAIGN.replace("to_v = 2.4", "to_v = 3.7"))
     stderr = " ".join(desk_shell.run("run", "short.toml", "--rig", "rig.toml", code=2).stderr.split())

@@ -66,11 +66,13 @@ class TestFlash:
         assert result["broken"][0]["moment"] == "between two operations"
         assert "exposed for 1 erase and 2 writes, which take about 46 ms" in Path(result["report"]).read_text()
 
+    @pytest.mark.long
     def test_harshest_assumption_is_named_and_can_be_left_out(self, search_store):
         harsh, mild = search_store("none"), search_store("none", "--no-begun-erases")
         assert {cut["moment"] for cut in harsh["broken"]} == {"in an erase that has just begun"}
         assert (mild["verdict"], mild["states"] + mild["skipped_begun_erases"]) == ("valid", harsh["states"])
 
+    @pytest.mark.long
     def test_late_save_of_the_second_start_is_cut(self, search_store):
         cut = search_store("late", "--no-begun-erases")["broken"][0]
         assert cut["lines_before"][-1] == "saving count 15"

@@ -8,7 +8,7 @@ from brownout.subjects.own_firmware.checks.code_places import describe_stacks
 from brownout.subjects.own_firmware.lab.second_runs import inspect_board
 from cli_runner import run_brownout_json
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 CAMPAIGN = """
 fault = [{ kind = "roaming", select = ["b1"], at_s = 8, for_s = 12 }]
 [campaign]
@@ -121,6 +121,7 @@ def run_reporter(folder, condition, failure, start="await "):
     return row, {check["name"]: check["detail"] for check in document["checks"]}
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("failure", "start", "text"),
     [

@@ -8,7 +8,7 @@ import pytest
 from brownout.config.campaign.file import load_campaign
 from cli_runner import run_brownout_json, run_in_process
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 START = """
 import machine, network, os, select, socket, sys, time
@@ -72,6 +72,7 @@ def judge_with_twin(folder, kind="split"):
     return results
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("start", "wanted", "lamp"),
     [
@@ -91,6 +92,7 @@ def test_lamp_must_follow_its_remote(tmp_path, new_outage, start, wanted, lamp):
     assert judge_with_twin(tmp_path) == [["agreement"], "valid"], result.stderr
 
 
+@pytest.mark.long
 def test_requests_do_not_hide_a_missed_update(tmp_path, new_outage):
     wanted = "len(presses) % 2\n    if link.read(99): print('asked'), radio.send(PEER, bytes([on]))"
     result = new_outage(RADIO + REMOTE.format(start=SUBSCRIBE, wanted=wanted), RADIO + LAMPS["low LED"])
@@ -102,6 +104,7 @@ def test_requests_do_not_hide_a_missed_update(tmp_path, new_outage):
     assert judge_with_twin(tmp_path) == [["agreement"], "valid"], result.stderr
 
 
+@pytest.mark.long
 def test_remote_without_a_state_must_be_heard_again(tmp_path, new_outage):
     remote = """
 button = Pin(5, Pin.IN)
@@ -114,6 +117,7 @@ time.sleep(9999)
     assert judge_with_twin(tmp_path) == [["reconnects"], "valid"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "remote",
     [
@@ -123,7 +127,6 @@ time.sleep(9999)
     ],
     ids=["deep sleep", "main.py ends"],
 )
-@pytest.mark.repeats(keep=1)
 def test_remote_that_only_waits_for_its_button_is_pressed(tmp_path, new_outage, remote):
     ring = "def ring(_pin=None): radio.send(PEER, 'ring')\n"
     bell = "radio.recv()\nwhile radio.recv(20000)[0] or SOUND: pass\ntime.sleep(9999)"
@@ -132,6 +135,7 @@ def test_remote_that_only_waits_for_its_button_is_pressed(tmp_path, new_outage, 
     assert judge_with_twin(tmp_path) == [["reconnects"], "valid"]
 
 
+@pytest.mark.long
 def test_web_client_is_led_to_the_board_that_serves_its_port(tmp_path, new_outage):
     join = 'wlan.connect("home", "example")\n'
     client = """import asyncio, requests
@@ -148,6 +152,7 @@ while link := server.accept()[0]:
     assert "told [201, 200]" in new_outage(join + client, join + server).stderr
 
 
+@pytest.mark.long
 def test_sender_gets_the_mac_that_its_receiver_expects(new_outage):
     receiver = "FRIEND = bytes(range(2, 8))\nfor mac, _ in radio: print('friend', mac == FRIEND)"
     assert (
@@ -164,13 +169,13 @@ def test_press_that_ends_the_program_is_named(new_outage):
 
 
 @pytest.mark.long
-@pytest.mark.steady
 def test_remote_that_is_silent_through_a_power_cut_is_not_doubted(tmp_path, new_outage):
     new_outage(RADIO + REMOTE.format(start="", wanted="len(presses) % 2"), RADIO + LAMPS["low LED"])
     run = ("run", "outage.toml", "--rig", "sim", "--seed", "1", "--outage", "flickering power")
     assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
 
 
+@pytest.mark.long
 def test_boards_get_the_macs_that_they_look_up(tmp_path, new_outage):
     source = """
 PEERS = {"24000000000a": "24000000000c", "24000000000c": "24000000000a"}
@@ -184,6 +189,7 @@ peer = bytes.fromhex(PEERS[wlan.config("mac").hex()])
     assert {board.mac for board in boards.values()} == {"24:00:00:00:00:0a", "24:00:00:00:00:0c"}
 
 
+@pytest.mark.long
 def test_constant_that_chooses_the_role_is_named(new_outage):
     source = """
 JOB = "send"
@@ -229,6 +235,7 @@ while True: print("tick"), time.sleep(1)
     assert files == {"wifi.txt": {"others": "ssid=home&key=key"}}
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("source", "message"),
     [
@@ -264,6 +271,7 @@ for _, text in radio:
 """
 
 
+@pytest.mark.long
 def test_sides_of_a_partition_get_different_buttons(new_outage, tmp_path):
     new_outage(DIMMER, DIMMER)
     assert judge_with_twin(tmp_path) == [["agreement"], "valid"]
@@ -513,6 +521,7 @@ fault = [{{ kind = "cut", select = ["{cut_board}"], at_s = 3, for_s = 15 }}]
     assert {one["name"]: one["verdict"] for one in checks}["comes back"] == ("valid" if is_excused else "unknown")
 
 
+@pytest.mark.long
 def test_role_that_never_leads_needs_no_leader(tmp_path, new_outage):
     hub = "for _ in radio: pass"
     node = "while True: radio.send(PEER, 'here'), print('I am leader'), time.sleep(1)"

@@ -14,7 +14,7 @@ from brownout.subjects.own_firmware.lab.surveyor import survey_project
 from cli_runner import run_brownout_json, run_in_process
 from program_boards import run_program
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 LOG_IN = r"""
 import machine, network, socket, time
@@ -101,6 +101,7 @@ def test_message_that_silently_stops_the_program_is_not_planned(tmp_path, monkey
     assert (under_test.works, under_test.ask) == (("topic", "lux"), None)
 
 
+@pytest.mark.long
 def test_copies_with_one_client_id_get_their_own(tmp_path, monkeypatch):
     source = (
         LOG_IN + "while True:\n    link.write(b'\\xc0\\0')\n    print('answer', link.read(2)[0])\n    time.sleep(1)"
@@ -146,6 +147,7 @@ def test_setup_portal_is_named(tmp_path, monkeypatch):
     assert (result.returncode, "waits in a setup portal" in result.stderr) == (4, True)
 
 
+@pytest.mark.long
 def test_roles_get_their_programs_addresses_and_needs(tmp_path, monkeypatch):
     start = f"# It needs no MQTT server.{JOIN}link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)\n"
     loops = {
@@ -177,6 +179,7 @@ def test_module_too_large_to_parse_with_64_bits_is_imported(tmp_path, monkeypatc
 KEEP_WORKING = "\nimport time\nwhile True: print('up'), time.sleep(1)"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(("size", "heap_kib"), [(300_000, 320), (2_000_000, 4096)])
 def test_program_gets_the_memory_that_it_needs_to_start(tmp_path, monkeypatch, size, heap_kib):
     result = accept_defaults(tmp_path, monkeypatch, f"frame = bytearray({size})" + KEEP_WORKING)
@@ -204,6 +207,7 @@ assert [requests.get("https://a.example/" + name).status_code for name in ("main
     assert result.returncode == 0, result.stderr
 
 
+@pytest.mark.repeats(keep=5)
 @pytest.mark.parametrize(
     ("source", "advice"),
     [
@@ -235,6 +239,7 @@ def test_button_that_leaves_a_menu_is_found(tmp_path):
     assert (survey.find_opening_press("b1").pin, survey.find_opening_press("b2")) == (5, None)
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("rest", "sign"),
     [("while True: print('slow'), time.sleep(12)", "^slow"), ("time.sleep(9999)", RUNNING_SIGN[1])],
@@ -351,6 +356,7 @@ def test_no_callback_runs_inside_the_file_system_of_a_simulated_board(tmp_path):
     assert survey.list_lines("b1")[0] == "True"
 
 
+@pytest.mark.system
 def test_no_callback_runs_inside_the_file_system_of_a_virtual_board(tmp_path):
     with run_program(tmp_path, FILE_READER + "say(is_intact(100))") as (board,):
         assert board.next_said() == [True]
@@ -371,12 +377,14 @@ def read_under_test(folder):
     return load_campaign(str(folder / "outage.toml")).under_test
 
 
+@pytest.mark.long
 def test_rhythm_is_the_one_that_lasts(tmp_path, monkeypatch):
     source = "import time\nfor count in range(999): print('level', count), time.sleep(2 if count < 30 else 600)"
     assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
     assert 600 < read_under_test(tmp_path).every_s < 800
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(("ending", "text"), [("1 / 0", "ZeroDivisionError"), ("time.sleep(9999)", "no longer came")])
 def test_program_that_stops_after_minutes_is_told_so(tmp_path, monkeypatch, ending, text):
     source = f"import time\nfor count in range(100): print('level', count), time.sleep(2)\n{ending}"
@@ -416,6 +424,7 @@ while True:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "redirect",
     [
@@ -429,6 +438,7 @@ def test_portal_is_followed_to_its_own_name(tmp_path, monkeypatch, redirect):
     assert "`files` has wifi.txt" in result.stderr
 
 
+@pytest.mark.long
 def test_crash_of_a_single_board_that_never_prints_is_found(tmp_path, monkeypatch):
     source = "import machine, time\nhand = machine.Pin(2, machine.Pin.OUT)\n"
     source += "while True: hand(not hand()), time.sleep(1), 1 / (time.ticks_ms() < 10**8)"
@@ -437,6 +447,7 @@ def test_crash_of_a_single_board_that_never_prints_is_found(tmp_path, monkeypatc
     assert run_outage(tmp_path, "uptime") == "invalid"
 
 
+@pytest.mark.long
 def test_endless_printing_is_named(tmp_path, monkeypatch):
     result = accept_defaults(tmp_path, monkeypatch, "while True: print('tick')")
     assert (result.returncode, "prints without a pause, mostly 'tick'" in result.stderr) == (0, True)

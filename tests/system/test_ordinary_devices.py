@@ -8,7 +8,7 @@ import tomllib
 import pytest
 from cli_runner import run_brownout, run_brownout_json
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 LINK = """
 import network, select, socket, time
 

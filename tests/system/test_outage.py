@@ -77,6 +77,7 @@ def test_documented_example_is_valid_and_names_untried_kinds(tmp_path: Path) -> 
     assert "EN 303 645" in (folder / "report.html").read_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rig", ["sim", pytest.param("virtual", marks=pytest.mark.long)])
 def test_each_planted_bug_is_found_by_its_check(tmp_path: Path, rig: str) -> None:
     shutil.copytree(THERMOMETER_DIR, tmp_path / "app")
@@ -108,6 +109,7 @@ def test_soft_reboot_banner_follows_partial_line(tmp_path: Path) -> None:
     assert output == b"\nbrownout: the board starts\nfirst line\ntorn\nMPY: soft reboot\nfirst line\n"
 
 
+@pytest.mark.long
 def test_black_box_run_leaves_flash_unchanged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """From boards that run something else to a verdict by two commands; no byte on them has changed afterwards."""
     (tmp_path / "app").mkdir()

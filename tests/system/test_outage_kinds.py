@@ -55,6 +55,7 @@ def write_project(folder, source):
     (folder / "sensor" / "main.py").write_text(source)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rig", "labs"), [("sim", 0), *(pytest.param("virtual", labs, marks=pytest.mark.long) for labs in (0, 1))]
 )
@@ -110,6 +111,7 @@ def test_trials_pass_on_what_the_project_lacks(tmp_path):
     assert "the project imports scd4x" in result.stdout
 
 
+@pytest.mark.long
 @pytest.mark.needs("openssl")
 def test_https_works_beside_a_broker_with_tls(tmp_path):
     fetching = 'import requests, ssl\nrequests.get("https://example.com/").json()\n'

@@ -151,6 +151,7 @@ def test_give_back_leaves_blank_board_empty(board: OwnerBoard, firmware: Firmwar
     assert board.files == {}
 
 
+@pytest.mark.long
 def test_power_cut_during_flash_loses_no_files(board: OwnerBoard, firmware: Firmware) -> None:
     flash_target = dataclasses.replace(
         make_flash_target(board.lab, firmware), model=dataclasses.replace(MODEL, boots_within_s=0.0)
@@ -247,6 +248,7 @@ def test_program_ignoring_ctrl_c_is_caught_at_boot(board: OwnerBoard, firmware: 
     assert "a program on b1 ignores Ctrl-C ('temperature 21.5'): restarting it" in " ".join(messages)
 
 
+@pytest.mark.long
 def test_flash_survives_board_restart(board: OwnerBoard, firmware: Firmware) -> None:
     board.load_files(OWNER_FILES)
     writes_before = board.write_count

@@ -69,6 +69,7 @@ def failed_checks(verdict: dict[str, Any]) -> dict[str, str]:
     return {check["name"]: check["detail"] for check in verdict["checks"] if check["verdict"] != "valid"}
 
 
+@pytest.mark.long
 def test_own_firmware_survives_a_wrap_and_a_pause(tmp_path: Path) -> None:
     verdict, run = run_campaign(tmp_path, OWN_FIRMWARE)
     assert failed_checks(verdict) == {}
@@ -78,6 +79,7 @@ def test_own_firmware_survives_a_wrap_and_a_pause(tmp_path: Path) -> None:
     assert proofs["uptime"]["b1"]["counted_past_wrap_s"] > 0
 
 
+@pytest.mark.long
 def test_subtracting_ticks_is_invalid_and_ticks_diff_is_not(tmp_path: Path) -> None:
     (tmp_path / "app").mkdir()
     (tmp_path / "app" / "main.py").write_text(TICKER)
@@ -93,6 +95,7 @@ def test_subtracting_ticks_is_invalid_and_ticks_diff_is_not(tmp_path: Path) -> N
     assert 2**30 - 500 < max(ticks_ms) < 2**30 and ticks_ms[-1] < 60_000
 
 
+@pytest.mark.long
 def test_command_board_is_paused(tmp_path: Path) -> None:
     (tmp_path / "tick.py").write_text("import time\nwhile True:\n    print('tick', flush=True)\n    time.sleep(0.2)\n")
     (tmp_path / "rig.toml").write_text(

@@ -87,6 +87,7 @@ def test_command_that_never_writes_or_ends_is_unknown(capsys: OutputCapture) -> 
     assert "wrote nothing to its folder" in capsys.readouterr().out
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGTERM])
 def test_interrupt_leaves_no_process(signal_number: int) -> None:
     Path("hanging.sh").write_text(HANGING_SCRIPT)

@@ -94,6 +94,7 @@ def test_tool_success_without_switching_is_error(desk: FaultySwitchDesk) -> None
     assert "the switch of b3 does not say off" in output and "Segmentation" in output
 
 
+@pytest.mark.long
 def test_failed_cycle_restores_power_or_reports_boards(desk: FaultySwitchDesk) -> None:
     desk.mode_file.write_text("deaf-on")
     output = desk.run_brownout("power", "cycle", "b2", "b3", code=4)

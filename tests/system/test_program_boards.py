@@ -140,6 +140,7 @@ def test_sockets_need_the_radio_and_are_few(tmp_path):
         assert [board.next_said() for _ in range(4)] == [[False], [113, -202, 118], [True, -202], [True]]
 
 
+@pytest.mark.repeats(keep=3)
 @pytest.mark.parametrize(
     ("kind", "setup", "is_at_boot", "joins_again"),
     [

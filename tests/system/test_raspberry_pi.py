@@ -61,6 +61,7 @@ jitter_s = 0.3
 """
 
 
+@pytest.mark.long
 def test_blackout_with_pi_is_valid(rig_file: str, tmp_path: Path) -> None:
     """From a bare computer: the campaign lays down what it needs, and what its journal promised survives the power."""
     campaign_file = tmp_path / "dark.toml"

@@ -43,6 +43,7 @@ def supply(tmp_path: Path) -> Iterator[AdjustablePower]:
         yield make_korad_supply(port)
 
 
+@pytest.mark.long
 def test_supply_sets_voltage_and_switches_power(supply: AdjustablePower) -> None:
     supply.on(["b1"])
     assert supply.state(["b1"])["b1"].evidence["switch"] == "on"
@@ -54,6 +55,7 @@ def test_supply_sets_voltage_and_switches_power(supply: AdjustablePower) -> None
     assert supply.read(["b1"])["b1"].volts == 0.0
 
 
+@pytest.mark.long
 def test_overvolting_supply_is_switched_off(tmp_path: Path) -> None:
     with running_instrument("korad", tmp_path / "korad", offset_v=0.5) as port:
         power = make_korad_supply(port)

@@ -40,6 +40,7 @@ def run_under_systemd(root: Path, machine_dir: Path, program: str, *args: str) -
     return json.loads(result_file.read_text())
 
 
+@pytest.mark.long
 def test_real_user_manager_runs_installed_units(root: Path, tmp_path: Path) -> None:
     results = run_under_systemd(root, tmp_path, "under_systemd.py")
     assert results["board"]["first"][-1] == "gateway pi: brownout-board.service started"
@@ -53,6 +54,7 @@ def test_guides_unit_restarts_a_night_until_its_verdict(root: Path, tmp_path: Pa
     assert starts == {code: ["run soak --for 8h --resume --plain --notify ./page-me"] * 3 for code in "0123"}
 
 
+@pytest.mark.long
 @pytest.mark.needs("udevadm", "pkaction", "mosquitto")
 def test_owner_script_grants_only_needed_permissions(root: Path, tmp_path: Path) -> None:
     rig_text = TWO_GATEWAY_RIG.format(port=8883, plain=1883).replace('"west"\ndevice', '"east"\ndevice')
@@ -81,6 +83,7 @@ def test_owner_script_grants_only_needed_permissions(root: Path, tmp_path: Path)
     assert results["owners_events"] == ["Success"], "the client of the owner's broker was never disconnected"
 
 
+@pytest.mark.long
 @pytest.mark.needs("udevadm", "mosquitto")
 def test_upgrade_at_port_1883_disables_the_earlier_broker(root: Path, tmp_path: Path) -> None:
     (tmp_path / "rig.toml").write_text(TWO_GATEWAY_RIG.format(port=1883, plain=1884))

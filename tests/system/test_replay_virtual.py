@@ -82,7 +82,6 @@ LOSING_LINES = """\
 
 @pytest.mark.long
 @pytest.mark.system
-@pytest.mark.steady
 def test_boot_after_a_lost_piece_is_replayed(tmp_path, capsys):
     line = "            self._enqueue_event(queue, data)\n"
     firmware = copy_and_patch_firmware(tmp_path / "firmware", "telemetry.py", line, LOSING_LINES + line)

@@ -125,7 +125,6 @@ def test_diagram_zooms_filters_and_shows_evidence(browser: Browser, report_file:
 @pytest.mark.system
 @pytest.mark.needs("chromium")
 @pytest.mark.long
-@pytest.mark.steady
 def test_diagram_scrolls_to_board_with_evidence(browser: Browser, tmp_path: Path) -> None:
     builder = build_eventful_history(7, 43, operation_count=40)
     builder.alter_events(event_matcher("b50", "decided", height=20), value_id="f" * 16)
@@ -268,6 +267,7 @@ MISPLACED_LABELS = """(() => {
 })()"""
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.system
 @pytest.mark.needs("chromium")
 @pytest.mark.parametrize(
@@ -285,7 +285,6 @@ MISPLACED_LABELS = """(() => {
         ),
     ],
 )
-@pytest.mark.repeats(keep=2)
 def test_picture_of_the_bug_opens_the_report(
     browser: Browser, tmp_path: Path, bug: str, labels: tuple[str, ...]
 ) -> None:

@@ -56,6 +56,7 @@ class Rfc2217ServerProcess:
         self._process.wait(10.0)
 
 
+@pytest.mark.long
 def test_network_port_flashes_talks_and_reconnects(bench: NamespaceBench, rig: Rig, tmp_path: Path) -> None:
     """What the board gets and says is the same as by its cable, every byte of it; a server that comes back is found."""
     server = Rfc2217ServerProcess(bench, tmp_path / "lines")

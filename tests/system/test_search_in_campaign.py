@@ -62,7 +62,7 @@ def run_campaign(folder: Path, arguments: str) -> tuple[dict[str, Any], Path]:
     return check, next(folder.glob("runs/*"))
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_search_finds_the_loss_in_an_erase(tmp_path: Path) -> None:
     check, run_folder = run_campaign(tmp_path, "bug")
     assert check["verdict"] == "invalid"

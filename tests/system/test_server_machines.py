@@ -72,6 +72,7 @@ def run_behind_script(home, script, *options, **settings):
     return {path.stem: path.read_text() for path in read_verdict(home)[0].glob("serial/*.log")}
 
 
+@pytest.mark.long
 def test_each_boot_is_a_fresh_machine(tmp_path):
     logs = run_behind_script(tmp_path, LOOK_AROUND, faults=[BLACKOUT.replace("1.5", "0.2")], boards=2)
     for board, log in logs.items():
@@ -81,6 +82,7 @@ def test_each_boot_is_a_fresh_machine(tmp_path):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("place", "option", "exit_code"),
     [("outside", "", 0), ("outside", "no_fsync", 1), ("home/below", "no_fsync", 1), ("home", "no_fsync", 3)],
@@ -98,6 +100,7 @@ def test_data_outside_the_boards_folder_is_cut_or_named(tmp_path, place, option,
         assert not list(data.iterdir())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("prefix", "place", "words"),
     [
@@ -131,6 +134,7 @@ def assert_split_stops_frames(home, *options):
         assert max(later - earlier for earlier, later in pairwise(times_s)) > 1.5
 
 
+@pytest.mark.long
 def test_split_stops_frames_of_any_protocol(tmp_path):
     assert_split_stops_frames(tmp_path)
 
@@ -155,7 +159,6 @@ def test_keepalived_has_two_masters_in_a_split(tmp_path):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ['kind = "reset"', 'kind = "pause", for_s = 0.5'])
-@pytest.mark.steady
 def test_only_a_cut_loses_what_was_not_synced(tmp_path, fault):
     text = format_small_campaign(tmp_path, "no_fsync", faults=[f'{{ {fault}, select = "all", at_s = 0.5 }}'], boards=1)
     assert run_campaign(tmp_path, text).returncode == 0
@@ -172,6 +175,7 @@ def assert_verdict_under_blackout(home, server_table, boards, is_valid, seed, co
     assert "was not tested" not in result.stdout
 
 
+@pytest.mark.long
 @pytest.mark.needs("etcd")
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
 @pytest.mark.parametrize("option", ["", "--unsafe-no-fsync"])

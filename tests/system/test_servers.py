@@ -58,6 +58,7 @@ def run_nft(bench, board, script):
     return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("fault", "verdict"), [('"blackout"', "unknown"), ('"cut", select = ["b2"]', "valid")])
 def test_blackout_is_unproven_without_disks(tmp_path, fault, verdict):
     text = format_small_campaign(tmp_path, faults=[f"{{ kind = {fault}, at_s = 0.3, for_s = 0.5 }}"], boards=2)
@@ -81,12 +82,14 @@ def test_etcd_is_valid_on_virtual_boards_without_root(home):
     assert "no two runs of those are the same" in run_brownout("replay", str(folder), code=2).stderr
 
 
+@pytest.mark.long
 def test_stale_reads_are_invalid(home):
     allow_stale_reads(home)
     assert run_campaign(home, format_campaign(7, SPLIT.replace("for_s = 3", "for_s = 6"))).returncode == 1
     assert read_verdict(home)[2]["linearizability"]["verdict"] == "invalid"
 
 
+@pytest.mark.long
 def test_stale_reads_agree_eventually_under_other_faults(home):
     """The board that restarts during the isolation gets its rules again, or the counters would show a leak."""
     allow_stale_reads(home)
@@ -104,6 +107,7 @@ def test_stale_reads_agree_eventually_under_other_faults(home):
     assert checks["faults"]["detail"].startswith("5 faults applied, proven and healed")
 
 
+@pytest.mark.long
 def test_split_is_unproven_if_servers_share_state_another_way(home):
     (home / "etcd_client.py").write_text(
         "values = {}\ndef put(_, key, value): values[key] = value\ndef get(_, key): return values.get(key)\n"
@@ -112,6 +116,7 @@ def test_split_is_unproven_if_servers_share_state_another_way(home):
     assert (result.returncode, read_verdict(home)[2]["faults"]["verdict"]) == (3, "unknown")
 
 
+@pytest.mark.long
 def test_pause_of_a_board_that_answers_is_unproven(home):
     (home / "etcd_client.py").write_text(
         "values = {}\ndef put(_, key, value): values[key] = value\ndef get(_, key): return values.get(key)\n"
@@ -120,6 +125,7 @@ def test_pause_of_a_board_that_answers_is_unproven(home):
     assert (result.returncode, "b2 answered a" in read_verdict(home)[2]["faults"]["detail"]) == (3, True)
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("start", "words"),
     [
@@ -134,6 +140,7 @@ def test_server_that_does_not_start_is_quoted(home, start, words):
     assert not list_processes_in(home)
 
 
+@pytest.mark.long
 def test_server_that_exits_fails_crashes(home):
     """b2's server ends when the client has made a file, which it does at the first write of the load."""
     script = (
@@ -163,6 +170,7 @@ def test_killed_host_leaves_nothing_on_virtual_boards(home):
     assert "not healed during the run" in output and "the run ended before its faults were healed" in output
 
 
+@pytest.mark.long
 @pytest.mark.needs("sshd", "mosquitto")
 @pytest.mark.xdist_group("server_pis")
 @pytest.mark.parametrize("is_stale", [False, pytest.param(True, marks=pytest.mark.long)])
@@ -179,6 +187,7 @@ def test_etcd_gets_the_same_verdicts_on_pis(home, bench, is_stale):
     assert not list(bench.folder.glob("gateways/*/bin/server"))
 
 
+@pytest.mark.long
 @pytest.mark.needs("sshd", "mosquitto")
 @pytest.mark.xdist_group("server_pis")
 def test_killed_host_leaves_nothing_on_pis_after_heal(home, bench):
@@ -213,6 +222,7 @@ def test_lost_right_to_nft_leaves_only_rules_and_heal_removes_those(home, bench)
     assert "brownout" not in run_nft(bench, "b2", "list tables")
 
 
+@pytest.mark.long
 @pytest.mark.needs("sshd", "mosquitto")
 @pytest.mark.xdist_group("server_pis")
 def test_run_and_heal_spare_a_folder_of_the_user(home, bench):
@@ -232,6 +242,7 @@ def test_run_and_heal_spare_a_folder_of_the_user(home, bench):
         (tools / "iw").unlink()
 
 
+@pytest.mark.long
 @pytest.mark.needs("sshd", "mosquitto")
 @pytest.mark.xdist_group("server_pis")
 def test_server_outside_the_start_script_is_refused_on_pis(home, bench):

@@ -19,7 +19,7 @@ from brownout.search.outage_variations import draw_outage_campaign
 from brownout_virtual.flash_image import ROM
 from cli_runner import run_brownout, run_brownout_json
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.rest
 CAMPAIGN = """
 fault = [{faults}]
 [campaign]
@@ -74,7 +74,8 @@ def test_what_ordinary_programs_use_works(ordinary):
     assert list_lines(ordinary, "saw") == ORDINARY_LINES
 
 
-@pytest.mark.rest
+@pytest.mark.system
+@pytest.mark.long
 def test_virtual_board_sees_the_same_and_has_as_much_memory(tmp_path, ordinary):
     run_brownout("run", "small.toml", "--rig", "virtual", folder=tmp_path)
     history = load_history(max((tmp_path / "runs").iterdir()))
@@ -145,6 +146,7 @@ def test_files_have_the_boards_dates_and_the_flash_repeats_exactly(tmp_path, pre
     assert list_lines(first, "dates") == ["dates [0, 1, 3]"]
 
 
+@pytest.mark.repeats(keep=5)
 @pytest.mark.parametrize(
     "fault",
     [
@@ -277,7 +279,7 @@ TIE_KEYS = 'by_kind = true\nstate = { line = "^alive (?P<value>.+)" }\ninputs = 
 SPLIT = '{ kind = "split", groups = [["b1"], ["b2"]], at_s = 1, for_s = 4 }'
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_explore_finds_a_tie_that_shrinks_and_that_its_twin_settles(tmp_path):
     write_campaign(tmp_path, f"COMPARED = 1{TIE}", SPLIT, TIE_KEYS)
     result = run_brownout_json(tmp_path, "explore", "small.toml", "--jobs", "1", "--seeds", "1-30", allowed_codes=(1,))
@@ -293,6 +295,7 @@ def test_explore_finds_a_tie_that_shrinks_and_that_its_twin_settles(tmp_path):
     run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=0)
 
 
+@pytest.mark.long
 def test_explore_counts_the_time_of_the_interpreters(tmp_path):
     write_campaign(tmp_path, "import time\nwhile True: print('alive', sum(range(2000000))), time.sleep(1)", boards=1)
     before_s = os.times().children_user

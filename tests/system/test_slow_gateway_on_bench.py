@@ -114,6 +114,7 @@ def test_proxy_without_a_socket_for_probes_is_timed_too(bench):
         path.with_suffix(".away").rename(path)
 
 
+@pytest.mark.long  # a ratio of real times, which needs a quiet machine
 def test_capacity_falls_with_the_proxys_share_of_time(bench):
     with closing(bench.open_lab()) as lab:
         with throttled(find_program(bench, "proxy"), pause_s=1.0, for_s=60):

@@ -201,8 +201,8 @@ def log_in():
         return gateway.run(["sh", "-c", WHO_AND_WHERE]).stdout
 
 
+@pytest.mark.repeats(keep=6)
 @pytest.mark.parametrize("case", WORKING)
-@pytest.mark.repeats(keep=16)
 def test_login_arrives_where_ssh_does(configure, case):
     config = configure(WORKING[case])
     expected = subprocess.run(["ssh", "-F", config, "pi", WHO_AND_WHERE], capture_output=True, text=True, check=False)

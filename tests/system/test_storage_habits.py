@@ -36,8 +36,8 @@ def search_folder(program: Path, habit: str, model: str) -> PowerCutResult:
     return search_command(target, Dialogue(), SearchOptions(), LASTS_S)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("habit", ["two-copies", "alternating"])
-@pytest.mark.repeats(keep=1)
 def test_sound_stores_to_small_mapped_sectors_are_valid(program: Path, habit: str) -> None:
     result = search_flash(program, habit)
     assert (result.broken, result.unsure) == ([], [])
@@ -54,6 +54,7 @@ def test_write_during_boot_is_cut(program: Path) -> None:
     assert {cut.lines_after for cut in search_flash(program, "boot-loader").broken} == {("no bootable image",)}
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("model", ["ext4", "posix"])
 def test_folder_findings_name_missing_sync(program: Path, model: str) -> None:
     assert search_folder(program, "rename+file+folder", model).verdict == "valid"
@@ -82,9 +83,9 @@ def test_random_temporary_names_are_one_finding() -> None:
     assert len({cut.cause for cut in broken}) == 2 and {cut.finding for cut in broken} == {1}
 
 
+@pytest.mark.long
 @pytest.mark.needs("cc")
 @pytest.mark.parametrize(("compacts_at", "verdict"), [(700, "invalid"), (0, "valid")])
-@pytest.mark.repeats(keep=1)
 def test_late_compaction_is_cut(tmp_path: Path, compacts_at: int, verdict: str) -> None:
     source = f"""#include <fcntl.h>\n#include <stdio.h>\n#include <unistd.h>\nint main(int count, char **words) {{
         chdir(words[1]); int file = open("log", O_RDWR | O_CREAT | O_APPEND, 0600), n = 0, record;
@@ -111,6 +112,7 @@ def test_storage_that_many_cuts_lead_to_is_checked_once(tmp_path: Path) -> None:
     assert len((tmp_path / "starts").read_text().splitlines()) <= result.cuts + 6, "three without a cut, three checks"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(("harm", "verdict"), [(":", "valid"), ("rm count", "invalid")])
 def test_clean_up_after_last_line_is_run_through(harm: str, verdict: str) -> None:
     script = f"""cd $0; n=0; if [ -e count ]; then read -r n < count; echo found n $n; fi

@@ -16,7 +16,7 @@ from brownout.subjects.own_firmware.projects.project import load_project
 from brownout.subjects.own_firmware.projects.stored import store_projects, unpack_if_changed
 from cli_runner import run_in_process
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 BOOTS_ONCE = "import os, secrets, time\nos.mkdir('data')\nwhile True:\n    print('tick')\n    time.sleep(1)\n"
 CAMPAIGN = """
@@ -32,6 +32,7 @@ def write_files(folder, files):
         (folder / name).write_text(text, encoding="utf-8")
 
 
+@pytest.mark.long
 def test_bundle_can_be_shrunk_without_the_project(tmp_path):
     here, there = tmp_path / "here", tmp_path / "there"
     files = {"app/main.py": BOOTS_ONCE, "app/secrets.py": "KEY = 1", "app/env/pyvenv.cfg": "", "app/env/lib/a.py": ""}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from cli_runner import run_brownout_json
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 PROGRAM = """
 import network, time
@@ -44,6 +44,7 @@ def judge(folder, faults, keys="", start="", step=""):
     return verdict["verdict"], {row["outage"]: row for row in verdict["outages"]}, " ".join(verdict.get("notes", ()))
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("start", "step", "expected"), [("", "", "not applicable"), ("save()", "", "not tried"), ("", "save()", "valid")]
 )
@@ -64,6 +65,7 @@ def test_board_that_never_calls_its_broker_is_not_valid(tmp_path, start, faults)
     assert judge(tmp_path, faults, start=start)[0] == "unknown"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("keys", "start", "step", "warning"),
     [

@@ -15,7 +15,7 @@ from brownout.subjects.own_firmware.lab.wizard import format_campaign_file
 from brownout.subjects.own_firmware.lab.world import ProjectWorld
 from cli_runner import run_brownout_json, run_in_process
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 JOIN = """import network, socket, time
 wlan = network.WLAN(network.STA_IF)
@@ -130,6 +130,7 @@ def run_kind(folder, source, kind, rig="sim"):
     return document["verdict"], next(row for row in document["outages"] if row["outage"] == kind)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", BUGS, ids=["client", "tasks", "server", "stamps", "files"])
 def test_bug_is_found_and_its_fix_is_valid(tmp_path, monkeypatch, source):
     write_default_campaign(tmp_path, monkeypatch, source)
@@ -142,6 +143,8 @@ def test_bug_is_found_and_its_fix_is_valid(tmp_path, monkeypatch, source):
         assert ("`ticks_diff` overflowed in main.py:4" in row["detail"]) == (source == STAMPS)
 
 
+@pytest.mark.system
+@pytest.mark.long
 def test_new_file_is_cut_in_real_time_too(tmp_path):
     (tmp_path / "app").mkdir()
     (tmp_path / "outage.toml").write_text("""
@@ -161,6 +164,7 @@ def test_fault_that_meets_nothing_is_not_called_valid(tmp_path, monkeypatch):
     assert row["result"] == "not tried"
 
 
+@pytest.mark.long
 def test_explore_keeps_each_kind_and_varies_the_join(tmp_path, monkeypatch):
     campaign = write_default_campaign(tmp_path, monkeypatch, CLIENT)
     drawn = [draw_outage_campaign(campaign, ["b1"], seed).faults for seed in range(1, 400)]
@@ -199,6 +203,7 @@ def test_task_that_dies_of_its_first_answer_is_not_taken_for_one_that_has_finish
     assert verdict != "valid" and "KeyError at main.py:21" in row["detail"]
 
 
+@pytest.mark.long
 def test_requests_must_resume_after_any_outage(tmp_path, monkeypatch):
     write_default_campaign(tmp_path, monkeypatch, TASKS)
     for kind in ("Wi-Fi without internet", "Wi-Fi without internet at boot"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from cli_runner import run_brownout, run_brownout_json
 
-pytestmark = [pytest.mark.system, pytest.mark.rest]
+pytestmark = pytest.mark.rest
 
 PROGRAM = """import asyncio, machine, network, requests, time
 wlan = network.WLAN(network.STA_IF)
@@ -121,5 +121,6 @@ def test_input_may_stop_the_calls_but_excuses_no_exception(tmp_path):
     assert verdict == "unknown" and "an input may have told it to stop" in detail
 
 
+@pytest.mark.system
 def test_calls_are_seen_in_real_time_too(tmp_path):
     assert run_client(tmp_path, keys=INTERVAL, rig="virtual")[0] == "valid"

@@ -86,6 +86,7 @@ def test_detection_mean_approaches_published_limit() -> None:
     assert abs(expected_detection_periods(100_000) - math.e / (math.e - 1)) < 1e-4
 
 
+@pytest.mark.rest
 def test_lap_probing_matches_lap_model_only() -> None:
     """With three boards a lap ends after two periods, where random probes may still miss."""
     trial_count = 1500

@@ -20,9 +20,8 @@ STUDIES = {
 }
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize("name", STUDIES)
-@pytest.mark.repeats(keep=1)
 def test_mean_is_within_15_percent_of_the_formula(tmp_path, name):
     summary = run_study(*STUDIES[name], out=tmp_path, jobs=1).summary
     for cell in summary["cells"]:

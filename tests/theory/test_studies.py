@@ -36,9 +36,8 @@ def test_every_study_is_tested_and_named_in_the_help():
     assert all(name in sweep.help for name in resources.bundled_studies())
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize("study", PUBLISHED)
-@pytest.mark.repeats(keep=1)
 def test_one_cell_agrees_with_the_published_value(study, tmp_path):
     setting, values = PUBLISHED[study]
     (cell,) = run_study(tmp_path, f"{study} --set {setting}")["cells"]

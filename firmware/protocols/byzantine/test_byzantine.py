@@ -166,6 +166,7 @@ def run_under_attack(
     return testbed
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("behaviour", ADVERSARY_BEHAVIOURS)
 def test_one_malicious_of_four_is_tolerated(behaviour: int) -> None:
     for seed in range(quick_or_long(1, 4)):
@@ -182,12 +183,12 @@ def test_two_malicious_of_seven_are_tolerated(behaviour: int) -> None:
     run_under_attack(behaviour, 7, (1 + behaviour, 1 + (behaviour + 3) % 7), behaviour)
 
 
+@pytest.mark.rest
 def test_malicious_weight_below_third_is_tolerated() -> None:
     for behaviour in (adversary.EQUIVOCATE, adversary.LIE)[: quick_or_long(1, 2)]:
         run_under_attack(behaviour, 5, (4, 5), behaviour, weights=[3, 2, 2, 1, 1])
 
 
-@pytest.mark.broad
 def test_safety_survives_power_cuts_between_effects() -> None:
     cut_count, seed_count = 0, quick_or_long(3, 8)
     for seed in range(seed_count):
@@ -198,6 +199,7 @@ def test_safety_survives_power_cuts_between_effects() -> None:
     assert cut_count >= 2 * seed_count
 
 
+@pytest.mark.rest
 def test_send_before_persist_is_caught() -> None:
     with pytest.raises(ViolationError):
         for seed in range(30):
@@ -334,6 +336,7 @@ def test_late_votes_do_not_decide_again_what_a_board_has_caught_up_on(missed_cou
     assert late_messages and heights == list(range(1, missed_count + 1))
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("behaviour", [adversary.SILENT, adversary.LIE, adversary.CORRUPT])
 def test_lagging_board_catches_up_despite_adversary(behaviour: int) -> None:
     testbed = ByzantineCluster(7, 4, adversaries=(1,), latency_ms=(1, 5))

@@ -8,6 +8,7 @@ from brownout_node.core.register import PAGE
 from byzantine_cluster import ByzantineCluster
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("forges_pages", [False, True])
 def test_forged_pages_do_not_block_catch_up(forges_pages: bool) -> None:
     testbed = ByzantineCluster(7, 4, adversaries=(1,))

@@ -322,6 +322,8 @@ def test_late_prepare_after_abort_is_resolved() -> None:
     assert bank.read_balance(bank.account_on(3)) == (schema.OK, "100", 0)
 
 
+@pytest.mark.repeats(keep=5)
+@pytest.mark.rest
 @IN_BOTH_MODES
 @pytest.mark.parametrize("board", [1, 2, 3])
 def test_transfer_is_atomic_under_power_cuts(board: int, non_blocking: bool) -> None:
@@ -349,6 +351,7 @@ def test_transfer_is_atomic_under_power_cuts(board: int, non_blocking: bool) -> 
     assert outcomes == {"70", "100"}
 
 
+@pytest.mark.rest
 @IN_BOTH_MODES
 @pytest.mark.parametrize("seed", [1, 2])
 def test_money_is_conserved_under_random_faults(seed: int, non_blocking: bool) -> None:

@@ -52,6 +52,7 @@ def count_false_deaths(protocol: str, seed: int) -> int:
     return len(cluster.death_events(lambda board: board not in SLOW_BOARDS))
 
 
+@pytest.mark.rest
 def test_lifeguard_cuts_false_deaths_fiftyfold() -> None:
     swim_count = sum(count_false_deaths("membership", seed) for seed in range(1, quick_or_long(2, 3)))
     lifeguard_count = sum(count_false_deaths("lifeguard", seed) for seed in range(1, quick_or_long(2, 3)))
@@ -59,6 +60,7 @@ def test_lifeguard_cuts_false_deaths_fiftyfold() -> None:
     assert 50 * lifeguard_count <= swim_count, f"{lifeguard_count} with local health, {swim_count} without"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("slow_boards", [(), SLOW_BOARDS], ids=["all healthy", "some slow"])
 @pytest.mark.parametrize("seed", range(1, quick_or_long(2, 4)))
 def test_every_healthy_board_detects_dead_board(slow_boards: tuple[int, ...], seed: int) -> None:

@@ -161,6 +161,7 @@ def test_restore_from_peer_board_is_rejected() -> None:
     assert register_values(cluster, 3) == {}
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(quick_or_long(2, 3)))
 def test_restore_racing_peer_copy_converges(seed: int) -> None:
     """The two ways to a state cross: whatever page comes when, the board ends with a state that was decided."""
@@ -177,7 +178,6 @@ def test_restore_racing_peer_copy_converges(seed: int) -> None:
     assert cluster.run_until(lambda: register_values(cluster, 3) == register_values(cluster, 1), 5000)
 
 
-@pytest.mark.broad
 def test_cut_between_storing_and_reporting_admission_is_valid() -> None:
     text = (
         '[campaign]\nname = "t"\nvoters = 3\nduration_s = 5\nprotocols = ["vote", "recovery"]\n'

@@ -321,6 +321,7 @@ def test_state_copy_includes_stakes() -> None:
     assert cluster.run_until(lambda: vote_protocol(cluster, 4).voting, 20_000), "it is admitted again"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(quick_or_long(2, 3)))
 def test_stakes_agree_under_random_faults(seed: int) -> None:
     cluster = make_cluster(

@@ -88,6 +88,7 @@ def test_boards_build_one_proven_chain() -> None:
     assert len({event.fields["miner"] for event in cluster.find_events("adopted")}) == 4
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("delay_ms", "block_count"), [(400, 600), pytest.param(100, 600, marks=pytest.mark.long)])
 def test_fork_rate_matches_theory(delay_ms: int, block_count: int) -> None:
     """1 - exp(-delay/interval), for the hashes of the boards that have yet to hear (Decker and Wattenhofer 2013)."""
@@ -102,6 +103,7 @@ def test_fork_rate_matches_theory(delay_ms: int, block_count: int) -> None:
     assert abs(fork_rate - expected) < margin, f"{fork_rate:.4f} forked, expected {expected:.4f} +- {margin:.4f} (99%)"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("bits", [3, 9])
 def test_retargeting_converges_to_interval(bits: int) -> None:
     cluster = make_cluster(4, work={"bits": bits, "retarget": 8, "interval_ms": 1500})

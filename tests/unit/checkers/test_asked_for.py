@@ -174,6 +174,7 @@ def test_rule_that_is_defined_twice_is_pointed_out():
     assert read_check_file("mine.py", source).replaced_rules == (("always", 1),)
 
 
+@pytest.mark.rest
 def test_churn_that_draws_no_fault_is_untested_but_still_measured(tmp_path):
     text = HEAD.format(2, 3) + "[churn]\nup_s = 9000\ndown_s = 1\n"
     assert_only_untested(tmp_path, text, "sim", "the campaign's faults")
@@ -243,6 +244,8 @@ FIRMWARE_CASES = {
 }
 
 
+@pytest.mark.repeats(keep=5)
+@pytest.mark.rest
 @pytest.mark.parametrize("rig", RIGS)
 @pytest.mark.parametrize("what", FIRMWARE_CASES)
 def test_untested_demand_of_own_firmware(tmp_path, what, rig):

@@ -27,9 +27,9 @@ def test_grid_has_every_operation() -> None:
     assert {*QUICK_CASES, *INDISTINGUISHABLE} <= set(map(str, CASES))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "case", [pytest.param(case, marks=() if str(case) in QUICK_CASES else pytest.mark.long) for case in CASES], ids=str
 )
-@pytest.mark.rest
 def test_broken_operation_is_invalid(case: Case) -> None:
     assert run_case(case).verdict == ("valid" if str(case) in INDISTINGUISHABLE else "invalid")

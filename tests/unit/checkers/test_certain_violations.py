@@ -84,6 +84,8 @@ def judge_as_on_boards(folder, rule, turns, beat_ms, seed=1, faults=""):
     return true_run, invariants.check(Run(replace(history, manifest=manifest, events=list(map(delay, history.events)))))
 
 
+@pytest.mark.repeats(keep=20)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", [*range(24), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(24, 300))])
 def test_blurred_clocks_invent_no_violation_and_hide_no_long_one(tmp_path, seed):
     random, beat_ms = Random(seed), (5000, 60, 20)[seed % 3]
@@ -108,6 +110,7 @@ def test_blurred_clocks_invent_no_violation_and_hide_no_long_one(tmp_path, seed)
         assert check.verdict == "invalid"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("second_term", "verdict"), [(1, "invalid"), (2, "valid")])
 @pytest.mark.parametrize(("second_from_ms", "beat_ms"), [(1300, 100), (910, 100), (1300, 20)])
 def test_rule_keeps_its_memory(tmp_path, second_from_ms, beat_ms, second_term, verdict):
@@ -148,7 +151,6 @@ def test_stopped_leader_is_not_accused(tmp_path, kind, until_ms, verdict):
     assert judge_as_on_boards(tmp_path, ONE_LEADER, turns, 5000, faults=fault)[1].verdict == verdict
 
 
-@pytest.mark.broad
 def test_contradiction_counts_whichever_report_reveals_it(tmp_path):
     rule = """
 terms = set()

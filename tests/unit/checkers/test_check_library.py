@@ -75,6 +75,7 @@ def test_findings_can_merge_other_checks() -> None:
     )
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(20))
 def test_merged_checks_have_the_count_and_first_finding_of_a_single_one(seed):
     rng = random.Random(seed)

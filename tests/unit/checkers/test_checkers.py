@@ -138,6 +138,7 @@ print(*sorted(core & {"breaker", "byzantine", "gossip", "membership", "mirror", 
 """
 
 
+@pytest.mark.rest
 def test_run_loads_only_its_protocols_and_checkers() -> None:
     process = subprocess.run(
         [sys.executable, "-c", LIST_LOADED_MODULES_SCRIPT], capture_output=True, text=True, timeout=120, check=True

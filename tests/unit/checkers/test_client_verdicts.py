@@ -62,8 +62,9 @@ SOUND_RUNS = {
 }
 
 
+@pytest.mark.repeats(keep=6)
+@pytest.mark.rest
 @pytest.mark.parametrize("name", SOUND_RUNS)
-@pytest.mark.broad
 def test_sound_run_is_valid(name: str) -> None:
     text, seed = SOUND_RUNS[name]
     run = run_on_sim(parse_campaign_text(text), seed)
@@ -92,6 +93,7 @@ def test_breaker_has_to_open_when_the_others_lose_power() -> None:
     assert run.verdict == "valid" and find_check(run, "breaker")["metrics"]["outages_to_notice"] == 1
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("fault", "verdict"),
     [
@@ -111,6 +113,7 @@ def test_slightly_impaired_link_hides_no_stall(fault: str, verdict: str) -> None
     assert find_check(run, "majority")["verdict"] == verdict
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("word", "verdict"), [("'failed'", "unknown"), ("False", "unknown"), ("'INVALID'", "invalid"), ("'valid'", "valid")]
 )
@@ -122,6 +125,7 @@ def test_own_check_passes_only_with_the_word_valid(word: str, verdict: str, tmp_
     assert ("mine.py returned the verdict" in find_check(run, "mine")["detail"]) == (verdict != "valid")
 
 
+@pytest.mark.rest
 def test_examination_is_stored_but_in_no_figure(tmp_path: Path) -> None:
     campaign = parse_campaign_text(campaign_text("membership gossip vote", 2))
     history = load_history(runner.run(campaign, SIM_RIG, 1, tmp_path).folder)

@@ -209,6 +209,7 @@ def test_unstarted_run_has_no_valid_checks(has_started: bool) -> None:
         assert check["evidence"] == [{"said": "its log ends with:", "evidence_type": "note"}]
 
 
+@pytest.mark.long
 def test_progress_that_starved_boards_made_counts() -> None:
     history = run_on_sim("minority-down").history
     starved = replace(history, manifest={**history.manifest, "processor": starvation_manifest((0, 1000 * SECOND_NS))})

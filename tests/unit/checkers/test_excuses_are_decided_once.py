@@ -5,6 +5,7 @@ from pathlib import Path
 
 import brownout
 import brownout_node
+import pytest
 
 HOST, PROTOCOLS = Path(brownout.__file__).parent, Path(brownout_node.__file__).parent.parent / "protocols"
 CHECKS = [*HOST.glob("checkers/*.py"), *HOST.glob("subjects/*/checks/*.py"), *PROTOCOLS.glob("*/check_*.py")]
@@ -24,6 +25,7 @@ READERS = {
 }
 
 
+@pytest.mark.rest
 def test_only_the_listed_checks_read_the_faults():
     readers = set()
     for path in CHECKS:

@@ -47,6 +47,7 @@ def test_former_survivor_is_caught(name: str, tmp_path: Path) -> None:
     assert hunt_in_copy(firmware, campaigns, 20).startswith(("campaign", "explore"))
 
 
+@pytest.mark.rest
 def test_endless_loop_is_a_crash(monkeypatch: pytest.MonkeyPatch) -> None:
     def loop_for_ever(*_request: object) -> None:
         while True:
@@ -64,6 +65,7 @@ def test_endless_loop_is_a_crash(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "does not end (test_former_survivors.py:" in crashes["detail"]
 
 
+@pytest.mark.long
 def test_dropped_requests_are_caught_on_a_calibrated_rig() -> None:
     def make_node(*arguments: object) -> Node:
         node = Node(*arguments)

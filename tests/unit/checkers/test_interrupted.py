@@ -55,6 +55,7 @@ def truncated_history(history: History, at_ns: int, startup_delay_ns: int) -> Hi
     )
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     "name", ["chips", *(pytest.param(name, marks=pytest.mark.long) for name in ("blackout", "demo", "split-brain"))]
 )

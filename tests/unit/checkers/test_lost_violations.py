@@ -89,6 +89,8 @@ def share(memory, writer, reader, limit):
     return f"LIMIT = {limit}\n{head}\n{WRITERS[writer].format(store)}\n{READERS[reader].format(load)}"
 
 
+@pytest.mark.repeats(keep=17)
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("memory", "writer", "reader"),
     [

@@ -101,9 +101,9 @@ def check_without_progress(history: History, needs: str, bound_s: float) -> Chec
     return majority.check(Run(replace(history, events=events, operations=operations, manifest=manifest)))
 
 
+@pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize("seed", quick_or_long([*range(20), 436], range(2000)))
 @pytest.mark.rest
-@pytest.mark.repeats(keep=6)
 def test_generated_partition_is_judged_as_brute_force_does(seed: int) -> None:
     random = Random(seed)
     boards = [f"b{number}" for number in range(1, random.choice((3, 4, 5, 5, 5, 6, 7)) + 1)]
@@ -138,6 +138,7 @@ PATIENT = "[timing]\npropose_timeout_ms = 60000\n[checks]\nprogress_within_s = 4
 SPAN = {"at_s": 1.0, "for_s": 7.0}
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     "faults",
     [
@@ -149,7 +150,6 @@ SPAN = {"at_s": 1.0, "for_s": 7.0}
     ids=["split", "one-way", "two-cuts", "pause"],
 )
 @pytest.mark.rest
-@pytest.mark.repeats(keep=2)
 def test_stall_of_three_connected_voters_is_invalid(faults: list[dict]) -> None:
     faults = [SPAN | fault for fault in faults]
     stalled = run_on_sim(parse_campaign_text(campaign_text(5, 8.0, faults, PATIENT, 10.0)))
@@ -160,6 +160,7 @@ def test_stall_of_three_connected_voters_is_invalid(faults: list[dict]) -> None:
     assert (check["verdict"], check["tested"]) == ("valid", True)
 
 
+@pytest.mark.rest
 def test_stall_without_a_quorum_is_reported_with_its_length() -> None:
     faults = [SPAN | {"kind": "split", "groups": [["b1", "b2"], ["b3", "b4"]]}]
     simulated = run_on_sim(parse_campaign_text(campaign_text(4, 10.0, faults, rate=40.0)))
@@ -192,9 +193,9 @@ def test_reads_hide_no_downtime_of_an_own_protocol(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("shape", ["ring", "bridge", "star", "chain"])
 @pytest.mark.rest
-@pytest.mark.repeats(keep=2)
 def test_firmware_keeps_its_promise_in_each_shape(shape: str) -> None:
     faults = [{"kind": "split", "shape": shape, "at_s": 3.0, "for_s": 6.0}]
     simulated = run_on_sim(
@@ -208,6 +209,7 @@ def test_firmware_keeps_its_promise_in_each_shape(shape: str) -> None:
     assert during >= before / 2 > 0
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("changed_s", "expected"), [(0.8, {"b1"}), (3.0, set())])
 def test_weight_counts_only_if_its_owner_can_know_of_it(changed_s: float, expected: set[str]) -> None:
     faults = [{"kind": "split", "groups": [["b1"], ["b2", "b3"]], "at_s": 1.0, "for_s": 4.0}]

@@ -77,6 +77,8 @@ def may_touch_a_fault(mishap, history):
     return any(start_ns <= until_ns and end_ns >= from_ns for start_ns, end_ns in spans)
 
 
+@pytest.mark.repeats(keep=2)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(quick_or_long(len(KINDS), 504)))
 def test_sound_firmware_is_valid_unless_mishap_touches_fault(seed):
     run_plan = make_plan(generate_night_text(seed) + BRIEF_LOSSES, seed)
@@ -99,9 +101,8 @@ DEAF_AFTER_REBOOT = (
 )
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize("bug", ["deaf after a reboot", "dead-stay-dead", "quorum-off-by-one"])
-@pytest.mark.repeats(keep=1)
 def test_planted_bug_is_invalid_despite_mishap(bug, tmp_path):
     if bug == "deaf after a reboot":
         firmware = copy_and_patch_firmware(tmp_path / "firmware", *DEAF_AFTER_REBOOT)
@@ -127,6 +128,7 @@ def test_stall_between_faults_is_named_and_keeps_run_valid():
     assert (judged["faults"], judged["of_faults"]) == (1, 1)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("checks", "second_kind", "verdict"),
     [("", "cut", "unknown"), (LENIENT, "cut", "valid"), (LENIENT, "isolate", "unknown")],
@@ -146,6 +148,7 @@ def test_too_many_unjudged_faults_are_counted_once_and_explained():
     assert "more)" not in detail
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("checks", "verdict"), [("", "unknown"), (LENIENT, "valid")], ids=["strict", "lenient"])
 def test_lost_board_is_no_voter_and_survivors_are_examined(checks, verdict):
     """With b1 and b2 off as well, nothing can be decided for 15 s."""
@@ -172,6 +175,7 @@ def test_loss_of_quorum_is_never_valid():
     assert "the others are no quorum" in find_check(document, "faults")["detail"]
 
 
+@pytest.mark.rest
 def test_faults_of_lost_board_go_to_others():
     faults = [("cut", ["b5"], 6, 1), ("isolate", ["b5"], 9, 2), ("split", [["b1", "b2", "b3", "b4"], ["b5"]], 13, 2)]
     history = simulate_mishaps(
@@ -183,7 +187,6 @@ def test_faults_of_lost_board_go_to_others():
     assert run.timeline.period_at(run.zero_ns + 14 * SECOND).contacts["b1"] == {"b1", "b2", "b3"}
 
 
-@pytest.mark.broad
 def test_fault_is_undone_when_its_gateway_returns():
     text = write_campaign(("cut", ["b1"], 1, 3), ("cut", ["b2"], 6, 1), duration_s=9, checks=LENIENT)
     history = simulate_mishaps(make_plan(text), Mishap(GATEWAY_AWAY, 3, 6))
@@ -193,12 +196,13 @@ def test_fault_is_undone_when_its_gateway_returns():
     assert history.fault_records()["f02"][0].at_ns > 9 * SECOND, "it has waited for the gateway"
 
 
-@pytest.mark.broad
 def test_gateway_that_stays_away_ends_the_run():
     with pytest.raises(RigError, match="gateway east is out of reach, and the run has waited for 2 min"):
         simulate_mishaps(make_plan(write_campaign(duration_s=5, voters=1)), Mishap(GATEWAY_AWAY, 1, 1000))
 
 
+@pytest.mark.repeats(keep=3)
+@pytest.mark.rest
 @pytest.mark.parametrize("boot_s", [20, 1000])
 @pytest.mark.parametrize("has_port", [False, True])
 def test_board_that_boots_too_slowly_is_never_blamed(boot_s, has_port):
@@ -272,7 +276,7 @@ def record_night(folder, checks, on_tick=lambda _session: None):
     return run_folder.path
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize(("checks", "verdict"), [("", "unknown"), (LENIENT, "valid")], ids=["strict", "lenient"])
 def test_night_has_same_mishaps_whole_and_in_pieces(checks, verdict, tmp_path):
     folder = record_night(tmp_path, checks)
@@ -284,7 +288,7 @@ def test_night_has_same_mishaps_whole_and_in_pieces(checks, verdict, tmp_path):
         assert pieces[key] == whole[key]
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize("checks", ["", LENIENT], ids=["strict", "lenient"])
 def test_news_name_each_mishap_at_once(checks, tmp_path):
 

@@ -33,6 +33,7 @@ def test_campaigns_have_every_protocol_and_fault() -> None:
     assert all(f"'{name}'" in text for name in PROTOCOLS if not custom_protocols([name]))
 
 
+@pytest.mark.long
 def test_sample_of_ordinary_campaigns_is_valid() -> None:
     assert find_unknown_seeds(range(1, 16)) == []
 
@@ -43,6 +44,7 @@ def test_ordinary_campaigns_raise_no_false_alarm(first_seed: int) -> None:
     assert len(find_unknown_seeds(range(first_seed, first_seed + BATCH_SIZE))) <= MAX_UNKNOWN_SHARE * BATCH_SIZE
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", HARD_SEEDS)
 def test_campaign_that_once_raised_a_false_alarm(seed: int) -> None:
     assert find_unknown_seeds(range(seed, seed + 1)) == []

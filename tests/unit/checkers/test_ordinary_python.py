@@ -47,11 +47,14 @@ def judge_twins(folder, text):
     return [run_on_sim(write_peak(folder, HEAD + text, forgets=forgets)).verdict for forgets in (False, True)]
 
 
+@pytest.mark.repeats(keep=8)
+@pytest.mark.rest
 @pytest.mark.parametrize("style", STYLES)
 def test_check_tells_a_bug_from_its_twin(style, tmp_path):
     assert judge_twins(tmp_path, STYLES[style]) == ["valid", "invalid"]
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     "body",
     [
@@ -90,6 +93,7 @@ def test_undeclared_name_draws_a_warning(result, verdict, nearest, tmp_path):
     assert [note.split("`")[-2] for note in document.get("notes", ())] == nearest.split()
 
 
+@pytest.mark.rest
 def test_check_finds_the_files_beside_it(tmp_path):
     (tmp_path / "project").mkdir()
     (tmp_path / "project/problems.txt").write_text("beside")
@@ -156,6 +160,7 @@ def test_until_may_skip_only_kinds_of_fault_that_were_tried(later_kind, verdict,
     assert (run.history.manifest["not_begun"], find_check(run, "faults")["verdict"]) == (["f02"], verdict)
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.rest
 @pytest.mark.parametrize(("command", "noun"), [("explore", "seeds"), ("sweep", "runs")])
 @pytest.mark.parametrize(("seeds", "count", "code"), [("1-2", 1, 0), ("3-4", 0, 3)])

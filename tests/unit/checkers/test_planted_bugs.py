@@ -62,8 +62,8 @@ BUGS = {
 }  # fmt: skip
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("name", BUGS)
-@pytest.mark.repeats(keep=3)
 def test_planted_bug_is_invalid(name: str, tmp_path: Path) -> None:
     campaign, module, old, new, check_name, words = BUGS[name]
     firmware = copy_and_patch_firmware(tmp_path / "firmware", f"core/{module}.py", old, new)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from brownout.checkers import check_history, recovery
 from brownout.checkers.analysis.run import Run
 from brownout.config.campaign.file import load_campaign
@@ -139,6 +140,7 @@ def test_minority_loss_is_valid() -> None:
     assert recovery_result(builder).verdict == Verdict.VALID
 
 
+@pytest.mark.rest
 def test_simulated_majority_loss_lists_lost_operations(tmp_path: Path) -> None:
     file = tmp_path / "majority-lost.toml"
     file.write_text(MAJORITY_LOST_CAMPAIGN)

@@ -31,6 +31,7 @@ def list_violations(document):
     return [check["name"] for check in document["checks"] if check["verdict"] == "invalid"]
 
 
+@pytest.mark.long
 def test_only_the_board_that_repeats_its_number_is_blamed(tmp_path):
     folder = record_forgetful_run(tmp_path)
     whole = check_history(load_history(folder))
@@ -40,6 +41,7 @@ def test_only_the_board_that_repeats_its_number_is_blamed(tmp_path):
     assert {entry["check"] for entry in look_out(folder) if entry["type"] == "violation"} == {"crashes"}
 
 
+@pytest.mark.rest
 def test_damaged_journal_excuses_it(tmp_path):
     folder = record_forgetful_run(tmp_path, '{ kind = "bitrot", select = ["b2"], at_s = 2 }, ')
     assert check_history(load_history(folder))["verdict"] == "unknown"

@@ -69,6 +69,7 @@ def judge(ailment, trouble="", lines=(), checks="", target="b3"):
     return document, {check["name"]: check for check in document["checks"]}
 
 
+@pytest.mark.repeats(keep=8)
 @pytest.mark.rest
 @pytest.mark.parametrize(("ailment", "trouble"), CASES)
 def test_trouble_elsewhere_hides_no_ailment(ailment, trouble):
@@ -86,6 +87,7 @@ def test_own_link_fault_excuses_a_freeze_only_while_it_lasts():
     assert document["verdict"] != "valid" and "b2 was unresponsive from 6.0 s" in checks["faults"]["detail"]
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("lines", "checks", "verdict"),
     [

@@ -63,7 +63,6 @@ def test_quick_gateway_is_stated_and_marks_nothing():
     assert "the bench added to a message on average 0.2 ms (at most 0.2 ms) in the proxy and" in faults_check["detail"]
 
 
-@pytest.mark.broad
 def test_delay_that_boards_bear_marks_figures_and_stays_valid():
     quick, slow = (check_history(record(one)) for one in (QUICK, Slowness(PROXY_AND_BROKER, 20, at_s=0)))
     assert (slow["verdict"], slow["mishaps"]) == ("valid", [])
@@ -75,7 +74,6 @@ def test_delay_that_boards_bear_marks_figures_and_stays_valid():
     assert "the gateway's own delay may be a large part of the figures" in slow["notes"][0]
 
 
-@pytest.mark.broad
 def test_missed_deadline_is_unknown_and_names_the_gateway():
     history = record(CRAWLING)
     assert overall_verdict(run_checks(without_probes(history))) == "invalid"
@@ -102,6 +100,7 @@ def test_last_events_are_awaited_from_a_slow_serial_agent():
     assert overall_verdict(run_checks(record(Slowness(SERIAL_AGENT, 1500)))) == "valid"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(quick_or_long(6, 300)))
 def test_sound_firmware_is_never_invalid_nor_needlessly_unknown(seed):
@@ -112,6 +111,7 @@ def test_sound_firmware_is_never_invalid_nor_needlessly_unknown(seed):
     assert (verdict == "valid") == (overall_verdict(run_checks(without_probes(history))) == "valid")
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize(
     ("bug", "slowness", "kind"),
@@ -129,7 +129,7 @@ def test_planted_bug_is_invalid_behind_a_slow_gateway(tmp_path, bug, slowness, k
     assert kind in kinds
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize(("delay_ms", "verdict"), [(60, "valid"), (700, "unknown")])
 def test_pieces_agree_with_the_whole(tmp_path, delay_ms, verdict):
     run_plan, folder = make_plan(CAMPAIGN.format(duration_s=80)), RunFolder.create(tmp_path, "", 1, name="run")

@@ -132,6 +132,7 @@ CASES = [
 ]
 
 
+@pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize(("name", "alter", "verdict"), CASES)
 def test_degraded_evidence_only_changes_verdict_to_unknown(
     name: str, alter: Callable[[History], History], verdict: str

@@ -63,8 +63,9 @@ def test_grid_has_the_cases_that_are_named_here():
     assert all(any(re.fullmatch(pattern, name) for name in CASES) for pattern in INDISTINGUISHABLE)
 
 
+@pytest.mark.repeats(keep=2)
+@pytest.mark.rest
 @pytest.mark.parametrize("name", mark_long(CASES, QUICK_CASES))
-@pytest.mark.broad
 def test_harm_is_invalid_whenever_it_is_done(name):
     is_excused = any(re.fullmatch(pattern, name) for pattern in INDISTINGUISHABLE)
     assert run_timed_case(CASES[name]).verdict == ("valid" if is_excused else "invalid")
@@ -102,7 +103,7 @@ class ForgetfulNode(Node):
             gossip._purge_key(key)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_long_run_reads_the_keys_that_it_left_alone(tmp_path):
     text = '[campaign]\nname = "kept"\nduration_s = 220\nvoters = 2\nprotocols = ["gossip"]\n'
     text += "[workload]\nrumours_per_s = 0.3\n[timing]\ntick_ms = 50\n"
@@ -162,6 +163,7 @@ def test_store_that_once_held_many_keys_is_not_full():
     assert "answered write of 'last' with full" in find_check(run, "answers")["detail"]
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("protocol", ["vote", "gossip", "mirror", "sampling", "commit", "byzantine"])
 def test_key_that_is_cut_short_is_invalid(protocol):
     class BrokenNode(Node):
@@ -233,7 +235,6 @@ def test_check_of_optional_protocol_runs_during_the_run(tmp_path):
 
 
 @pytest.mark.parametrize("declaration", ["HOLDS_AT_ONCE = True", ""])
-@pytest.mark.broad
 def test_own_check_runs_at_once_or_is_named_as_waiting(declaration, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "check_mine.py").write_text(

@@ -27,6 +27,7 @@ def test_default_rig_is_named_first(args: list[str], rig: str, tmp_path: Path) -
     assert "the default" not in run_in_process(*args, "--rig", rig, folder=tmp_path, **state).stderr
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize("extra_args", [[], ["--seeds", "1-2"], ["--rig", "rig.toml"]])
 def test_failing_rig_of_the_folder_points_to_virtual_boards(extra_args: list[str], tmp_path: Path) -> None:
     (tmp_path / "rig.toml").write_text("".join(UNPLUGGED_DESK.format(number, tmp_path) for number in (1, 2, 3)))

@@ -140,6 +140,7 @@ def test_help_imports_no_heavy_modules() -> None:
     assert "CAMPAIGN" in result.stdout
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("argv", [["rig", "show", "virtual"], ["--help"], ["run", "--help"]])
 def test_closed_pipe_exits_141_without_traceback(argv: list[str]) -> None:
     read_fd, write_fd = os.pipe()
@@ -151,6 +152,7 @@ def test_closed_pipe_exits_141_without_traceback(argv: list[str]) -> None:
     assert result.stderr == b""
 
 
+@pytest.mark.long
 def test_printed_commands_quote_special_paths(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """In a folder whose name has what shells and consoles take for something else."""
     folder = tmp_path / "it's [red] here"
@@ -175,7 +177,7 @@ def test_multiple_runs_error_names_newest(tmp_path: Path, capsys: pytest.Capture
         assert "newest" not in capsys.readouterr().err
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_rerun_command_names_pythonpath_firmware(tmp_path: Path) -> None:
     firmware = copy_and_patch_firmware(tmp_path / "my own")
     argv = [sys.executable, "-m", "brownout", "run", "commit", "--rig", "sim", "--seed", "1", "--out", str(tmp_path)]
@@ -184,6 +186,7 @@ def test_rerun_command_names_pythonpath_firmware(tmp_path: Path) -> None:
     assert "run again brownout run commit --rig sim --seed 1 --firmware 'my own'" in process.stdout
 
 
+@pytest.mark.rest
 def test_firmware_import_error_shows_file_and_line(tmp_path: Path) -> None:
     firmware = copy_and_patch_firmware(tmp_path / "firmware", "core/vote.py", "class Vote", "undone\n\n\nclass Vote")
     argv = [sys.executable, "-m", "brownout", "run", "demo", "--rig", "sim", "--firmware", str(firmware)]
@@ -237,6 +240,7 @@ def run_extra_command(command: str, stdout: int = subprocess.PIPE) -> subprocess
     return subprocess.run(argv, stdout=stdout, stderr=subprocess.PIPE, text=True, timeout=60, check=False)
 
 
+@pytest.mark.rest
 def test_errors_and_signals_avoid_verdict_exit_codes() -> None:
     """1 says that a run violated something; Python and click end with it as well."""
     crashed = run_extra_command("slip")

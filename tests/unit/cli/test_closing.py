@@ -50,6 +50,7 @@ def failed_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.rest
 def test_own_check_gets_story_and_picture(failed_run: Path) -> None:
     output = run_brownout("check", folder=failed_run, code=1).stdout
     story = r"right after the power of b2 returned \(f01 cut\)\n(.*\n)*.* b2 .*decided A (.*\n)+> .* b2 "
@@ -66,7 +67,7 @@ def test_markdown_shows_users_text_as_text(failed_run: Path) -> None:
     assert not re.search(r"(?<!\\)(<h1>|\[logo)|^# name", text, re.MULTILINE)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_terminal_folds_checks_unless_asked(failed_run: Path) -> None:
     folded = run_on_terminal("check", folder=failed_run)[1]
     assert not any(line.startswith("valid ") for line in folded)
@@ -80,6 +81,7 @@ def test_terminal_folds_checks_unless_asked(failed_run: Path) -> None:
         assert "INVALID (campaign own, seed 1)" in lines
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("columns", [60, 80])
 def test_valid_run_ends_with_its_figures(tmp_path: Path, columns: int) -> None:
@@ -89,7 +91,7 @@ def test_valid_run_ends_with_its_figures(tmp_path: Path, columns: int) -> None:
     assert lines[0].startswith("spread ") and sum(line.startswith("f0") for line in lines) == 3
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_unknown_run_ends_with_reason_and_remedy(tmp_path: Path) -> None:
     (tmp_path / "own.toml").write_text(f"{CAMPAIGN}[checks]\noperations_at_least = 100000\n")
     exit_code, lines = run_on_terminal(*RUN_ARGS, folder=tmp_path)
@@ -97,7 +99,7 @@ def test_unknown_run_ends_with_reason_and_remedy(tmp_path: Path) -> None:
     assert exit_code == 3 and re.match(r"telemetry: only \d+ operations were done.* UNKNOWN .* to do raise `dur", text)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_ctrl_c_leaves_its_notice_and_says_that_the_rig_is_healed(tmp_path: Path) -> None:
     arguments = ("run", "soak", "--rig", "sim", "--seed", "1", "--for", "2h")
     exit_code, lines = run_on_terminal(*arguments, folder=tmp_path, press_ctrl_c=lambda output: "f03 " in output)

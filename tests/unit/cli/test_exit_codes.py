@@ -29,6 +29,8 @@ def list_commands(group, words=()):
             yield pytest.param((*words, name), command, id="-".join((*words, name)))
 
 
+@pytest.mark.repeats(keep=42)
+@pytest.mark.rest
 @pytest.mark.parametrize(("words", "command"), list(list_commands(brownout)))
 def test_every_failure_of_a_command_has_its_code(words, command, tmp_path, monkeypatch):
     def act():

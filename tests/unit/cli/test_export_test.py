@@ -29,6 +29,7 @@ def run_with_firmware(firmware: Path | None, *argv: str) -> subprocess.Completed
     return subprocess.run(argv, env=environment, cwd=None, capture_output=True, text=True, timeout=120, check=False)
 
 
+@pytest.mark.long
 def test_exported_test_fails_only_with_bug(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     def run_in_process(*argv: str) -> tuple[int, str, str]:
         code = main(argv)

@@ -53,6 +53,7 @@ def test_help_names_the_routes_of_the_manual(capsys):
     assert re.findall(r"(?m)^  (I .*?)  ", capsys.readouterr().out) == routes and len(routes) == 3
 
 
+@pytest.mark.rest
 def test_run_shows_new_names_and_keeps_former_keys(run_folder, tmp_path, capsys):
     run = run_folder("demo", tmp_path)
     for command in ("check", "report --format md", "report"):
@@ -82,6 +83,7 @@ def sweep(folder, more_text):
     return folder / "study"
 
 
+@pytest.mark.rest
 def test_study_shows_new_names_and_keeps_former_columns(tmp_path, capsys):
     table = '\n[sweep]\nmetrics = ["rumour_to_all_ms"]\nformulas = {rumour_to_all_ms = "10 * boards"}\n'
     study = sweep(tmp_path, table)
@@ -101,6 +103,7 @@ def test_study_shows_new_names_and_keeps_former_columns(tmp_path, capsys):
     assert names["rumour_to_all_ms"] == "spread_ms"
 
 
+@pytest.mark.rest
 def test_users_metric_keeps_a_name_that_is_now_ours(tmp_path, capsys):
     (tmp_path / "own.py").write_text(
         "from brownout import Findings\n"

@@ -137,6 +137,7 @@ def test_backups_do_not_default_to_real_boards(name: str, example_dir: Path) -> 
     assert COMMANDS[name].make_context(name, shell_split(EXAMPLES[name][0])).params["rig_name"] == "lab"
 
 
+@pytest.mark.rest
 def test_bash_completion_installs_and_works(example_dir: Path) -> None:
     """The script is installed by one command, once, and a new shell has it."""
     (example_dir / "home" / ".bashrc").write_text("PS1=x")

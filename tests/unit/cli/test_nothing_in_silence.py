@@ -61,6 +61,7 @@ def test_deep_file_is_refused(text):
         parse_campaign_text(HEAD + text)
 
 
+@pytest.mark.rest
 def test_endless_nemesis_is_refused():
     campaign = parse_campaign_text(HEAD + '[nemesis]\nkinds = ["cut"]\nevery_s = [0.1, 0.1]\nfor_s = [1, 1]')
     with pytest.raises(UsageError, match="about 864000 faults"):
@@ -117,7 +118,6 @@ def test_hasty_options_give_way_to_the_campaigns():
     assert draw_timeouts_ms("[protocol.byzantine]\nview_timeout_ms = 333") == {333}
 
 
-@pytest.mark.broad
 def test_protocol_that_loses_its_digest_or_takes_a_message_draws_warnings(tmp_path):
     name = "n" * 33
     (tmp_path / f"{name}.py").write_text(
@@ -133,6 +133,7 @@ def test_protocol_that_loses_its_digest_or_takes_a_message_draws_warnings(tmp_pa
     assert "at most 32 characters" in warnings and "takes the message proposal from vote" in warnings
 
 
+@pytest.mark.rest
 def test_run_records_its_slowdown_and_the_users_names(tmp_path, monkeypatch):
     monkeypatch.setattr(Rig, "pace", ("slow boards", 1.5))
     (tmp_path / "o.csv").write_text("board,start,end\nshed,0.2,0.4\n=attic,0.6,0.8\n")
@@ -149,7 +150,7 @@ def test_deep_setting_is_refused(value, tmp_path):
     run_brownout("run", "demo", "--rig", "sim", "--set", f"workload.mix={value}", folder=tmp_path, code=2)
 
 
-@pytest.mark.broad
+@pytest.mark.rest
 def test_exports_keep_a_users_file_but_not_their_own(tmp_path):
     def list_idle_options(line):
         stderr = run_brownout(*line.split(), folder=tmp_path, code=0).stderr

@@ -23,6 +23,7 @@ STALE_READ = """
 """
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_simulator_checks_and_reports_work(system: str, tmp_path: Path) -> None:
@@ -52,6 +53,7 @@ def test_simulator_checks_and_reports_work(system: str, tmp_path: Path) -> None:
         assert code == expected_code, f"{command}: {output}"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_what_needs_linux_says_so_in_one_line(system: str, tmp_path: Path) -> None:

@@ -83,6 +83,7 @@ def assert_commands_reproduce_violation(workdir: Path, commands: Iterable[str]) 
         assert "invalid    voting" in output and VIOLATION_MESSAGE in output, f"{command}: {output}"
 
 
+@pytest.mark.long
 def test_terminal_and_report_commands_reproduce_run(
     workdir: Path, violating_run: tuple[Path, str], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -128,6 +129,7 @@ def test_explore_command_reproduces_seed(workdir: Path) -> None:
     assert "invalid    voting" in output
 
 
+@pytest.mark.long
 def test_pytest_failure_command_reproduces_run(workdir: Path) -> None:
     argv = (sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_quorum.py", "--runs", "tested")
     output = command_output(workdir, *argv, "--firmware", "it's broken")

@@ -44,6 +44,7 @@ def hostile_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return folder
 
 
+@pytest.mark.rest
 def test_every_command_escapes_hostile_text(hostile_dir: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def run_cli(*argv: object, code: int = 0) -> str:
         assert main([str(arg) for arg in argv]) == code, f"{argv}: {capsys.readouterr().err}"
@@ -87,7 +88,7 @@ def test_every_command_escapes_hostile_text(hostile_dir: Path, capsys: pytest.Ca
         run_cli(*bad_argv, code=2)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_terminal_gets_colours_but_no_injected_codes(hostile_dir: Path) -> None:
     program = "import sys; from brownout.cli import main; sys.exit(main(sys.argv[1:]))"
     argv = [sys.executable, "-c", program, "run", str(hostile_dir / "c.toml"), "--rig", "sim", "--seed", "1"]

@@ -31,6 +31,7 @@ def campaign_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
+@pytest.mark.long
 def test_series_has_one_table_page_and_code(campaign_dir, capsys):
     assert main(["run", "short.toml", "greedy.toml", "--rig", "sim", "--seeds", "1-2", "--out", "kept"]) == 3
     output = capsys.readouterr().out
@@ -83,6 +84,7 @@ def test_notify_runs_after_a_rig_failure(campaign_dir, monkeypatch):
     assert Path("heard").read_text() == "failed 4 the hub is gone\n"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("seed_option", ["--seed", "--seeds"])
 def test_output_of_users_code_stays_out_of_the_json(campaign_dir, capfd, seed_option):
     name = f"chatty_{seed_option[2:]}"

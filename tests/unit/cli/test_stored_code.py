@@ -102,7 +102,8 @@ def test_every_command_that_takes_a_run_is_tried_and_documented():
     assert named == {*EXECUTING, "heal", "--firmware RUN"}
 
 
-@pytest.mark.broad
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize("state", ["judged", "unjudged", "long", "long and unjudged", "names its campaign"])
 def test_showing_a_run_executes_nothing(state, foreign_run, tmp_path, monkeypatch):
     if "unjudged" in state:
@@ -119,6 +120,8 @@ def test_showing_a_run_executes_nothing(state, foreign_run, tmp_path, monkeypatc
     assert shown["verdict"] == ("unknown" if "unjudged" in state else "invalid")
 
 
+@pytest.mark.repeats(keep=4)
+@pytest.mark.rest
 @pytest.mark.parametrize("command", EXECUTING)
 def test_command_that_needs_the_code_says_so_once(command, foreign_run, tmp_path):
     if command == "calibrate":  # it refuses a simulated run

@@ -81,6 +81,7 @@ def canonical_cbor(value: object) -> bytes:
     return cbor2.dumps(value, canonical=True)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("row", MESSAGE_ROWS)
 @settings(max_examples=quick_or_long(4, 25))
 @given(data=st.data())
@@ -100,6 +101,7 @@ def test_message_encoding_matches_cbor2(row: tuple[int, str, str], data: st.Data
     assert codec.decode_message(memoryview(reference)) == (*header, kind, fields)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("row", EVENT_ROWS)
 @settings(max_examples=quick_or_long(4, 20))
 @given(data=st.data())

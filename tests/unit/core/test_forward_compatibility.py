@@ -104,6 +104,7 @@ def test_simulated_next_release_matches_real_encoding(tmp_path: Path) -> None:
     assert encode(*arguments) == next_release.convert_to_next_format(codec.encode_message(*arguments))  # type: ignore[operator]
 
 
+@pytest.mark.rest
 def test_next_release_builds_different_firmware(tmp_path: Path) -> None:
     model = load_board_model("virtual")
     folder = next_release.write_next_release(tmp_path / "next")

@@ -83,6 +83,7 @@ def test_merge_is_order_independent_and_idempotent(updates: list[tuple[Any, ...]
     assert len(digests) == 1
 
 
+@pytest.mark.rest
 @settings(max_examples=40)
 @given(
     script=st.lists(st.tuples(st.integers(1, 4), st.integers(0, 4), st.integers(0, 3)), min_size=1, max_size=20),
@@ -149,6 +150,7 @@ def ideal_push_pull_rounds(board_count: int, fanout: int, rng: random.Random) ->
     return round_count
 
 
+@pytest.mark.rest
 def test_rumour_spreads_in_near_ideal_rounds() -> None:
     rng = random.Random(1)
     ideal_rounds = sum(ideal_push_pull_rounds(50, 2, rng) for _ in range(400)) / 400
@@ -257,6 +259,7 @@ def test_items_spread_behind_permanent_gap() -> None:
     assert all(len(cluster.gossip(board).items) == 10 for board in cluster.running)
 
 
+@pytest.mark.rest
 def test_messages_fit_with_maximal_keys_and_values() -> None:
     cluster = make_gossip_cluster(50, latency_ms=(1, 3))
     cluster.drop = is_rumour
@@ -289,6 +292,7 @@ def wait_for_convergence(cluster: GossipCluster, timeout_s: int) -> None:
     raise AssertionError(f"not within {timeout_s} s")
 
 
+@pytest.mark.rest
 def test_messages_fit_after_mass_journal_loss() -> None:
     # Lineages make every number nine bytes long.
     cluster = make_gossip_cluster(50, latency_ms=(1, 3))
@@ -499,6 +503,7 @@ def test_returning_board_does_not_resurrect_deleted_key(seed: int) -> None:
     assert len(cluster.find_events("forgotten")) == 5
 
 
+@pytest.mark.rest
 def test_tombstones_are_purged_at_fifty_boards() -> None:
     cluster = make_gossip_cluster(50, latency_ms=(1, 5))
     cluster.write(1, "a", "1")
@@ -725,6 +730,7 @@ def test_writes_before_and_after_wipe_both_survive() -> None:
 # Storms, and rubbish.
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(1, quick_or_long(3, 13)))
 def test_fault_storms_converge(seed: int) -> None:
     rng = random.Random(seed)

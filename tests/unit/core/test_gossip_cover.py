@@ -54,6 +54,7 @@ def is_board_state_replicated(cluster: GossipCluster, board: int) -> bool:
     )
 
 
+@pytest.mark.repeats(keep=10)
 @pytest.mark.parametrize("seed", range(1, quick_or_long(13, 201)))
 def test_covered_values_are_never_lost(seed: int) -> None:
     rng = random.Random(seed)

@@ -47,6 +47,7 @@ def test_dead_board_is_detected_everywhere_in_time(board_count: int, seed: int) 
         assert set(cluster.membership(board).alive()) == set(cluster.running) - {board}
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("board_count", [5, 20])
 def test_lossless_network_raises_no_suspicion(board_count: int) -> None:
     cluster = make_membership_cluster(board_count, latency_ms=(1, 60))
@@ -55,6 +56,7 @@ def test_lossless_network_raises_no_suspicion(board_count: int) -> None:
     assert cluster.find_events("member") == []
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("board_count", "loss_percent"), [(8, 10), (16, 10), (8, 20)])
 def test_false_suspicions_are_refuted_under_loss(board_count: int, loss_percent: int) -> None:
     for seed in range(1, quick_or_long(2, 3)):

@@ -22,6 +22,7 @@ def both_ways(pairs) -> set[tuple[int, int]]:
     return {link for pair in pairs for link in (pair, pair[::-1])}
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(quick_or_long(40, 2000)))
 def test_one_voter_with_a_majority_is_enough(seed: int) -> None:
     """First comes chaos, which leaves locks, and boards in different rounds. The other links are arbitrary."""

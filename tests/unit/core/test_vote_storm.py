@@ -191,6 +191,7 @@ def test_broken_lock_is_detected_in_disputes(name: str) -> None:
     assert "ignores the lock" in violation
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(("voter_count", "seed_count"), [(3, DISPUTE_SEED_COUNT), (5, 10)])
 def test_locks_hold_in_disputes(voter_count: int, seed_count: int) -> None:
     for seed in range(quick_or_long(seed_count, 500)):

@@ -145,6 +145,7 @@ def power_get(host, port, index):
 '''
 
 
+@pytest.mark.rest
 @pytest.mark.needs("/usr/bin/python3")
 @pytest.mark.parametrize("install_method", ["pip install --user", "pipx"])
 def test_user_installed_labgrid_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, install_method: str) -> None:

@@ -145,6 +145,7 @@ def run_failing(run_plan, testbed, on_failure=lambda _failure: None):
     return record.history(), check_history(record.history())
 
 
+@pytest.mark.repeats(keep=9)
 @pytest.mark.rest
 @pytest.mark.parametrize(("operation", "for_s", "when"), CASES)
 def test_any_error_is_named_and_the_run_gets_its_verdict(tmp_path, operation, for_s, when):
@@ -178,11 +179,12 @@ DEVICE_CALLS = {
 }
 
 
+@pytest.mark.repeats(keep=72)
+@pytest.mark.rest
 @pytest.mark.parametrize(("for_s", "when"), MODES)
 @pytest.mark.parametrize(
     ("fault", "call"), [(one, call) for one, calls in DEVICE_CALLS.items() for call in calls.split()]
 )
-@pytest.mark.broad
 def test_no_error_convicts_sound_own_firmware(fault, call, for_s, when):
     random = Random(f"{call} {for_s} {when}")
     firmware = replace(generate_firmware(random), health_check="topic", backs_off=False, answer="")

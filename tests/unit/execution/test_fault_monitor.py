@@ -154,6 +154,7 @@ def faults_check_summary(verdict: Any) -> str:
     return f"{check['verdict']}: {check['detail']}"
 
 
+@pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize("case", EARLY_END_CASES, ids=lambda case: case.kind)
 def test_fault_that_ends_early_is_unproven(case: EarlyEndCase) -> None:
     faults, verdict = simulate_faults(
@@ -181,6 +182,7 @@ def test_proof_does_not_lengthen_a_power_cut() -> None:
     assert verdict["verdict"] == "valid"
 
 
+@pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize("case", EARLY_END_CASES, ids=lambda case: case.kind)
 def test_undisturbed_fault_stays_proven(case: EarlyEndCase) -> None:
     faults, verdict = simulate_faults(fault_toml(case.kind, case.extra_toml), case.header_toml)
@@ -257,6 +259,7 @@ def test_polling_adds_no_events_in_virtual_time() -> None:
     assert len(polls) == 3, "one right before each is healed"
 
 
+@pytest.mark.repeats(keep=6)
 @pytest.mark.parametrize(
     ("first", "second", "header_toml"),
     [

@@ -116,6 +116,7 @@ CUT_B2 = 'kind = "cut"; select = ["b2"]; at_s = 1.5; for_s = 2'
 NO_LOAD = "[workload]\nfull_s = 0.2\nquiet_s = 30"
 
 
+@pytest.mark.repeats(keep=6)
 @pytest.mark.parametrize(
     ("header", "faults"),
     [

@@ -108,6 +108,7 @@ def write_run_so_far(finished, folder, events_until_ns, others_until_ns):
     (folder / "manifest.json").write_text(json.dumps(manifest | {"finished": False, "host_pid": os.getpid()}))
 
 
+@pytest.mark.repeats(keep=5)
 @pytest.mark.parametrize("seed", range(8))
 def test_sound_run_in_progress_is_never_invalid_and_gets_no_verdict(result, tmp_path, seed):
     draw = random.Random(seed)

@@ -68,7 +68,6 @@ def is_resumed(folder):
 
 
 @pytest.mark.parametrize("change", ["--for", "--set", "file"])
-@pytest.mark.broad
 def test_night_is_not_resumed_by_another_command(tmp_path, change):
     def scenario(bench):
         file = str(bench.campaign_file)
@@ -83,7 +82,6 @@ def test_night_is_not_resumed_by_another_command(tmp_path, change):
     drive_bench(tmp_path, NIGHT, 1, scenario)
 
 
-@pytest.mark.broad
 def test_unsynced_run_is_not_resumed_after_a_reboot(tmp_path):
     def scenario(bench):
         folder, _error = break_early(bench, how=FULL)

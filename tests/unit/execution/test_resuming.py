@@ -131,7 +131,6 @@ def test_disk_may_fail_at_each_step_in_turn(tmp_path, first):
 
 
 @pytest.mark.parametrize(("how", "resume"), [(POWER_CUT, True), (FULL, True), (FULL, False), (ERROR, False)])
-@pytest.mark.broad
 def test_no_request_leaves_without_its_line(tmp_path, how, resume):
     def scenario(bench):
         sent, connect = set(), bench.testbed.connect
@@ -156,7 +155,6 @@ def test_no_request_leaves_without_its_line(tmp_path, how, resume):
     assert len(sent) > 10 and sent <= recorded
 
 
-@pytest.mark.broad
 def test_campaign_goes_on_where_it_broke_off(tmp_path):
     def scenario(bench):
         bench.break_at(2.8)
@@ -172,7 +170,6 @@ def test_campaign_goes_on_where_it_broke_off(tmp_path):
     assert broken_s == pytest.approx(2) and wait_s == pytest.approx(3 - broken_s, abs=0.05)
 
 
-@pytest.mark.broad
 @pytest.mark.parametrize("resume", [False, True])
 def test_folders_need_not_be_synced(tmp_path, resume):
     def scenario(bench):
@@ -182,8 +179,8 @@ def test_folders_need_not_be_synced(tmp_path, resume):
     assert drive_bench(tmp_path, SHORT_NIGHT, 1, scenario) == "valid"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
-@pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize("seed", range(40))
 def test_sound_firmware_is_valid_after_a_break(tmp_path, seed):
     folder = break_night(tmp_path, seed)

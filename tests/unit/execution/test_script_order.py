@@ -36,6 +36,7 @@ def find_time_ns(run, fault_id, stage):
     return next(record.at_ns for record in run.history.faults if (record.id, record.stage) == (fault_id, stage))
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(8))
 def test_steps_keep_their_order_and_distance(seed):
     random = Random(seed)
@@ -137,6 +138,8 @@ def test_wrong_wait_is_refused(wait, problem):
         plan(make_script(waits=wait), SIM_RIG, 1)
 
 
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize("has_bug", [True, False])
 def test_pass_on_boards_is_unknown_while_the_simulator_fails(has_bug, tmp_path):
     faults = '{ kind = "drop", kinds = ["precommit"], at_s = 0, for_s = 2 }, { kind = "reset", at_s = 1 }'

@@ -44,6 +44,7 @@ def test_only_awaited_reply_clears_silent_status(silent_boards: SilentBoards) ->
     assert silent_boards.choose_boards(BOARDS, 10.1, True) == (BOARDS, None)
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(("kind", "unreachable"), [("cut", ["b2"]), ("isolate", ["b2", "b3"])])
 def test_detected_minority_delays_no_operation(kind: str, unreachable: list[str]) -> None:
     table = {

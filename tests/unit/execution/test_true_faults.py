@@ -236,13 +236,14 @@ def find_problems(names, seed, testbed_class=WatchedTestbed):
     return [f"{names}, seed {seed}: {problem}" for problem in problems], len(run.effective)
 
 
+@pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize("name", SIM_KINDS)
 def test_fault_alone_is_proven_and_true(name):
     assert find_problems((name,), FIRST_SEED) == ([], 1)
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize("name", SIM_KINDS)
-@pytest.mark.repeats(keep=8)
 def test_overlapping_faults_are_true(name):
     """With its own kind, and with another; a long run tries all others."""
     others = SIM_KINDS if IS_LONG_RUN else (name, Random(name).choice(SIM_KINDS))

@@ -88,10 +88,9 @@ def test_rules_of_a_proxy_draw_the_same_distribution(name):
     assert measure_distance(delays_ms, name) < 0.04
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.system
 @pytest.mark.parametrize("overtaking", ["true", "false"])
-@pytest.mark.repeats(keep=1)
 def test_delays_on_virtual_boards(tmp_path, overtaking):
     result = brownout.run(make_campaign(tmp_path, "exponential", overtaking), brownout.load_rig("virtual"), 1, tmp_path)
     history = load_history(result.folder)

@@ -92,6 +92,7 @@ OUTLIER_GENERATORS: dict[str, Callable[[BoardEvent, Random], int]] = {
 }
 
 
+@pytest.mark.repeats(keep=3)
 @pytest.mark.parametrize("header_field", OUTLIER_GENERATORS)
 def test_outlier_header_causes_no_violation(valid_run: Path, header_field: str) -> None:
     history = load_history(valid_run)

@@ -212,6 +212,7 @@ def test_verdict_file_is_valid_json(tmp_path: Path) -> None:
     assert (folder.path / "serial").is_dir()
 
 
+@pytest.mark.rest
 @given(st.lists(st.dictionaries(st.text(max_size=8), st.text(max_size=12) | st.integers() | st.booleans() | st.none())))
 @example([{"a": '},{"board":"'}, {"b": '"},{"board":"x\\'}, {"board": "},{"}])
 def test_each_event_is_one_json_line(fields: list[dict[str, Any]]) -> None:

@@ -42,6 +42,8 @@ def make_events(board: str) -> list[BoardEvent]:
     ]
 
 
+@pytest.mark.repeats(keep=11)
+@pytest.mark.rest
 @pytest.mark.parametrize(("name", "lookalike"), CONFUSABLE_NAMES)
 def test_special_folder_names_load_right_events(
     name: str, lookalike: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -77,6 +79,7 @@ def test_unreadable_folder_name_is_rejected_early(name: str, tmp_path: Path) -> 
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.rest
 def test_only_table_files_passes_paths_to_duckdb(root: Path) -> None:
     path_use_pattern = re.compile(
         r"(read_(parquet|json|csv)\w*|parquet_scan|glob)\(['{?$]|\) TO ['{]|FROM '|duckdb\.connect\(", re.IGNORECASE

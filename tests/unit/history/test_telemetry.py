@@ -240,6 +240,7 @@ def test_malformed_messages_are_counted_and_described():
     assert Telemetry("bed").malformed_summary() == {}
 
 
+@pytest.mark.rest
 def test_bogus_numbers_keep_lists_bounded():
     huge_sequence = 2**38
     tracker = tracker_with_events(

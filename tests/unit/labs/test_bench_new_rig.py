@@ -153,7 +153,6 @@ def list_campaigns(folder):
     return {entry["name"]: entry for entry in run_brownout_json(folder, "campaign", "list")}
 
 
-@pytest.mark.broad
 def test_campaign_list_tells_what_a_rig_lacks(tmp_path):
     write_rig(tmp_path)
     campaigns = list_campaigns(tmp_path)

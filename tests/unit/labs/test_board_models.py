@@ -142,6 +142,7 @@ def test_every_model_of_a_chip_is_tried():
     assert {row[0] for row in BOARDS} == {model.name for model in load_board_models() if model.chip}
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("model", "machine", "memory_kib", "connection", "usb"), CASES)
 def test_desk_recognises_and_resets(tmp_path, model, machine, memory_kib, connection, usb):
     board, port = PromptBoard(model, machine, memory_kib), tmp_path / "by-id" / PORTS[usb][0]
@@ -154,6 +155,7 @@ def test_desk_recognises_and_resets(tmp_path, model, machine, memory_kib, connec
         wait_until(lambda: board.resets == ["prompt"], "it is reset")
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("folder", ["by-id", "by-path"])
 @pytest.mark.parametrize(("model", "machine", "memory_kib", "connection", "usb"), CASES)
 def test_bench_recognises_and_resets(tmp_path, model, machine, memory_kib, connection, usb, folder):

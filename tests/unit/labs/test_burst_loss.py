@@ -6,6 +6,7 @@ from collections import defaultdict
 from functools import partial
 from random import Random
 
+import pytest
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
@@ -63,6 +64,7 @@ def test_muted_voter_still_sends_proposal():
     assert min(mute_counts.values()) > 5
 
 
+@pytest.mark.rest
 def test_dispute_seeds_produce_conflicting_locks():
     rig, campaign, disputed_height_count = load_rig("sim"), load_campaign("split-brain"), 0
     seeds = [seed for seed in range(200) if choose_theme(campaign, seed, Random(seed)).name == DISPUTES_THEME]

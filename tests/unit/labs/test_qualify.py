@@ -155,6 +155,7 @@ class FakeBootTracker:
         return self.was_cut[board] and board not in self.keeps_running
 
 
+@pytest.mark.rest
 def test_only_new_boot_proves_outlet(tmp_path: Path) -> None:
     outlets = [Outlet("1-1", number, f"b{number}", honest=number != 4) for number in range(1, 5)]
     boards = FakeHubBoards(tmp_path, outlets, [])

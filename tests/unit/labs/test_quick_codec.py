@@ -101,6 +101,7 @@ def _corrupted_copy(data: bytes, random: Random) -> bytes:
 FIRMWARE_FUNCTIONS = (codec.pack, codec.unpack, codec.encode_message, codec.decode_message, codec.encode_event)
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("edge_case_rate", (0.0, 0.1))
 def test_quick_codec_matches_firmware_codec(edge_case_rate: float) -> None:
     random = Random(f"codec {edge_case_rate}")

@@ -10,6 +10,7 @@ def test_limit_is_that_of_the_firmware():
     assert single_board_config({"mqtt": {"host": "h"}}).mqtt["keep_alive_s"] * 1.5e9 == MAX_SILENCE_NS
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("keys", ['kind = "broker_stall"', 'kind = "pause", select = ["b1"]'])
 @pytest.mark.parametrize(("spans_s", "connections"), [([(1, 16)], 2), ([(1, 2), (4, 13)], 1)])
 def test_only_unbroken_silence_ends_a_connection(keys, spans_s, connections):

@@ -1,5 +1,6 @@
 """The simulator's trial boots name what a restart would lose, and leave the run as it is."""
 
+import pytest
 from brownout.labs.simulated import trial_boot
 from brownout.labs.simulated.transcript import BoardFactories
 from brownout.protocols.registry import PROTOCOLS
@@ -11,6 +12,7 @@ from sim_runner import find_check, parse_campaign_text, run_on_sim
 CAMPAIGN = '[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\nprotocols = {}\n'
 
 
+@pytest.mark.rest
 def test_state_that_is_not_stored_is_invalid_without_a_restart():
     class BrokenNode(Node):
         def persist(self, key, value):
@@ -25,6 +27,7 @@ def test_state_that_is_not_stored_is_invalid_without_a_restart():
     assert detail.endswith("but nothing after a boot from its journal")
 
 
+@pytest.mark.rest
 def test_every_kept_part_can_be_read():
     """A trial passes over a part that it cannot read, so a renamed attribute would go unnoticed."""
     nodes = []
@@ -48,6 +51,7 @@ def test_every_kept_part_can_be_read():
         assert unreadable_parts == [], name
 
 
+@pytest.mark.rest
 def test_trials_do_not_change_the_run(monkeypatch):
     text = CAMPAIGN.format(["vote"]).replace("duration_s = 1", "duration_s = 3")
     campaign = parse_campaign_text(text + '[bounds]\nlog_entries = 2\n[[fault]]\nkind = "cut"\nat_s = 0.2\nfor_s = 1\n')
@@ -57,6 +61,7 @@ def test_trials_do_not_change_the_run(monkeypatch):
     assert run_on_sim(campaign).trace_hash == tried.trace_hash
 
 
+@pytest.mark.long
 def test_torn_write_that_would_count_at_the_boot_after_next_is_invalid(monkeypatch):
     """The board catches up and overwrites the torn records, so only a trial right after its boot can see them."""
     load = "[workload]\nclients = 31\noperations_per_s = 300\nkeys = 16\n"

@@ -16,6 +16,7 @@ KINDS = {
 }
 
 
+@pytest.mark.repeats(keep=9)
 @pytest.mark.rest
 @pytest.mark.parametrize("bug", list_published_bugs(), ids=lambda bug: bug.name)
 def test_story_of_a_published_bug(tmp_path, bug):
@@ -26,8 +27,8 @@ def test_story_of_a_published_bug(tmp_path, bug):
         assert (story.kind, bool(story.losing_checks)) == KINDS[bug.name]
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
-@pytest.mark.repeats(keep=3)
 @pytest.mark.parametrize("defect", [DOES_NOTHING, ANSWERS_WRONGLY, REFUSES, REFUSES_BUT_ACTS])
 @pytest.mark.parametrize("operation", ["put", "get", "cas"])
 def test_story_of_a_broken_operation(operation, defect):

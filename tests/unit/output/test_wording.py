@@ -71,6 +71,7 @@ def test_outages_with_nonsense(monkeypatch):
     assert require_same_with_nonsense(history, monkeypatch) == "invalid"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("has_safety_events", "verdict"), [(True, "unknown"), (False, "valid")])
 def test_gap_with_nonsense(monkeypatch, has_safety_events, verdict):
     history = run_on_sim(parse_campaign_text(BROKER_LOSS), traced=False).history

@@ -150,6 +150,8 @@ class Program:
         return {self.list_contents(state.storage): state.cause for state in states}
 
 
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize("model", [EXT4, POSIX])
 def test_first_states_match_reference(model: str) -> None:
     """Stored names of cuts count these states, so no other may come before them."""
@@ -264,6 +266,8 @@ def test_fdatasync_saves_creation_but_no_rename(is_data_only: bool, names: set[s
     assert set(program.latest_causes()) == {frozenset({(name, b"\2")}) for name in names}
 
 
+@pytest.mark.repeats(keep=5)
+@pytest.mark.rest
 @pytest.mark.parametrize("model", [EXT4, POSIX])
 @pytest.mark.parametrize("log_lines", [1, 200, 2000])
 def test_unsynced_write_is_never_taken_as_written(model: str, log_lines: int) -> None:
@@ -277,6 +281,8 @@ def test_unsynced_write_is_never_taken_as_written(model: str, log_lines: int) ->
     assert {image.read(0, image.size) for image in images} == {b"setting", bytes(7), b""}
 
 
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize("model", [EXT4, POSIX])
 def test_complete_state_equals_plain_bytes_whatever_is_synced(model: str) -> None:
     for seed in range(60):

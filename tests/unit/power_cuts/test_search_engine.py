@@ -86,6 +86,8 @@ def list_losing_states(program: Program, cell_count: int) -> dict[str, tuple[Cel
     return losing_states
 
 
+@pytest.mark.repeats(keep=35)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(60))
 def test_findings_match_simple_model(seed: int) -> None:
     generator = random.Random(seed)
@@ -144,6 +146,7 @@ def test_endless_program_is_recorded_until_it_has_rewritten() -> None:
     assert (result.verdict, result.promises, result.notes) == ("valid", 10, [])
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("mistake", ["erases all", "erases newest"])
 def test_new_sort_of_save_after_the_rewrites_is_cut(mistake: str) -> None:
     program = counter(None, {200: mistake})
@@ -497,6 +500,7 @@ def test_unknown_cut_is_usage_error(cut: str) -> None:
         search(counter(), cut=cut)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("jobs", [1, 3])
 @pytest.mark.parametrize("saves_per_start", [3, 40])
 @pytest.mark.parametrize(("harm", "kinds"), [("none", set()), ("loses", {FORGOTTEN, DESTROYED}), ("exits", {FAILED})])

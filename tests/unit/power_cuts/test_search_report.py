@@ -71,6 +71,7 @@ def test_lanes_hold_every_operation_once(has_files: bool) -> None:
         assert sorted(operation.number for lane in lanes for operation in lane.operations) == list(range(count))
 
 
+@pytest.mark.rest
 def test_long_recording_keeps_page_small_and_failure_visible(tmp_path: Path) -> None:
     timeline = [make_operation(number, number % 8 * 256, broken=number == 15_000) for number in range(20_000)]
     page = write_run_folder(PowerCutResult(timeline=timeline), tmp_path, COMMAND).read_text()

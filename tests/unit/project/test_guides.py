@@ -77,6 +77,7 @@ def collect_examples(page: Path) -> tuple[dict[str, str], list[tuple[list[str], 
 
 
 @pytest.mark.rest
+@pytest.mark.repeats(keep=5)
 @pytest.mark.parametrize("page", [page for page in GUIDES if collect_examples(page)[1]], ids=lambda page: page.stem)
 @pytest.mark.timeout(COMMANDS_TIMEOUT_S + 60)
 def test_examples_run(page: Path, tmp_path: Path) -> None:

@@ -32,6 +32,7 @@ def test_acyclic_imports_pass(root: Path, tmp_path: Path) -> None:
     assert (result.returncode, result.stdout, result.stderr) == (0, "", "")
 
 
+@pytest.mark.rest
 def test_cycle_is_reported_with_its_imports(root: Path, tmp_path: Path) -> None:
     """One import is for types alone, one inside a function; a module that only imports the cycle is no part of it."""
     result = run_import_cycles_tool(

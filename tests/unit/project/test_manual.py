@@ -124,6 +124,7 @@ def test_pictures_are_shown_and_small() -> None:
     assert max(picture.stat().st_size for picture in shown) < 100_000
 
 
+@pytest.mark.rest
 def test_pages_named_in_code_exist() -> None:
     for path in tracked_text_files():
         is_history = path.name == "CHANGELOG.md" or path.is_relative_to(ROOT / "tests" / "released" / "data")
@@ -204,6 +205,7 @@ def assert_tool_accepts(args: list[str]) -> None:
         assert not arg.startswith("--") or f'"{arg}"' in source, f"{args[0]} has no {arg}"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("page", PAGES_AND_CHANGELOG, ids=page_name)
 def test_documented_commands_parse(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "rig.toml").write_text(MINIMAL_BENCH_RIG, encoding="utf-8")  # commands for benches look for one
@@ -272,6 +274,7 @@ def test_quoted_output_is_what_the_commands_print(command_results) -> None:
     assert blocks and {line for block in blocks for line in block.splitlines()} - printed == set()
 
 
+@pytest.mark.rest
 def test_readme_planted_bug_is_detected(tmp_path: Path) -> None:
     """Its own lines make the broken firmware; simulated boards show the bug sooner than the virtual ones there."""
     lines = [line for _tag, block in code_blocks(ROOT / "README.md", "sh") for line in block.splitlines()]
@@ -482,6 +485,7 @@ def tracked_text_files() -> list[Path]:
     return files
 
 
+@pytest.mark.rest
 def test_tree_has_no_machine_specific_paths() -> None:
     for path in tracked_text_files():
         match = MACHINE_SPECIFIC_PATTERN.search(path.read_text(encoding="utf-8", errors="replace"))

@@ -80,6 +80,7 @@ def test_mutant_description_is_complete(mutant) -> None:
     assert campaign.kinds or campaign.workload.operations, "a campaign without faults finds little"
 
 
+@pytest.mark.repeats(keep=139)
 @for_each_mutant
 def test_patch_changes_exactly_one_location(mutant) -> None:
     source = original_source(mutant)
@@ -115,13 +116,13 @@ def test_custom_campaigns_are_used_and_unique() -> None:
     assert not custom_names & set(resources.bundled_campaigns())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     ["quorum-off-by-one", "lock-forgotten-at-boot", "prevote-twice-after-reboot", "wiped-board-votes",
      "tombstone-outvoted", "promises-stored-in-batches", "weights-ignored", "two-proposers-a-height",
      "laggard-restarts-the-timeout", "idle-voter-never-polls", "precommit-proves-nothing", "never-reroutes"],
 )  # fmt: skip
-@pytest.mark.repeats(keep=2)
 def test_mutant_is_detected_without_false_alarms(name: str) -> None:
     hunt = mutants.hunt_until_confirmed(mutants.read_mutant(name), 200, 60.0)
     assert hunt.is_found and not hunt.error and not hunt.alarms, hunt
@@ -156,10 +157,10 @@ def test_hung_mutant_search_is_reported_as_error() -> None:
     assert (hunt.error, hunt.is_found) == ("the hunt hung", False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "check"), [("proposer-awaited-for-ever", "majority"), ("suspicion-never-ends", "membership")]
 )
-@pytest.mark.repeats(keep=1)
 def test_minority_down_exposes_liveness_bug(name: str, check: str, tmp_path: Path) -> None:
     firmware = mutants.copy_firmware_with_mutant(mutants.read_mutant(name), tmp_path / "firmware")
     command = [sys.executable, "-m", "brownout", "run", "minority-down", "--rig", "sim", "--seed", "1", "--json"]

@@ -60,6 +60,7 @@ def test_the_campaigns_are_found():
     assert len(CAMPAIGNS) >= 10
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize(("page", "text"), CAMPAIGNS)
 def test_printed_campaign_can_be_valid(page, text, tmp_path):

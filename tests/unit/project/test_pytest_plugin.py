@@ -68,6 +68,7 @@ def run_pytest(project: Path, *args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, timeout=120)
 
 
+@pytest.mark.long
 def test_failed_campaign_test_links_its_report(sample_project: Path) -> None:
     result = run_pytest(sample_project, "--rig", "sim", "--junit-xml", "junit.xml", "--runs", "kept")
     assert result.returncode == 1, result.stdout + result.stderr

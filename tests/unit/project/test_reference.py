@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 import reference
 
 
@@ -17,6 +18,7 @@ def run_in_fresh_process(root: Path, *args: str) -> str:
     return result.stdout
 
 
+@pytest.mark.rest
 def test_pages_are_up_to_date(root: Path) -> None:
     run_in_fresh_process(root, "tools/reference.py", "--check")
 

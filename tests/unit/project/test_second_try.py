@@ -58,6 +58,7 @@ FLAKY_RETRY_LINE = "retried: tests/system/test_sample.py::test_flaky failed, the
 BROKEN_RETRY_LINE = "retried: tests/system/test_sample.py::test_broken failed, then failed again alone"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("options", "exit_code", "retries"),
     [

@@ -46,6 +46,7 @@ def wheel_contents(tmp_path_factory: pytest.TempPathFactory) -> dict[str, bytes]
         return {name: archive.read(name) for name in archive.namelist()}
 
 
+@pytest.mark.rest
 def test_wheel_contains_every_source_file(wheel_contents):
     missing = [str(source) for source in source_files() if path_in_wheel(source) not in wheel_contents]
     assert missing == []

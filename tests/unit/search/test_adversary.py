@@ -65,8 +65,8 @@ def describe_run(simulated):
     return events, operations
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("subject", [*ONE_BUG_BY_PROTOCOL, "built-in", "program"])
-@pytest.mark.repeats(keep=3)
 def test_saved_record_repeats_the_attack_on_sound_code(tmp_path, subject):
     if subject == "built-in":
         campaign = load_campaign("demo")
@@ -140,8 +140,8 @@ def test_chase_ends_at_each_depth_and_counts_only_new_steps():
     assert depths == {depth for choices in DEPTH_CHOICES for depth in choices}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["term-not-stored", "acknowledges-own-tail", "locks-outlive-coordinator"])
-@pytest.mark.repeats(keep=1)
 def test_find_shrinks_to_a_campaign_that_tells_the_bug_from_its_twin(tmp_path, name):
     write_protocol(BUGS[name], tmp_path, has_invariants=False)
     seeds = [seed for seed in range(1, 200) if seed % THEME_PERIOD]
@@ -156,6 +156,7 @@ def test_find_shrinks_to_a_campaign_that_tells_the_bug_from_its_twin(tmp_path, n
     assert mended.returncode == 0, mended.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("rounds", "violated"), [(1, ()), (10**9, ("liveness",))])
 def test_storm_of_messages_ends_the_run_as_a_finding(tmp_path, rounds, violated):
     (tmp_path / "echo.py").write_text(ECHO_SOURCE.replace("ROUNDS", str(rounds)), encoding="utf-8")
@@ -174,6 +175,7 @@ def test_benchmark_counts_a_miss_as_dearer_than_any_find():
     assert summarise_finds({"a": 1.0, "b": None}, 60.0, "alone")[1].value is None
 
 
+@pytest.mark.long
 def test_benchmark_searches_with_and_without_invariants():
     with Workbench(lambda *_progress: None) as workbench:
         found = measure(workbench, [BUGS["merge-skipped"]], limit_s=600)

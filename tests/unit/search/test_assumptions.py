@@ -54,6 +54,7 @@ def write_mute_protocol(folder, condition="False"):
     return read_campaign(folder / "poll.toml")
 
 
+@pytest.mark.long
 def test_finds_do_not_depend_on_names_or_scale(tmp_path):
     spellings = [{}, {"unused": "keep_ms:600000:1000:3600000"}, {"option": "patience"}, {"scale": 10}]
     counts = [len(search(write_election(tmp_path, **spelling), 10).violations) for spelling in spellings]

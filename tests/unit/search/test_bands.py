@@ -18,6 +18,7 @@ def simulate_trial(
     return SagOutcome(trial, not trial.cuts_power and trial.volts <= off_v, ("count",) if lost_value else ())
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("off_v", "forgets_up_to_v", "base_probability"),
     [(2.43, 2.7, 0.4), (1.8, 2.7, 0.6), (2.9, 3.1, 0.9), (4.1, 4.4, 0.5)],
@@ -38,6 +39,7 @@ def test_search_locates_both_band_edges(off_v: float, forgets_up_to_v: float, ba
         assert sum(not outcome.trial.cuts_power for outcome in search.outcomes) < 12
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("base_probability", [0.4, 0.6])
 def test_worst_voltage_is_never_a_chance_loss_above_the_band(base_probability: float) -> None:
     chance_loss_count = 0

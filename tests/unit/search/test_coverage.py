@@ -76,6 +76,7 @@ CUSTOM_VOTES_SOURCE = (
 )
 
 
+@pytest.mark.long
 @given(EVENTS, st.sampled_from([CUSTOM_VOTES_SOURCE, ""]))
 def test_custom_protocol_events_always_yield_states(
     event_specs: list[tuple[str, int, str, dict[str, object]]], source: str

@@ -23,6 +23,7 @@ def sample_campaigns(campaign: Campaign) -> list[Campaign]:
     return [draw_swarm_run(campaign, seed).campaign for seed in SEEDS]
 
 
+@pytest.mark.rest
 def test_sampled_options_stay_in_range(raft_campaign_path: Path) -> None:
     sampled_options = [campaign.options["raft"] for campaign in sample_campaigns(read_campaign(raft_campaign_path))]
     for option, default, minimum, maximum in option_ranges("raft"):
@@ -33,7 +34,6 @@ def test_sampled_options_stay_in_range(raft_campaign_path: Path) -> None:
     assert {options["election_ms"] / options["heartbeat_ms"] for options in sampled_options} == {5}
 
 
-@pytest.mark.broad
 def test_explicit_campaign_settings_are_preserved(raft_campaign_path: Path) -> None:
     text = raft_campaign_path.read_text(encoding="utf-8").replace("[checks]", "[checks]\nprogress_within_s = 17.0")
     text += "\n[checks.ranges]\nk0 = [1, 9]\n\n[timing]\ntick_ms = 33\nresend_ms = 77\n\n[bounds]\nstore_keys = 41\n"
@@ -43,6 +43,7 @@ def test_explicit_campaign_settings_are_preserved(raft_campaign_path: Path) -> N
         assert [campaign.timing[name] for name in ("tick_ms", "resend_ms", "store_keys")] == [33, 77, 41]
 
 
+@pytest.mark.rest
 def test_slow_protocol_gets_longer_runs(raft_campaign_path: Path) -> None:
     default_durations_s = [campaign.duration_s for campaign in sample_campaigns(read_campaign(raft_campaign_path))]
     raft_campaign_path.write_text(

@@ -25,6 +25,7 @@ def make_fault(kind, extra=""):
     return f'[[fault]]\nkind = "{kind}"\nat_s = 0.1\nfor_s = 0.3\nfrom = ["b1"]\nto = ["b2"]\n{extra}\n'
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("name", ["split-brain", "broker-loss"])
 def test_exact_campaign_repeats_a_themed_run_with_any_seed(name):

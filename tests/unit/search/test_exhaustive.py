@@ -149,6 +149,7 @@ def test_memoized_board_matches_live_board() -> None:
     assert compared_count > 800 and decided_count > 100
 
 
+@pytest.mark.long
 def test_restarts_survive_journal_garbage_collection() -> None:
     board = ModelBoard(1, 3, [], MessageTable())
     board_state = board.initial_state
@@ -158,6 +159,7 @@ def test_restarts_survive_journal_garbage_collection() -> None:
         board_state = outcome.next_state
 
 
+@pytest.mark.long
 def test_firmware_is_safe_in_small_scope() -> None:
     result = search_exhaustively(SearchScope(commands=1, crashes=1, timeouts=1, depth=50))
     assert result.broken is None
@@ -212,6 +214,7 @@ DETECTED_BUGS = [
 ]
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("name", "scope_args", "promise", "step_count", "detail"),
     [pytest.param(*row, id=row[0], marks=pytest.mark.long if row[3] > 5 else ()) for row in DETECTED_BUGS],

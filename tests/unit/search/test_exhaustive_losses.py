@@ -63,6 +63,7 @@ RING_CUTS = tuple(f"b{one} -> b{other}" for one, other in permutations(range(1, 
 STAR_CUTS = tuple(f"b{one} -> b{other}" for one, other in permutations(range(2, 5), 2))
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     "scope",
     [
@@ -147,6 +148,7 @@ def test_third_round_bug_is_detected_from_prefix(tmp_path: Path) -> None:
 LONE_LOCK_PREFIX = "b2 -> b3 proposal h1 r0; b1 -> b3 proposal h1 r0; b1 -> b2 precommit h1 r0; b2 -> b3 request"
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize("name", ["lock-forgotten-at-boot", "lock-not-persisted", None])
 def test_lock_must_survive_a_crash_at_any_point(name: str | None, tmp_path: Path) -> None:
     prefix_file = tmp_path / "course.txt"

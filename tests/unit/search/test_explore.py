@@ -115,6 +115,7 @@ def search_totals(search: ExplorationResult) -> tuple[int, int, list[int], list[
     return search.tried, search.calls, violations, sorted(seed_result.seed for seed_result in search.unknown)
 
 
+@pytest.mark.long
 def test_parallel_and_dask_searches_match_serial(tmp_path: Path) -> None:
     from distributed import LocalCluster  # as long to import as all the rest, and all workers import this file
 
@@ -196,6 +197,7 @@ def test_stalled_majority_is_detected(kind: str) -> None:
 # The command.
 
 
+@pytest.mark.long
 def test_firmware_crash_is_detected_and_replayed(tmp_path: Path) -> None:
     crashing_code = "        if self.register.next_height == 2:\n            raise IndexError('two')\n"
     old = "    def on_tick(self):\n"

@@ -68,6 +68,7 @@ def list_verdicts_on_model(campaign):
     return [RigModel().simulate(plan(campaign, SIM_RIG, seed), SIM_RIG).verdict for seed in range(1000, 1010)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bug", FAULTS)
 def test_result_fails_on_slow_boards_and_passes_once_mended(bug, tmp_path):
     exact = write_campaign(tmp_path, bug, f"fault = [{FAULTS[bug]}]{CAMPAIGN}")

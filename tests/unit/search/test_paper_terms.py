@@ -35,6 +35,7 @@ def campaign(tmp_path):
     return tmp_path / "c.toml"
 
 
+@pytest.mark.rest
 def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
     result = run_study(campaign, {"campaign.boards": range(2, 4)}, out=tmp_path / "s", jobs=1)
     assert json.loads((result.folder / "study.json").read_text()) == json.loads(json.dumps(result.summary))
@@ -60,7 +61,6 @@ def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
     assert (header[:5], row[4], row[7]) == (["N", "a", "<square>", "mean", "formula"], "77", "77")
 
 
-@pytest.mark.broad
 def test_comparison_leads_with_the_main_metrics(campaign, tmp_path):
     for name in ("a", "b"):
         run_study(campaign, seeds=range(1, 7), out=tmp_path / name, jobs=1)

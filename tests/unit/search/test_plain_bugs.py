@@ -32,10 +32,10 @@ def test_each_bug_fits_the_firmware():
         assert files[f"brownout_node/{bug['file']}"].read_text(encoding="utf-8").count(bug["old"]) == 1, name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.rest if name in QUICK_BUGS else pytest.mark.long) for name in BUGS]
 )
-@pytest.mark.repeats(keep=2)
 def test_plain_bug_is_found(name, tmp_path):
     bug = BUGS[name]
     firmware = copy_and_patch_firmware(tmp_path / "firmware", bug["file"], bug["old"], bug["new"])

@@ -7,6 +7,7 @@ from sim_runner import run_on_sim
 pytestmark = pytest.mark.rest
 
 
+@pytest.mark.repeats(keep=6)
 @pytest.mark.parametrize("bug", list_published_bugs(), ids=lambda bug: bug.name)
 def test_proof_tells_the_bug_from_its_sound_twin(tmp_path, bug):
     write_protocol(bug, tmp_path / "planted", has_invariants=False)

@@ -77,6 +77,7 @@ def record_failure(campaign, check, seed=1):
     return FailedRun(dict(history.plan), NetworkNoise(), history, (check,))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bug_name", EXACT_FAILURES)
 def test_restated_failure_needs_no_instants_and_passes_once_mended(bug_name, tmp_path):
     check, exact = read_exact_failure(tmp_path, bug_name)
@@ -101,6 +102,7 @@ def test_proxy_of_a_bench_learns_the_messages_that_a_rule_names(tmp_path):
         assert bool(book.evaluate_message("b1", "b2", bytes([0x86, 1, 1, 1, 1, 1, 24, kind]), 8, 0.0)) == is_dropped
 
 
+@pytest.mark.long
 def test_result_uses_only_the_faults_of_the_rig(tmp_path):
     check, exact = read_exact_failure(tmp_path, "decision-not-logged")
     rig = replace(VIRTUAL_RIG, support={**VIRTUAL_RIG.support, "reset": Support.ABSENT})
@@ -117,6 +119,7 @@ def test_result_uses_only_the_faults_of_the_rig(tmp_path):
     assert result.needs.startswith("faults that this rig lacks") and result.campaign.chance
 
 
+@pytest.mark.long
 def test_each_campaign_on_the_way_repeats_its_failure(tmp_path):
     """Whichever of them a time limit or Ctrl-C leaves in the file."""
     check, exact = read_exact_failure(tmp_path, "decision-not-logged")
@@ -177,7 +180,7 @@ def test_result_draws_no_warning_after_the_first_step(tmp_path):
     assert warnings[0] and not warnings[1]
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_saved_run_repeats_a_find_whose_journal_has_an_unreadable_value(tmp_path):
     firmware = copy_firmware_with_bug(tmp_path / "firmware", "torn-transaction-accepted")
     campaign = str(Path(__file__).parents[2] / "mutants" / "campaigns" / "big-batches.toml")

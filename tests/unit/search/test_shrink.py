@@ -86,6 +86,7 @@ def test_campaign_round_trips_through_text(name: str, seed: int) -> None:
     )
 
 
+@pytest.mark.rest
 def test_large_campaign_round_trips_through_file(tmp_path: Path) -> None:
     """As shrink keeps a long run at its beginning."""
     campaign = parse_campaign_text(LISTED_OPERATIONS_CAMPAIGN)
@@ -218,6 +219,7 @@ def test_noise_converts_to_explicit_message_faults() -> None:
     assert proof.evidence == {"b1 -> b2": {"matched": 1, "passed": proof.evidence["b1 -> b2"]["passed"]}}
 
 
+@pytest.mark.rest
 def test_noise_records_affected_messages() -> None:
     simulated = run_on_sim("roaming", weather=NetworkNoise(5.0, 5.0, 5.0))
     assert {entry.action for entry in simulated.struck} == {"drop", "duplicate", "hold"}
@@ -226,6 +228,7 @@ def test_noise_records_affected_messages() -> None:
     assert all(entry.height and entry.nth >= 1 for entry in votes)
 
 
+@pytest.mark.rest
 def test_noise_ends_at_configured_time() -> None:
     noise = NetworkNoise(5.0, 5.0, 5.0, until_s=3.0)
     times_s = [entry.at_s for entry in run_on_sim("roaming", weather=noise).struck]
@@ -291,6 +294,7 @@ def test_ddmin_stops_at_time_limit() -> None:
     assert len(tested_sizes) == 5
 
 
+@pytest.mark.rest
 def test_interrupt_saves_smallest_campaign(late_violation_run: Path) -> None:
     file = late_violation_run.parent / "minimal.toml"
     command = [*BROWNOUT_ARGV, "shrink", str(late_violation_run), "--out", str(file), "--time-limit", "10m"]
@@ -305,6 +309,7 @@ def test_interrupt_saves_smallest_campaign(late_violation_run: Path) -> None:
     assert load_campaign(str(file)).workload.operations
 
 
+@pytest.mark.long
 def test_shrink_does_not_overwrite_edited_protocol(
     late_violation_run: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -41,6 +41,7 @@ def has_faults(campaign, faults):
     return {fault.place for fault in faults} <= {fault.place for fault in campaign.faults}
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("culprit_count", "chance", "knows_time", "least_share"),
     [(1, 1.0, False, 1.0), (2, 1.0, True, 0.95), (1, 0.5, True, 0.95), (1, 0.5, False, 0.85)],

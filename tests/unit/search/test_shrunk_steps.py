@@ -96,6 +96,7 @@ def record_steps(run_plan, noise=None):
     return recording, replace(campaign, steps=tuple(recording.list_steps(recording.run.history.manifest["healed_ns"])))
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("bug", BUGS)
 def test_failure_shrinks_to_few_steps_that_pass_once_mended(tmp_path, bug):
     protocol, change, text = BUGS[bug]
@@ -107,8 +108,8 @@ def test_failure_shrinks_to_few_steps_that_pass_once_mended(tmp_path, bug):
     assert run_on_sim(write_campaign(tmp_path, protocol, SOUND, text)).verdict == "valid"
 
 
+@pytest.mark.long
 @pytest.mark.system
-@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("bug", BUGS)
 def test_virtual_boards_follow_the_steps(tmp_path, bug):
     protocol, change, text = BUGS[bug]
@@ -162,6 +163,7 @@ def draw_sublist(steps, random):
     return tuple(replace(step, wait_ms=random.uniform(0, 600)) if step.label in longer else step for step in kept)
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (2, 3, 4))])
 @pytest.mark.parametrize("name", ["lease", "ticket", "raft", "two_phase", "orset", "blackout"])
 def test_no_list_of_steps_convicts_sound_code(tmp_path, name, seed):
@@ -238,6 +240,7 @@ def test_run_with_steps_tells_them_and_offers_a_replay_of_the_offence(tmp_path, 
     assert (position["board"], position["now_ms"], position["state"]["lease"]["holds"]) == ("b2", 500, True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rig", ["sim", pytest.param("virtual", marks=pytest.mark.system)])
 def test_replay_has_the_steps_before_a_power_cut(tmp_path, capsys, rig):
     restart = '{ board = "b2", power = "off" }, { board = "b3", power = "reset" }, { wait_ms = 300 }]\ncampaign'

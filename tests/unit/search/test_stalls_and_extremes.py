@@ -30,6 +30,7 @@ def simulate_seed(seed: int):
     return simulate(plan, SIM_RIG, weather=noise)
 
 
+@pytest.mark.repeats(keep=3)
 @pytest.mark.parametrize("turn", range(1, len(endings.LASTING_FAULTS) + 1))
 def test_lasting_fault_leaves_a_quorum_whose_progress_is_tested(turn: int) -> None:
     check = find_check(simulate_seed(turn * endings.LASTING_FAULT_PERIOD), "majority")
@@ -118,6 +119,7 @@ def seeds_with_theme(theme):
     return [seed for seed in range(200) if themes.choose_theme(SPLIT_BRAIN, seed, Random(0)).name == theme]
 
 
+@pytest.mark.long
 def test_long_runs_of_the_journal_theme_wrap_around(monkeypatch):
     program, written_blocks, wrap_count = Journal._program_and_verify, {}, 0
 

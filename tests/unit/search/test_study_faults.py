@@ -55,6 +55,7 @@ def cell_of(row):
     return tuple(int(row[key]) for key in GRID)
 
 
+@pytest.mark.rest
 def test_figures_follow_from_the_csv_files(study):
     samples = defaultdict(list)
     for fault in read_csv(study.folder / "faults.csv"):
@@ -80,6 +81,7 @@ def test_figures_follow_from_the_csv_files(study):
             assert cell["means"][name]["mean"] == pytest.approx(fmean(values), rel=1e-3), name
 
 
+@pytest.mark.rest
 def test_rows_of_faults_are_those_of_the_run(study, tmp_path):
     campaign = study.folder.parent / "heal.toml"
     settings = ["--set", "timing.gossip_fanout=1", "--set", "network.loss_percent=0"]
@@ -111,7 +113,7 @@ def test_page_and_terminal_answer_by_kind_in_one_table(study, capsys):
     ]
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_compare_notices_one_slower_kind(tmp_path, capsys):
     """The blackout is one fault of five, so the median over all faults hardly moves."""
     blackout = '    { kind = "blackout", at_s = 8.5, for_s = 1 },\n]'
@@ -150,6 +152,7 @@ def test_unchanged_firmware_passes_against_a_released_baseline(tmp_path, capsys)
         assert {row["shift"] for row in document["metrics"] if row["name"] in ("downtime_ms", "spread_ms")} == {0}
 
 
+@pytest.mark.rest
 def test_earlier_run_on_boards_is_measured_again_or_left_out(tmp_path):
     run = unpack(RELEASED / "run-demo-1.tar.gz", tmp_path)
     row = {"heal_to_agreement_ms": 0.0, "spread_p90_ms": 5.0, "verdict": "valid", "folder": run.name}

@@ -66,9 +66,8 @@ def test_folder_too_large_to_watch_draws_warning(tmp_path):
     assert "too much to watch" in list_study_warnings(plan_program_study(tmp_path))[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("command", "seeds"), [("run", "--seed 1"), ("run", "--seeds 1-2"), ("sweep", "--seeds 1")])
-@pytest.mark.rest
-@pytest.mark.repeats(keep=1)
 def test_expected_violation_decides_exit_code_on_request(folder, command, seeds):
     misspelt = run_command(folder, command, f"{seeds} --set campaign.expects=[gosip]")
     assert "gosip: there is no such check (did you mean 'gossip'?)" in " ".join(misspelt.stdout.split())

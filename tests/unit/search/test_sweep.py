@@ -142,6 +142,7 @@ def test_changed_campaign_is_never_mixed_in(folder):
     assert [row["store_catch_up_ms"] is not None for row in read_study(folder / "s")] == [True] * 3
 
 
+@pytest.mark.long
 def test_each_firmware_runs_its_own_code(folder):
     gossip = shutil.copytree(resources.firmware_directory(), folder / "slow") / "brownout_node/core/gossip.py"
     source = gossip.read_text()
@@ -173,10 +174,10 @@ sys.exit(main(sys.argv[2:]))
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("signal_number", "exit_code"), [(signal.SIGKILL, -9), (signal.SIGTERM, 130), (signal.SIGINT, 130)]
 )
-@pytest.mark.repeats(keep=1)
 def test_killed_study_continues_to_the_same_csv(folder, finished, signal_number, exit_code):
     arguments = f"{signal_number:d} sweep g.toml --out s --jobs 2 {GRID}".split()
     # A worker that outlived the study would keep these pipes open.
@@ -199,6 +200,7 @@ def test_dask_gives_the_same_rows_and_folders(folder):
     assert read_study(folder / "remote") == read_study(folder / "s") and len(list(folder.glob("remote/runs/*"))) == 2
 
 
+@pytest.mark.long
 def test_invalid_run_is_counted_and_keeps_its_folder(folder):
     sweep_table = '[sweep]\nseeds = "1"\ntiming.sync_period_ms = [500, 600000]\n"timing.gossip_rounds" = [1]\n'
     (folder / "g.toml").write_text(f"{CAMPAIGN}learners = 9\n{sweep_table}")
@@ -289,6 +291,7 @@ def test_setting_changes_only_the_named_faults():
         load_campaign_with_settings("lifeguard", ["campaign.voters=3,5"])
 
 
+@pytest.mark.long
 @pytest.mark.system
 def test_study_runs_on_virtual_boards_beside_the_simulator(folder):
     run_sweep(folder, "--rig sim --rig virtual --seeds 1")

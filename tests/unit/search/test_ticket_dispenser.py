@@ -60,7 +60,7 @@ def test_silence_of_the_clients_is_not_charged_to_the_boards(tmp_path):
     assert result.verdict == "valid"
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_search_leaves_its_last_cut_in_place(tmp_path):
     """The faulty primary repairs only the first backup that lags, even if that one is away."""
     change = "self._copy()\n            if not", "self._repair()\n            if not"

@@ -69,6 +69,7 @@ def late_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return record_long_run(tmp_path_factory.mktemp("late"), 0)
 
 
+@pytest.mark.long
 def test_windows_widen_and_keep_what_they_overlap() -> None:
     for seed in range(50):
         random = Random(seed)
@@ -138,7 +139,6 @@ def test_bugs_of_the_benchmark_fit_the_firmware(tmp_path: Path) -> None:
         shutil.rmtree(tmp_path / "bug")
 
 
-@pytest.mark.broad
 def test_early_violation_is_shrunk_without_simulating_the_rest(tmp_path):
     (tmp_path / "check.py").write_text(CHECK % 0)
     (tmp_path / "early.toml").write_text(

@@ -66,6 +66,8 @@ def clone_flash(device: NorFlash, *, cut_at: int | None = None, seed: int = 0) -
 # A cut at any byte.
 
 
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("block_count", "block_bytes", "append_count", "max_value_bytes", "key_count"),
     [(6, 512, quick_or_long(25, 70), 40, 12), (8, 1024, quick_or_long(10, 40), 380, 4)],
@@ -107,6 +109,7 @@ def test_power_cut_leaves_old_or_new_state(
     assert new_state_count > 0
 
 
+@pytest.mark.rest
 def test_multi_block_transaction_is_atomic() -> None:
     device = formatted_flash(16, 512)
     open_journal(device).append([(key, b"old %d" % key) for key in range(0x200, 0x210)])
@@ -221,6 +224,7 @@ def reopen_journal_with_cuts(device: NorFlash, rng: random.Random) -> Journal:
             device.cut_at = None
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(quick_or_long(2, 12)))
 def test_random_geometries_survive_appends_with_cuts(seed: int) -> None:
     rng = random.Random(seed)
@@ -252,6 +256,7 @@ def test_random_geometries_survive_appends_with_cuts(seed: int) -> None:
     assert journal_state(open_journal(device)) == journal_state(journal) == state
 
 
+@pytest.mark.rest
 def test_journal_survives_repeated_cuts_in_first_append() -> None:
     """From a log as long as it gets, with much alive at its tail, where each such cut costs a page and gains none."""
     device = formatted_flash(32, 4096)
@@ -296,6 +301,7 @@ def append_batches_to_new_journal(
     return device, journal, state
 
 
+@pytest.mark.rest
 def test_live_data_survives_many_wraparounds() -> None:
     rng = random.Random(3)
     keys = [*range(2, 10), *range(0x200, 0x240), *range(0x300, 0x340), *range(0x10000, 0x10040)]
@@ -397,6 +403,7 @@ def used_flash_with_states(append_count: int = 60) -> tuple[NorFlash, JournalSta
     return device, previous, state
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("append_count", range(60, quick_or_long(61, 68)))
 def test_bit_flip_never_yields_unwritten_state(append_count: int) -> None:
     device, previous, state = used_flash_with_states(append_count)
@@ -474,6 +481,7 @@ def test_full_journal_rejects_append_without_writing() -> None:
     )
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("value_bytes", quick_or_long([40, 240, 900], [40, 130, 200, 240, 300, 900]))
 def test_journal_at_capacity_keeps_accepting_rewrites(value_bytes: int) -> None:
     """Whatever the size of the records, a journal that is filled to its bound goes on for many laps."""

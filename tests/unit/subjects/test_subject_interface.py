@@ -40,6 +40,7 @@ def list_members(part):
     return {name for name in vars(part) if not name.startswith("_")} - {"file"}
 
 
+@pytest.mark.rest
 def test_only_commands_and_runner_import_a_subject():
     """Subjects do not import each other either, so each can be read alone."""
     graph = grimp.build_graph("brownout", cache_dir=None)

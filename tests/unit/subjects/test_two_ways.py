@@ -108,7 +108,7 @@ def list_verdicts(document):
     return {name: (check["verdict"], check["tested"]) for name, check in index_checks(document).items()}
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_campaign_whole_by_kind_and_outage_by_outage(seed, tmp_path):
     def judge(campaign):
@@ -137,6 +137,8 @@ def test_campaign_whole_by_kind_and_outage_by_outage(seed, tmp_path):
         assert {*check["metrics"]} <= {*COMBINERS_BY_CHECK.get(name, ()), *check.get("measures", ())}
 
 
+@pytest.mark.repeats(keep=2)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("draw", [draw_peak, draw_bell])
 def test_setting_in_the_rig_and_in_the_campaign(draw, seed, tmp_path):
@@ -154,6 +156,8 @@ def test_setting_in_the_rig_and_in_the_campaign(draw, seed, tmp_path):
     assert any(name in warning for warning in warnings) == is_unused
 
 
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("draw", [draw_peak, draw_bell])
 def test_all_steps_a_minute_later(draw, seed, tmp_path):
@@ -166,7 +170,7 @@ def test_all_steps_a_minute_later(draw, seed, tmp_path):
         assert late["first"]["at_s"] - early["first"]["at_s"] == pytest.approx(60, abs=1)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test_run_judged_live_whole_and_in_pieces(seed, tmp_path):
     result = brownout.run(draw_peak(tmp_path, seed, gap_s=25), SIM_RIG, seed, tmp_path / "runs")
@@ -180,6 +184,7 @@ def test_run_judged_live_whole_and_in_pieces(seed, tmp_path):
     assert told == {check["name"] for check in whole["checks"] if check["verdict"] == "invalid"}
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("boot_ms", [4000, 150])
 def test_same_faults_and_wait_for_a_protocol_and_a_project(boot_ms, tmp_path):
     steps = f"""
@@ -222,7 +227,7 @@ def test_repeating_inputs_meet_a_fault_in_its_trial_as_in_the_whole_campaign(tmp
             assert list_inputs_during_faults(trial.campaign, kind) == list_inputs_during_faults(campaign, kind), seed
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_repeating_press_without_wifi_is_found_by_kind(tmp_path):
     faults = """fault = [{ kind = "cycle", at_s = 10, for_s = 2, select = "all" },
         { kind = "roaming", at_s = 60, for_s = 20, select = "all" }]"""

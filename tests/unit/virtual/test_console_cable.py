@@ -68,6 +68,7 @@ def numbered_lines(count: int) -> bytes:
     return b"".join(b"line %d %s\n" % (number, b"x" * 60) for number in range(count))
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(3))
 def test_slow_host_receives_all_lines_across_boots(tmp_path: Path, seed: int) -> None:
     generator, expected = random.Random(seed), []

@@ -70,6 +70,7 @@ def test_edge_cases_do_not_repeat_a_write(tmp_path, monkeypatch, case):
     assert len(writes) == len(set(writes)) > 2
 
 
+@pytest.mark.long
 def test_fault_selects_node_messages_by_body(tmp_path: Path) -> None:
     fault = '[[fault]]\nkind = "duplicate"\nbody = {{ type = "{}" }}\nat_s = 0.1\nfor_s = 1.0\n'
     faults_check = run_node_campaign_checks(tmp_path, "broadcast", fault.format("broadcast") + fault.format("gossip"))[
@@ -86,6 +87,7 @@ def test_mid_store_cut_falls_back_for_nodes(tmp_path: Path) -> None:
     assert result.document["verdict"] == "valid"
 
 
+@pytest.mark.long
 def test_stale_cache_read_is_detected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run_node_campaign_checks(tmp_path, "lin-kv", "", "caches")["linearizability"]["verdict"] == "invalid"
     (folder,) = (tmp_path / "runs").iterdir()
@@ -130,6 +132,7 @@ def test_internal_faults_and_sim_rig_are_rejected(tmp_path: Path) -> None:
         plan(read_campaign(write_campaign(tmp_path, "lin-kv")), load_rig("sim"), 1)
 
 
+@pytest.mark.long
 def test_shrink_rejects_maelstrom_runs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     result = run(
         read_campaign(write_campaign(tmp_path, "lin-kv", "", "caches")), load_rig("virtual"), 1, tmp_path / "runs"

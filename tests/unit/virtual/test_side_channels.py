@@ -37,6 +37,7 @@ for_s = 1.4
     return next(check for check in result.document["checks"] if check["name"] == "faults")
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("model", "fault", "arguments"),
     [
@@ -48,7 +49,6 @@ for_s = 1.4
         ("txn-list-append", SPLIT, ("heartbeats",)),
     ],
 )
-@pytest.mark.broad
 def test_shared_file_makes_link_fault_unproven(tmp_path, model, fault, arguments):
     check = check_faults(tmp_path, model, fault, *arguments)
     assert check["verdict"] == "unknown"

@@ -205,6 +205,7 @@ def test_late_telemetry_is_not_anomaly() -> None:
 # Whole runs.
 
 
+@pytest.mark.long
 def test_clock_faults_cause_anomalies_unlike_power_cuts(
     simulated_run: Callable[..., Simulated],
 ) -> None:

@@ -38,6 +38,7 @@ rumours_per_s = {rate}
 OPERATIONS = ("put", "get", "cas")
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("fault", ['kind = "blackout"', 'kind = "split", groups = [["b1", "b2"], ["b3", "b4"]]'])
 def test_downtime_of_a_protocol_outlasts_its_fault(fault):
     history = run_on_sim(parse_campaign_text(CAMPAIGN.format(fault=fault))).history

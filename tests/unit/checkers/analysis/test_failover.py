@@ -183,6 +183,7 @@ def test_report_measures_what_an_old_verdict_lacks(tmp_path: Path) -> None:
     assert 'id="failover"' in write_report(folder).read_text(encoding="utf-8")
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(("protocol", "cut_count"), [("vote", 1), ("stake", 1), ("byzantine", 0)])
 def test_decisions_of_another_protocol_are_not_taken_for_a_stall(protocol, cut_count):
     text = f'[campaign]\nname = "c"\nduration_s = 3\nprotocols = ["{protocol}"]\n'

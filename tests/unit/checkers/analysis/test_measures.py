@@ -52,6 +52,7 @@ def test_rumour_curve_and_residue_are_measured(tmp_path: Path) -> None:
     assert expected[1] == pytest.approx(0.75)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["split-brain", "breaker"])
 def test_simulated_run_yields_all_measurements(
     tmp_path: Path, name: str, simulated_run: Callable[..., Simulated]

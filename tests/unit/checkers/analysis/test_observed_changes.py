@@ -30,6 +30,7 @@ def measure_with_slow_switch(history, width_ms, early_ms=0):
     return measure_run(replace(history, faults=faults))
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("width_ms", [0, 15, 700])
 def test_late_switch_does_not_move_figures(history, width_ms):
     exact, figures = measure_run(history), measure_with_slow_switch(history, width_ms)

@@ -28,6 +28,7 @@ def compare_values(**groups):
     return compare_groups(Groups("folder", trials, {}))
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("is_paired", [True, False])
 def test_equal_groups_differ_in_one_trial_of_twenty(is_paired):
     """In any of eight metrics, which are skewed, related, often zero, and sometimes missing."""
@@ -110,8 +111,8 @@ def test_single_study_is_divided_by_its_key(studies):
     assert run_brownout_json(studies, "compare", "same")["groups"] == {"3": 8, "4": 8, "5": 8}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("setting", "code"), [("converge_within_s=0.1", 1), ("operations_at_least=9999", 3)])
-@pytest.mark.repeats(keep=1)
 def test_runs_that_are_not_valid_fail_the_comparison(studies, setting, code):
     grid = f"--set campaign.voters=3,4 --set timing.sync_period_ms=300 --set checks.{setting} --seeds 1-8 --jobs 1"
     run_brownout("sweep", "g.toml", "--out", f"worse-{code}", *grid.split(), folder=studies, code=code)

@@ -142,6 +142,7 @@ def test_message_inspection_accepts_arbitrary_bytes(data: bytes) -> None:
     assert summarise_message(data).size_bytes == len(data)
 
 
+@pytest.mark.rest
 def test_traffic_matches_simulated_board_transcripts(tmp_path: Path) -> None:
     rig = load_rig("sim")
     (tmp_path / "calm.toml").write_text("[campaign]\nname = 'calm'\nduration_s = 2.0\nvoters = 3\n", encoding="utf-8")

@@ -187,6 +187,7 @@ def find_misdated_events(observation, run):
     return misdated
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -198,7 +199,6 @@ def find_misdated_events(observation, run):
     ],
     ids=lambda seeds: f"from-{seeds[0]}",
 )
-@pytest.mark.repeats(keep=2)
 def test_figures_match_the_boards_real_state(seeds):
     outcomes, problems, errors_by_run = Counter(), [], []
     for seed in seeds:
@@ -216,6 +216,7 @@ def test_figures_match_the_boards_real_state(seeds):
     assert outcomes["right"] > least_share * outcomes.total(), "too few figures were held to the truth"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("is_early", [0, 1])
 def test_board_that_degrades_at_once_is_not_dated_before_its_fault(is_early):
     campaign = generate_campaign(520, draw_kinds(520))
@@ -224,6 +225,7 @@ def test_board_that_degrades_at_once_is_not_dated_before_its_fault(is_early):
     assert [path for path, result in results.items() if result[0] == "wrong"] == []
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("protocol", ["gossip", "newest.py", "deltas.py"])
 @pytest.mark.rest
 def test_figures_match_on_topologies_with_lasting_faults(tmp_path, protocol):
@@ -265,6 +267,7 @@ def add_to_times(node, error_ms, is_time=False):
     return node + error_ms if is_time and isinstance(node, float) else node
 
 
+@pytest.mark.rest
 def test_error_of_2_ms_in_a_figure_of_5_ms_is_noticed():
     text = '[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\n[workload]\noperations_per_s = 30\nrumours_per_s = 20'
     observations = [observe_run(parse_campaign_text(text), seed) for seed in range(MIN_BIAS_RUNS)]
@@ -337,6 +340,7 @@ def test_every_figure_of_a_report_has_a_test(run_folder, tmp_path):
     assert [file for file in TESTED_ELSEWHERE.values() if not any(tests_folder.rglob(file))] == []
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_row_of_a_study_matches_the_real_state(seed):
     cut = '[[fault]]\nkind = "cut"\nselect = "one"\nat_s = 5.0\nfor_s = 3.0\n'
@@ -416,6 +420,7 @@ def own_campaign(tmp_path_factory):
     return folder / "latest_wins.toml"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_own_protocol_gets_figures_from_its_digest(own_campaign, seed):
     observation = observe_run(load_campaign(str(own_campaign)), seed)
@@ -466,6 +471,7 @@ def test_forwarded_write_is_timed_from_the_first_board_that_has_it(tmp_path, del
     assert measured_ms == pytest.approx(true_ms, abs=TOLERANCE_MS)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("state_count", [2, 5, 2**64])
 def test_figures_from_a_digest_that_recurs_are_uncertain(tmp_path, state_count):
     folder = tmp_path / f"states_{state_count.bit_length()}"
@@ -513,6 +519,7 @@ def test_convergence_deadline_counts_from_the_heal(duration_s):
     assert find_check(run_on_sim(parse_campaign_text(text), 2), "gossip")["verdict"] == "invalid"
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("duration_s", [3, 9])
 def test_progress_deadline_counts_from_the_heal(duration_s):
     text = SPLIT_CAMPAIGN.replace("4.0", str(duration_s)).replace('"gossip"', '"vote"').replace(', "b5"]', '], ["b5"]')
@@ -544,6 +551,7 @@ def test_takeover_that_the_proposers_return_ends_is_a_lower_bound():
     assert takeover.ms == pytest.approx(true_takeover.ms, abs=TOLERANCE_MS) and takeover.ms > 1000
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("tables", "is_outage"),
     [

@@ -92,6 +92,7 @@ def test_isolation_is_unproven_if_board_lost_power() -> None:
     assert (check.verdict, "fault f02 (isolate) does not count as proven" in check.detail) == (Verdict.UNKNOWN, True)
 
 
+@pytest.mark.rest
 def test_simulator_reports_unplanned_failures(tmp_path: Path) -> None:
     assert_power_losses_are_reported(simulate_unplanned_failures(load_rig("sim"), tmp_path))
 

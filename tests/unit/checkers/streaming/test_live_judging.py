@@ -123,6 +123,7 @@ def test_own_check_reads_only_what_it_asks_for(long_run, tmp_path):
     assert on_demand.boots == whole.boots
 
 
+@pytest.mark.long
 def test_own_protocol_and_check_are_the_same_in_pieces(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     run_brownout("new", "protocol", "tally", code=0)
@@ -155,6 +156,7 @@ def test_run_stops_at_violation(broken_firmware, tmp_path):
     assert json.loads(manifest_path.read_text())["reason"].startswith("stopped at the first violation")
 
 
+@pytest.mark.long
 def test_notification_comes_while_the_run_goes_on(broken_firmware, tmp_path):
     command = 'echo "$BROWNOUT_RUNNING $BROWNOUT_FOUND" >> notified; kill -TERM $PPID'
     run_with_firmware(

@@ -64,8 +64,8 @@ def in_sample(value, is_sampled):
     return pytest.param(value, marks=() if is_sampled else pytest.mark.long)
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("kind", [in_sample(kind, kind in SAMPLE_KINDS) for kind in KINDS])
-@pytest.mark.repeats(keep=2)
 def test_pieces_and_news_agree_with_the_whole(tmp_path, kind):
     seed = KINDS.index(kind)
     folder = record_run(generate_campaign_text(seed), seed, tmp_path)
@@ -96,6 +96,7 @@ def test_known_bug_is_found_in_pieces(tmp_path, bug):
         assert first["found_s"] - whole["first"]["at_s"] < 6
 
 
+@pytest.mark.long
 def test_promise_is_held_for_an_hour(tmp_path):
     text = """
     [campaign]
@@ -139,6 +140,7 @@ def rewrite_events(folder, events):
     (folder / "events.jsonl").write_bytes(encode_event_lines(sorted(events, key=lambda event: event.received_ns)))
 
 
+@pytest.mark.long
 def test_events_from_behind_a_long_partition_cause_no_finding(tmp_path):
     folder = record_run(BUSY_CAMPAIGN.replace("at_s = 35\nfor_s = 9", "at_s = 8\nfor_s = 36"), 1, tmp_path)
     history = whole_history(load_history(folder))
@@ -154,6 +156,7 @@ def test_events_from_behind_a_long_partition_cause_no_finding(tmp_path):
     assert [entry["type"] for entry in look_out(folder)] == ["fault", "fault"]
 
 
+@pytest.mark.long
 def test_killed_run_is_judged_up_to_its_torn_line(tmp_path):
     folder = record_run(BUSY_CAMPAIGN, 1, tmp_path)
     events = load_history(folder).events
@@ -174,6 +177,7 @@ def test_shipped_campaign_draws_no_false_news(tmp_path, name):
     assert not violations or violations <= find_violations(check_history(load_history(folder)))
 
 
+@pytest.mark.long
 def test_run_without_events_is_cut_by_its_operations(tmp_path, monkeypatch):
     """Servers report no events."""
     text = (

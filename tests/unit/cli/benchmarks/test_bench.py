@@ -152,6 +152,7 @@ def test_workbench_creates_fresh_testbed_per_call() -> None:
         assert bench.make_testbed("vote", 1).directory != first.directory
 
 
+@pytest.mark.rest
 def test_baseline_checkout_uses_its_own_modules(root: Path, tmp_path: Path) -> None:
     """The copy cannot simulate: it is no second look at this very tree."""
     with pytest.raises(UsageError, match="not a checkout"):

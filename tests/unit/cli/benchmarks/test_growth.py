@@ -94,6 +94,7 @@ def test_run_checking_scales_linearly(tmp_path: Path) -> None:
     assert_linear_growth(*profiles)
 
 
+@pytest.mark.rest
 def test_history_checking_scales_linearly(tmp_path: Path) -> None:
     profiles = []
     for scale in (1, SCALE_FACTOR):

@@ -140,6 +140,8 @@ def require_effect(document, path, key):
     pytest.fail(f"{path} changes nothing; refused: {refusals[:3]}")
 
 
+@pytest.mark.repeats(keep=198)
+@pytest.mark.rest
 @pytest.mark.parametrize(
     "path",
     [f"{table}.{name}" for table in TABLES if table != "fault" for name in TABLES[table].without("most_boards")],
@@ -150,6 +152,8 @@ def test_key_changes_the_plan_and_is_written_back(path, source):
     require_effect(TomlTable(document, source), path, TABLES[table].keys[name])
 
 
+@pytest.mark.repeats(keep=44)
+@pytest.mark.rest
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_key_of_a_fault_changes_the_plan(kind, source):
     refused = ["when"] if kind in OWN_FIRMWARE_KINDS else []  # a device has no proposals to wait for
@@ -225,6 +229,8 @@ def run_with(*settings):
     return (run.trace_hash, [(check["name"], check["verdict"]) for check in run.checks]), warnings
 
 
+@pytest.mark.repeats(keep=24)
+@pytest.mark.rest
 @pytest.mark.parametrize("path", RUN_KEYS)
 def test_key_either_changes_the_run_or_draws_a_warning(path):
     for value in (1, *list_values(RUN_KEYS[path])):
@@ -259,6 +265,7 @@ def load_document_for(path):
     return load_campaign(CAMPAIGNS_BY_PROTOCOL.get(protocol, protocol)).document
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("path", OPTIONS)
 def test_option_of_a_protocol_changes_the_plan_and_is_written_back(path):
     require_effect(load_document_for(path), path, Key(integer_in(*OPTIONS[path]), ""))

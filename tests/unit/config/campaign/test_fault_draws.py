@@ -48,6 +48,8 @@ def list_faults(campaign, seed):
     return [replace(fault, id="", for_s=0) for fault in faults], faults
 
 
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize("name", ["soak", "split-brain", "mixed"])
 def test_shorter_run_begins_the_longer_one(name, tmp_path) -> None:
     (tmp_path / "mixed.toml").write_text(MIXED)
@@ -85,6 +87,7 @@ def test_campaign_as_written_keeps_the_plan_of_its_release() -> None:
     ]
 
 
+@pytest.mark.long
 def test_printed_command_repeats_a_run_of_another_duration(tmp_path) -> None:
     (tmp_path / "mixed.toml").write_text(MIXED)
     arguments = ("--rig", "sim", "--seed", "3", "--for", "12s", "--set", "workload.operations_per_s=1")

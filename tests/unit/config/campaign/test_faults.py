@@ -65,6 +65,7 @@ def test_plan_is_deterministic_per_seed(name: str) -> None:
     json.loads(texts[0])
 
 
+@pytest.mark.rest
 def test_plan_is_independent_of_hash_seed() -> None:
     program = (
         "import json; from brownout import load_campaign, load_rig, plan;"

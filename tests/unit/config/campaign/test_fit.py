@@ -40,6 +40,7 @@ def test_campaign_that_fits_rig_is_unchanged(name: str, rig: str) -> None:
     assert [note for note in notes if not note.startswith("`kib` has no effect")] == []
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("board_count", "model"), [(3, "virtual"), (4, "esp32"), (3, "pico"), (7, "virtual")])
 def test_fitted_campaigns_are_plannable_and_stable(tmp_path: Path, board_count: int, model: str) -> None:
     rig = write_desk_rig(tmp_path, [model] * board_count, "serial" if model == "pico" else "mqtt")
@@ -75,6 +76,7 @@ OUTLETS = ['outlet = "hub/1"\n', 'outlet = "hub/2"\n', 'outlet = "hub/3"\n']
 HUB = '[power.hub]\ndriver = "uhubctl"\ndevice = "1-1"\n'
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("name", "outlets", "extra_toml", "message"),
     [
@@ -189,6 +191,7 @@ def test_board_model_can_declare_slowdown(tmp_path: Path) -> None:
     assert slowest_model_slowdown(models[:1]) is None
 
 
+@pytest.mark.rest
 def test_slowed_campaign_scales_all_times() -> None:
     campaign = load_campaign("split-brain")
     slow = slow_down_campaign(campaign, 5)

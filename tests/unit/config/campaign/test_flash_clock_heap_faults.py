@@ -136,6 +136,7 @@ def test_failed_write_raises_and_keeps_old_value(failure_mode: str) -> None:
     assert journal.get(schema.JOURNAL_LOG) == b"at last"
 
 
+@pytest.mark.rest
 def test_board_degrades_and_recovers_under_memory_pressure() -> None:
     fault = "kind = 'pressure'\nselect = ['b2']\nat_s = 1\nfor_s = 2"
     run = simulate(plan(campaign_with_fault(fault), SIM_RIG, 3), SIM_RIG)
@@ -150,6 +151,7 @@ def test_board_degrades_and_recovers_under_memory_pressure() -> None:
     assert "busy" in statuses
 
 
+@pytest.mark.rest
 def test_memory_pressure_is_deterministic_per_seed() -> None:
     pressure = replace(campaign_with_fault("kind = 'pressure'\nselect = ['b2']\nat_s = 1\nfor_s = 2"), duration_s=4.0)
     first, repeated, other = (simulate(plan(pressure, SIM_RIG, seed), SIM_RIG).trace_hash for seed in (1, 1, 2))
@@ -284,6 +286,7 @@ def test_board_that_degrades_without_a_fault_is_invalid() -> None:
     assert check.detail.startswith("b2 stopped taking part at 0.") and "no fault explains that: flash" in check.detail
 
 
+@pytest.mark.rest
 def test_restart_during_a_fault_does_not_prove_its_heal() -> None:
     campaign = parse_campaign_text(
         "[campaign]\nname = 'w'\nduration_s = 14\nvoters = 3\n"

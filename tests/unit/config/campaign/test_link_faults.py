@@ -76,6 +76,7 @@ def records_by_stage(records: Sequence[FaultRecord]) -> dict[FaultStage, Any]:
     return {record.stage: record for record in records}
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("kind", ["isolate", "loss", "roaming", "link_flap"])
 def test_unreadable_counters_leave_fault_unproven_but_healed(kind: str) -> None:
     session, record, link = session_with_failing_links(single_fault_plan(kind), "counts")

@@ -39,6 +39,8 @@ def test_run_too_large_for_any_machine_is_refused(tmp_path, protocol, lacking):
         require_checkable_size(ages, tmp_path / "new" / "runs")
 
 
+@pytest.mark.repeats(keep=1)
+@pytest.mark.rest
 @pytest.mark.parametrize("name", ["split-brain", "mirror"])
 def test_event_estimate_is_close_to_actual(name: str, simulated_run: Callable[..., Simulated]) -> None:
     event_count = len(simulated_run(name).history.events)

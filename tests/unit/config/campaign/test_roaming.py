@@ -139,6 +139,7 @@ def run_with_lying_links(heal_early: bool, kind: str = "roaming") -> tuple[dict[
     return evidence_by_stage(record.history().faults), str(check_history(record.history())["verdict"])
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("kind", ["roaming", "isolate"])
 def test_gateway_counters_alone_do_not_prove_fault(kind: str) -> None:
     """As nftables does behind a bridged access point: it counts packets, and the board talks on beside it."""

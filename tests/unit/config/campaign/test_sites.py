@@ -245,7 +245,7 @@ def reroute_events(run: Simulated) -> list[BoardEvent]:
     return [event for event in run.history.events if event.kind == "rerouted"]
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_sites_campaign_reroutes_boards_and_is_valid(simulated_run: Callable[..., Simulated]) -> None:
     run = simulated_run("sites")
     assert run.verdict == "valid", [check for check in run.document["checks"] if check["verdict"] != "valid"]

@@ -114,6 +114,7 @@ def iter_named_kinds(source: str) -> Iterator[tuple[int, str]]:
 OTHER_WORDS = {"broker", "cut", "hold", "wipe", "reset"}  # they also name groups of kinds, causes and changes
 
 
+@pytest.mark.rest
 def test_analysis_names_no_kind() -> None:
     """What checks, figures and reports need to know of a kind is a column of FaultKind."""
     package = Path(brownout.__file__).parent

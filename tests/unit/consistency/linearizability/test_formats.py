@@ -286,6 +286,7 @@ def test_history_of_only_failures_is_unknown(tmp_path: Path, capsys: pytest.Capt
 JSON_WRITE_TEMPLATE = '{"process": 0, "type": "invoke", "f": "write", "value": %s}'
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("name", "text", "line"),
     [

@@ -107,6 +107,7 @@ def equivalent_list_histories(history: list[Transaction]) -> Iterator[list[Trans
             yield converted
 
 
+@pytest.mark.rest
 def test_satisfiable_level_is_never_reported_violated() -> None:
     violation_count = missed_count = 0
     for seed in range(150):

@@ -29,6 +29,7 @@ def write_tally_campaign(folder: Path, model: str = "counter", old: str = "", ne
     return path
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("model", ["counter", "pn-counter"])
 def test_correct_counter_stays_valid_under_faults(tmp_path: Path, model: str) -> None:
     search = explore_seeds(
@@ -53,6 +54,7 @@ def test_history_uses_model_operation_names(tmp_path: Path) -> None:
     assert [check["verdict"] for check in run.checks if check["name"] == "counter"] == ["valid"]
 
 
+@pytest.mark.rest
 def test_reply_before_persist_is_detected(tmp_path: Path) -> None:
     path = write_tally_campaign(
         tmp_path, old="            self._persist_sums()\n        self.node.reply", new="        self.node.reply"
@@ -80,6 +82,7 @@ def test_value_outside_model_is_rejected(tmp_path: Path) -> None:
         read_campaign(path)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(("about_source", "verdict"), [("", "valid"), ('ABOUT = {"same": True}\n', "invalid")])
 def test_diverged_final_states_are_detected(tmp_path: Path, about_source: str, verdict: str) -> None:
     ignore_updates_patch = "        if newer_rows and self.node.board != 2:"

@@ -28,6 +28,7 @@ def write_campaign(folder: Path, model: str, protocol: str = "vote") -> Path:
     return path
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("model", ["register", "lin-kv"])
 def test_register_model_uses_put_get_and_cas(tmp_path: Path, model: str) -> None:
     campaign = read_campaign(write_campaign(tmp_path, model))

@@ -48,6 +48,7 @@ def make_model_campaign(folder: Path, model: str, *patches: tuple[str, str]) -> 
     return read_campaign(path)
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize("model", ["counter", "set", "log", "kafka", "unique", "echo"])
 def test_correct_program_stays_valid_under_faults(tmp_path: Path, model: str) -> None:
     search = explore_seeds(
@@ -66,6 +67,7 @@ def test_long_replies_are_not_truncated(tmp_path: Path) -> None:
     assert {check["verdict"] for check in run.checks} == {"valid"}
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("model", "old", "new"),
     [

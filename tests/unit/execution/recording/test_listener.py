@@ -49,6 +49,7 @@ def test_listener_records_board_and_client_messages(broker: MosquittoBroker, tmp
     assert 0 < recorded[0].at_ns <= recorded[-1].at_ns < time.monotonic_ns() - start_ns
 
 
+@pytest.mark.rest
 def test_missing_broker_raises_rig_error() -> None:
     with pytest.raises(RigError, match="no MQTT broker answers"):
         TapListener("bed", [("127.0.0.1", free_port())], {}, 0, MAX_MESSAGE_BYTES, lambda _records: None)

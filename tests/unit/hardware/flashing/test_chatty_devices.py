@@ -68,6 +68,7 @@ def fake_serial_device(respond: Responder, *, reads_input: bool = True, interval
         os.close(port_fd)
 
 
+@pytest.mark.rest
 def test_foreign_devices_are_identified_before_timeout() -> None:
     """A scale, one that never reads, a loop back, something like a prompt all the time, and nobody."""
     with (
@@ -86,6 +87,7 @@ def test_foreign_devices_are_identified_before_timeout() -> None:
             BoardPrompt("b1", silent).enter_raw_repl(timeout_overall=0.5)
 
 
+@pytest.mark.rest
 def test_blank_esp32_is_not_foreign_firmware() -> None:
     with (
         fake_serial_device(lambda received, since_s: b"invalid header: 0xffffffff\r\n") as blank,
@@ -96,6 +98,7 @@ def test_blank_esp32_is_not_foreign_firmware() -> None:
         assert not isinstance(caught.value, InterruptIgnoredError)
 
 
+@pytest.mark.rest
 def test_slow_board_gets_extra_prompt_time() -> None:
     """It says at once that it was interrupted, and has the prompt only seconds later."""
     started = time.monotonic()
@@ -109,7 +112,7 @@ def test_slow_board_gets_extra_prompt_time() -> None:
         assert prompt.in_raw_repl
 
 
-@pytest.mark.broad
+@pytest.mark.rest
 def test_board_sending_frames_is_reported_busy() -> None:
     """What it says are our firmware's frames, so nobody is told to write or to erase anything."""
     frame = encode_to_host(events_payload(0, b"what a board has to tell"))
@@ -137,6 +140,7 @@ def test_second_interrupt_stops_program_that_catches_first() -> None:
         assert prompt.in_raw_repl
 
 
+@pytest.mark.rest
 def test_flash_progress_names_steps_of_slow_board() -> None:
     """So that nobody takes it for dead. Quick ones are counted, no more."""
     updates: list[tuple[str, int, int]] = []

@@ -40,6 +40,7 @@ def firmware_copy(tmp_path: Path) -> Path:
     return folder
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("model_name", resources.toml_names_in(resources.board_models_directory()))
 def test_build_includes_only_port_of_model(model_name: str) -> None:
     model = load_board_model(model_name)
@@ -96,6 +97,7 @@ def test_firmware_hash_matches_board_algorithm() -> None:
     assert firmware.hash == digest.hexdigest()[:16]
 
 
+@pytest.mark.rest
 def test_build_is_reproducible_across_paths_and_caches(firmware_copy: Path, empty_cache: Path) -> None:
     model = load_board_model("virtual")
     first = build_firmware(model)
@@ -108,6 +110,7 @@ def test_build_is_reproducible_across_paths_and_caches(firmware_copy: Path, empt
     assert build_firmware(model) == first
 
 
+@pytest.mark.rest
 def test_damaged_cache_entry_is_rebuilt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     _strip_modules_cached.cache_clear()
     first = build_firmware(load_board_model("virtual"), protocols=["membership"])
@@ -122,6 +125,7 @@ def test_damaged_cache_entry_is_rebuilt(tmp_path: Path, monkeypatch: pytest.Monk
     assert rebuilt
 
 
+@pytest.mark.rest
 def test_only_changed_module_is_recompiled(firmware_copy: Path, empty_cache: Path) -> None:
     model = load_board_model("virtual")
     before = build_firmware(model, firmware_copy, protocols=["membership"])
@@ -259,6 +263,7 @@ def original_and_slim_modules() -> tuple[dict[str, bytes], dict[str, bytes]]:
     return texts, strip_schemas(texts)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("protocol", sorted(PROTOCOLS))
 def test_slim_module_references_no_removed_constant(protocol: str) -> None:
     original_modules, slim_modules = original_and_slim_modules()

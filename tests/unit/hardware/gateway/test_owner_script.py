@@ -223,6 +223,7 @@ def test_broker_reads_only_what_apparmor_allows(bench: ConfiguredBench) -> None:
     assert [path for path in paths if not re.fullmatch(APPARMOR_PATTERN, path)] == []
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("files", [{}, OWNERS_FILES], ids=["empty", "owner's mosquitto"])
 def test_removal_leaves_the_files_as_before(bench: ConfiguredBench, files: dict[str, str]) -> None:
     root = bench.folder / "east"
@@ -245,6 +246,7 @@ def test_owners_mosquitto_is_given_back(bench: ConfiguredBench, options: tuple[s
     assert not {*list(FILES_OF_EARLIER_RELEASES)[:3], "etc/mosquitto/brownout"} & names.keys()
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("earlier", ["nothing", "earlier release", "other passwords"])
 @pytest.mark.rest
 @pytest.mark.parametrize("tool", ["mv", pytest.param("mkdir", marks=pytest.mark.long)])

@@ -134,6 +134,7 @@ def test_handler_exception_is_not_swallowed(broker: MosquittoBroker, monkeypatch
     host.close()
 
 
+@pytest.mark.rest
 def test_tls_connection_checks_hostname_and_password(tmp_path: Path) -> None:
     keys = tmp_path / "keys"
     certificates.ensure_authority_certificate(keys)

@@ -120,6 +120,7 @@ def started_line(seed):
     return line
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(6))
 def test_busy_board_loses_nothing(seed):
     line = started_line(seed)
@@ -129,6 +130,8 @@ def test_busy_board_loses_nothing(seed):
     assert (line.console.overrun_bytes, line.pacer.lost_frame_count) == (0, 0)
 
 
+@pytest.mark.repeats(keep=5)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(6))
 def test_lost_frames_are_counted_exactly(seed):
     line = started_line(seed)
@@ -139,6 +142,7 @@ def test_lost_frames_are_counted_exactly(seed):
     assert line.pacer.lost_frame_count == len(line.sent) - len(line.received) > 0
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(6))
 def test_restart_neither_blocks_the_cable_nor_counts_as_loss(seed):
     line = started_line(seed)

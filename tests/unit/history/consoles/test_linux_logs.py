@@ -103,6 +103,7 @@ def test_slow_restart_loop_needs_quick_failures(tmp_path, minutes, has_failed, v
     assert analyse(tmp_path, lines).verdict == verdict
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 def test_pipe_is_read_from_its_first_line(tmp_path, pack):
     os.mkfifo(pipe := tmp_path / "pipe")

@@ -150,6 +150,7 @@ def test_binary_data_is_refused(data: bytes, message: str, tmp_path: Path, capsy
     assert message in capsys.readouterr().err
 
 
+@pytest.mark.rest
 def test_log_may_mix_timestamped_and_plain_lines(tmp_path: Path) -> None:
     for seed in range(20):
         random = Random(seed)
@@ -164,6 +165,7 @@ def test_log_may_mix_timestamped_and_plain_lines(tmp_path: Path) -> None:
         assert [start.line - build_line_count for start in analysis.starts] == [6], seed
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("repeated", [" ", "\t", "1", "assert", "fault ", "last "])
 def test_long_lines_take_linear_time(repeated: str, tmp_path: Path) -> None:
     line = repeated * (40_000 // len(repeated))
@@ -187,6 +189,7 @@ def timestamp_adder(prefix: str) -> Callable[[bytes], bytes]:
     return add_timestamps
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     "transform",
     [

@@ -37,6 +37,7 @@ def export_run(run: Path, format_name: str, out: Path) -> Path:
     return out
 
 
+@pytest.mark.rest
 def test_printed_origin_puts_faults_at_their_planned_times(tmp_path: Path, capsys) -> None:
     campaign = tmp_path / "c.toml"
     campaign.write_text('[campaign]\nname = "c"\nduration_s = 3\n[[fault]]\nkind = "isolate"\nat_s = 1\nfor_s = 1\n')
@@ -129,6 +130,7 @@ def _check_results(folder: Path) -> list[dict[str, Any]]:
     return list(check_history(load_history(folder))["checks"])
 
 
+@pytest.mark.rest
 def test_full_run_exports_to_checkable_edn(eventful_run_folder: Path, tmp_path: Path) -> None:
     out = export_run(eventful_run_folder, "jepsen-edn", tmp_path / "run.edn")
     assert main(["check", str(out), "--model", "cas-register"]) == 0
@@ -241,6 +243,7 @@ def test_shiviz_breaks_dependency_cycles(tmp_path: Path) -> None:
     assert [clock for _, clock in shiviz.assign_vector_clocks(hosts)] == [{"a": 1}, {"a": 1, "b": 1}]
 
 
+@pytest.mark.rest
 def test_bundle_is_reproducible_and_portable(eventful_run_folder: Path, tmp_path: Path) -> None:
     out = tmp_path / "run.tar.gz"
     assert main(["bundle", str(eventful_run_folder), "--out", str(out)]) == 0
@@ -259,6 +262,7 @@ def test_bundle_is_reproducible_and_portable(eventful_run_folder: Path, tmp_path
     assert subprocess.run(command, cwd=elsewhere, capture_output=True).returncode == expected
 
 
+@pytest.mark.rest
 def test_bundle_contains_no_local_paths(tmp_path: Path) -> None:
     """Neither where the run lies, nor where its lab and its rig were, nor who ran it."""
     history = build_eventful_history().history()

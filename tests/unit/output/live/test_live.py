@@ -313,6 +313,7 @@ def test_duplicate_events_count_once(tmp_path: Path) -> None:
     assert follow_to_end(writer.path).state.totals["received"] == len(builder.events)
 
 
+@pytest.mark.rest
 def test_live_state_size_is_bounded() -> None:
     live_state = LiveState("long")
     event = {"board": "b1", "boot": 1, "stamp": 0, "channel": "serial", "kind": "decided"}
@@ -425,7 +426,6 @@ def test_registry_lists_runs_and_follows_active_one(tmp_path: Path) -> None:
     registry.close()
 
 
-@pytest.mark.broad
 def test_run_table_paginates_and_refreshes_verdicts(tmp_path: Path) -> None:
     for number in range(MAX_RUNS_PER_PAGE + 1):
         folder = tmp_path / f"run-{number:04}"
@@ -562,7 +562,6 @@ def test_metrics_parse_as_prometheus_text(tmp_path: Path) -> None:
     assert counts == sorted(counts) and counts[-1] == samples["brownout_decision_latency_seconds_count", ""] > 0
 
 
-@pytest.mark.broad
 def test_terminal_view_shows_run(tmp_path: Path) -> None:
     builder = build_eventful_history(operation_count=60)
     builder.alter_events(event_matcher("b4", "decided", height=20), value_id="f" * 16)
@@ -589,6 +588,7 @@ def test_invalid_live_arguments_are_rejected(tmp_path: Path, capsys: pytest.Capt
         assert message in capsys.readouterr().err
 
 
+@pytest.mark.rest
 def test_missing_live_extra_gives_install_hint(tmp_path: Path) -> None:
     """In a process where starlette cannot be imported."""
     program = "import sys; sys.modules['starlette'] = None; from brownout.cli import main; sys.exit(main())"

@@ -51,6 +51,7 @@ def test_thinning_keeps_boots_and_evidence(tmp_path: Path) -> None:
     assert len(thinned["evidence"]) == 1 and len(diagram_data(folder, [], max_events=100)["evidence"]) == 0
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("kind_count", [1, 3, 300])
 def test_thinning_of_own_events_covers_the_whole_run(tmp_path, kind_count):
     builder = build_eventful_history(operation_count=4)

@@ -78,6 +78,7 @@ def _render_with_fresh_environment() -> str:
     return environment.get_template("table.html").render()
 
 
+@pytest.mark.rest
 def test_valid_run_report_is_complete_and_offline(tmp_path: Path) -> None:
     folder = write_run_folder(build_eventful_history(operation_count=60).history(), tmp_path)
     check_run_folder(folder)
@@ -119,6 +120,7 @@ def test_invalid_run_report_starts_with_violation(tmp_path: Path) -> None:
     assert 'class="ring"' in text
 
 
+@pytest.mark.rest
 def test_report_times_are_relative_to_campaign_start(tmp_path: Path) -> None:
     """Whatever the host did before its boards were up: drawings, tables, evidence and the diagram begin there."""
     builder = build_eventful_history(operation_count=60)

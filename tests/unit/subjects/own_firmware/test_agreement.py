@@ -88,6 +88,8 @@ def test_counter_may_be_followed_late_but_not_get_stuck(stuck_s, status):
     assert script.judge()[0] == status
 
 
+@pytest.mark.repeats(keep=35)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", [*range(60), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(60, 600))])
 def test_changing_states_are_judged_as_by_a_plain_model(seed):
     """b1 steps through values. The model: b2 is sound if it shows b1's very step, at most the limit later."""
@@ -378,6 +380,7 @@ def judge_random_habit(seed):
     )
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 300))])
 def test_only_boards_that_listen_agree_however_rarely_they_differ(seed):
     case, is_listening, status = judge_random_habit(seed)

@@ -132,8 +132,8 @@ def script_fleet(board_count, next_delay_s, *, sees_refused_attempts, **settings
     return script.at(30)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sees_refused_attempts", [True, False])
-@pytest.mark.rest
 def test_lockstep_is_told_from_random_delays(sees_refused_attempts):
     for seed in range(40):
         random = Random(seed)

@@ -71,6 +71,7 @@ def format_key_lines(template: str, values: dict[str, object]) -> list[str]:
     return [template.replace("KEY", key).replace("VALUE", str(value)) for key, value in values.items()]
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("saved", "loaded"),
     [

@@ -26,6 +26,7 @@ def plan_campaign(*, night=False, **device):
     return build_campaign(UnderTest(("topic", "lux"), every_s=3 * targets.period_s), targets, night=night)
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("period_s", [1.0, 60.0, 600.0])
 @pytest.mark.parametrize("keep_alive_s", [0, 15, 3600])
 def test_every_kind_is_tried_however_slow_the_device(keep_alive_s, period_s, tmp_path):

@@ -57,6 +57,8 @@ def make_cluster(random, period_s):
     )
 
 
+@pytest.mark.repeats(keep=17)
+@pytest.mark.rest
 @pytest.mark.parametrize("period_s", [0, 0.1, 0.5])
 @pytest.mark.parametrize("seed", range(8))
 def test_figures_are_true_within_the_stated_error(seed, period_s):

@@ -14,6 +14,7 @@ NESTED_REPEAT_PATTERN = r"^state (\w+ ?)+$"
 BACKTRACKING_LINE = "state waiting for the sensor to answer after a restart of the bus!"
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("pattern", "line"),
     [
@@ -29,6 +30,7 @@ def test_backtracking_times_out_in_any_thread(pattern: str, line: str) -> None:
         pool.submit(TimeLimitedPattern(pattern).search, line).result()
 
 
+@pytest.mark.rest
 def test_observer_drops_and_reports_slow_pattern() -> None:
     script = OutageScript(works=("line", NESTED_REPEAT_PATTERN), alone=None).print_lines(
         "b1", "state ok", BACKTRACKING_LINE, BACKTRACKING_LINE

@@ -44,6 +44,8 @@ def play_counters(seed, *, resends):
     return script, has_differed
 
 
+@pytest.mark.repeats(keep=24)
+@pytest.mark.rest
 @pytest.mark.parametrize("seed", range(30))
 def test_only_boards_that_resend_pass_and_only_if_they_had_to(seed):
     assert play_counters(seed, resends=False)[0].judge()[0] in ("invalid", "unknown")

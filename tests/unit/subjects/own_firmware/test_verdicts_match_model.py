@@ -142,10 +142,9 @@ def classify_case(case):
     return "shown bug" if case.has_shown_bug else "unseen bug" if case.bug else "dormant bug"
 
 
+@pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("shard", range(SHARD_COUNT))
-@pytest.mark.rest
-@pytest.mark.repeats(keep=1)
 def test_verdicts_match_ground_truth(shard):
     errors_by_seed, outcomes, classes = {}, Counter(), Counter()
     for seed in range(shard, CASE_COUNT, SHARD_COUNT):
@@ -167,7 +166,6 @@ def test_verdicts_match_ground_truth(shard):
 
 
 @pytest.mark.parametrize("seed", RARE_SEEDS)
-@pytest.mark.broad
 def test_rare_cases_match_ground_truth(seed):
     assert describe_verdict_error(run_outage_case(seed)) is None
 

@@ -145,6 +145,7 @@ def test_startup_failure_raises_usage_error(tmp_path: Path) -> None:
     assert (tmp_path / "starts").read_text() == "."  # to start it again takes long, and leads to the same
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.needs("setpriv")
 @pytest.mark.parametrize("stop_signal", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_programs_exit_with_brownout(tmp_path: Path, stop_signal: signal.Signals) -> None:

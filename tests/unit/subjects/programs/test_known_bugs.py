@@ -64,6 +64,7 @@ def test_planted_bug_is_detected(
     assert set(seed_result.violated) <= {"linearizability", "durability"}
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     "file_name",
     [

@@ -54,6 +54,7 @@ def lost_write_run(tmp_path: Path) -> tuple[Campaign, Path]:
     return campaign, result.folder
 
 
+@pytest.mark.long
 def test_program_run_replays_and_shrinks(
     tmp_path: Path, lost_write_run: tuple[Campaign, Path], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -119,6 +120,7 @@ def test_explicit_campaign_lists_resent_requests(tmp_path: Path) -> None:
     assert any(after_s > 0.1 for boards in resends for after_s in boards.values()), "sent once more, long afterwards"
 
 
+@pytest.mark.long
 @pytest.mark.system
 def test_program_is_told_in_steps_and_follows_them_in_real_time(
     tmp_path: Path, lost_write_run: tuple[Campaign, Path]

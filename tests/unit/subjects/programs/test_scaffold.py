@@ -30,6 +30,7 @@ def test_cli_offers_all_scaffold_languages() -> None:
     assert tuple(scaffold.LANGUAGES) == LANGUAGES
 
 
+@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     "language",
     [
@@ -51,6 +52,7 @@ def test_scaffolded_program_passes_its_campaign(
     assert {"linearizability", "durability"} <= {check["name"] for check in run.checks}
 
 
+@pytest.mark.long
 def test_search_prints_verdict_and_rerun_command(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -80,6 +82,7 @@ def test_invalid_program_arguments_are_rejected(tmp_path: Path, monkeypatch: pyt
     assert main(["new", "protocol", "My-Raft", "--language", "c"]) == 2
 
 
+@pytest.mark.long
 def test_parallel_search_locates_program(tmp_path: Path) -> None:
     assert main(["new", "protocol", "mine", "--language", "python", "--out", str(tmp_path / "mine")]) == 0
     assert main(["explore", str(tmp_path / "mine" / "mine.toml"), "--seeds", "1-4", "--jobs", "2"]) == 0

@@ -105,6 +105,7 @@ LATE_CONVERGING_DIGEST = """if kind == "boot": say(digest=me); say(wake_ms=2200)
     if kind == "wake": say(digest="settled")"""
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("statement", "same_option", "verdict", "expected_detail"),
     [

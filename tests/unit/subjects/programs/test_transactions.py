@@ -70,6 +70,7 @@ def test_correct_lists_stay_valid_under_faults(tmp_path: Path) -> None:
     assert [(seed_result.seed, seed_result.violated, seed_result.detail) for seed_result in search.violations] == []
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("bug", "anomaly"), [(DOUBLE_APPLY_BUG, "duplicate-elements"), (STALE_READ_BUG, "G-single-item")]
 )
@@ -80,6 +81,7 @@ def test_planted_bug_yields_named_anomaly(tmp_path: Path, bug: tuple[str, str], 
     assert anomaly in seed_result.detail
 
 
+@pytest.mark.long
 def test_campaign_selects_consistency_level(tmp_path: Path) -> None:
     (stale_result,) = explore_seeds(
         make_list_append_campaign(tmp_path, STALE_READ_BUG), range(1, 61), SIM_RIG, jobs=1

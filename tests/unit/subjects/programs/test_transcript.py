@@ -33,6 +33,7 @@ def replay_lines_output(capsys: pytest.CaptureFixture[str], *args: Any) -> str:
     return capsys.readouterr().out
 
 
+@pytest.mark.rest
 def test_board_lines_interleave_with_faults(invalid_run_folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     lines = [
         line[1:].split(None, 3)
@@ -130,7 +131,6 @@ def test_invalid_lines_options_are_rejected(
 
 
 @pytest.mark.parametrize("extra_args", [[], ["--board", "b1"]])
-@pytest.mark.broad
 def test_replay_names_missing_program(
     invalid_run_folder: Path, extra_args: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -43,7 +43,6 @@ def uart_campaign(tmp_path: Path) -> Iterator[Path]:
         os.close(descriptor)
 
 
-@pytest.mark.broad
 def test_serial_boards_work_as_replicas(uart_campaign: Path) -> None:
     run = run_on_sim(uart_campaign)
     assert run.verdict == "valid", run.checks

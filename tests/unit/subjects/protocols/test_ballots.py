@@ -48,6 +48,7 @@ def board_chart_legend(report: str) -> list[str]:
     return re.findall(r"</svg>([a-z0-9 ]+)</span>", board_legend)
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("campaign", "protocol", "votes", "has_decisions"),
     [

@@ -43,7 +43,6 @@ def copy_protocol_with_patch(folder: Path, old: str = "", new: str = "") -> Path
     return folder / "registers.toml"
 
 
-@pytest.mark.broad
 def test_correct_protocol_stays_valid_under_faults() -> None:
     search = explore_seeds(
         read_campaign(CUSTOM_FOLDER / "registers.toml"),
@@ -73,7 +72,6 @@ def test_lost_write_is_detected(tmp_path: Path) -> None:
     }
 
 
-@pytest.mark.broad
 def test_stale_read_is_detected(tmp_path: Path) -> None:
     """Each board answers reads by itself."""
     forward_code = "        if self.node.board != self.primary:\n            self.node.send(self.primary, FORWARD"
@@ -87,7 +85,6 @@ def test_stale_read_is_detected(tmp_path: Path) -> None:
     assert "linearizability" in seed_result.violated and set(seed_result.violated) <= {"linearizability", "durability"}
 
 
-@pytest.mark.broad
 def test_protocol_error_names_file_and_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """No violation, and no mistake of brownout: here the host asks a board for its digest."""
     campaign = copy_protocol_with_patch(

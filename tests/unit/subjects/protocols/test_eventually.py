@@ -70,6 +70,7 @@ def judge(*arguments, **keywords):
     return find_check(run_on_sim(write_campaign(*arguments, **keywords)), "eventually")
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("fault", [SPLIT, CUT], ids=["split", "cut"])
 @pytest.mark.parametrize(
     ("rule", "bug"), [(ONE_LEADER, NEVER_YIELDS), (TRUE_VIEWS, NEVER_FORGETS)], ids=["leader", "views"]
@@ -141,9 +142,8 @@ def test_search_judges_it(tmp_path):
     assert explore_seeds(write_campaign(tmp_path, TRUE_VIEWS, NEVER_FORGETS), range(1, 21), SIM_RIG, jobs=1).violations
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.system
-@pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize(
     ("rule", "bug", "verdict"),
     [(ONE_LEADER, NEVER_YIELDS, "invalid"), (TRUE_VIEWS, NEVER_FORGETS, "invalid"), (TRUE_VIEWS, ("", ""), "valid")],

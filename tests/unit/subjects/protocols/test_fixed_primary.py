@@ -72,7 +72,7 @@ def test_story_of_a_lost_write_is_true(seed: int, tmp_path: Path) -> None:
     assert newer.entry["result"] != offence.entry["result"]
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_shrunk_campaign_is_valid_once_the_bug_is_mended(tmp_path: Path) -> None:
     write_campaign(tmp_path, FORGETFUL_SOURCE)
     assert run_in_process("run", "primary.toml", "--rig", "sim", "--seed", "1", folder=tmp_path).returncode == 1

@@ -32,6 +32,7 @@ def test_protocol_imports_only_allowed_modules(name: str) -> None:
     assert imported <= ALLOWED_IMPORTS
 
 
+@pytest.mark.long
 def test_new_protocol_folder_is_discovered(root: Path, tmp_path: Path) -> None:
     for folder in ("host", "firmware"):
         shutil.copytree(root / folder, tmp_path / folder, ignore=shutil.ignore_patterns("*.pyc.*"))

@@ -116,6 +116,7 @@ def test_before_reaches_across_a_reboot_but_not_a_wipe(tmp_path):
     assert judge(tmp_path, GROWS, CUT.format("wipe", 0.5))["verdict"] == "valid"
 
 
+@pytest.mark.rest
 def test_violation_is_told_replayed_and_shrunk(tmp_path):
     write_campaign(tmp_path, "def always(boards):\n    assert boards.get('b1', {'beats': 0})['beats'] < 2\n")
     story = run_brownout("run", "beats.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=1).stdout
@@ -273,7 +274,7 @@ def test_chart_names_a_logarithmic_axis_and_leaves_categories_unjoined():
     assert "s0 trace" in draw(1, 2, 3) and "s0 trace" not in draw("line", "grid", "ring")
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.system
 def test_virtual_boards_count_as_simulated_ones_and_replay(tmp_path):
     result = run(write_campaign(tmp_path, COUNTS + UNTIL + GROWS, duration_s=60), load_rig("virtual"), 1, tmp_path)

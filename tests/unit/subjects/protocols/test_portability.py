@@ -105,6 +105,8 @@ def generate_protocol(construct, place):
     return source, marked[0] if marked else 7
 
 
+@pytest.mark.repeats(keep=7)
+@pytest.mark.rest
 @pytest.mark.parametrize(("index", "name"), list(enumerate(CONSTRUCTS)), ids=list(CONSTRUCTS))
 def test_differing_construct_is_named_with_its_line(tmp_path, index, name):
     source, line = generate_protocol(CONSTRUCTS[name], PLACES[index % len(PLACES)])
@@ -118,6 +120,8 @@ def test_math_heapq_and_floats_draw_no_warning(tmp_path):
     assert list_portability_problems(read_campaign(write_campaign(tmp_path, source))) == []
 
 
+@pytest.mark.repeats(keep=7)
+@pytest.mark.rest
 @pytest.mark.parametrize("name", resources.example_protocols())
 def test_examples_draw_no_warning(name):
     assert list_portability_problems(read_campaign(resources.example_protocols()[name] / f"{name}.toml")) == []
@@ -194,8 +198,8 @@ def test_boards_and_boots_share_no_state(tmp_path, place):
     assert list_violations(result.document) == ["digests"]
 
 
+@pytest.mark.long
 @pytest.mark.system
-@pytest.mark.rest
 def test_virtual_boards_give_the_same_verdict_and_replay(tmp_path):
     place = "[IN_MODULE, self.in_class, in_default()][self.node.board - 1]"
     campaign = read_campaign(write_campaign(tmp_path, STATE_TEMPLATE.format(place=place), CUT))
@@ -249,6 +253,7 @@ PROTOCOL = Port
 """
 
 
+@pytest.mark.rest
 @pytest.mark.parametrize("shortcuts", [True, False])
 def test_floats_travel_with_32_bits_and_digest_is_optional(tmp_path, shortcuts):
     campaign, rig = read_campaign(write_campaign(tmp_path, FLOAT_PROTOCOL)), load_rig("sim")
@@ -258,7 +263,6 @@ def test_floats_travel_with_32_bits_and_digest_is_optional(tmp_path, shortcuts):
     assert list_portability_problems(campaign) == []
 
 
-@pytest.mark.broad
 def test_run_with_floats_is_stored_and_replayed(tmp_path):
     result = run(read_campaign(write_campaign(tmp_path, FLOAT_PROTOCOL)), load_rig("sim"), 1, tmp_path / "runs")
     assert main(["replay", str(result.folder)]) == main(["report", str(result.folder)]) == 0
@@ -287,7 +291,6 @@ def test_unused_row_with_unknown_type_still_loads(tmp_path):
 
 
 @pytest.mark.parametrize(("model", "is_explained"), [("esp32", True), ("virtual", False)])
-@pytest.mark.broad
 def test_replay_blames_floats_only_on_microcontrollers(tmp_path, model, is_explained):
     source = FLOAT_PROTOCOL.replace("fields[0] * 1e9 - 1e8", "fields[0] * 1e9 - 1e8 + 0")
     folder = run(read_campaign(write_campaign(tmp_path, source)), load_rig("sim"), 1, tmp_path / "runs").folder

@@ -90,6 +90,7 @@ for_s = 1.0
 """
 
 
+@pytest.mark.rest
 def test_protocol_file_next_to_campaign_runs(tmp_path: Path) -> None:
     (tmp_path / "own.toml").write_text(CAMPAIGN_TOML)
     (tmp_path / "counter.py").write_text(COUNTER_SOURCE)
@@ -258,7 +259,7 @@ def test_protocols_round_trip_through_campaign_and_plan() -> None:
     assert read_plan(json.loads(json.dumps(planned.to_document()))).protocols == planned.protocols
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_scaffolded_protocol_runs_and_detects_bug(tmp_path: Path) -> None:
     folder = tmp_path / "last_word"
     created = run_in_process("new", "protocol", "last_word", folder=tmp_path)
@@ -288,6 +289,8 @@ def test_scaffolded_protocol_runs_and_detects_bug(tmp_path: Path) -> None:
     assert run_in_process("run", "least.toml", "--rig", "sim", folder=tmp_path).returncode == 1
 
 
+@pytest.mark.repeats(keep=2)
+@pytest.mark.rest
 @pytest.mark.parametrize(
     ("check_source", "message"),
     [

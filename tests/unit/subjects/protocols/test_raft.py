@@ -38,12 +38,14 @@ def write_short_campaign(folder: Path) -> Path:
     return path
 
 
+@pytest.mark.long
 def test_correct_raft_has_no_violations(tmp_path: Path) -> None:
     seed_count = quick_or_long(8, 100)
     search = explore_seeds(make_raft_example(tmp_path), range(1, seed_count + 1), SIM_RIG, jobs=1)
     assert (search.verdict, search.tried, search.errors) == ("valid", seed_count, [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bug", QUICKLY_DETECTED_BUGS)
 def test_search_detects_planted_bugs(bug: str, tmp_path: Path) -> None:
     assert explore_seeds(make_raft_example(tmp_path, bug=bug), range(1, 101), SIM_RIG, jobs=1).violations

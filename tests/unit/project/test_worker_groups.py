@@ -1,4 +1,4 @@
-"""tests/support/mixed_order.py: which tests one worker takes, and that the files it names are there."""
+"""tests/support/worker_groups.py: which tests one worker takes, and that the files it names are there."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from mixed_order import LONG_WAITING_FILES, SHARED_WORKER_FILES, interleave_tests
+from worker_groups import LONG_WAITING_FILES, SHARED_WORKER_FILES, assign_worker_groups
 
 
 class FakeTestItem:
@@ -25,12 +25,12 @@ class FakeTestItem:
 @pytest.mark.parametrize("pair", SHARED_WORKER_FILES.items())
 def test_files_sharing_resources_run_on_same_worker(pair: tuple[str, str]) -> None:
     items = [FakeTestItem(f"{file}::test_{name}") for file in (*pair, "tests/unit/test_other.py") for name in "ab"]
-    interleave_tests(items)  # type: ignore[arg-type]
+    assign_worker_groups(items)  # type: ignore[arg-type]
     assert len({tuple(item.groups) for item in items[:4]}) == 1
     assert items[4].groups == items[5].groups != items[0].groups
 
 
-def test_files_in_mixed_order_exist(root: Path) -> None:
+def test_files_in_worker_groups_exist(root: Path) -> None:
     assert [
         file
         for file in (*SHARED_WORKER_FILES, *SHARED_WORKER_FILES.values(), *LONG_WAITING_FILES)
@@ -38,6 +38,7 @@ def test_files_in_mixed_order_exist(root: Path) -> None:
     ] == []
 
 
+@pytest.mark.rest
 def test_deselected_file_names_the_target_that_runs_it(root: Path) -> None:
     command = [sys.executable, "-m", "pytest", "--collect-only", "-m", "not rest", "tests/unit/core/test_vote_storm.py"]
     result = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
@@ -46,6 +47,7 @@ def test_deselected_file_names_the_target_that_runs_it(root: Path) -> None:
     )
 
 
+@pytest.mark.rest
 def test_file_does_not_find_the_protocols_of_an_earlier_one(root: Path) -> None:
     """The first registers event 200, which the second expects to be unknown."""
     tests = (
@@ -56,8 +58,9 @@ def test_file_does_not_find_the_protocols_of_an_earlier_one(root: Path) -> None:
     assert result.returncode == 0, result.stdout
 
 
+@pytest.mark.rest
 def test_repeated_cases_are_shared_between_ci_and_make_long(root: Path) -> None:
-    test = "tests/unit/search/test_plain_bugs.py::test_plain_bug_is_found"
+    test = "tests/unit/checkers/test_what_is_owed.py::test_harm_is_invalid_whenever_it_is_done"
 
     def collect(marks: str) -> set[str]:
         command = [sys.executable, "-m", "pytest", "--collect-only", "-m", marks, test]
