@@ -68,7 +68,8 @@ def install_from_conda(programs: list[str], limit_s: float) -> None:
     folder = interpreter.CONDA_FOLDER
     is_new = not (folder / "conda-meta").exists()
     print(f"installing conda-forge's {' and '.join(programs)} into {os.path.relpath(folder)} ...", flush=True)
-    command = [conda, "create" if is_new else "install", "--yes", "--quiet", "--prefix", str(folder)]
+    # The output is captured anyway, and with --quiet micromamba would not even say why it fails.
+    command = [conda, "create" if is_new else "install", "--yes", "--prefix", str(folder)]
     command += ["--override-channels", "--channel", "conda-forge", *(CONDA_REQUIREMENTS[name] for name in programs)]
     failure = "it was interrupted"
     try:
