@@ -9,7 +9,7 @@ import click
 from ..config.campaign.file import CampaignPart
 from ..util.plurals import inflect
 from .common import complete_campaigns, json_option, rig_option, warn_of_ineffective_settings
-from .printing import print_json, print_result, rich_console
+from .printing import echo_line, print_json, print_result, rich_console
 
 if TYPE_CHECKING:
     from ..config.campaign.file import Campaign, FaultSpec
@@ -72,10 +72,13 @@ def show(name: str, as_json: bool) -> None:
     Prints the campaign's number of boards, duration and faults. NAME is a campaign file, or a name from `brownout
     campaign list`.
     """
+    from ..config.campaign.board_names import list_unknown_board_warnings
     from ..config.campaign.file import load_campaign
 
     loaded_campaign = load_campaign(name)
     warn_of_ineffective_settings(loaded_campaign)
+    for warning in list_unknown_board_warnings(loaded_campaign):
+        echo_line(f"{loaded_campaign.name}: warning: {warning}", err=True)
     if as_json:
         print_json(
             _campaign_summary(loaded_campaign)

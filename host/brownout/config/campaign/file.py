@@ -6,7 +6,7 @@ Must not know any rig: planner.py checks whether a rig can do what a campaign as
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -200,6 +200,18 @@ class Campaign:
     @property
     def boards(self) -> int:
         return self.voters + self.learners
+
+    @property
+    def boards_by_place(self) -> dict[str, Sequence[str]]:
+        """The boards that its operations, waits and steps name, by their place in the file."""
+        names: dict[str, Sequence[str]] = {}
+        for number, operation in enumerate(self.workload.operations):
+            names[f"operation[{number}].boards"] = (*operation.boards, *operation.again)
+        for number, wait in enumerate(self.waits):
+            names[f"wait[{number}]"] = (*wait.senders, *wait.receivers)
+        for number, step in enumerate(self.steps):
+            names[f"step[{number}]"] = step.boards
+        return names
 
     def doing(self, operations: Iterable[PlannedOperation]) -> Campaign:
         """Returns a copy of the campaign with these client operations."""

@@ -380,11 +380,7 @@ class FaultPlanner:
 
     def validate_operation_boards(self) -> None:
         """Refuses a client operation or a wait that names an unknown board."""
-        operations, waits = enumerate(self.campaign.workload.operations), enumerate(self.campaign.waits)
-        names_by_place = {f"operation[{number}].boards": (*entry.boards, *entry.again) for number, entry in operations}
-        names_by_place |= {f"wait[{number}]": (*wait.senders, *wait.receivers) for number, wait in waits}
-        names_by_place |= {f"step[{number}]": step.boards for number, step in enumerate(self.campaign.steps)}
-        for place, names in names_by_place.items():
+        for place, names in self.campaign.boards_by_place.items():
             for name in names:
                 if name not in self.board_names:
                     raise UsageError(

@@ -257,7 +257,8 @@ class UnderTest:
                     )
         return merged
 
-    def _require_known_boards(self, board_names: Sequence[str], source: str) -> None:
+    def list_named_boards(self) -> list[tuple[str, str]]:
+        """Each key that names a board which takes part, with that name."""
         tables = {"program": self.programs, "needs": self.needs}
         tables |= {f"files.{name}": texts for name, texts in self.board_files.items()}
         named = [(key, name) for key, table in tables.items() for name in table if name != OTHERS]
@@ -265,7 +266,10 @@ class UnderTest:
         named += [("needs", name) for names in self.needs.values() for name in names]
         named += [(f"{key}.boards", name) for key, sign in self.state_signs.items() for name in sign.boards]
         named += [("inputs.boards", name) for entry in self.inputs for name in entry.boards]
-        for key, name in named:
+        return named
+
+    def _require_known_boards(self, board_names: Sequence[str], source: str) -> None:
+        for key, name in self.list_named_boards():
             if name not in board_names:
                 raise UsageError(
                     f"{source}: under_test.{key}: unknown board {name!r}; allowed: {', '.join(board_names)}"
