@@ -1,6 +1,8 @@
 """A desk uses the wiring that it has, although not every board has an outlet."""
 
 import pytest
+from brownout.config.rig.file import read_rig
+from brownout.labs.open_rig import OpenRig
 from cli_runner import run_in_process
 
 
@@ -47,3 +49,13 @@ def test_console_on_the_network_is_refused_by_name(tmp_path, scheme, command):
     assert result.returncode in (2, 4)
     assert url in result.stdout + result.stderr
     assert "can only be reached through a gateway" in result.stdout + result.stderr
+
+
+def test_board_flashed_outside_a_run_gets_the_host_of_the_rig_file(tmp_path, terminal):
+    board = f'[[board]]\nname = "b1"\nmodel = "pico-w"\nport = "{terminal[1]}"\n'
+    (tmp_path / "rig.toml").write_text(
+        f'{board}[wifi]\nssid = "home"\npassword = ""\n[broker]\nhost = "desk.invalid"\n'
+    )
+    with OpenRig(read_rig(tmp_path / "rig.toml")) as open_rig:
+        (target,) = open_rig.flash_targets_outside_run()
+    assert target.config["mqtt"]["host"] == "desk.invalid"

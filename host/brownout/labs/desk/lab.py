@@ -223,7 +223,8 @@ class DeskLab(Lab):
 
     def broker_address(self, board: str | None = None) -> tuple[str, int]:
         if self._virtual_lab is None or (board is not None and board not in self._virtual_lab.description["boards"]):
-            return self._listen_address or "127.0.0.1", 1883
+            named_host = self.rig.broker.host if board is not None and self.rig.broker is not None else ""
+            return self._listen_address or named_host or "127.0.0.1", 1883
         host, port = self._virtual_lab.broker_address(board)
         return (self._listen_address if board in self._passwords else host), port
 
