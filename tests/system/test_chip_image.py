@@ -221,3 +221,12 @@ def test_boot_button_may_be_let_go_when_the_writing_begins(tmp_path: Path, chip:
         assert (process.returncode, board.is_boot_held) == (0, False)
         # One reset led into the boot loader. The only other one came last, and started the image.
         assert board.resets_into_loader == [True, False]
+
+
+def test_image_for_a_larger_flash_is_refused_before_writing(tmp_path: Path) -> None:
+    (tmp_path / "image.bin").write_bytes(stock_micropython_image(flash_mib=8, size=0x1000))
+    with mock_bootloader(chip="esp32") as mock:
+        command = ("chip", "write", "image.bin", f"b1={mock.url()}", "--chip", "esp32", "--no-reset")
+        errors = run_brownout(*command, code=4, folder=tmp_path).stderr
+    assert "the image needs 8 MB of flash, and the chip has 4 MB" in errors
+    assert "the writing begins" not in errors

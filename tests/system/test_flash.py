@@ -264,7 +264,7 @@ def test_small_heap_is_rejected_before_writing(lab: LabUnderTest, firmware: Firm
     assert result.written == []
     assert str(result.error) == (
         "board b1 has a heap of 221 KiB, and gossip, vote, membership, byzantine need 243 KiB on 3 boards, from files; "
-        "try an image with this firmware frozen in, which needs 122 KiB (docs/guides/boards.md), "
+        "try an image with this firmware frozen in, which needs 122 KiB (docs/reference/images.md), "
         "fewer protocols or another board"
     )
     assert (

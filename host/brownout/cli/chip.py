@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,8 +14,11 @@ from ..errors import RigError, UsageError
 from ..util.atomic_write import write_bytes
 from ..util.earlier_files import keep_foreign_text
 from .common import FILE, FOLDER, NEW_FILE, current_command_name, find_local_rig_files, json_option, plain_option
-from .printing import print_result, rich_console
+from .printing import echo_line, print_result, rich_console
 from .progress import LiveProgress
+
+if TYPE_CHECKING:
+    from ..hardware.flashing.chip_image import ImageResult
 
 
 @click.group()
@@ -66,12 +70,16 @@ def write(
     By default, the command first puts the boards into their boot loaders. If a Pico's firmware does not allow that,
     hold its BOOTSEL button while you power it up.
 
+    An image for more flash than an ESP32 has is refused. After writing MicroPython, the command waits for the prompt
+    and names the release. If a board does not start, it shows what the board printed, and exits with code 4.
+
     If IMAGE is MicroPython for an ESP32, and other firmware has left data where MicroPython keeps its files, the start
     of that data is erased, since MicroPython would not start. If a rig file in this folder lists one of the ports, the
     command needs that rig's lock.
     """
     from dataclasses import asdict
 
+    from ..hardware.flashing.board_output import join_problems
     from ..hardware.flashing.boot_images import require_boot_image
     from ..hardware.flashing.chip_image import RP2_CHIPS, ImageResult, ImageTarget, WrittenImages, write_images
 
@@ -99,15 +107,33 @@ def write(
         if family in RP2_CHIPS and results[index].skipped and port.startswith("/") and not Path(port).exists():
             results[index] = ImageResult(name, f"board {name}: {port} does not exist; is the board plugged in?")
     skipped_text = "has it already" + (", by the record; it was not asked" if family in RP2_CHIPS else "")
-    rows = (
-        f"{result.board:12} {result.error or (skipped_text if result.skipped else 'written and verified')}"
-        + ("; remains of other firmware erased" if result.cleared else "")
-        for result in results
-    )
+    rows = (f"{result.board:12} {_describe_result(result, skipped_text)}" for result in results)
     print_result(as_json, [asdict(result) for result in results], rows)
+    _warn_of_old_release(results, family)
     errors = [result.error for result in results if result.error]
     if errors:
-        raise RigError("; ".join(errors), definite=False)
+        raise RigError(join_problems(errors), definite=False)
+
+
+def _describe_result(result: ImageResult, skipped_text: str) -> str:
+    if result.error:  # one that quotes the board is printed only once, as the command's error
+        outcome = "failed" if "\n" in result.error else result.error
+    else:
+        outcome = skipped_text if result.skipped else "written and verified"
+    cleared_text = "remains of other firmware erased" if result.cleared else ""
+    release_text = f"{result.release} runs" if result.release else ""
+    return "; ".join(filter(None, (outcome, cleared_text, release_text, result.note)))
+
+
+def _warn_of_old_release(results: Sequence[ImageResult], family: str) -> None:
+    from ..config.rig.boards import load_board_models
+    from ..hardware.flashing.install_advice import DOWNLOADS_URL
+    from ..hardware.flashing.releases import describe_old_release
+
+    images = " or ".join(model.image for model in load_board_models() if model.chip == family)
+    for release in dict.fromkeys(result.release for result in results):
+        if warning := describe_old_release(release, f"Download a newer {images} from {DOWNLOADS_URL}"):
+            echo_line(f"warning: {warning}", err=True)
 
 
 @contextmanager

@@ -21,6 +21,7 @@ from .common import (
     rig_option,
     where_option,
 )
+from .exit_codes import EXIT_CODES
 from .printing import echo_line, print_result
 from .progress import LiveProgress
 from .rig_new import new
@@ -29,6 +30,8 @@ from .rig_setup import setup, setup_gateway
 if TYPE_CHECKING:
     from ..config.rig.ledger import WearLedger
     from ..labs.lab import Lab
+
+DOCTOR_DETAIL_COLUMN = 25  # after a row's mark and name
 
 
 @click.group()
@@ -101,31 +104,42 @@ def show(rig_name: str, as_json: bool, where: str | None = None) -> None:
 @rig_argument
 @rig_option("virtual")
 @json_option
-def doctor(rig_name: str, as_json: bool) -> None:
+def doctor(rig_name: str, as_json: bool) -> int:
     """Check that rig NAME has everything it needs.
 
-    If something is missing, says what and exits with code 4. Real boards with Wi-Fi are interrupted for a moment, to
-    try their way to the broker.
+    If something is missing, says what and exits with code 4. If a board cannot be asked, or the rig is in use, the row
+    says UNKNOWN and the exit code is 3. Real boards that have a `model` are interrupted for a moment, and those with
+    Wi-Fi try their way to the broker.
     """
     from ..config.rig.file import load_rig
-    from ..labs.kinds import lab_kind_for
+    from ..labs.kinds import NotTestedError, SkippedCheck, lab_kind_for
 
     lab_kind = lab_kind_for(load_rig(rig_name))  # first: on other systems it refuses the rigs that need Linux
     from ..labs.doctor import check_compiler
 
-    findings = []
+    findings, rows, failed_checks, untested_checks = [], [], [], []
     for check_name, run_check in (("mpy-cross", check_compiler), *lab_kind.doctor_checks()):
         try:
-            findings.append({"what": check_name, "ok": True, "detail": run_check()})
+            detail = run_check()
+            mark = "skipped" if isinstance(detail, SkippedCheck) else "ok"
+        except NotTestedError as error:
+            mark, detail = "UNKNOWN", str(error)
+            untested_checks.append(f"{check_name} ({', '.join(error.boards)})" if error.boards else check_name)
         except RigError as error:
-            findings.append({"what": check_name, "ok": False, "detail": str(error)})
-    rows = (
-        f"{'ok     ' if finding['ok'] else 'FAILED '} {finding['what']:16} {finding['detail']}" for finding in findings
-    )
+            mark, detail = "FAILED", str(error)
+            failed_checks.append(check_name)
+        is_ok, is_tested = mark in ("ok", "skipped"), mark in ("ok", "FAILED")
+        findings.append({"what": check_name, "ok": is_ok, "tested": is_tested, "detail": detail})
+        rows.append(f"{mark:7} {check_name:16} " + detail.replace("\n", "\n" + " " * DOCTOR_DETAIL_COLUMN))
     print_result(as_json, findings, rows)
-    failed_checks = [str(finding["what"]) for finding in findings if not finding["ok"]]
+    untested_text = f"not tested: {', '.join(untested_checks)}" if untested_checks else ""
     if failed_checks:
-        raise RigError(f"rig {rig_name}: these checks failed: {', '.join(failed_checks)}")
+        failed_text = f"these checks failed: {', '.join(failed_checks)}"
+        raise RigError(f"rig {rig_name}: {'; '.join(filter(None, (failed_text, untested_text)))}")
+    if untested_checks:
+        echo_line(f"rig {rig_name}: {untested_text}", err=True)
+        return EXIT_CODES["unknown"]
+    return 0
 
 
 @rig.command()

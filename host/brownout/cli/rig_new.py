@@ -28,6 +28,7 @@ TOOLS_FOLDER = ".brownout/bin"
 NO_PORTS_MESSAGE = "no USB serial port found; is a board plugged in, with a cable that carries data?"
 NO_BOARDS_MESSAGE = "no port has a board that can be used"
 UNKNOWN_MODEL_MESSAGE = "MicroPython answered, but not on a board that Brownout knows"
+WIRELESS_TWINS = {"pico": ("pico-w", "Pico W"), "pico-2": ("pico-2-w", "Pico 2 W")}  # model -> (model, its name)
 
 
 @click.command()
@@ -139,9 +140,10 @@ def new(
         identities = ports.identify_remote_ports(gateway, places, identify_port) if has_ports else []
     for identity in identities:
         _print_port(identity)
+    _print_wireless_image_hints([identity for identity in identities if identity.can_be_flashed])
     for message in describe_drives_awaiting_image() if gateway is None else ():
         echo_line(message, err=True)
-    boards = [identity for identity in identities if identity.model]
+    boards = [identity for identity in identities if identity.can_be_flashed]
     boards += [identity for identity in identities if identity.is_foreign]
     if not boards and not pis:
         raise RigError(_explain_missing_boards(identities))
@@ -163,17 +165,36 @@ def new(
 def _print_port(identity: PortIdentity) -> None:
     if identity.model:
         echo_line(f"{identity.port}: {identity.model}, MicroPython {identity.version.split('MicroPython ')[-1]}")
+        if old_release := identity.describe_old_release():
+            echo_line(f"{'warning: ' if identity.can_be_flashed else ''}{identity.port}: {old_release}", err=True)
         if identity.has_radio and not identity.has_room_for_wifi:
             echo_line(f"{identity.port}: too little memory for Wi-Fi, so it will use its USB cable", err=True)
+    elif identity.is_foreign and identity.output.trouble is not None:
+        echo_line(identity.output.explain(f"{identity.port}: its own firmware"))
     elif identity.is_foreign:
         output = repr(identity.console_line) if identity.console_line else "nothing"
         echo_line(f"{identity.port}: its own firmware, which prints {output}")
-    else:
-        echo_line(identity.problem, err=True)
+    if identity.problem:
+        echo_line(identity.describe_problem(), err=True)
+
+
+def _print_wireless_image_hints(identities: Sequence[PortIdentity]) -> None:
+    """A Pico W runs the plain Pico's image too, and then calls itself a Pico."""
+    from ..config.rig.boards import load_board_model
+    from ..hardware.flashing.install_advice import format_install_advice
+
+    for plain_model, (wireless_model, product_name) in WIRELESS_TWINS.items():
+        if ports := [board.port for board in identities if board.model == plain_model and not board.has_radio]:
+            advice = format_install_advice(load_board_model(wireless_model), "b1", "")
+            echo_line(
+                f"{', '.join(ports)}: this MicroPython has no Wi-Fi, so the board will use its USB cable."
+                f" Is it a {product_name}? {advice}",
+                err=True,
+            )
 
 
 def _explain_missing_boards(identities: Sequence[PortIdentity]) -> str:
-    if any(identity.version for identity in identities):
+    if any(identity.version and not identity.model for identity in identities):
         return UNKNOWN_MODEL_MESSAGE
     return NO_BOARDS_MESSAGE if identities else NO_PORTS_MESSAGE
 
@@ -200,7 +221,7 @@ def _print_next_steps(identities: Sequence[PortIdentity], path: Path, *, has_onl
     """For boards on a desk: the first test that they can run, or what they lack for one."""
     from ..config.campaign.fit import MIN_VOTERS
 
-    supported_count = sum(bool(identity.model) for identity in identities)
+    supported_count = sum(identity.can_be_flashed for identity in identities)
     if supported_count >= MIN_VOTERS:
         echo_line(f"next      {format_shell_command('run', 'demo', '--rig', path)}")
     elif any(identity.is_foreign for identity in identities):
@@ -210,7 +231,7 @@ def _print_next_steps(identities: Sequence[PortIdentity], path: Path, *, has_onl
             echo_line(f"          if they have MicroPython: {command}")
     else:
         silent_count = len(identities) - supported_count
-        silent_ports_hint = f", or fix the {silent_count} that gave no answer" if silent_count else ""
+        silent_ports_hint = f", or fix the {silent_count} that cannot be used" if silent_count else ""
         echo_line(f"next      the built-in replicas need {MIN_VOTERS} boards: connect more{silent_ports_hint}, then")
         echo_line(f"          {format_shell_command('rig', 'new', '--force', '--out', path)}")
         echo_line(f"          your own firmware needs only one: {format_shell_command('new', 'outage', '--rig', path)}")

@@ -321,7 +321,7 @@ RENAMED = {
     " WORKERS=COMPILE_WORKER_COUNT build=build_firmware"
     " build_firmware(own=custom_protocols,whole=unstripped)",
     "hardware.flashing.chip_image": "Done=WrittenImages FAMILY=ESP32_IMAGE_OFFSETS PICO=RP2_CHIPS"
-    " WITHIN_S=TOOL_TIMEOUT_S WrittenImages.digest=image_digest"
+    " WITHIN_S=MAX_SILENCE_S WrittenImages.digest=image_digest"
     " WrittenImages.forget=remove_entry WrittenImages.has=has_image"
     " WrittenImages.keep=record_image"
     " write_images(done=written)",

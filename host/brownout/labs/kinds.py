@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..config.rig.file import Rig
 from ..contracts import Progress, quiet
-from ..errors import UsageError
+from ..errors import RigError, UsageError
 from ..util.operating_system import require_linux
 from .lab import Lab, LabSetup
 
@@ -27,6 +27,18 @@ if TYPE_CHECKING:
     from .simulated.network import NetworkNoise
 
 DoctorCheck = tuple[str, Callable[[], str]]  # a check of `rig doctor`: its name, and a function that may raise RigError
+
+
+class NotTestedError(RigError):
+    """A check of `rig doctor` could not find out what it should, for example because a board did not answer."""
+
+    def __init__(self, message: str, boards: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.boards = boards
+
+
+class SkippedCheck(str):
+    """The result of a check of `rig doctor` that had nothing to test, such as a board that is set aside."""
 
 
 @dataclass(frozen=True)

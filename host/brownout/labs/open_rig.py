@@ -211,6 +211,7 @@ class OpenRig:
                 firmware=self._firmware_with_extra_files(firmware_by_model[board.model], board.name),
                 config=config_for_board(board),
                 no_prompt_advice=format_install_advice(models[board.model], board.name, self._local_port(board.name)),
+                is_remote=not self._local_port(board.name),
             )
             for board in boards
         ]

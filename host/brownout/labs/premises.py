@@ -12,21 +12,27 @@ import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, replace
 from functools import partial
 
-from ..config.rig.boards import BoardSpec, GatewaySpec
+from ..config.rig.boards import BoardSpec, GatewaySpec, load_board_model
 from ..config.rig.file import Rig
 from ..config.rig.ledger import read_set_aside_boards
 from ..config.rig.lock import BenchInUseError
 from ..errors import RigError
+from ..hardware.flashing.board_output import join_problems, list_passwords, make_line_safe
 from ..hardware.flashing.console import execute_program
+from ..hardware.flashing.install_advice import format_install_advice, format_remedy
+from ..hardware.flashing.prompt import UnresponsiveError
+from ..hardware.flashing.releases import PRINT_RELEASE_CODE, describe_old_release
 from ..hardware.gateway.computers import require_lasting_files
 from ..hardware.gateway.connection import GatewayUnreachableError, open_gateway
 from .bench import BenchSpec
 from .bench.new_rig import read_gateway_facts
 from .bench.qualify import read_saved_findings
 from .desk.lab import broker_host
-from .kinds import DoctorCheck, lab_kind_for
+from .kinds import DoctorCheck, NotTestedError, SkippedCheck, lab_kind_for
+from .lab import Lab
 from .readiness import WIFI_STATUS_ADVICE
 
 JOIN_TIMEOUT_S, CONNECT_TIMEOUT_S = 15, 5
@@ -90,6 +96,8 @@ def list_checks(rig: Rig) -> Iterator[DoctorCheck]:
     yield from list_computer_checks(rig, [board.name for board in _boards_in_use(rig)])
     if any(board.model and board.mesh == "mqtt" for board in _boards_in_use(rig)):
         yield "boards' network", partial(check_boards_reach_broker, rig)
+    if _boards_on_serial_only(rig):
+        yield "serial boards", partial(check_serial_boards_answer, rig)
     if any(board.outlet for board in rig.boards):
         yield "times", partial(check_measured_times, rig)
 
@@ -119,6 +127,10 @@ def describe_failures(checks: Sequence[DoctorCheck]) -> list[str]:
 def _boards_in_use(rig: Rig) -> list[BoardSpec]:
     set_aside_boards = read_set_aside_boards(rig.source)
     return [board for board in rig.boards if board.name not in set_aside_boards]
+
+
+def _boards_on_serial_only(rig: Rig) -> list[BoardSpec]:
+    return [board for board in _boards_in_use(rig) if board.model and board.mesh != "mqtt" and not board.computer]
 
 
 def _format_remote_command(spec: GatewaySpec, command: str) -> str:
@@ -179,37 +191,78 @@ def check_measured_times(rig: Rig) -> str:
         for board, entry in findings.items()
         if entry.get("late_ms")
     ]
-    return "; ".join(parts) or "not measured yet: brownout rig qualify"
+    return "; ".join(parts) or SkippedCheck("not measured yet: brownout rig qualify")
+
+
+@dataclass(frozen=True)
+class _Answer:
+    """What a board said to a program. text: its last line, or with `is_missing`, why there is none."""
+
+    text: str
+    is_missing: bool = False
+    has_failed: bool = False  # the board has shown that it does not work
+    warning: str = ""
 
 
 def check_boards_reach_broker(rig: Rig) -> str:
     """Has each board join its network, and connect to the address that a run would give it."""
     boards = [board for board in _boards_in_use(rig) if board.model and board.mesh == "mqtt"]
     with ExitStack() as stack:
-        try:
-            lab = stack.enter_context(lab_kind_for(rig).open_lab("rig doctor"))
-        except BenchInUseError as error:
-            return f"not tested: {error}"
+        lab = _open_lab(rig, stack)
         if isinstance(rig.place, BenchSpec):
             addresses = {board.name: lab.broker_address(board.name) for board in boards}
         else:  # a desk has a broker only during a run, so a bare socket stands at its address
             addresses = dict.fromkeys([board.name for board in boards], _listen_at_desk(rig, stack))
-        with suppress(RigError):  # this waits for a gateway's ports; a busy one is named with its board below
-            lab.require_free_ports([board.name for board in boards if not board.computer])
-        with ThreadPoolExecutor(len(boards)) as pool:
-            ask = partial(_ask_board, rig, lab.serial_port, addresses)
-            answers = dict(zip([board.name for board in boards], pool.map(ask, boards), strict=True))
+        answers = _ask_boards(rig, lab, boards, lambda board: _build_reach_program(rig, board, *addresses[board.name]))
+    reached, has_no_path = [], False
     boards_by_problem: dict[str, list[str]] = {}
     for name, answer in answers.items():
-        if answer.startswith(("wifi ", "failed ")):
-            boards_by_problem.setdefault(_explain_answer(answer, addresses[name][0]), []).append(name)
+        if answer.text == "reached":
+            reached.append(name)
+        elif answer.text.startswith(("wifi ", "failed ")):
+            boards_by_problem.setdefault(_explain_answer(answer.text, addresses[name][0]), []).append(name)
+            has_no_path = has_no_path or answer.text.startswith("failed ")
+        else:  # the program itself has failed, if it has run at all
+            answers[name] = replace(answer, is_missing=True)
     if boards_by_problem:
         problems = "; ".join(f"{', '.join(names)} {problem}" for problem, names in boards_by_problem.items())
-        has_no_path = any(answer.startswith("failed ") for answer in answers.values())
-        raise RigError(problems + (f". {suggest_broker_address(rig, addresses)}" if has_no_path else ""))
-    reached = [name for name, answer in answers.items() if answer == "reached"]
-    parts = [f"{', '.join(reached)} reached {addresses[reached[0]][0]}"] if reached else []
-    return "; ".join([*parts, *(f"{name} not tested: {text}" for name, text in answers.items() if text != "reached")])
+        problems += f". {suggest_broker_address(rig, addresses)}" if has_no_path else ""
+        raise RigError(join_problems([problems, *_list_remarks(answers)]))
+    return _conclude(f"{', '.join(reached)} reached {addresses[reached[0]][0]}" if reached else "", answers)
+
+
+def check_serial_boards_answer(rig: Rig) -> str:
+    """Asks each board that uses only its cable for its prompt. A frozen board still has a port."""
+    with ExitStack() as stack:
+        answers = _ask_boards(rig, _open_lab(rig, stack), _boards_on_serial_only(rig), lambda _board: "")
+    answering = [name for name, answer in answers.items() if not answer.is_missing]
+    return _conclude(f"{', '.join(answering)} gave a prompt" if answering else "", answers)
+
+
+def _open_lab(rig: Rig, stack: ExitStack) -> Lab:
+    try:
+        return stack.enter_context(lab_kind_for(rig).open_lab("rig doctor"))
+    except BenchInUseError as error:
+        raise NotTestedError(f"not tested: {error}") from error
+
+
+def _list_remarks(answers: Mapping[str, _Answer]) -> list[str]:
+    warnings = [f"warning: {name}: {answer.warning}" for name, answer in answers.items() if answer.warning]
+    return warnings + [
+        answer.text if answer.has_failed else f"{name} not tested: {answer.text}"
+        for name, answer in answers.items()
+        if answer.is_missing
+    ]
+
+
+def _conclude(success: str, answers: Mapping[str, _Answer]) -> str:
+    """Returns a check's result. Raises RigError if a board has failed, or NotTestedError if one gave no answer."""
+    result = join_problems([*filter(None, [success]), *_list_remarks(answers)])
+    if any(answer.has_failed for answer in answers.values()):
+        raise RigError(result)
+    if missing_boards := [name for name, answer in answers.items() if answer.is_missing]:
+        raise NotTestedError(result, missing_boards)
+    return result
 
 
 def _listen_at_desk(rig: Rig, stack: ExitStack) -> tuple[str, int]:
@@ -220,24 +273,52 @@ def _listen_at_desk(rig: Rig, stack: ExitStack) -> tuple[str, int]:
         raise RigError(f"`host` of [broker], {host}, is no address of this machine: {error.strerror}") from error
 
 
-def _ask_board(
-    rig: Rig, port_for_board: Callable[[str], str], addresses: Mapping[str, tuple[str, int]], board: BoardSpec
-) -> str:
-    """Returns what REACH_PROGRAM prints, or why it could not be run."""
+def _build_reach_program(rig: Rig, board: BoardSpec, host: str, port: int) -> str:
     wifi = None
     if rig.wifi is not None and not board.computer:
         txpower = board.txpower_dbm or rig.wifi.get("txpower") or 0
         wifi = [rig.wifi["ssid"], rig.wifi["password"], txpower if board.model.startswith("esp32") else int(txpower)]
-    host, port = addresses[board.name]
-    program = f"{REACH_PROGRAM}print(reach({json.dumps(host)}, {port}, {wifi!r}))\n"
+    return f"{REACH_PROGRAM}print(reach({json.dumps(host)}, {port}, {wifi!r}))\n"
+
+
+def _ask_boards(
+    rig: Rig, lab: Lab, boards: Sequence[BoardSpec], program_for: Callable[[BoardSpec], str]
+) -> dict[str, _Answer]:
+    """Runs a program on each of these boards, all at once."""
+    with suppress(RigError):  # this waits for a gateway's ports; a busy one is named in its board's answer
+        lab.require_free_ports([board.name for board in boards if not board.computer])
+    with ThreadPoolExecutor(len(boards)) as pool:
+        answers = pool.map(lambda board: _ask_board(rig, lab, board, program_for(board)), boards)
+        return dict(zip([board.name for board in boards], answers, strict=True))
+
+
+def _ask_board(rig: Rig, lab: Lab, board: BoardSpec, program: str) -> _Answer:
+    model, secrets = load_board_model(board.model), list_passwords(rig.wifi)
+    gateway_spec = rig.gateways.get(board.gateway)
+    local_port = board.port if gateway_spec is None or gateway_spec.transport == "local" else ""
     try:
         if board.computer:
             with closing(open_gateway(rig.gateways[board.name])) as gateway:
-                return gateway.run(["python3", "-IS", "-c", program], timeout_s=3 * CONNECT_TIMEOUT_S).stdout.strip()
-        output, error_output = execute_program(board.name, port_for_board(board.name), program, restart=True)
+                result = gateway.run(["python3", "-IS", "-c", program], timeout_s=3 * CONNECT_TIMEOUT_S)
+            return _Answer(result.stdout.strip())
+        output, error_output = execute_program(
+            board.name,
+            lab.serial_port(board.name),
+            PRINT_RELEASE_CODE + program,
+            baud_rate=board.console_baud_rate,
+            secrets=secrets,
+            must_restart=True,
+        )
+    except UnresponsiveError as error:
+        remedy = format_remedy(error.output, model, local_port)
+        return _Answer(
+            error.output.explain(error.problem, remedy), is_missing=True, has_failed=error.output.has_lasting_trouble
+        )
     except RigError as error:
-        return str(error)
-    return (output + error_output).strip().rpartition("\n")[2]
+        return _Answer(str(error), is_missing=True)
+    last_line = (output + error_output).strip().rpartition("\n")[2]
+    warning = describe_old_release(output, format_install_advice(model, board.name, local_port))
+    return _Answer(make_line_safe(last_line, secrets), warning=warning)
 
 
 def _explain_answer(answer: str, host: str) -> str:

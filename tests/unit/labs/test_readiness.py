@@ -63,6 +63,23 @@ def test_only_output_after_the_restart_counts_in_a_resume(tmp_path, exits_again)
     assert "KeyboardInterrupt" not in message
 
 
+def test_boot_loop_is_quoted_by_its_cause_and_without_the_password(tmp_path):
+    start = ["rst:0xc (SW_CPU_RESET),boot:0x13 (SPI_FAST_FLASH_BOOT)", *(f"load:0x{n},len:4" for n in range(8))]
+    log = [*start, "joining home/tulip-77", "Brownout detector was triggered"] * 4 + start
+    (tmp_path / "serial").mkdir()
+    (tmp_path / "serial" / "b1.log").write_text("".join(f"1.0 {line}\n" for line in log))
+    testbed = SimpleNamespace(
+        directory=tmp_path,
+        resumption=None,
+        worst_starvation_percent=lambda _since_ns: 0,
+        rig=SimpleNamespace(wifi={"ssid": "home", "password": "tulip-77"}),
+        boards=[],
+    )
+    message = str(not_ready_error(testbed, "no boot", ["b1"]))
+    assert "for lack of voltage, and printed:\n  joining home/***\n  Brownout detector was triggered\n" in message
+    assert "stronger supply" in message
+
+
 def test_unreachable_broker_differs_from_missing_network(tmp_path: Path) -> None:
     message = not_ready_message(tmp_path, "brownout: no broker: no connection")
     assert "b1 is on its network but cannot reach 192.0.2.1:9001" in message

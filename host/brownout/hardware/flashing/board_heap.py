@@ -132,7 +132,7 @@ def require_enough_heap(
     if not frozen and has_enough_memory(True):
         remedies.insert(
             0,
-            f"an image with this firmware frozen in, which needs {required_kib(True)} KiB (docs/guides/boards.md)",
+            f"an image with this firmware frozen in, which needs {required_kib(True)} KiB (docs/reference/images.md)",
         )
     release_note = (
         f"; its image has firmware {frozen_release} frozen in, and this is {target_release}"

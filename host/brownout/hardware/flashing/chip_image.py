@@ -4,22 +4,21 @@
 
 Each board gets its own process of the tool, so that a hung port does not hold up the others. WrittenImages records
 which boards have which image, so that an interrupted batch can be resumed. A board is started only after verification,
-because MicroPython creates a file system when it first starts. Must not touch flash that the image does not cover,
-except for remains of other firmware where MicroPython looks for its file system.
+because MicroPython creates a file system when it first starts. Then it is watched until it runs. Must not touch flash
+that the image does not cover, except for remains of other firmware where MicroPython looks for its file system.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
-import subprocess
 import sys
 import threading
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -29,13 +28,15 @@ from ...contracts import Progress, quiet
 from ...errors import RigError, UsageError
 from ...util.atomic_write import write_text
 from . import esptool_session
-from .esptool_session import REPORT_PREFIX, WriteRequest
+from .esptool_session import REPORT_PREFIX, SLOW_BAUD_RATE, WriteRequest
+from .first_start import BoardConsole, StartResult, watch_start
 from .partitions import ESP32_IMAGE_OFFSETS as ESP32_IMAGE_OFFSETS
+from .partitions import is_micropython_image
 from .prompt import BoardPrompt, UnresponsiveError
 from .tool_errors import explain_tool_failure
+from .tool_process import MAX_SILENCE_S, ToolResult, run_while_it_progresses
+from .tool_process import RP2_CHIPS as RP2_CHIPS
 
-TOOL_TIMEOUT_S = 300.0
-RP2_CHIPS = ("rp2040", "rp2350")
 PORTS_FOLDER = Path("/dev/serial/by-id")  # port names in this folder include the USB serial number
 NO_DEVICE_EXIT_CODE = 249  # picotool's exit code if no board is in its boot loader
 BOOT_LOADER_TIMEOUT_S = 15.0
@@ -66,6 +67,8 @@ class ImageResult:
     error: str | None = None
     skipped: bool = False  # the board already had this image
     cleared: bool = False  # remains of other firmware were erased
+    release: str = ""  # of the MicroPython that has given its prompt afterwards
+    note: str = ""  # why the board was not seen to run, or a crash that it has survived
 
 
 class WrittenImages:
@@ -162,16 +165,21 @@ def enter_boot_loader(target: ImageTarget, ports_folder: Path = PORTS_FOLDER) ->
 
     picotool cannot do this, because MicroPython lacks the USB interface that picotool uses for it.
     """
-    matching_ports = [path for path in ports_folder.glob("*") if f"_{target.port}-".lower() in path.name.lower()]
-    if not matching_ports:
+    port = _find_rp2_port(target, ports_folder)
+    if not port:
         return False
     # The port disappears as the board restarts. Other firmware gives no prompt, but picotool may be able to force it.
     with (
         suppress(OSError, TransportError, UnresponsiveError),
-        BoardPrompt(target.board, str(matching_ports[0])) as prompt,
+        BoardPrompt(target.board, port) as prompt,
     ):
         prompt.start_program("import machine\nmachine.bootloader()")
     return True
+
+
+def _find_rp2_port(target: ImageTarget, ports_folder: Path) -> str:
+    """Returns "" if no port has the board's serial number."""
+    return next((str(path) for path in ports_folder.glob("*") if f"_{target.port}-".lower() in path.name.lower()), "")
 
 
 def _write_image_if_changed(
@@ -199,72 +207,72 @@ def _write_image_if_changed(
 def _write_rp2(target: ImageTarget, ports_folder: Path) -> ImageResult:
     try:
         is_restarting = target.reset and enter_boot_loader(target, ports_folder)
-        _run_step(target, "load", picotool_command(target), BOOT_LOADER_TIMEOUT_S if is_restarting else 0.0)
+        _run_picotool(target, BOOT_LOADER_TIMEOUT_S if is_restarting else 0.0)
     except RigError as error:
         return ImageResult(target.board, str(error))
-    return ImageResult(target.board)
+    # Other firmware need not have a serial port.
+    if not target.reset or target.offset is not None or not is_micropython_image(target.image.read_bytes()):
+        return ImageResult(target.board)
+    console = BoardConsole(lambda: _find_rp2_port(target, ports_folder))
+    start = watch_start(console, target.chip, target.port, is_micropython=True, tell_user=lambda _text: None)
+    return _add_start(ImageResult(target.board), target, start)
+
+
+def _run_picotool(target: ImageTarget, retry_for_s: float) -> None:
+    """Retries for up to `retry_for_s` while no board has appeared in the boot loader."""
+    deadline = time.monotonic() + retry_for_s
+    try:
+        result = run_while_it_progresses(picotool_command(target))
+        while result.exit_code == NO_DEVICE_EXIT_CODE and time.monotonic() < deadline:
+            time.sleep(POLL_INTERVAL_S)
+            result = run_while_it_progresses(picotool_command(target))
+    except OSError as error:
+        raise RigError(f"board {target.board}: cannot run picotool ({error})") from None
+    if result.exit_code:
+        raise RigError(_describe_tool_failure(target, "load", result))
 
 
 def _write_esp32(target: ImageTarget, skip_mac: str, progress: Progress) -> tuple[ImageResult, str]:
     """Returns the result and the chip's MAC address, which is empty if it did not answer."""
     offset = ESP32_IMAGE_OFFSETS[target.chip] if target.offset is None else target.offset
     request = WriteRequest(target.port, target.chip, str(target.image.absolute()), offset, target.reset, skip_mac)
-    argv = [sys.executable, "-P", "-m", esptool_session.__name__, json.dumps(asdict(request))]
-    facts: dict[str, Any] = {"step": "connect"}
-    output = ""
-    with subprocess.Popen(
-        argv,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        encoding="utf-8",
-        errors="replace",
-    ) as process:
-        timer = threading.Timer(TOOL_TIMEOUT_S, process.kill)
-        timer.start()
-        for line in process.stdout or ():
-            if not line.startswith(REPORT_PREFIX):
-                output += line
-                continue
-            facts |= (report := json.loads(line.removeprefix(REPORT_PREFIX)))
-            if report.get("step") == "write-flash":  # from here on, nobody needs to hold BOOT
-                progress(f"{target.board}: the writing begins", 1, 1)
-        is_late = not timer.is_alive()
-        timer.cancel()
-    error = None
-    if process.returncode:
-        reason = f"took over {TOOL_TIMEOUT_S:.0f} s" if is_late else explain_tool_failure(output, "")
-        error = f"board {target.board} at {target.port}: {facts['step']}: {reason}"
-    return ImageResult(target.board, error, "skipped" in facts, "cleared" in facts), facts.get("mac", "")
+    facts: dict[str, Any] = {}
+    tool_result = _run_esptool(target, request, facts, progress)
+    if tool_result.exit_code and facts.get("is_fast"):
+        progress(f"{target.board}: failed at {request.baud_rate} baud; trying again at {SLOW_BAUD_RATE}", 1, 1)
+        tool_result = _run_esptool(target, replace(request, baud_rate=SLOW_BAUD_RATE), facts, progress)
+    error = _describe_tool_failure(target, facts["step"], tool_result) if tool_result.exit_code else None
+    result = ImageResult(target.board, error, "skipped" in facts, "cleared" in facts)
+    return _add_start(result, target, StartResult(**facts.get("start", {}))), facts.get("mac", "")
 
 
-def _run_step(target: ImageTarget, step: str, argv: list[str], retry_for_s: float = 0.0) -> None:
-    prefix = f"board {target.board} at {target.port}: {step}"
-    try:
-        result = run_flash_tool(argv, retry_for_s)
-    except OSError as error:
-        raise RigError(f"board {target.board}: cannot run {argv[0]} ({error})") from None
-    except subprocess.TimeoutExpired:
-        raise RigError(f"{prefix} took over {TOOL_TIMEOUT_S:.0f} s") from None
-    if result.returncode:
-        raise RigError(f"{prefix}: {explain_tool_failure(result.stdout, result.stderr)}")
+def _run_esptool(target: ImageTarget, request: WriteRequest, facts: dict[str, Any], progress: Progress) -> ToolResult:
+    """Runs esptool_session.py, and adds what it reports to `facts`."""
+
+    def take_report(line: str) -> bool:
+        if not line.startswith(REPORT_PREFIX):
+            return False
+        report = json.loads(line.removeprefix(REPORT_PREFIX))
+        facts.update(report)
+        if report.get("step") == "write-flash":  # from here on, nobody needs to hold BOOT
+            progress(f"{target.board}: the writing begins", 1, 1)
+        if "request" in report:
+            progress(f"{target.board}: {report['request']}", 1, 1)
+        return True
+
+    facts["step"] = "connect"
+    argv = [sys.executable, "-P", "-u", "-m", esptool_session.__name__, json.dumps(asdict(request))]
+    return run_while_it_progresses(argv, take_report)
 
 
-def run_flash_tool(
-    argv: list[str], retry_for_s: float = 0.0, timeout_s: float = TOOL_TIMEOUT_S
-) -> subprocess.CompletedProcess[str]:
-    """Runs a tool, and retries for up to `retry_for_s` while no board has appeared in the boot loader."""
-    deadline = time.monotonic() + retry_for_s
-    while True:
-        result = subprocess.run(
-            argv,
-            capture_output=True,
-            encoding="utf-8",
-            errors="replace",
-            check=False,
-            timeout=timeout_s,
-            stdin=subprocess.DEVNULL,
+def _describe_tool_failure(target: ImageTarget, step: str, result: ToolResult) -> str:
+    reason = f"no progress for {MAX_SILENCE_S:.0f} s" if result.has_stalled else explain_tool_failure(result.output, "")
+    return f"board {target.board} at {target.port}: {step}: {reason}"
+
+
+def _add_start(result: ImageResult, target: ImageTarget, start: StartResult) -> ImageResult:
+    if start.problem:
+        return replace(
+            result, error=f"board {target.board} at {target.port}: written and verified, but {start.problem}"
         )
-        if result.returncode != NO_DEVICE_EXIT_CODE or time.monotonic() >= deadline:
-            return result
-        time.sleep(POLL_INTERVAL_S)
+    return replace(result, release=start.release, note=start.note)

@@ -14,7 +14,7 @@ import sys
 import termios
 import time
 import tty
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 import serial
 from brownout_node.transport.serial import HostDecoder
@@ -22,7 +22,7 @@ from mpremote.transport import TransportError
 
 from ...errors import RigError
 from ..transport.cable import open_port
-from .prompt import BoardPrompt
+from .prompt import BoardPrompt, UnresponsiveError
 
 EXIT_KEY = b"\x1d"  # Ctrl-]
 SILENCE_TIMEOUT_S = 0.5  # after piped input ends, the session ends once the board is silent for this long
@@ -36,18 +36,31 @@ StateDescriber = Callable[[bytes, list[bytes]], str]
 
 
 def execute_program(
-    board: str, port: str, program: str, *, restart: bool = True, baud_rate: int = 115_200
+    board: str,
+    port: str,
+    program: str,
+    *,
+    restart: bool = True,
+    baud_rate: int = 115_200,
+    secrets: Sequence[str] = (),
+    must_restart: bool = False,
 ) -> tuple[str, str]:
-    """Runs a program at the board's prompt. Returns its output, and Python's error text if it failed."""
+    """Runs a program at the board's prompt. Returns its output, and Python's error text if it failed.
+
+    secrets: passwords that errors must not quote. must_restart: it is an error if the board says that it cannot start.
+    """
+    prompt = BoardPrompt(board, port, baud_rate, secrets=secrets)
     try:
-        with BoardPrompt(board, port, baud_rate) as prompt:
+        with prompt:
             prompt.exec_raw_no_follow(program)
             output, error = prompt.follow(None)
             if restart:
-                prompt.exit_raw_repl()
-                prompt.serial.write(b"\x04")
+                start_output = prompt.restart_program()
+                if must_restart and start_output.has_lasting_trouble:
+                    raise UnresponsiveError(f"board {board} at {port} does not start its program", start_output)
     except (TransportError, OSError) as failure:
-        raise RigError(f"board {board} at {port}: lost the connection: {failure}", definite=False) from failure
+        problem = f"board {board} at {port}: lost the connection: {failure}"
+        raise UnresponsiveError(problem, prompt.read_output(), definite=False) from failure
     return output.decode(errors="replace").replace("\r\n", "\n"), error.decode(errors="replace").replace("\r\n", "\n")
 
 

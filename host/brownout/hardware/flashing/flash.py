@@ -9,7 +9,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from dataclasses import replace
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from threading import Event
@@ -19,15 +20,19 @@ from mpremote.transport import TransportError
 from ...contracts import Progress, quiet
 from ...errors import RigError
 from .board_heap import HeapEstimator
-from .install_advice import format_erase_advice
+from .board_output import BoardOutput, Trouble, join_problems, list_passwords
+from .install_advice import format_erase_advice, format_remedy
 from .prompt import (
+    LAST_WORDS_S,
     BoardBusyError,
     BoardPrompt,
     InterruptIgnoredError,
     NoPromptError,
+    ProgramFailedError,
     UnresponsiveError,
     interrupt_during_boot,
 )
+from .releases import PRINT_RELEASE_CODE, describe_old_release
 from .session import FlashResult, FlashSession, FlashTarget, HeapHeldError
 
 MAX_PARALLEL_BOARDS = 32  # boards flashed in parallel; with a real cable, a worker spends most of its time waiting
@@ -140,11 +145,23 @@ def raise_if_flash_failed(results: Sequence[FlashResult]) -> None:
         if result.error:
             results_by_error.setdefault(result.error.replace(result.board, ""), []).append(result)
     if results_by_error:
-        messages = [
-            f"{first.error}" + (f" (likewise {', '.join(other.board for other in others)})" if others else "")
-            for first, *others in results_by_error.values()
-        ]
-        raise RigError("; ".join(messages), definite=False)
+        messages = []
+        for first, *others in results_by_error.values():
+            separator = "\n" if "\n" in str(first.error) else " "
+            likewise = f"{separator}(likewise {', '.join(other.board for other in others)})" if others else ""
+            messages.append(f"{first.error}{likewise}")
+        raise RigError(join_problems(messages), definite=False)
+
+
+@dataclass(frozen=True)
+class _Failure:
+    """Why an attempt failed. advice: shown unless the board's output has a remedy of its own."""
+
+    error: RigError
+    problem: str
+    output: BoardOutput = BoardOutput()
+    advice: str = ""
+    is_final: bool = False  # another attempt cannot help
 
 
 def _run_session_with_retries(
@@ -156,9 +173,15 @@ def _run_session_with_retries(
     step_reporter: _SlowBoardReporter,
 ) -> FlashResult:
     start_s = time.monotonic()
+    failures: list[_Failure] = []
+    recovery_problem = ""
     for retries_remaining in reversed(range(MAX_ATTEMPTS)):
-        result, error = _attempt_session(target, action, stop_event, step_reporter)
-        if error is None or not retries_remaining or stop_event.is_set():
+        result, failure = _attempt_session(target, action, stop_event, step_reporter)
+        if failure is None:
+            break
+        failures.append(failure)
+        error = failure.error
+        if failure.is_final or not isinstance(error, UnresponsiveError) or not retries_remaining or stop_event.is_set():
             break
         if isinstance(error, HeapHeldError):
             interrupt_during_boot(target.port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
@@ -169,9 +192,13 @@ def _run_session_with_retries(
                 target, error, rescue, progress, is_first_attempt=retries_remaining == MAX_ATTEMPTS - 1
             ):
                 break
-        except RigError as failure:
-            result.error = f"{result.error}; recovery also failed: {failure}"
+        except RigError as recovery_error:
+            recovery_problem = f"recovery also failed: {recovery_error}"
             break
+    if failure is not None:
+        result.error = _format_failures(target, failures, recovery_problem)
+    elif warning := describe_old_release(result.version, target.no_prompt_advice):
+        progress(f"warning: {target.board}: {warning}", 1, 1)
     result.duration_s = time.monotonic() - start_s
     return result
 
@@ -211,41 +238,92 @@ def _wait_for_boot(target: FlashTarget) -> None:
 
 def _attempt_session(
     target: FlashTarget, action: SessionAction, stop_event: Event, step_reporter: _SlowBoardReporter
-) -> tuple[FlashResult, UnresponsiveError | None]:
-    """Makes one attempt on a board. Returns the result, and the error if a retry may help."""
+) -> tuple[FlashResult, _Failure | None]:
+    """Makes one attempt on a board."""
     result = FlashResult(target.board)
+    secrets = list_passwords(target.config.get("wifi"), target.config.get("mqtt"))
     try:
-        with BoardPrompt(target.board, target.port, target.model.baud_rate, enter=False) as prompt:
-            step_reporter.sessions[target.board] = FlashSession(prompt, target, result, stop_event)
-            action(step_reporter.sessions[target.board])
+        prompt = BoardPrompt(target.board, target.port, target.model.baud_rate, enter=False, secrets=secrets)
     except RigError as error:
-        result.error = _format_error_with_advice(target, error)
         # A port that is missing or in use is no UnresponsiveError: another program may be using this board.
-        return result, error if isinstance(error, UnresponsiveError) else None
+        return result, _Failure(error, str(error))
+    try:
+        with prompt:
+            try:
+                step_reporter.sessions[target.board] = FlashSession(prompt, target, result, stop_event)
+                action(step_reporter.sessions[target.board])
+            except RigError as error:
+                return result, _diagnose_failure(target, prompt, error)
     except (TransportError, OSError) as error:
-        result.error = f"board {target.board} at {target.port}: disconnected while flashing ({error}); flash it again"
-        return result, UnresponsiveError(result.error, definite=False)
+        problem = f"board {target.board} at {target.port}: disconnected while flashing ({error}); flash it again"
+        output = prompt.read_output()
+        return result, _Failure(UnresponsiveError(problem), problem, output if output.trouble else BoardOutput())
     finally:
         step_reporter.sessions.pop(target.board, None)
     return result, None
 
 
+def _diagnose_failure(target: FlashTarget, prompt: BoardPrompt, error: RigError) -> _Failure:
+    """Finds out what the board has to say about an error, while its port is still open."""
+    if not isinstance(error, UnresponsiveError) or isinstance(error, HeapHeldError):
+        return _Failure(error, str(error))
+    problem, output = error.problem, error.output
+    if output.trouble is Trouble.DAMAGED_FILES:
+        return _Failure(error, problem, output, is_final=True)
+    if isinstance(error, NoPromptError):
+        return _Failure(error, problem, output, target.no_prompt_advice)
+    if isinstance(error, BoardBusyError):
+        return _Failure(error, f"{problem}; flash it again", output)
+    if isinstance(error, InterruptIgnoredError):
+        if output.trouble is None:
+            problem = (
+                f"{_describe_ignored_interrupt(target, error)}, or the board has other firmware:"
+                " writing an image would erase it"
+            )
+            return _Failure(error, problem, output, format_erase_advice(target.model, _local_port(target)))
+        return _Failure(error, problem, output)
+    if isinstance(error, ProgramFailedError):
+        if old_release := describe_old_release(_ask_for_release(prompt), target.no_prompt_advice):
+            return _Failure(error, f"{problem}. {old_release}", is_final=True)
+        return _Failure(error, problem)
+
+    # An unexpected answer may be the first line of a crash report. Otherwise the output is only the flasher's protocol.
+    later_output = prompt.read_output(LAST_WORDS_S)
+    return _Failure(error, problem, later_output if later_output.trouble else output)
+
+
+def _ask_for_release(prompt: BoardPrompt) -> str:
+    """Returns "" if the board does not answer."""
+    with suppress(RigError, TransportError, OSError):
+        prompt.exit_raw_repl()
+        prompt.enter_raw_repl()
+        return str(prompt.exec(PRINT_RELEASE_CODE).decode(errors="replace"))
+    return ""
+
+
 def _describe_ignored_interrupt(target: FlashTarget, error: InterruptIgnoredError) -> str:
+    if error.output.trouble is not None:
+        return f"{target.board} {error.output.trouble.value}"
     if isinstance(error, BoardBusyError):
         return f"{target.board} is busy or slow, and gave no prompt in time"
-    return f"a program on {target.board} ignores Ctrl-C" + (f" ({error.last_line!r})" if error.last_line else "")
+    return f"a program on {target.board} ignores Ctrl-C"
 
 
-def _format_error_with_advice(target: FlashTarget, error: RigError) -> str:
-    text = str(error)
-    if isinstance(error, NoPromptError):
-        text = f"{error} {target.no_prompt_advice}".strip()
-    elif isinstance(error, BoardBusyError):
-        text = f"{error}; flash it again"
-    elif isinstance(error, InterruptIgnoredError):
-        text = (
-            f"{_describe_ignored_interrupt(target, error)}, or the board has other firmware:"
-            " writing an image would erase it"
-        )
-        text = ". ".join(filter(None, (text, format_erase_advice(target.model, target.port))))
-    return text if target.board in text else f"board {target.board}: {text}"
+def _local_port(target: FlashTarget) -> str:
+    return "" if target.is_remote else target.port
+
+
+def _format_failures(target: FlashTarget, failures: Sequence[_Failure], recovery_problem: str) -> str:
+    """Describes the last attempt. If the board has fallen silent since it named a trouble, that is quoted."""
+    last = failures[-1]
+    output = last.output
+    if isinstance(last.error, UnresponsiveError):
+        output = next((failure.output for failure in reversed(failures) if failure.output.trouble), output)
+    problem = last.problem if target.board in last.problem else f"board {target.board}: {last.problem}"
+    if recovery_problem:
+        problem += f" ({recovery_problem})" if problem.endswith("?") else f"; {recovery_problem}"
+    remedy = format_remedy(output, target.model, _local_port(target))
+    # A chip in its boot loader may have been sent there on purpose, because it has no MicroPython yet.
+    if remedy and isinstance(last.error, NoPromptError):
+        remedy = ". ".join(filter(None, (remedy, last.advice)))
+    return output.explain(problem, remedy or last.advice)

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import re
 import shlex
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from ...config.rig.boards import BoardModel, load_board_models
-from .chip_image import RP2_CHIPS, run_flash_tool
+from .board_output import BoardOutput, Trouble
+from .tool_process import RP2_CHIPS, run_while_it_progresses
 from .uf2 import MOUNT_ROOTS, find_uf2_drives
 
 DOWNLOADS_URL = "https://micropython.org/download"
@@ -39,17 +39,41 @@ def format_install_advice(model: BoardModel, board: str, port: str) -> str:
 
 def format_erase_advice(model: BoardModel | None, port: str) -> str:
     """Returns advice on erasing a board whose program cannot be interrupted, even after a reset."""
-    pico_instruction = f"hold BOOTSEL while you power it on and copy {FLASH_NUKE_URL} to its drive"
-    esp32_instruction = f"`esptool --port {shlex.quote(port)} erase-flash`"
-    if model is None:
-        instruction = f"an ESP32: {esp32_instruction}; a Pico: {pico_instruction}"
-    elif not model.image:
+    if model is not None and not model.image:
         return ""
-    else:
-        instruction = pico_instruction if model.chip in RP2_CHIPS else esp32_instruction
+    instruction = _format_erase_instruction(model.chip if model else "", port)
     return (
         f"If nothing else helps, erase its flash, including all its files ({instruction}), then reinstall MicroPython"
     )
+
+
+def format_remedy(output: BoardOutput, model: BoardModel | None, port: str) -> str:
+    """Returns what to do about the trouble that a board's output shows, or "" if its cause is not certain.
+
+    port: the local port; empty if the board is on another machine.
+    """
+    return format_remedy_for_chip(output, model.chip if model else "", port)
+
+
+def format_remedy_for_chip(output: BoardOutput, chip: str, port: str) -> str:
+    if output.trouble is Trouble.DAMAGED_FILES:
+        instruction = _format_erase_instruction(chip, port)
+        return f"Erase its flash, including all its files ({instruction}), then reinstall MicroPython"
+    if output.trouble in (Trouble.BROWN_OUT_LOOP, Trouble.BROWN_OUT):
+        return "Give it a stronger supply or a shorter cable"
+    if output.trouble is Trouble.BOOT_LOADER:
+        return "Press its RESET button, without holding BOOT"
+    return ""
+
+
+def _format_erase_instruction(chip: str, port: str) -> str:
+    """chip: empty if it is not known."""
+    pico_instruction = f"hold BOOTSEL while you power it on and copy {FLASH_NUKE_URL} to its drive"
+    machine_note = "" if port else " on the machine it is plugged into"
+    esp32_instruction = f"`esptool --port {shlex.quote(port or 'PORT')} erase-flash`{machine_note}"
+    if not chip:
+        return f"an ESP32: {esp32_instruction}; a Pico: {pico_instruction}"
+    return pico_instruction if chip in RP2_CHIPS else esp32_instruction
 
 
 def describe_drives_awaiting_image(roots: Sequence[Path] = MOUNT_ROOTS) -> list[str]:
@@ -68,10 +92,7 @@ def describe_drives_awaiting_image(roots: Sequence[Path] = MOUNT_ROOTS) -> list[
 def detect_esp32_model(port: str) -> BoardModel | None:
     """Returns a model that matches the ESP32 chip at this port, or None if no boot loader answers."""
     argv = [sys.executable, "-m", "esptool", "--port", port, "--connect-attempts", "1", "--no-stub", "read-mac"]
-    try:
-        output = run_flash_tool(argv, timeout_s=BOOT_LOADER_TIMEOUT_S).stdout
-    except subprocess.TimeoutExpired:
-        return None
+    output = run_while_it_progresses(argv, max_silence_s=BOOT_LOADER_TIMEOUT_S).output
     match = _CHIP_PATTERN.search(output)
     chip = match[1].replace("-", "").lower() if match else ""
     return next((model for model in load_board_models() if chip and model.chip == chip), None)

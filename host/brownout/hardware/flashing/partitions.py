@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 from esp_idf_defs.image_metadata import ImageHeader, ImageMetadata
@@ -116,6 +116,26 @@ def validate_esp32_image(image: bytes, chip: str, source: str) -> None:
         _verify_checksums(image, ESP32_IMAGE_OFFSETS[chip], table, source)
 
 
+def required_flash_bytes(image: bytes, chip: str, offset: int) -> int:
+    """How much flash a chip needs for an image at this offset: for its bytes, and to start from it.
+
+    A chip with less flash than its boot loader's header names restarts for ever.
+    """
+    sizes = [offset + len(image)]
+    if offset == ESP32_IMAGE_OFFSETS[chip]:
+        table_start = PARTITION_TABLE_OFFSET - offset
+        with suppress(ValueError, RuntimeError, struct.error):  # other data has neither header nor table
+            ImageMetadata.from_bytes(image)
+            sizes.append((1 << 20) << ImageHeader.from_bytes(image).spi_size)
+            table = PartitionTable.from_binary(image[table_start : table_start + MAX_PARTITION_LENGTH])
+            sizes.append(table.flash_size())
+    return max(sizes)
+
+
+def is_micropython_image(image: bytes) -> bool:
+    return b"MicroPython" in image
+
+
 def find_file_system_offset(image: bytes, chip: str) -> int | None:
     """Where the MicroPython in this image looks for its files. None for other images, or if it covers the place."""
     table_start = PARTITION_TABLE_OFFSET - ESP32_IMAGE_OFFSETS[chip]
@@ -124,7 +144,8 @@ def find_file_system_offset(image: bytes, chip: str) -> int | None:
     except (ValueError, RuntimeError, struct.error):
         return None
     file_system = next(partition for partition in _list_partitions(table) if partition.name in FILE_SYSTEM_PARTITIONS)
-    is_micropython = b"MicroPython" in image or (len(table) <= 4 and file_system.offset == STOCK_FILE_SYSTEM_OFFSET)
+    has_stock_layout = len(table) <= 4 and file_system.offset == STOCK_FILE_SYSTEM_OFFSET
+    is_micropython = is_micropython_image(image) or has_stock_layout
     return (
         file_system.offset if is_micropython and file_system.offset >= ESP32_IMAGE_OFFSETS[chip] + len(image) else None
     )

@@ -12,7 +12,7 @@ import itertools
 import re
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from mpremote.transport_serial import SerialTransport
 
 from ...errors import RigError
 from ..transport.cable import open_port
+from .board_output import MAX_OUTPUT_BYTES, BoardOutput, read_board_output
 
 PROMPT_TIMEOUT_S = 8.0
 OUTPUT_ONLY_TIMEOUT_S = 4.0  # a device that sends output but no prompt is given up on after this long
@@ -47,7 +48,8 @@ RESTART_TIMEOUT_S = 5.0  # from the request to restart until the chip does
 RESET_PULSE_S = 0.1  # how long the reset pin is pulled low
 # Ctrl-Cs are spaced out, because a board's driver merges those that arrive together
 INTERRUPTS_PER_BURST, BURST_INTERVAL_S = (200, 0.001)
-RECENT_OUTPUT_BYTES = 1000  # bytes of recent output that are kept, to quote in errors and to recognise MicroPython
+RECENT_OUTPUT_BYTES = 1000  # bytes of recent output that are kept, to recognise MicroPython
+LAST_WORDS_S = 0.5  # how long a board may take to finish a crash report
 INTERRUPT_RESPONSE = re.compile(rb"KeyboardInterrupt|MPY: |MicroPython v\d|raw REPL")
 ESP32_BOOT_END = re.compile(rb"entry 0x[0-9a-f]+\s*$")  # the boot ROM's last line; MicroPython then starts in silence
 EXIT_RAW_REPL = b"\x02"  # a board that an earlier session left at the raw prompt does not respond to Ctrl-C
@@ -55,7 +57,15 @@ CTRL_D = b"\x04"
 
 
 class UnresponsiveError(RigError):
-    """The board does not respond as expected. A reset may help."""
+    """The board does not respond as expected. A reset may help. The message is the problem and the board's output."""
+
+    def __init__(self, problem: str, output: BoardOutput | None = None, *, definite: bool = True) -> None:
+        self.problem, self.output = problem, output or BoardOutput()
+        super().__init__(self.output.explain(problem), definite=definite)
+
+
+class ProgramFailedError(UnresponsiveError):
+    """A program that the host sent to the prompt has ended with an error."""
 
 
 class NoPromptError(UnresponsiveError):
@@ -63,11 +73,7 @@ class NoPromptError(UnresponsiveError):
 
 
 class InterruptIgnoredError(UnresponsiveError):
-    """The device sends output but ignores Ctrl-C. last_line: its last complete line."""
-
-    def __init__(self, message: str, last_line: str) -> None:
-        super().__init__(message, definite=False)
-        self.last_line = last_line
+    """The device sends output but ignores Ctrl-C."""
 
 
 class BoardBusyError(InterruptIgnoredError):
@@ -126,11 +132,14 @@ class _BufferedPort:
         self.serial.timeout = 0.2
         self.serial.write_timeout = WRITE_TIMEOUT_S
         self.buffer = bytearray()
+        self.heard = bytearray()  # the latest input, whether it was consumed or not
 
     def fill_buffer(self) -> bool:
         """Reads the available input into the buffer, waiting briefly for the first byte."""
         data = self.serial.read(max(1, self.serial.in_waiting))
         self.buffer += data
+        self.heard += data
+        del self.heard[:-MAX_OUTPUT_BYTES]
         return bool(data)
 
     def fill_until(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
@@ -180,9 +189,16 @@ def _open_port_with_retries(path: str, baud_rate: int) -> serial.Serial:
 
 
 class BoardPrompt(SerialTransport):
-    """A context manager that holds the board at its raw prompt. With `enter=False` it only opens the port."""
+    """A context manager that holds the board at its raw prompt. With `enter=False` it only opens the port.
 
-    def __init__(self, board: str, path: str, baud_rate: int = 115_200, *, enter: bool = True) -> None:
+    secrets: passwords that the board knows, which errors must not quote.
+    """
+
+    def __init__(
+        self, board: str, path: str, baud_rate: int = 115_200, *, enter: bool = True, secrets: Sequence[str] = ()
+    ) -> None:
+        self._secrets = secrets
+        self._was_booting = False  # the interrupt has stopped MicroPython's own start-up code
         # SerialTransport.__init__ is skipped because it opens the port itself. These are the attributes that it sets.
         self.board = board
         self._should_enter = enter
@@ -224,6 +240,8 @@ class BoardPrompt(SerialTransport):
             self.serial.write(b"\r\x01")
             if self._skip_output_until((RAW_BANNER,), attempt_s):
                 self.in_raw_repl = True
+                self._was_booting = b'File "_boot.py"' in self.serial.heard
+                self.serial.heard.clear()
                 return
 
     def _interrupt_until_prompt(self, timeout_s: float) -> Iterator[float]:
@@ -247,6 +265,7 @@ class BoardPrompt(SerialTransport):
                 self._recent_output()
                 and not self._is_prompt_likely()
                 and time.monotonic() - start_s > OUTPUT_ONLY_TIMEOUT_S
+                and not self.read_output().is_worth_more_listening
             ):
                 break
             attempt_s *= 1.5
@@ -256,6 +275,23 @@ class BoardPrompt(SerialTransport):
         """Returns once an ESP32's boot ROM reports a reset, its own USB port has gone, or it has had time enough."""
         with contextlib.suppress(OSError, TransportError):
             self.serial.fill_until(lambda: b"rst:" in self.serial.buffer, RESTART_TIMEOUT_S)
+
+    def restart_program(self) -> BoardOutput:
+        """Leaves the raw prompt, and starts the board's program. Returns the output of a board that cannot start it.
+
+        Only a board that the interrupt found in its start-up code is listened to, so a sound one costs no time.
+        """
+        self.exit_raw_repl()
+        self.serial.heard.clear()
+        self.serial.write(CTRL_D)
+        output = self.read_output(BOOT_DURATION_S) if self._was_booting else BoardOutput()
+        return output if output.has_lasting_trouble else BoardOutput()
+
+    def read_output(self, listen_s: float = 0.0) -> BoardOutput:
+        """What the board has printed since it last gave a raw prompt, after listening for so much longer."""
+        with contextlib.suppress(OSError, TransportError):
+            self.serial.fill_until(lambda: False, listen_s)
+        return read_board_output(bytes(self.serial.heard), self._secrets)
 
     def _recent_output(self) -> bytes:
         return self._skipped_output + bytes(self.serial.buffer)
@@ -279,25 +315,22 @@ class BoardPrompt(SerialTransport):
 
         This works only on chips. On a computer, the process would exit.
         """
+        self.serial.heard.clear()
         self.serial.write(CTRL_D)
         if not self._skip_output_until((RAW_BANNER,), RESET_TIMEOUT_S):
-            raise UnresponsiveError(f"board {self.board} at {self.device_name} gives no prompt after a soft reset")
+            problem = f"board {self.board} at {self.device_name} gives no prompt after a soft reset"
+            raise UnresponsiveError(problem, self.read_output())
+        self.serial.heard.clear()
 
     def _missing_prompt_error(self) -> UnresponsiveError:
-        output = self._recent_output()
-        if self._has_acknowledged_interrupt() or any(is_frame for is_frame, _ in HostDecoder().feed(output)):
-            return BoardBusyError(
-                f"board {self.board} at {self.device_name} is busy or slow, and gave no prompt in time", ""
-            )
-        if not output or any(message in output for message in BLANK_CHIP_MESSAGES):
-            return NoPromptError(
-                f"board {self.board} at {self.device_name} gives no prompt; is MicroPython on it, and is it powered?"
-            )
-        lines = [line.strip() for line in output.decode("ascii", errors="ignore").split("\n")[:-1]]
-        last_line = next((line for line in reversed(lines) if line and line.isprintable()), "")
-        return InterruptIgnoredError(
-            f"board {self.board} at {self.device_name} sends output but gives no prompt", last_line
-        )
+        recent_bytes, output = self._recent_output(), self.read_output()
+        subject = f"board {self.board} at {self.device_name}"
+        has_frames = any(is_frame for is_frame, _ in HostDecoder().feed(recent_bytes))
+        if not output.has_lasting_trouble and (self._has_acknowledged_interrupt() or has_frames):
+            return BoardBusyError(f"{subject} is busy or slow, and gave no prompt in time", output, definite=False)
+        if not recent_bytes or any(message in recent_bytes for message in BLANK_CHIP_MESSAGES):
+            return NoPromptError(f"{subject} gives no prompt; is MicroPython on it, and is it powered?", output)
+        return InterruptIgnoredError(f"{subject} sends output but gives no prompt", output, definite=False)
 
     def _skip_output_until(self, endings: tuple[bytes, ...], timeout_s: float) -> bool:
         """Skips input up to and including the first of `endings` to arrive. Returns False on timeout."""
@@ -367,6 +400,7 @@ class BoardPrompt(SerialTransport):
                 (b">OK",), START_TIMEOUT_S
             ):
                 self.in_raw_repl = True
+                self.serial.heard.clear()
                 return
 
     def run_line(self, line: str) -> bytes:
@@ -395,11 +429,11 @@ class BoardPrompt(SerialTransport):
         return bytes(self.serial.pop_bytes(newline_index + 1)).decode(errors="replace").strip()
 
     def _read_byte(self) -> bytes:
-        """Reads one byte. Raises RigError if the program failed with an OSError, UnresponsiveError if otherwise."""
+        """Reads one byte. Raises RigError if the program failed with an OSError, ProgramFailedError if not."""
         byte: bytes = self.serial.read(1)
         if byte == CTRL_D:
             error_text = self.read_until(1, CTRL_D)[:-1].decode(errors="replace").strip()
             reason = error_text.splitlines()[-1] if error_text else "the program ended early"
-            error_class = RigError if reason.startswith("OSError") else UnresponsiveError
+            error_class = RigError if reason.startswith("OSError") else ProgramFailedError
             raise error_class(f"board {self.board}: {reason}", definite=False)
         return byte

@@ -66,9 +66,10 @@ BLOCK_ANSWER, LINE_ANSWER = ".", "line"  # kinds of answers
 
 @dataclass(frozen=True)
 class FlashTarget:
-    """A board to flash. config: its config.json. no_prompt_advice: shown if it has no MicroPython.
+    """A board to flash. config: its config.json. no_prompt_advice: how to install MicroPython on it.
 
     is_freshly_reset: its chip was reset, and no program has run since.
+    is_remote: it is plugged into another machine, and `port` only leads there.
     """
 
     board: str
@@ -78,6 +79,7 @@ class FlashTarget:
     config: Mapping[str, Any]
     no_prompt_advice: str = ""
     is_freshly_reset: bool = False
+    is_remote: bool = False
 
 
 class HeapHeldError(UnresponsiveError):

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ...config.rig.file import Rig
 from ...contracts import Gateway
 from ...errors import RigError, run_all_collecting_errors
+from ..flashing.releases import MIN_MICROPYTHON_VERSION
 from .connection import GatewayUnreachableError, UnknownNameError
 from .service import START_TIMEOUT_S, SystemdService, find_python, start_service
 from .setup import ON_GATEWAY_FOLDER, SERIAL_TOOL, GatewayFile, install_files, serial_agent_path
@@ -24,7 +25,6 @@ SERVICE_NAME = "brownout-board"
 REFUSED_LOGIN_TIMEOUT_S = 16.0  # long enough for five logins, with the growing delay between them
 RETRY_INTERVAL_S = 0.2
 NAME_GRACE_SHARE = 0.5  # of the boot time: how much later its name may appear
-MIN_MICROPYTHON_VERSION = (1, 24)
 # A reset kills all of the unit's processes. systemd restarts the unit a second later.
 JIG_COMMANDS = {"reset": ("systemctl", "--user", "kill", "--signal=KILL", f"{SERVICE_NAME}.service")}
 INSTALL_ADVICE = (

@@ -12,7 +12,7 @@ from ...config.rig.file import Rig
 from ...config.rig.ledger import read_set_aside_boards
 from ...errors import RigError, UsageError
 from ..flashed import FlashedLabKind
-from ..kinds import DoctorCheck
+from ..kinds import DoctorCheck, SkippedCheck
 from ..lab import Lab, LabSetup
 from ..speed import rig_with_slowest_pace
 from . import gateways_needing_netem, require_gateway
@@ -78,7 +78,7 @@ class BenchKind(FlashedLabKind):
         from .. import doctor
 
         if reason := read_set_aside_boards(self.rig.source).get(board.name):
-            return reason
+            return SkippedCheck(reason)
         require_gateway(self.rig, board.name)
         return (
             doctor.check_computer(self.rig, board) if board.computer else doctor.check_port_at_gateway(self.rig, board)

@@ -21,14 +21,21 @@ from pathlib import Path
 from brownout_node.transport.serial import HostDecoder
 from mpremote.transport import TransportError
 
-from ...config.rig.boards import COMPUTER_MODEL, NETWORK_PORT_PREFIXES, BoardSpec, GatewaySpec, load_board_models
+from ...config.rig.boards import (
+    COMPUTER_MODEL,
+    NETWORK_PORT_PREFIXES,
+    BoardSpec,
+    GatewaySpec,
+    load_board_model,
+    load_board_models,
+)
 from ...contracts import Gateway
 from ...errors import RigError
 from ...hardware.flashing.board_heap import STOCK_ESP32_RAM_BYTES, BoardHeap, has_room_for_connection
-from ...hardware.flashing.install_advice import detect_esp32_model, format_install_advice
+from ...hardware.flashing.board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, read_board_output
+from ...hardware.flashing.install_advice import detect_esp32_model, format_install_advice, format_remedy
 from ...hardware.flashing.prompt import (
     BLANK_CHIP_MESSAGES,
-    CTRL_D,
     INTERRUPT_RESPONSE,
     READ_BYTES,
     BoardBusyError,
@@ -36,9 +43,9 @@ from ...hardware.flashing.prompt import (
     InterruptIgnoredError,
     NoPromptError,
 )
+from ...hardware.flashing.releases import OLDEST_LOADING_VERSION, describe_old_release, is_older_than
 from ...hardware.gateway.connection import LocalGateway
 from ...hardware.transport.cable import open_port, require_local_port
-from ...history.consoles.lines import ConsoleLineReader
 from ...on_gateway.serial_agent import GatewayPort
 from ...util.serial_path import SerialPath, control_line_states
 from ...util.toml_writer import format_table
@@ -48,7 +55,13 @@ from .port_forwarding import PortForwarder
 IDENTIFY_SCRIPT = """
 import gc, json, sys
 from binascii import hexlify
-said = {"platform": sys.platform, "machine": sys.implementation._machine, "version": sys.version, "radio": False}
+said = {"platform": sys.platform, "version": sys.version, "radio": False}
+try:
+    said["machine"] = sys.implementation._machine
+except AttributeError:  # before 1.19, whose sys.version does not name the release either
+    import os
+    said["machine"] = os.uname().machine
+    said["version"] = "MicroPython v%d.%d.%d" % tuple(sys.implementation.version[:3])
 said["heap"], said["bits"] = gc.mem_alloc() + gc.mem_free(), 64 if sys.maxsize >> 31 else 32
 try:
     import machine
@@ -63,7 +76,7 @@ except ImportError:
 try:
     import esp32
     said["ram"] = sum(region[0] for region in esp32.idf_heap_info(esp32.HEAP_DATA))
-except ImportError:
+except (ImportError, AttributeError):
     pass
 try:
     import brownout_rom
@@ -79,6 +92,7 @@ name = "desk"
 description = "boards at this machine"
 """
 LISTEN_S = 1.5  # how long to listen to a port before sending anything
+LOOP_LISTEN_S = 8.0  # how much longer to listen to a board that has failed, to see whether it keeps restarting
 SEARCH_LISTEN_S, POLL_S = 9.0, 0.2  # Brownout's firmware repeats an event that nobody has acknowledged every 8 s
 
 
@@ -96,6 +110,24 @@ class PortIdentity:
     is_foreign: bool = False  # it keeps its own firmware
     has_room_for_tls: bool = True
     has_room_for_wifi: bool = True  # beside the default protocols
+    output: BoardOutput = BoardOutput()  # what the board printed, if it has its own firmware or a trouble
+    is_remote: bool = False
+
+    def describe_problem(self) -> str:
+        """The problem, with what the board printed and the remedy."""
+        model = load_board_model(self.model) if self.model else None
+        return self.output.explain(self.problem, format_remedy(self.output, model, "" if self.is_remote else self.port))
+
+    def describe_old_release(self) -> str:
+        """Empty unless the board's MicroPython is too old."""
+        if not self.model:
+            return ""
+        advice = format_install_advice(load_board_model(self.model), "b1", "" if self.is_remote else self.port)
+        return describe_old_release(self.version, advice)
+
+    @property
+    def can_be_flashed(self) -> bool:
+        return bool(self.model) and not is_older_than(self.version, OLDEST_LOADING_VERSION)
 
 
 def list_ports(paths: Sequence[str] = (), gateway: Gateway | None = None) -> list[str]:
@@ -132,14 +164,29 @@ def identify_by_listening(port: str) -> PortIdentity:
     try:
         with open_port(port, 115_200, keep_input=True) as cable:
             cable.timeout = LISTEN_S
-            output = cable.read(READ_BYTES)
+            data = cable.read(READ_BYTES)
+            output = read_board_output(data)
+            is_blank = any(marker in data for marker in BLANK_CHIP_MESSAGES)
+            if not is_blank and not is_micropython(port, data):
+                cable.timeout = POLL_S
+                deadline_s = time.monotonic() + LOOP_LISTEN_S
+                while output.is_worth_more_listening and time.monotonic() < deadline_s:
+                    data = (data + cable.read(READ_BYTES))[-MAX_OUTPUT_BYTES:]
+                    output = read_board_output(data)
     except (RigError, OSError) as error:
         return PortIdentity(port, problem=str(error))
-    is_blank = any(marker in output for marker in BLANK_CHIP_MESSAGES)
-    lines = [line for line in ConsoleLineReader().feed(output) if line.strip()]
-    if lines and not is_blank and not is_micropython(port, output):
-        return PortIdentity(port, console_line=lines[-1].strip(), is_foreign=True)
+    if output.trouble is Trouble.DAMAGED_FILES or (output.lines and not is_blank and not is_micropython(port, data)):
+        return _identify_by_output(port, output)
     return identify_by_prompt(port, try_boot_loader=is_blank)
+
+
+def _identify_by_output(port: str, output: BoardOutput) -> PortIdentity:
+    """A device that prints and gives no prompt runs its own firmware, unless it shows that it does not work."""
+    if output.has_lasting_trouble:
+        return PortIdentity(port, problem=f"port {port}: the board does not run", output=output)
+    return PortIdentity(
+        port, console_line=output.lines[-1].strip() if output.lines else "", is_foreign=True, output=output
+    )
 
 
 def identify_if_micropython(port: str) -> PortIdentity:
@@ -162,21 +209,23 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
     try:
         with BoardPrompt("", port) as prompt:
             description = json.loads(prompt.exec(IDENTIFY_SCRIPT).decode())
-            prompt.exit_raw_repl()
-            prompt.serial.write(CTRL_D)
+            output = prompt.restart_program()
     except BoardBusyError as error:
-        return PortIdentity(port, problem=f"{error}; ask again".replace("board  at", "port"))
+        problem = f"{error.problem}; ask again".replace("board  at", "port")
+        return PortIdentity(port, problem=problem, output=error.output)
     except InterruptIgnoredError as error:
-        return PortIdentity(port, console_line=error.last_line, is_foreign=True)
-    except NoPromptError:
+        return _identify_by_output(port, error.output)
+    except NoPromptError as error:
         problem = _probe_for_install_advice(port) if try_boot_loader else ""
-        return PortIdentity(port, problem=problem, is_foreign=not problem)
+        return PortIdentity(port, problem=problem) if problem else _identify_by_output(port, error.output)
     except RigError as error:
         return PortIdentity(port, problem=str(error).replace("board  at", "port"))
     except (TransportError, OSError, ValueError) as error:
-        return PortIdentity(port, problem=f"port {port}: {error or type(error).__name__}")
+        return PortIdentity(port, problem=f"port {port}: {error or type(error).__name__}", output=prompt.read_output())
     model = "virtual" if description["platform"] == "virtual" else model_for_machine(description["machine"])
     problem = "" if model else f"port {port}: {description['machine']} is not a board that Brownout knows"
+    if output.has_lasting_trouble:
+        problem = problem or f"port {port}: the board does not start its program"
     ram_bytes = description.get("ram")
     if model == "virtual" and ram_bytes is not None:  # it imitates a stock ESP32
         ram_bytes = STOCK_ESP32_RAM_BYTES
@@ -190,6 +239,7 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
         problem,
         has_room_for_tls=has_room_for_connection(heap, ram_bytes, tls=True),
         has_room_for_wifi=has_room_for_connection(heap, ram_bytes, tls=False),
+        output=output,
     )
 
 
@@ -306,6 +356,7 @@ def identify_remote_ports(
                 identity,
                 port=remote_by_local[identity.port],
                 problem=identity.problem.replace(identity.port, remote_by_local[identity.port]),
+                is_remote=True,
             )
             for identity in identify_ports(list(remote_by_local), identify)
         ]

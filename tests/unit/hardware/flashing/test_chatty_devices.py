@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import termios
 import threading
 import time
-import tty
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -31,41 +28,7 @@ from brownout.hardware.flashing.session import FlashTarget
 from brownout.hardware.transport.cable import open_port
 from brownout.labs.desk.ports import identify_ports
 from brownout_node.transport.serial import MESH, encode_to_host, events_payload
-
-# what was heard, and the seconds since the last time -> what the device says
-Responder = Callable[[bytes, float], bytes]
-
-
-@contextlib.contextmanager
-def fake_serial_device(respond: Responder, *, reads_input: bool = True, interval_s: float = 0.02) -> Iterator[str]:
-    """A port behind which something says what `respond` returns, again and again."""
-    device_fd, port_fd = os.openpty()
-    tty.setraw(port_fd)
-    os.set_blocking(device_fd, False)
-    stop = threading.Event()
-
-    def emulate_device() -> None:
-        last_input_at = time.monotonic()
-        while not stop.is_set():
-            received = (
-                os.read(device_fd, 4096) if reads_input and select.select([device_fd], [], [], interval_s)[0] else b""
-            )
-            now = time.monotonic()
-            with contextlib.suppress(BlockingIOError):
-                os.write(device_fd, respond(received, now - last_input_at))
-            last_input_at = now if received else last_input_at
-            if not reads_input:
-                stop.wait(interval_s)
-
-    thread = threading.Thread(target=emulate_device)
-    thread.start()
-    try:
-        yield os.ttyname(port_fd)
-    finally:
-        stop.set()
-        thread.join()
-        os.close(device_fd)
-        os.close(port_fd)
+from fake_devices import fake_serial_device
 
 
 @pytest.mark.rest

@@ -1,0 +1,157 @@
+"""Watches a board start after an image was written to it, until it runs or has shown why it does not.
+
+It only listens to other firmware. MicroPython is asked for its banner, which names the release, and is interrupted only
+if it runs a program that the board had before. Must not write to the flash.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from dataclasses import dataclass
+
+import serial
+
+from .board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, read_board_output
+from .install_advice import format_remedy_for_chip
+
+CONSOLE_BAUD_RATE = 115_200
+POLL_S, ASK_INTERVAL_S = 0.1, 0.5
+OTHER_FIRMWARE_S = 2.0  # how long to listen to firmware that has no prompt
+LOOP_LISTEN_S = 10.0  # the same, once it has failed or restarted
+PROBE_AFTER_S = 1.5  # by then, a chip that has started has printed something
+INTERRUPT_AFTER_S = 5.0
+PROMPT_TIMEOUT_S = 30.0  # includes making the file system, and the time for somebody to press RESET
+PORT_TIMEOUT_S = 10.0  # a chip's own USB port disappears while the chip restarts
+
+ASK_FOR_BANNER, INTERRUPT, SOFT_RESET = b"\x02", b"\x03", b"\x04"
+MAKES_FILE_SYSTEM = b"Performing initial setup"  # an interrupt would leave the file system half made
+BANNER = re.compile(rb"MicroPython (\S{1,60}) on \d{4}-\d\d-\d\d;.*?>>> ", re.DOTALL)
+# The command SYNC and the beginning of its answer, from "Serial Protocol" in esptool's documentation.
+SYNC_COMMAND = b"\xc0\x00\x08\x24\x00\x00\x00\x00\x00\x07\x07\x12\x20" + b"\x55" * 32 + b"\xc0"
+SYNC_ANSWER = b"\xc0\x01\x08"
+PRESS_RESET = "it stays in its boot loader; press its RESET button"
+
+
+@dataclass(frozen=True)
+class StartResult:
+    """release: such as "MicroPython v1.27.0". problem: why it does not run. note: why that is not known."""
+
+    release: str = ""
+    problem: str = ""
+    note: str = ""
+
+
+class BoardConsole:
+    """A board's port, which is opened again whenever it has gone. port: one that is open already."""
+
+    def __init__(self, find_port: Callable[[], str], port: serial.Serial | None = None) -> None:
+        self._find_port, self._port = find_port, port
+        self.last_seen_s = time.monotonic()
+
+    @property
+    def is_open(self) -> bool:
+        return self._port is not None
+
+    def exchange(self, data: bytes) -> bytes:
+        """Sends the data, and returns what arrives within a moment."""
+        try:
+            if self._port is None:
+                self._port = serial.serial_for_url(self._find_port(), CONSOLE_BAUD_RATE, exclusive=True)
+            if self._port.timeout != POLL_S:
+                self._port.timeout = POLL_S
+            if data:
+                self._port.write(data)
+            received: bytes = self._port.read(MAX_OUTPUT_BYTES)
+        except OSError:
+            self.close()
+            time.sleep(POLL_S)  # there is no notification when a port appears
+            return b""
+        self.last_seen_s = time.monotonic()
+        return received
+
+    def close(self) -> None:
+        if self._port is not None:
+            with suppress(OSError):
+                self._port.close()
+        self._port = None
+
+
+def watch_start(
+    console: BoardConsole, chip: str, port_name: str, *, is_micropython: bool, tell_user: Callable[[str], None]
+) -> StartResult:
+    """Closes the console afterwards. tell_user: called if somebody has to press RESET, while this keeps waiting."""
+    with closing(console):
+        watch = _StartWatch(console, is_micropython, tell_user)
+        while not watch.is_over():
+            watch.listen_and_ask()
+        if banner := BANNER.search(watch.data):
+            if watch.has_interrupted:
+                console.exchange(SOFT_RESET)  # starts the board's own program again
+            return StartResult(release=f"MicroPython {banner[1].decode(errors='replace')}")
+        is_port_gone = not console.is_open
+
+    output = watch.output
+    if watch.is_in_boot_loader:
+        return StartResult(problem=PRESS_RESET) if is_micropython else StartResult(note=PRESS_RESET)
+    if output.has_lasting_trouble:
+        return StartResult(problem=output.explain("it does not run", format_remedy_for_chip(output, chip, port_name)))
+    if not is_micropython:
+        return StartResult(note=output.explain("it has started") if output.trouble else "")
+    if is_port_gone and output.trouble is None:
+        # MicroPython's USB port may have another name than the boot loader's.
+        return StartResult(note="its port has not come back, so it was not seen to start; `brownout rig new` finds it")
+    advice = format_remedy_for_chip(output, chip, port_name) if output.lines else "Press its RESET button"
+    return StartResult(problem=output.explain(f"it gives no prompt within {PROMPT_TIMEOUT_S:.0f} s", advice))
+
+
+class _StartWatch:
+    """What has been heard from a board since its restart, and what to send it next."""
+
+    def __init__(self, console: BoardConsole, is_micropython: bool, tell_user: Callable[[str], None]) -> None:
+        self._console, self._is_micropython, self._tell_user = console, is_micropython, tell_user
+        self._start_s = self._asked_at_s = self._booted_at_s = time.monotonic()
+        self.data, self.output = b"", BoardOutput()
+        self.has_interrupted = self.is_in_boot_loader = False
+
+    def is_over(self) -> bool:
+        now_s = time.monotonic()
+        if BANNER.search(self.data) or self.output.has_lasting_trouble:
+            return True
+        if self._is_micropython:
+            return now_s - self._start_s > PROMPT_TIMEOUT_S or now_s - self._console.last_seen_s > PORT_TIMEOUT_S
+        return now_s - self._start_s > (LOOP_LISTEN_S if self.output.may_be_looping else OTHER_FIRMWARE_S)
+
+    def listen_and_ask(self) -> None:
+        received = self._console.exchange(self._choose_question())
+        if not received:
+            return
+        self.data = (self.data + received)[-MAX_OUTPUT_BYTES:]
+        self.output = read_board_output(self.data)
+        if SYNC_ANSWER in self.data or self.output.trouble is Trouble.BOOT_LOADER:
+            if self._is_micropython and not self.is_in_boot_loader:
+                self._tell_user(PRESS_RESET)
+            # What it prints after the press is judged on its own.
+            self.is_in_boot_loader, self.data, self.output = True, b"", BoardOutput()
+        elif self.is_in_boot_loader and b"entry 0x" in self.data:
+            self.is_in_boot_loader, self._booted_at_s = False, time.monotonic()
+
+    def _choose_question(self) -> bytes:
+        now_s = time.monotonic()
+        if now_s - self._asked_at_s < ASK_INTERVAL_S:
+            return b""
+        self._asked_at_s = now_s
+        running_s = now_s - self._booted_at_s
+        if self.is_in_boot_loader:
+            return ASK_FOR_BANNER if self._is_micropython else b""
+        if not self.data and PROBE_AFTER_S <= running_s < PROBE_AFTER_S + 2 * ASK_INTERVAL_S:
+            return SYNC_COMMAND
+        if not self._is_micropython:
+            return b""
+        # A board with its own USB port prints its banner before anybody listens. At the prompt, Ctrl-B repeats it.
+        if running_s < INTERRUPT_AFTER_S or (MAKES_FILE_SYSTEM in self.data and running_s < PROMPT_TIMEOUT_S - 5):
+            return ASK_FOR_BANNER
+        self.has_interrupted = True
+        return INTERRUPT + ASK_FOR_BANNER
