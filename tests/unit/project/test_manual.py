@@ -461,7 +461,7 @@ def test_every_fault_kind_has_documented_proof() -> None:
 def test_performance_page_names_every_benchmark() -> None:
     from brownout.cli.benchmarks import BENCHMARKS
 
-    page = read_page(DOCS / "performance.md")
+    page = read_page(DOCS / "performance.md") + read_page(DOCS / "internals/benchmarks.md")
     named = set(re.findall(r"^\| `([a-z-]+)` \|", page, re.MULTILINE)) | set(
         re.findall(r"`brownout benchmark ([a-z-]+)`", page)
     )
