@@ -118,6 +118,9 @@ class Degraded:
             stamp = self.clock.told()
             self._events.append(codec.encode_event(self.boot, self._event_sequence, self.now_ms, stamp, kind, fields))
 
+    def count_pending_bytes(self):
+        return sum([len(data) for _client, data in self._messages])
+
     def take_ready(self):
         if not (self._messages or self._events):
             return None

@@ -1,10 +1,11 @@
 # mypy: disable-error-code="attr-defined"
 """The work of a board between two waits. The shell and the simulator both run it, each with its own clock and links.
 
-All messages that have arrived are received together, followed by one step. A write that failed because of a weak supply
-is retried. If the flash or the heap has failed, degraded.py replaces the node. Any other error in a protocol is raised
-and ends the boot: a replica that continues in an unknown state is worse than one that is down. Must not wait, read a
-clock or touch a socket, and must not interpret any message except the controller's TRAP.
+All messages that have arrived are received together, followed by one step; by several if their effects are large. A
+write that failed because of a weak supply is retried. If the flash or the heap has failed, degraded.py replaces the
+node. Any other error in a protocol is raised and ends the boot: a replica that continues in an unknown state is worse
+than one that is down. Must not wait, read a clock or touch a socket, and must not interpret any message except the
+controller's TRAP.
 """
 
 from .core import const, schema
@@ -16,6 +17,7 @@ UNSTEADY_MS = 50  # pause before rereading a flash whose reads were inconsistent
 MAINTAIN_TICKS = 8  # the journal is maintained at least this often, even if no tick is quiet
 _RETRY_DELAYS_MS = (50, 200, 800, 2000)  # pauses between attempts to write; each attempt uses up a page
 _MAX_RETRIES = const(4)
+_MAX_STEP_BYTES = const(2048)  # a step takes no further message once its effects are this large
 
 
 class Replica:
@@ -69,11 +71,17 @@ class Replica:
         """Receives all queued messages, then takes a step. Returns whether it had effects, or None if it failed."""
         node = self.node
         inbox = self.inbox
+        had_effects = False
         try:
             now_ms = self.now()
             if inbox:
                 self.inbox = []
+                is_first = True
                 for source, data in inbox:
+                    if not is_first and node.count_pending_bytes() >= _MAX_STEP_BYTES:
+                        had_effects = step(self, self, self._send, self.telemetry.add, self._after)
+                        self._ready = None
+                    is_first = False
                     self.received += 1
                     node.receive(source, data, now_ms)
                     if self.between_messages is not None:
@@ -82,7 +90,7 @@ class Replica:
                 self.hooks.wake(now_ms)
             if tick:
                 node.tick(now_ms)
-            had_effects = step(self, self, self._send, self.telemetry.add, self._after)
+            had_effects = step(self, self, self._send, self.telemetry.add, self._after) or had_effects
             self._ready = None
             if self._write_retries:
                 self._report_flash_wait()

@@ -9,7 +9,10 @@ reboot outranks everything that the board saw before. Must not read a hardware c
 from . import codec, schema
 
 _CEILING_MARGIN = 1 << 32  # the ceiling is set 2**16 ms ahead, so a busy board writes it about once a minute
-_MAX_AHEAD_MS = 1 << 38  # 8.7 years: only a lie or a bit error puts another clock that far ahead of this one
+# A board without a journal begins at 0, so it must believe any age that a cluster can have. Each boot adds a minute to
+# the clock, so even a boot every second for ten years stays below this one. Stamps end at four times as much.
+_MAX_AGE_MS = 1 << 45
+_MAX_AHEAD_MS = 1 << 38  # beyond that age, only a lie or a bit error puts another clock this far ahead
 
 
 class Clock:
@@ -43,7 +46,7 @@ class Clock:
         the update that carries it, because no later write could overwrite that update.
         """
         ahead_ms = (stamp >> 16) - self._base_ms - self._node.now_ms
-        if ahead_ms > _MAX_AHEAD_MS:
+        if ahead_ms > _MAX_AHEAD_MS and stamp >> 16 > _MAX_AGE_MS:
             self.refused += 1
             return False
         if ahead_ms > 0:

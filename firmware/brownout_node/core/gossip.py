@@ -21,9 +21,14 @@ these updates.
 - Such a board has also forgotten its last updates, so no vector may cover them while they are still on their way. A
   rumour therefore adds no key if it is older than a tombstone that this board has vouched for (the "horizon"). If any
   board really holds that update, a repair brings it.
+- If no vector covers one of its tombstones, no board could ever drop that. Repairs bring it back to its writer, which
+  issues it again under a new number. The stamp and the writer stay, so it wins against the same updates as before.
+- A board whose range of numbers is used up begins a new lineage too. Vectors keep a writer's highest few lineages, and
+  those of which the board holds an update. The others are dropped once all boards have the same store.
 - With a topology, a board talks only to its neighbours. Unless those are all boards, it never drops a tombstone.
 - Clients cannot add a key beyond config.store_keys, tombstones included. Concurrent writers may exceed that together,
-  so merging allows half as many again. An update that does not fit is not counted as seen.
+  so merging allows half as many live keys again. Tombstones may fill all slots, since none is dropped before every
+  board has taken it. An update that does not fit is not counted as seen.
 
 A write must not be acknowledged before it is persisted, and nothing here may expire by age.
 """
@@ -31,11 +36,16 @@ A write must not be acknowledged before it is persisted, and nothing here may ex
 import hashlib
 
 from . import codec, const, schema
-from .repair import Repair, add_within, advance, entries_of, known, line_of, load_vector, store_vector
+from .repair import Repair, add_within, advance, entries_of, known, line_of, load_vector, recent_lines, store_vector
 
 _ITEM_SPEC = "kvuuu"
 _MAX_RUMOUR_BYTES = const(440)  # room for items in a rumour: MAX_MESSAGE less the longest header
-_SLOT_COUNT = const(96)  # journal slots: 1.5 times the largest config.store_keys. Those for `base` follow them
+# The journal has two banks of slots for items. Each is followed by as many slots for their entries of `base`.
+_SLOT_COUNT = const(96)  # per bank: 1.5 times the largest config.store_keys
+_MAX_REISSUED = const(8)  # tombstones that a board issues again in one step
+_LINEAGE_STEP = const(8192)  # a new lineage lies up to this far above the last; chance keeps it from meeting a lost one
+_MAX_OUTDATED_LINES = const(32)  # beyond this many, they are dropped without waiting for the other boards
+_VECTOR_PAGES = const(14)
 _MAX_HIDDEN = const(8)  # entries of `base` that only the next boot needs; beyond that, the vector is persisted instead
 _MAX_LINES = const(280)
 _LINEAGE_SHIFT = const(24)
@@ -74,6 +84,8 @@ class Gossip:
         self._last_requests = []  # (client, request, status), latest last
         self._reported_hash = None
         self.empty_peers = 0  # until it is ready: a bit mask of the peers that have nothing to copy
+        self._agreeing_peers = 0  # a bit mask of the peers that have shown the same store since it last dropped a key
+        self.lines_per_writer = max(1, min(4, _MAX_LINES // 2 // len(config.roster)))
         self._restore_from_journal(stored)
         self.ready = self.ready or not self._peers
         self._repair = Repair(self, self._random)
@@ -95,8 +107,8 @@ class Gossip:
         packed = stored.get(schema.JOURNAL_GOSSIP_HORIZON)
         self.horizon = 0 if packed is None else codec.unpack("u", packed)[0]
         self._stored = dict(self.vector)  # the vector as persisted, which the next boot starts from
-        for slot in range(_SLOT_COUNT):
-            packed = stored.get(schema.JOURNAL_ITEM + slot)
+        for slot in range(3 * _SLOT_COUNT):
+            packed = None if slot // _SLOT_COUNT == 1 else stored.get(schema.JOURNAL_ITEM + slot)
             if packed is not None:
                 update = codec.unpack(_ITEM_SPEC, packed)
                 self.items[update[0]] = [update, slot, 0, 0]
@@ -140,13 +152,27 @@ class Gossip:
 
     def _write_key(self, key, value):
         node = self.node
-        number = self.vector[self._local_line] + 1
-        self.vector[self._local_line] = number
         stamp = node.clock.now()
-        self._persist_write_number()
+        number = self._take_number(0)
         self._store_update((key, value, stamp, node.board, number))
         node.emit(schema.WRITTEN, (key, value, stamp, number))
         self._push_early(None)
+
+    def _take_number(self, least):
+        """Returns the number for this board's next update, which is above `least`."""
+        board = self.node.board
+        vector = self.vector
+        number = vector[self._local_line]
+        higher_numbers = [vector[line] for line in vector if line & 1023 == board and line > self._local_line]
+        # A line with too many higher ones would count as outdated.
+        if number & _COUNT_MASK == _COUNT_MASK or number < least or len(higher_numbers) >= self.lines_per_writer:
+            self._persist_vector()  # from now on, only the vector says how far the old line goes
+            lineage = max(higher_numbers + [number, least]) >> _LINEAGE_SHIFT
+            number = (lineage + 1 + self._random.below(_LINEAGE_STEP)) << _LINEAGE_SHIFT
+            self._local_line = line_of(board, number)
+        vector[self._local_line] = number + 1
+        self._persist_write_number()
+        return number + 1
 
     # Time.
 
@@ -251,7 +277,8 @@ class Gossip:
         if entry is None:
             is_newer = self.vector.get(line, 0) < number  # otherwise it was deleted and forgotten since
             is_doubtful = stamp <= self.horizon and not repair
-            if is_newer and (is_doubtful or 2 * len(self.items) >= 3 * self.node.config.store_keys):
+            is_full = value is not None and 2 * self._live_count >= 3 * self.node.config.store_keys
+            if is_newer and (is_doubtful or is_full or len(self.items) >= 2 * _SLOT_COUNT):
                 return False
         else:
             is_newer = wire[2:] > entry[_UPDATE][2:]
@@ -273,7 +300,7 @@ class Gossip:
         if entry is None:
             used_slots = [other[_SLOT] for other in self.items.values()]
             slot = 0
-            while slot in used_slots:
+            while slot in used_slots or slot // _SLOT_COUNT == 1:
                 slot += 1
         else:
             slot = entry[_SLOT]
@@ -334,6 +361,7 @@ class Gossip:
             self.settle(key)
         update, slot, _pushes, _seen_by = self.items.pop(key)
         self._update_state_hash(update, -1)
+        self._agreeing_peers = 0
         self.node.persist(schema.JOURNAL_ITEM + slot, None)
         self.node.emit(schema.FORGOTTEN, (key, update[2], update[3]))
 
@@ -361,7 +389,10 @@ class Gossip:
         if should_persist or not self.ready:  # it has missed tombstones that the peer has dropped
             self._raise_horizon(self.node.clock.now())
         number = self.vector[self._local_line]
+        old_lines = list(self.vector)
         advance(self.vector, entries_of(vector), self.node.config.names)
+        if self.ready and len(self.vector) > len(old_lines):  # the peer may still have lines that were dropped here
+            self._drop_outdated_lines(old_lines)
         for updates in (keys, self.base):
             for key in sorted(updates):
                 if key in self.items:
@@ -372,6 +403,46 @@ class Gossip:
         covered_keys = [key for key in self.base if known(self.vector, self.items[key][_UPDATE])]
         if should_persist or len(covered_keys) > _MAX_HIDDEN:
             self._persist_vector()
+        self._reissue_orphans()
+
+    def _reissue_orphans(self):
+        """Gives new numbers to the tombstones whose writer has lost its journal, or has left the roster."""
+        node = self.node
+        orphans = []
+        for entry in self.items.values():
+            update = entry[_UPDATE]
+            is_ours = update[3] == node.board or update[3] not in node.config.names
+            if update[1] is None and is_ours and not known(self.vector, update):
+                orphans.append(update)
+        for key, _value, stamp, _writer, old_number in sorted(orphans)[:_MAX_REISSUED]:
+            update = (key, None, stamp, node.board, self._take_number(old_number))
+            self._store_update(update)
+            node.emit(schema.MERGED, update + (True,))
+
+    def _drop_outdated_lines(self, kept_lines):
+        """Drops the outdated lines of which no update is held, except `kept_lines`. Returns whether there were any."""
+        recent = recent_lines(self.vector, self.lines_per_writer)
+        outdated = [line for line in self.vector if line not in recent and line != self._local_line]
+        if outdated:
+            updates = [entry[_UPDATE] for entry in self.items.values()] + list(self.base.values())
+            held_lines = [line_of(update[3], update[4]) for update in updates]
+            outdated = [line for line in outdated if line not in held_lines and line not in kept_lines]
+        for line in outdated:
+            del self.vector[line]
+        return bool(outdated)
+
+    def note_comparison(self, source, is_same):
+        """Drops outdated lines once all peers have shown the same store, since none of them then has a deleted key."""
+        peers = self.node.config.neighbours or self._peers
+        self._agreeing_peers |= is_same << peers.index(source)
+        is_crowded = len(self.vector) > self.lines_per_writer * (len(self._peers) + 1) + _MAX_OUTDATED_LINES
+        if is_crowded or self._agreeing_peers == (1 << len(peers)) - 1:
+            self._agreeing_peers = 0
+            if self._drop_outdated_lines(()):
+                self._raise_horizon(self.node.clock.now())  # late rumours of these lines would seem new
+                for page in range(_VECTOR_PAGES):
+                    self.node.persist(schema.JOURNAL_GOSSIP_VECTOR + page, None)
+                self._persist_vector()
 
     def note_empty(self, source):
         """Stops waiting for a copy once no board is left that could have one."""
@@ -382,7 +453,7 @@ class Gossip:
 
     def note_seen(self, source, vector):
         """Marks the tombstones that the vector of `source` covers, and drops those that every board has seen."""
-        for line in vector:
+        for line in recent_lines(vector, self.lines_per_writer):
             if line & 1023 == source and vector[line] > self.vector.get(line, 0):
                 return
         has_purged = False

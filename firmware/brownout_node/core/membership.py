@@ -26,6 +26,7 @@ _HELPER_COUNT = const(3)
 _MAX_UPDATES = const(8)  # per message, as in the schema
 _MAX_RELAYS = const(8)  # outstanding pings on behalf of other boards; beyond that, the oldest is dropped
 _MAX_RETURNS = const(4)  # acted on per probe period, so that the end of a large split causes no stampede
+_MAX_PING_NUMBER = const(0x3FFFFFFF)  # the largest small integer of a 32-bit board
 _MAX_INCARNATION = const(0x3FFFFFFF)  # no board boots or refutes that often, so a higher incarnation is ignored
 
 
@@ -203,7 +204,7 @@ class Membership:
                     break
 
     def _send_ping(self, index):
-        self._ping_number += 1
+        self._ping_number = self._ping_number % _MAX_PING_NUMBER + 1
         self._send(index, schema.PING, (self._ping_number,))
         return self._ping_number
 

@@ -222,6 +222,17 @@ class Node:
         self.emit(kind, fields)
         self._events[-1] = codec.encode_event(self.boot, self._event_sequence, at_ms, self.clock._last, kind, fields)
 
+    def count_pending_bytes(self):
+        """The size of the effects since the last take_ready."""
+        size = 0
+        for _key, value in self._records:
+            size += len(value or b"")
+        for _to, data in self._messages:
+            size += len(data)
+        for data in self._events:
+            size += len(data)
+        return size
+
     # native
     def take_ready(self):
         """The effects since the last call, (records, messages, events), as lists; None if there are none."""

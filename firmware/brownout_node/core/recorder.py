@@ -27,9 +27,10 @@ since the previous entry (5 bits; 31 means that a number with the remainder foll
              STORED   size and bytes of what stored_state() returns
              BACK     milliseconds by which the time went backwards
 
-Once a piece has been left out, the rest of the boot cannot be replayed. So that the next boot can, the recorder then
-sends the journal instead: every value once, and each again when it changes. These pieces have offsets from VALUES_AT
-on, and hold parts of values: key, offset in the value and size as numbers, then the bytes.
+Once a piece has been left out, or the stream has VALUES_AT bytes, the rest of the boot cannot be replayed. So that the
+next boot can, the recorder then sends the journal instead: every value once, and each again when it changes. These
+pieces have offsets from VALUES_AT on, and hold parts of values: key, offset in the value and size as numbers, then the
+bytes.
 
 Numbers are varints (7 bits per byte, low bits first). CRCs are big-endian.
 """
@@ -300,6 +301,8 @@ class RecordedNode(Node):
         stream += struct.pack(">I", self.output)
         self._stream = bytearray()
         self._pages = 0
+        if self._unsent_keys is None and self._sent_bytes + len(stream) >= VALUES_AT:
+            self._unsent_keys = set(self._stored.keys(0, 0x10000000))
         if self._unsent_keys is not None:
             return self._send_values()
         for offset in range(0, len(stream), _MAX_CHUNK_BYTES):

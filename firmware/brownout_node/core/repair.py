@@ -7,7 +7,8 @@ update that its vector covers, or a replacement that the vector also covers.
 In each sync period a board sends its vector, in pages, to one peer (SYNC). The peer answers with one page of missing
 items, and says how far they complete each line (REPAIR). The puller asks again with a tentative vector, which it adopts
 only after the last page. If the peer lacks updates, it pulls in turn. Between messages, the answering side keeps only
-the pages of one vector. Items after a gap, which no vector covers, are added four at a time while the states differ.
+the pages of one vector. Items after a gap, which no vector covers, are added four at a time: live ones while the states
+differ, and tombstones always, since the digest leaves them out.
 
 With `catch_up_early`, a board that has a reason does not wait for the period. It sends its vector to several peers as a
 "comparison", a SYNC of exchange 0. Only those that are ahead answer, and without items, so that a slow board is not
@@ -23,7 +24,7 @@ _MAX_ITEMS = const(4)  # per message, as in the schema
 _MAX_CLAIMS = const(12)
 _ENTRIES_PER_PAGE = const(40)
 _MAX_BATCH_BYTES = const(280)  # room for items: MAX_MESSAGE less the longest header and 12 of the longest entries
-_MAX_ENTRIES = const(280)  # per vector: one for each writer, and one for each journal that a writer lost
+_MAX_ENTRIES = const(280)  # per vector: one for each line
 _MAX_PAGES = const(14)
 _MAX_ATTEMPTS = const(4)
 _COMPARISON = const(0)  # in place of an exchange's number, which is never 0
@@ -58,6 +59,20 @@ def advance(vector, entries, names):
             vector[line] = number
             has_advanced = True
     return has_advanced
+
+
+def recent_lines(vector, count):
+    """The vector without the outdated lines: it has the `count` highest lines of each writer."""
+    if not vector or max(vector) < 1024:  # every writer still has its first line
+        return vector
+    recent = {}
+    counts = {}
+    for line in sorted(vector, reverse=True):
+        writer = line & 1023
+        if vector[line] & _COUNT_MASK and counts.get(writer, 0) < count:
+            counts[writer] = counts.get(writer, 0) + 1
+            recent[line] = vector[line]
+    return recent
 
 
 def pages_of(vector):
@@ -117,6 +132,7 @@ class Repair:
         self.is_copy = False  # whether the peer sends its whole state
         self.boot = 0  # the peer's boot number, once it has answered
         self._is_reply = False  # the peer need not pull from us in turn
+        self._is_whole = True  # whether all its updates so far were merged
         self._attempts = 0
         self._has_just_requested = False
         self._next_peer = None  # a peer that is known to be ahead, to pull from after this repair
@@ -184,13 +200,14 @@ class Repair:
         self.is_copy = is_copy
         self.boot = 0
         self._is_reply = is_reply
+        self._is_whole = True
         self._attempts = 0
         self._send_sync()
 
     def _send_sync(self):
         self._attempts += 1
         self._has_just_requested = True
-        self._exchange += 1
+        self._exchange = self._exchange % (1 << 28) + 1
         if self._gossip.horizon:
             self._exchange |= _HAS_HORIZON
         digest = None if self._is_reply else self._gossip.digest()
@@ -216,21 +233,25 @@ class Repair:
             return
         self.boot = boot
         self._node.clock.observe(stamp)  # later writes here must outrank all that the peer has forgotten
-        all_merged = True
         has_advanced = advance(self._vector, versions, self._names)
         for update in items:
-            all_merged = self._gossip.merge(update, True) and all_merged
-            if known(self._vector, update):
+            is_new_tombstone = update[1] is None and update[0] not in self._gossip.items
+            is_covered = known(self._vector, update)
+            if not self._gossip.merge(update, True):
+                self._is_whole = False  # it goes on, since later pages may bring tombstones that make room
+            elif is_new_tombstone and not is_covered:
+                self._next_peer = source  # it may have more of them than a page holds
+            if is_covered:
                 previous = self.items.get(update[0])
                 if previous is None or update[2:] > previous[2:]:
                     self.items[update[0]] = update
         self._attempts = 0
         self._is_reply = True
-        if all_merged and has_advanced and not is_last:
+        if has_advanced and not is_last:
             self._send_sync()
         else:
             self._peer = None
-            if all_merged and is_last:
+            if self._is_whole and is_last:
                 self._gossip.complete(self._vector, self.items, self.is_copy)
             if self._next_peer:
                 self._pull_soon(self._next_peer)
@@ -249,12 +270,15 @@ class Repair:
         if partial[2]:
             return
         gossip = self._gossip
-        lagging_lines = [line for line in vector if vector[line] > gossip.vector.get(line, 0)]
+        # Boards drop outdated lines at different times, so those do not show who is behind.
+        peer_lines = recent_lines(vector, gossip.lines_per_writer)
+        own_entries = entries_of(recent_lines(gossip.vector, gossip.lines_per_writer))
+        lagging_lines = [line for line in peer_lines if vector[line] > gossip.vector.get(line, 0)]
         if exchange == _COMPARISON:
             # All comparisons have the same number, so these pages may belong to two of them. They are only a hint.
             if lagging_lines:
                 self._pull_soon(source)
-            ahead = [entry for entry in entries_of(gossip.vector) if entry[1] > vector.get(line_of(*entry), 0)]
+            ahead = [entry for entry in own_entries if entry[1] > vector.get(line_of(*entry), 0)]
             if ahead and gossip.ready:
                 self._node.send(source, schema.REPAIR, (exchange, False, [], ahead[:_MAX_CLAIMS], 0))
             return
@@ -263,13 +287,15 @@ class Repair:
             self._send_repair(source, exchange, vector, states_differ)
         if is_reply:
             return  # the vector of a repair in progress is only tentative
+        are_level = entries_of(peer_lines) == own_entries
         if gossip.ready:
             gossip.note_seen(source, vector)
+            gossip.note_comparison(source, are_level and not states_differ)
         elif not vector:
             gossip.note_empty(source)
         if lagging_lines:
             self._pull_soon(source)
-        elif entries_of(vector) == entries_of(gossip.vector):
+        elif are_level:
             self._digest_mismatches = self._digest_mismatches + 1 if states_differ else 0
             if self._digest_mismatches > 1 and self._is_idle() and gossip.ready:
                 self._digest_mismatches = 0
@@ -287,7 +313,10 @@ class Repair:
         for update in updates:
             line = line_of(update[3], update[4])
             if vector.get(line, 0) < update[4]:
-                (covered if local_vector.get(line, 0) >= update[4] else uncovered).append((line, update[4], update))
+                if local_vector.get(line, 0) >= update[4]:
+                    covered.append((line, update[4], update))
+                elif states_differ or update[1] is None:
+                    uncovered.append((line, update[4], update))
         covered.sort()
         batch = []
         claims = []
@@ -308,7 +337,7 @@ class Repair:
                 claims.append((line & 1023, claim))
             if not is_last:
                 break
-        if is_last and states_differ:
+        if is_last:
             uncovered.sort()
             for entry in self._random.sample(uncovered, _MAX_ITEMS):
                 add_within(batch, entry[2], _MAX_BATCH_BYTES)

@@ -34,6 +34,7 @@ _PRECOMMITTING = const(2)  # has precommitted, waits for a quorum of precommits
 
 _MAX_EARLY_VOTES = const(16)  # early votes for the next height that are kept; further ones are dropped and resent later
 _MAX_VALUES = const(8)  # proposed values kept per height
+_MAX_OFFER_BYTES = const(1024)  # a step with this much output answers no more stale votes, which come in bursts
 _MAX_TIMEOUT_STEPS = const(10)  # time-outs grow with each round, up to this one
 _SLOTS = const(3)  # journal slots for proposed values: the locked, the valid and the prevoted one
 _DIGEST_INTERVAL_HEIGHTS = const(16)
@@ -218,7 +219,8 @@ class Vote:
         next_height = self.register.next_height
         if height < next_height:
             # A vote that arrives just after the decision is normal. A later one shows that its sender is behind.
-            if height + 1 < next_height or self.node.now_ms - self._decided_ms >= self.node.config.resend_ms:
+            is_behind = height + 1 < next_height or self.node.now_ms - self._decided_ms >= self.node.config.resend_ms
+            if is_behind and self.node.count_pending_bytes() < _MAX_OFFER_BYTES:
                 self.catchup.offer(source, height)
             return
         if height > next_height:

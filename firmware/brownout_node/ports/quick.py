@@ -168,17 +168,20 @@ def pack_fields(items, fields):
                 layout = ptr32(word)
                 if word & 3 or layout[0] != ptr32(samples[4])[0] or layout[1] & 1 or end > _BUFFER_BYTES - 9:
                     return _slow_pack(items, fields)
-                if layout[2] < 3 or layout[2] > 4:
+                if layout[2] < 2 or layout[2] > 4:
                     return _slow_pack(items, fields)
                 digits = ptr8(layout[3])
                 out[end] = 27
                 offset = 8
+                if layout[2] == 2:  # such as the uptime from day 13 to day 49
+                    out[end] = 26
+                    offset = 4
                 while offset:  # the highest byte first
                     offset -= 1
                     end += 1
                     out[end] = digits[offset] if offset < 2 * layout[2] else 0
                 end += 1
-                if out[end - 8] > 127:
+                if layout[2] > 2 and out[end - 8] > 127:
                     return _slow_pack(items, fields)
                 continue
             number = word >> 1

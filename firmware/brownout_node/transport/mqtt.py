@@ -58,6 +58,11 @@ def pause(wait_ms):
         wait_ms = time.ticks_diff(end, time.ticks_ms())
 
 
+def _has_passed(span_ms, since_ms):
+    # After 6.2 days, the difference of two ticks turns negative.
+    return not 0 <= time.ticks_diff(time.ticks_ms(), since_ms) < span_ms
+
+
 def _open_socket(options):
     # A job that returns a non-blocking socket that has started to connect.
     host = options["host"]
@@ -220,11 +225,10 @@ class MqttClient:
             self._pinged_segments = unconfirmed
 
     def _resend_unacknowledged(self, min_age_ms):
-        now_ms = time.ticks_ms()
         for row in self._window:
-            if time.ticks_diff(now_ms, row[2]) >= min_age_ms and row[1] not in self._pending_packets:
+            if _has_passed(min_age_ms, row[2]) and row[1] not in self._pending_packets:
                 row[1] = struct.pack("B", row[1][0] | 8) + row[1][1:]
-                row[2] = now_ms
+                row[2] = time.ticks_ms()
                 self._send(row[1])
 
     # Receiving.
@@ -352,7 +356,7 @@ class MqttClient:
         while True:
             start_ms = time.ticks_ms()
             yield from self._converse()
-            if self._handshake_stage == 2 and time.ticks_diff(time.ticks_ms(), start_ms) > _STABLE_CONNECTION_MS:
+            if self._handshake_stage == 2 and _has_passed(_STABLE_CONNECTION_MS, start_ms):
                 delay_ms = _MIN_DELAY_MS
             yield from pause(delay_ms // 2 + self._below(delay_ms // 2))
             delay_ms = min(delay_ms + delay_ms // self.backoff_divisor, _MAX_DELAY_MS)

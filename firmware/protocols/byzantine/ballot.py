@@ -32,7 +32,7 @@ _RECORD_SPEC = "uu[iu]7"  # height, view, (view, slot) of each of `marks`
 _MAX_VALUES = const(12)  # values in memory, plus one per voter; beyond that, unreferenced ones are dropped
 _MAX_MISSING_VALUES = const(32)  # per view; each malicious board can name three values that do not exist
 _MAX_TIMEOUT_STEPS = const(10)  # time-outs stop growing at this view
-_MAX_VIEW = const(1 << 24)
+_MAX_VIEW = const(0x3FFFFFFF)  # more than a height that stays undecided for decades can have
 
 # Indexes into `marks`: each phase's highest vote; the highest for another value in phases 1 and 2; own proposal.
 _MARK_HIGHEST = const(0)  # + phase - 1

@@ -9,7 +9,7 @@ yes.
 """
 
 from . import codec, const, schema
-from .commit_shard import ASK_MS, BLOCKED, MAX_SLOTS, SINCE_MS, TRANSACTION, TXN, Shard
+from .commit_shard import ASK_MS, BLOCKED, MAX_SLOTS, SINCE_MS, TRANSACTION, TXN, Numbers, Shard
 from .errors import MessageError
 
 PREPARE = 120
@@ -96,7 +96,7 @@ class Commit:
         self._vote_timeout_ms = options["vote_timeout_ms"]
         self._doubt_timeout_ms = options["doubt_timeout_ms"]
         self._boards = [entry[0] for entry in node.config.roster]
-        self._last_transaction_number = node.boot << 24  # increases across reboots too
+        self.numbers = Numbers(node, stored)  # of transactions, and of requests to the log
         self.shard = Shard(node, stored, options["initial"], self._doubt_timeout_ms)
         self.active = {}  # slot -> list
         self.log = None
@@ -106,7 +106,7 @@ class Commit:
         if options["non_blocking"]:
             from .commit_log import Decisions
 
-            self.log = Decisions(node, self._slots, self._apply_log_decisions)
+            self.log = Decisions(node, self._slots, self._apply_log_decisions, self.numbers)
         else:
             self._recover_transactions(stored)
 
@@ -150,8 +150,7 @@ class Commit:
         if target is None:
             self.node.reply(client, request, *self.shard.balance(key))
             return
-        self._last_transaction_number += 1
-        txn = (self.node.board, self._last_transaction_number, 0, client, request, key) + target
+        txn = (self.node.board, self.numbers.take(), 0, client, request, key) + target
         if forwarder is None:
             status = self.shard.move(txn)
         else:
@@ -175,8 +174,7 @@ class Commit:
         if slot is None or self.shard.lost or (self.log is not None and not self.log.ready):
             self.node.reply(client, request, schema.BUSY, None, 0)
             return
-        self._last_transaction_number += 1
-        txn = (self.node.board, self._last_transaction_number, slot, client, request, source) + target
+        txn = (self.node.board, self.numbers.take(), slot, client, request, source) + target
         now_ms = self.node.now_ms
         interval_ms = self.node.config.resend_ms
         entry = [txn[1], txn, self._participant_shards(txn), _COLLECTING]

@@ -15,6 +15,7 @@ This module must not decide anything itself, or report an outcome that is not in
 """
 
 from . import schema
+from .commit_shard import Numbers
 from .errors import ConfigError
 
 _UNUSED = "0 abort"  # the first value of a register; no transaction has that number
@@ -23,7 +24,7 @@ _UNUSED = "0 abort"  # the first value of a register; no transaction has that nu
 class Decisions:
     """changed(): called when the log grows. ready: the registers reflect all requests from earlier boots."""
 
-    def __init__(self, node, slots, changed):
+    def __init__(self, node, slots, changed, numbers=None):
         self.node = node
         self.vote = node.protocol("vote")
         if self.vote is None:
@@ -35,7 +36,7 @@ class Decisions:
         self.ready = False
         self._on_change = changed
         self._client = schema.FIRST_OWN + node.board
-        self._last_request = node.boot << 24
+        self._numbers = numbers or Numbers(node, {})
         self._pending_command = None  # the command that is waiting for the log's decision
         self._jobs = [None]  # (coordinator, slot, number, value), in order; None: read
         self._jobs += [(node.board, slot, 0, _UNUSED) for slot in range(slots)]
@@ -94,8 +95,7 @@ class Decisions:
                     value,
                     self._read_slot_register(coordinator, slot),
                 )
-            self._last_request += 1
-            self._pending_command = (self._client, self._last_request) + command
+            self._pending_command = (self._client, self._numbers.take()) + command
             return True
         return False
 

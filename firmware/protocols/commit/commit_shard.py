@@ -24,6 +24,7 @@ MAX_SESSIONS = const(32)
 _ACCOUNT_KEY = const(0x21000)  # + slot: key, balance, version
 _SESSION_KEY = const(0x21100)  # + slot: client, request, status
 _FLOOR_KEY = const(0x21180)
+_RANGE_KEY = const(0x21181)  # the highest range of numbers that was used, if that is above the boot number
 _PREPARED_KEY = const(0x21200)  # + index: a transaction
 _MARKS_KEY = const(0x21400)  # + coordinator: the last number committed here, by slot
 _REFUSED_KEY = const(0x21800)  # + coordinator: boot and sequence of the message
@@ -54,6 +55,24 @@ def _lowest_free_slot(rows, field_index):
     while slot in used_slots:
         slot += 1
     return slot
+
+
+class Numbers:
+    """Numbers that increase across reboots too. Each boot begins a range of 2**24, so they rarely need the journal."""
+
+    def __init__(self, node, stored):
+        self._node = node
+        packed = stored.get(_RANGE_KEY)
+        self._used_range = 0 if packed is None else codec.unpack("u", packed)[0]
+        self._last = max(node.boot, self._used_range + 1) << 24
+
+    def take(self):
+        self._last += 1
+        current_range = self._last >> 24
+        if current_range > max(self._node.boot, self._used_range):  # the next boot would begin in this range
+            self._used_range = current_range
+            self._node.persist(_RANGE_KEY, codec.pack("u", (current_range,)))
+        return self._last
 
 
 class Shard:

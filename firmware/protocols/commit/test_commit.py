@@ -88,6 +88,21 @@ class BankCluster(Cluster):
 IN_BOTH_MODES = pytest.mark.parametrize("non_blocking", [False, True], ids=["two-phase", "non-blocking"])
 
 
+@IN_BOTH_MODES
+def test_numbers_grow_beyond_the_range_of_a_boot(non_blocking: bool) -> None:
+    bank = BankCluster(3, non_blocking=non_blocking)
+    source, target = bank.account_on(2), bank.account_on(3)
+    bank.top_protocol(1).numbers._last += 3 * 2**24 - 4  # as after fifty million transactions in one boot
+    for _ in range(3):
+        for _ in range(4):
+            assert bank.wait_for_status(bank.request_transfer(1, source, target, 1)) == schema.OK
+            bank.require_eventually(bank.is_settled, 3000)
+        bank.reboot(1)
+        bank.run(1000)
+    numbers = [event.fields["number"] for event in bank.find_events("commit_prepared") if event.board == 2]
+    assert len(numbers) == 12 and numbers == sorted(set(numbers))
+
+
 def test_full_log_store_starves_no_slot() -> None:
     bank = BankCluster(3, non_blocking=True, store_keys=16)
     statuses = [bank.wait_for_status(bank.submit(1, schema.PUT, f"k{number}", "v")) for number in range(17)]

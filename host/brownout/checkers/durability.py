@@ -18,6 +18,7 @@ from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS
 from ..util.plurals import format_count
 from .analysis.run import STATUS_NAMES, Run, implied_next_height
+from .analysis.store_holdings import LINEAGE_SHIFT
 from .evidence import Findings, deadline, operation
 from .gossip_store import (
     GossipItem,
@@ -283,12 +284,6 @@ def _report_unmatched_writes(
     """
     if not unmatched or board in run.lost_boards or run.lost_journal_after(board, 0):
         return
-    old_events = (event for event in run.of("boot", "written") if event.received_ns < run.past.horizon_ns)
-    old_fields = (event.fields for event in old_events if event.board == board)
-    old_number = max((fields.get("number", fields.get("gossip_number")) for fields in old_fields), default=0)
-    update_numbers = {number for number, _ in update_ids if number > old_number}
-    numbers_at_boot = [event.fields["gossip_number"] for event in run.of("boot") if event.board == board]
-    highest_number = max([old_number, *update_numbers, *numbers_at_boot])
     last_boot = run.last_boot(board)
     if last_boot is None or (run.piece.is_last and run.is_dark_at_end(board)):
         findings.open(
@@ -296,7 +291,7 @@ def _report_unmatched_writes(
             f" {format_count(len(unmatched), 'acknowledged gossip write')}"
         )
         return
-    unreported_count = highest_number - old_number - len(update_numbers)
+    unreported_count = _count_unreported_updates(run, board, [number for number, _ in update_ids])
     missing_event_count = last_boot.events[-1].sequence - last_boot.trimmed.last_sequence - len(last_boot.recent_events)
     if unreported_count < len(unmatched) <= unreported_count + missing_event_count:
         findings.open(
@@ -312,6 +307,25 @@ def _report_unmatched_writes(
         )
         end = {"board": board, "at_s": run.ended_ns / 1e9, "note": "until the end, no board reported that write"}
         findings.wrong(detail, write, last_boot.start, context=[end], board=board)
+
+
+def _count_unreported_updates(run: Run, board: str, reported_numbers: Iterable[int]) -> int:
+    """The gaps in the numbers of a board's updates. Numbers from before the run, or between two lineages, are none."""
+    boot_events = [event for event in run.of("boot") if event.board == board]
+    numbers_at_boot = [event.fields["gossip_number"] for event in boot_events]
+    old_events = (event for event in run.of("boot", "written") if event.received_ns < run.past.horizon_ns)
+    old_fields = (event.fields for event in old_events if event.board == board)
+    old_numbers = [fields.get("number", fields.get("gossip_number")) for fields in old_fields]
+    if (first_boot := run.boots[board][0].start) is not None and run.past.horizon_ns < 0:
+        old_numbers.append(first_boot.fields["gossip_number"])
+    old_number = max(old_numbers, default=0)
+    update_numbers = {number for number in reported_numbers if number > old_number}
+
+    highest_by_lineage = {number >> LINEAGE_SHIFT: number for number in sorted([*update_numbers, *numbers_at_boot])}
+    issued_count = 0
+    for lineage, highest_number in highest_by_lineage.items():
+        issued_count += max(0, highest_number - max(old_number, lineage << LINEAGE_SHIFT))
+    return issued_count - len(update_numbers)
 
 
 def _check_update_survives(

@@ -12,7 +12,7 @@ in order. In that case, anything missing after the last safety event on either c
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -26,6 +26,7 @@ from .types import BOOT_SERIES_GAP, BoardEvent, Gap
 SERIAL = "serial"
 MQTT = "mqtt"
 MAX_BOOTS = 10_000  # per board and run
+MAX_FRAME_NUMBER = 2**30 - 1  # in a serial frame, the number of the previous event wraps from this to 1
 MAX_MQTT_SPANS = 16
 MAX_GAPS = 10_000  # listed per boot; the rest are merged into one
 # Kinds that a board may leave out. The firmware of older runs, which replays load, does not define LESSER.
@@ -76,12 +77,15 @@ class BootArrivals:
         self.out_of_order.add(sequence)
         return True
 
-    def record_serial_frame(self, previous_sequence: int, sequences: Iterable[int]) -> None:
+    def record_serial_frame(self, previous_sequence: int, sequences: Sequence[int]) -> None:
         """Records the numbers in one serial frame. previous_sequence: the last earlier one that the board still holds.
 
         Everything before that one is acknowledged. So the frame continues the stream, unless that one never
         arrived. Numbers that the stream skips were sent over MQTT.
         """
+        if previous_sequence and sequences and sequences[0] > MAX_FRAME_NUMBER:
+            # The frame's field has wrapped, but the events carry their whole numbers.
+            previous_sequence = sequences[0] - (sequences[0] - previous_sequence) % MAX_FRAME_NUMBER
         if previous_sequence > self.serial_contiguous_through:
             return
         if len(self.sent_by_mqtt) > MAX_MQTT_SPANS and not self.out_of_order:  # they only tell what is missing apart

@@ -180,6 +180,8 @@ def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
 def _draw_themed_run(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     """Draws a run, slowed down to the pace of the rig's boards."""
     run = draw_swarm_run(campaign, seed)
+    if not rig.place.imports_firmware:  # only the simulator can age a board
+        run = replace(run, noise=replace(run.noise, aged=False))
     if any(model.platform == "rp2" for model in rig.board_models):
         run = replace(run, campaign=_limit_to_pace_of(campaign, run.campaign))
     _reason, slowdown = rig.pace

@@ -49,6 +49,7 @@ TIMING_GROUPS = (
     ("probe_period_ms", "probe_timeout_ms", "suspicion_ms"),
 )
 TIMERS_ONLY_PROBABILITY = 0.5  # the fraction of runs in which boards do not catch up early
+AGED_PERIOD = 11  # one seed in so many has old boards; it is prime, so that they meet every theme
 LOSSLESS_NOISE = NetworkNoise(duplicate_percent=10.0, late_percent=10.0, late_ms=300.0)
 
 
@@ -98,7 +99,8 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
         drawn = _vary_catch_up(drawn, Random(f"timers {campaign.name}:{seed}"))
     drawn, excluded = endings.with_ending(original, drawn, run.faulty_s, seed), list_excluded_kinds(original)
     drawn = replace(drawn, faults=tuple(fault for fault in drawn.faults if fault.kind not in excluded))
-    return replace(run, campaign=drawn, noise=drop_excluded_noise(run.noise, excluded))
+    is_aged = seed % AGED_PERIOD == 0 and not custom_protocols.has_own_code(campaign)
+    return replace(run, campaign=drawn, noise=replace(drop_excluded_noise(run.noise, excluded), aged=is_aged))
 
 
 def _vary_catch_up(campaign: Campaign, random: Random) -> Campaign:

@@ -167,6 +167,8 @@ def make_planned_campaign(run: FailedRun, run_plan: Plan, *, keeps_names: bool =
 def make_exact_campaign(run: FailedRun, run_plan: Plan) -> Campaign:
     """Converts a simulated run into a campaign that repeats it exactly: its [chance] has the run's seed and noise."""
     noise = {name: value for name, value in asdict(run.noise).items() if value and not run.noise.is_disabled}
+    if run.noise.aged:
+        noise["aged"] = True
     return replace(make_planned_campaign(run, run_plan), chance={"seed": run_plan.seed, **noise})
 
 

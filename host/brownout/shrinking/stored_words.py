@@ -23,7 +23,7 @@ PARTS = {
     schema.JOURNAL_HEIGHT: "",
     schema.JOURNAL_REGISTER: "the voted store",
     schema.JOURNAL_ITEM: "the gossip store",
-    0x400: "",
+    0x480: "",
     schema.JOURNAL_LOG: "the log",
     schema.JOURNAL_LOG + schema.LOG_ENTRIES: "",
 }

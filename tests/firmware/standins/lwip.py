@@ -13,10 +13,12 @@ AF_INET, SOCK_STREAM, SOCK_DGRAM = 2, 1, 2
 POLLIN, POLLOUT = 1, 4
 MAX_SEGMENTS, SEGMENT_BYTES = 32, 800
 ROUND_TRIP_MS = 12
+TICKS_PERIOD = 1 << 30  # as on every 32-bit board
 
 
 class Link:
     now_ms = 0
+    first_ticks = TICKS_PERIOD - 4000  # what ticks_ms() says at first, so that it wraps in the middle of most tests
     silent = (0, 0)  # from and until when
     refusal = 0  # the broker's return code for a CONNECT
     max_accepted = None  # a function: how many bytes a socket accepts of the next write
@@ -33,15 +35,15 @@ def is_silent():
 
 
 def ticks_ms():
-    return Link.now_ms
+    return ticks_add(Link.first_ticks, Link.now_ms)
 
 
 def ticks_diff(later, earlier):
-    return later - earlier
+    return (later - earlier + TICKS_PERIOD // 2) % TICKS_PERIOD - TICKS_PERIOD // 2
 
 
 def ticks_add(ticks, delta):
-    return ticks + delta
+    return (ticks + delta) % TICKS_PERIOD
 
 
 def sleep_ms(ms):

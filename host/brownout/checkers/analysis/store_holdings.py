@@ -28,7 +28,10 @@ from .run_index import RunIndex
 from .timeline import Timeline
 
 STORE_KINDS = frozenset(("written", "merged", "forgotten", "digest"))
-LINEAGE_SHIFT = 24  # as in core/gossip.py: a board that lost its journal numbers its updates in a new range
+WRITE_KINDS = frozenset(("written",))
+LINEAGE_SHIFT = (
+    24  # as in core/gossip.py: a board that has lost its journal, or used up a range of numbers, begins another
+)
 MAX_LOST_ITEMS = 4  # as many as one message brings
 MAX_SUSPECTS_PER_KEY = 6
 MAX_COMBINATIONS = 5000
@@ -159,25 +162,29 @@ def _find_updates(
         if update_id not in updates and happened_ns(event) <= happened_ns(first_merges.get(update_id, event)):
             first_merges[update_id] = event
     unreported_writes: dict[str, list[tuple[int, Item]]] = defaultdict(list)
+    known_items = {item for _, item in updates.values()}
+    starts = {board: _list_number_starts(uptimes) for board, uptimes in timeline.uptimes.items()}
     for (version, number), event in first_merges.items():
         writer = names.get(version[1], "")
         lineage, count = divmod(number, 1 << LINEAGE_SHIFT)
         numbers[version[1], lineage][count] = event.received_ns
+        if event.fields["value"] is None:
+            # A board issues a deletion again, under a new number, if it has forgotten it with its journal.
+            deletion = read_item(event.fields, 0)
+            if deletion in known_items:
+                continue
+            known_items.add(deletion)
         if event.received_ns < run.past.horizon_ns or count <= trimmed_counts.get((version[1], lineage), 0):
             updates[version, number] = min(event.received_ns, run.past.horizon_ns), read_item(event.fields, 0)
             continue  # its write was reported in an earlier piece
-        stops_ns = [
-            uptime.until_ns
-            for uptime in timeline.uptimes.get(writer, ())
-            if 0 < number - _boot_number_of_writes(uptime) <= count
-        ]
+        stops_ns = [uptime.until_ns for start, uptime in starts.get(writer, ()) if 0 < number - start <= count]
         if stops_ns:  # otherwise it is older than the run
             updates[version, number] = min(happened_ns(event), stops_ns[-1] - 1), read_item(event.fields, 0)
             unreported_writes[writer].append(updates[version, number])
     boots: dict[tuple[int, int], list[tuple[int, int]]] = defaultdict(list)  # (writer, lineage) -> (count, time)
-    for board, uptimes in timeline.uptimes.items():
-        for uptime in uptimes:
-            lineage, count = divmod(_boot_number_of_writes(uptime), 1 << LINEAGE_SHIFT)
+    for board, board_starts in starts.items():
+        for start, uptime in board_starts:
+            lineage, count = divmod(start, 1 << LINEAGE_SHIFT)
             boots[ids[board], lineage].append((count, uptime.from_ns))
 
     def count_unreported(until_ns: int) -> int:
@@ -229,6 +236,22 @@ def _date_write(timeline: Timeline, board: str, estimate_ns: int) -> int:
 def _boot_number_of_writes(uptime: Uptime) -> int:
     """The number of the board's last own update before this boot."""
     return int(uptime.boot.start.fields["gossip_number"]) if uptime.boot.start else 0
+
+
+def _list_number_starts(uptimes: Sequence[Uptime]) -> list[tuple[int, Uptime]]:
+    """The numbers after which a board has begun to count its updates: at each boot, and with each new lineage."""
+    starts = []
+    for index, uptime in enumerate(uptimes):
+        boot_number = _boot_number_of_writes(uptime)
+        starts.append((boot_number, uptime))
+        later_numbers = [event.fields["number"] for event in uptime.boot.of(WRITE_KINDS)]
+        for next_uptime in uptimes[index + 1 : index + 2]:
+            if not next_uptime.boot.lost_journal:
+                later_numbers.append(_boot_number_of_writes(next_uptime))
+        for lineage in sorted({number >> LINEAGE_SHIFT for number in later_numbers}):
+            if lineage > boot_number >> LINEAGE_SHIFT and uptime.boot.start is not None:
+                starts.append((lineage << LINEAGE_SHIFT, uptime))
+    return starts
 
 
 class _BoardReader:

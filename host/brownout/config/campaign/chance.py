@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ...util.toml_keys import CAMPAIGN_FILE, TABLE, Key, TableKeys, integer_in, number_in, seconds_in
+from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, TABLE, Key, TableKeys, integer_in, number_in, seconds_in
 from ...util.toml_reader import MAX_SEED, TomlTable
 from .fault_spec import MAX_DURATION_S
 
@@ -21,7 +21,7 @@ def _read_percents(table: TomlTable, name: str) -> dict[str, float]:
 CHANCE_KEYS = TableKeys(CAMPAIGN_FILE, "[chance]",
     "Makes every simulated run of the campaign the same. `shrink` writes this table if a failure needs exact timing;"
     " on other rigs, such a campaign is never `valid`."
-    " The keys after `seed` repeat the random network faults of a run that `explore` drew.", {
+    " The keys after `seed` repeat what `explore` drew for a run.", {
     "seed": Key(integer_in(0, MAX_SEED), "the seed that the simulator uses in place of the run's own"),
     "loss_percent": Key(PERCENT, "the share of the messages between boards that is lost", None),
     "duplicate_percent": Key(PERCENT, "the share that arrives twice", None),
@@ -33,6 +33,7 @@ CHANCE_KEYS = TableKeys(CAMPAIGN_FILE, "[chance]",
     "spell_ms": Key(MILLISECONDS,
         "how long resending stays in vain after `lasting` or `unheard_percent` has dropped a message", None),
     "until_s": Key(seconds_in(0, MAX_DURATION_S), "when these faults end, counted from the boards' first start", None),
+    "aged": Key(BOOLEAN, "the boards begin with clocks and counters just short of their limits", None),
 })  # fmt: skip
 
 

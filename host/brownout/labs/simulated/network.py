@@ -41,6 +41,7 @@ class NetworkNoise:
     late_ms: the longest delay of a late message. until_s: when it ends, on the simulation's clock; None means never.
     `lasting` (percent by kind of message) and `unheard_percent` (of rounds) are losses that also hit resent messages
     for `spell_ms`; see burst_loss.py.
+    aged: the boards begin with old journals; see old_age.py. It is kept here since it is drawn and stored with these.
     """
 
     loss_percent: float = 0.0
@@ -51,6 +52,7 @@ class NetworkNoise:
     lasting: Mapping[str, float] = field(default_factory=dict)
     spell_ms: float = 400.0
     unheard_percent: float = 0.0
+    aged: bool = False
 
     @property
     def is_disabled(self) -> bool:

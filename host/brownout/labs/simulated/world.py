@@ -33,6 +33,7 @@ from . import SimSpec
 from .board import SimBoard
 from .engine import SimEngine
 from .network import NetworkNoise, SimNetwork
+from .old_age import age_journals
 from .ring import decode_event_batch
 from .transcript import BoardFactories
 
@@ -124,6 +125,8 @@ class SimWorld:
                     config["routes"] = routes_config(routes, dict.fromkeys(sites.names, ("broker", BROKER_PORT)))
             board_factories = factories(config) if factories is not None else None
             self.boards[board.name] = make_board(self, board.name, config, spec, firmware_info, seed, board_factories)
+        if noise is not None and noise.aged and all(isinstance(board, SimBoard) for board in self.boards.values()):
+            age_journals(self.boards.values(), seed)
         # sender -> address -> its route; filled on first use, since most pairs of many boards never talk
         self._routes: dict[str, dict[int, Route]] = {name: {} for name in names}
 
