@@ -50,13 +50,14 @@ class ProgramProcess:
     def __init__(
         self, program: Program, answer_timeout_s: float = ANSWER_TIMEOUT_S, start_timeout_s: float = START_TIMEOUT_S
     ) -> None:
-        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115  # an unread pipe would block the program
         environment = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONUNBUFFERED": ""}
         command = [program.executable or program.run[0], *program.run[1:]]
         self.name = " ".join(program.run)
         self._program = program
         if program in _unresponsive_programs:
             raise ProgramError(_unresponsive_programs[program], is_hung=True)
+        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115  # an unread pipe would block the program
+        self._stderr_tail = ""  # the end of its standard error, once it has been stopped
 
         def start_process() -> subprocess.Popen[bytes]:
             return subprocess.Popen(
@@ -73,6 +74,7 @@ class ProgramProcess:
         try:
             self._process = _executor_for_spawning().submit(start_process).result()
         except OSError as error:
+            self._stderr.close()
             raise ProgramError(f"`{self.name}` does not start: {error}") from None
         assert self._process.stdin is not None and self._process.stdout is not None
         self._stdin_fd, self._stdout_fd = self._process.stdin.fileno(), self._process.stdout.fileno()
@@ -128,9 +130,7 @@ class ProgramProcess:
     def stop_with_error(self, reason: str, answer: bytes = b"", *, is_hung: bool = False) -> ProgramError:
         """Stops a misbehaving process, and returns the error to raise."""
         self.stop()
-        size = self._stderr.seek(0, os.SEEK_END)
-        self._stderr.seek(max(0, size - STDERR_TAIL_BYTES))
-        stderr = self._stderr.read().decode(errors="replace").strip()
+        stderr = self._stderr_tail
         exit_note = f"; its last output: {find_exit_reason(stderr)}" if stderr else ""
         return ProgramError(
             f"`{self.name}` {reason}{exit_note}",
@@ -140,7 +140,7 @@ class ProgramProcess:
 
     def truncate_stderr(self) -> None:
         """Truncates the captured standard error when it grows large, so that it cannot fill the disk."""
-        if os.fstat(self._stderr.fileno()).st_size > MAX_STDERR_BYTES:
+        if not self._stderr.closed and os.fstat(self._stderr.fileno()).st_size > MAX_STDERR_BYTES:
             self._stderr.truncate(0)
 
     @property
@@ -166,6 +166,11 @@ class ProgramProcess:
         for pipe in (self._process.stdin, self._process.stdout):
             if pipe is not None:
                 pipe.close()
+        if not self._stderr.closed:
+            with self._stderr as stderr:
+                size = stderr.seek(0, os.SEEK_END)
+                stderr.seek(max(0, size - STDERR_TAIL_BYTES))
+                self._stderr_tail = stderr.read().decode(errors="replace").strip()
 
 
 def _normalize_answer(answer: bytes) -> bytes:
