@@ -95,13 +95,13 @@ SCREENS = {
     "shrink": (write_failed_run, "shrink", 1),
     "new-outage": (write_project, "new outage --program lamp --boards 2", 0),
 }
-# In CI, test_firmware_tutorial.py simulates the same projects.
-TUTORIAL_SCREENS = ("lamps-pass", "lamps-fail", "sensor-fails")
+# These take from 20 to 50 CPU seconds. In CI, test_firmware_tutorial.py simulates the same lamps and sensor.
+LONG_SCREENS = ("lamps-pass", "lamps-fail", "sensor-fails", "shrink")
 
 
 @pytest.mark.rest
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=pytest.mark.long) if name in TUTORIAL_SCREENS else name for name in SCREENS]
+    "name", [pytest.param(name, marks=pytest.mark.long) if name in LONG_SCREENS else name for name in SCREENS]
 )
 def test_last_screen(name, tmp_path, request):
     prepare, command, expected_code = SCREENS[name]

@@ -71,6 +71,7 @@ def run_program(folder, source, faults=OUTAGE, rig="sim", duration_s=80):
     return document["verdict"], next(check["detail"] for check in document["checks"] if check["name"] == "reconnects")
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("addition", "function"),
     [
@@ -90,6 +91,7 @@ def test_run_without_faults_shows_that_a_single_call_should_have_been_repeated(t
     assert verdict == "unknown" and "did not call again" in detail
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     "addition",
     [

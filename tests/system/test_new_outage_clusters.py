@@ -277,6 +277,7 @@ def test_sides_of_a_partition_get_different_buttons(new_outage, tmp_path):
     assert judge_with_twin(tmp_path) == [["agreement"], "valid"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("message", "texts"),
     [("input()", ("open", "shut")), ("{'x': '', 'up': 'open', 'down': 'shut'}[input()]", ("up", "down")),
@@ -301,6 +302,7 @@ UDP_ROLES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("roles", ["listener speaker", "loner listener speaker", "listener button loner"])
 def test_partitions_cut_the_links_that_are_in_use(tmp_path, new_outage, roles):
     assert new_outage(*map(UDP_ROLES.get, roles.split())).returncode == 0
@@ -309,6 +311,7 @@ def test_partitions_cut_the_links_that_are_in_use(tmp_path, new_outage, roles):
         assert verdict["verdict"] == "valid", verdict["checks"]
 
 
+@pytest.mark.long
 def test_line_that_never_has_another_value_is_no_state(tmp_path, new_outage):
     bell = r"""
 print("Listening on 0.0.0.0")
@@ -357,6 +360,7 @@ def test_client_that_calls_too_early_is_told_so(new_outage):
     assert "called b1 before that was listening" in new_outage(server, client).stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("work", ["print('tick')", "None"])
 def test_board_must_wait_for_a_peer_that_returns_late(tmp_path, new_outage, work):
     sensor = f"""

@@ -128,6 +128,7 @@ while True:
 PORTAL = "network.WLAN(network.AP_IF).active(True)"
 
 
+@pytest.mark.long
 def test_page_is_the_sign_of_work_but_not_in_a_setup_portal(tmp_path, monkeypatch):
     giving_up = f"    if time.ticks_ms() > 9000:\n        wlan.active(False), {PORTAL}\n        break"
     assert accept_defaults(tmp_path, monkeypatch, JOIN + giving_up + SERVER).returncode == 0
@@ -273,12 +274,14 @@ while True:
 """
 
 
+@pytest.mark.long
 def test_server_that_rests_after_each_page_gets_that_time(tmp_path, monkeypatch):
     assert accept_defaults(tmp_path, monkeypatch, f"{JOIN}{SERVE}    time.sleep(20)").returncode == 0
     result = run_in_process("run", "outage.toml", "--rig", "sim", "--seed=1", "--outage", "Wi-Fi lost", folder=tmp_path)
     assert result.returncode == 0, result.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("outage", "code"), [("broker restart", 1), ("power cut", 3)])
 def test_silent_clients_can_fail_but_not_pass(tmp_path, monkeypatch, outage, code):
     source = LOG_IN + "while True: time.sleep(9)"
@@ -287,6 +290,7 @@ def test_silent_clients_can_fail_but_not_pass(tmp_path, monkeypatch, outage, cod
     assert result.returncode == code, result.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("reconnects", "code"), [(3, 1), (-1, 0)])
 def test_station_has_to_outlast_the_board_that_is_its_access_point(tmp_path, monkeypatch, reconnects, code):
     start = "import network, socket, time\nwlan = network.WLAN({})\nwlan.active(True)\n"
@@ -302,6 +306,7 @@ def test_negative_length_lets_a_socket_write_everything(tmp_path, monkeypatch):
     assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
 
 
+@pytest.mark.long
 def test_roles_that_only_a_radio_module_links_are_not_valid(tmp_path, monkeypatch):
     start = "import machine, time\nradio = machine.SPI(0)\n"
     receiver = f"{start}radio.read(2)\n{KEEP_WORKING}"
@@ -332,6 +337,7 @@ def test_crash_at_a_peers_power_cut_is_not_blamed_on_files(tmp_path):
     assert "catch it and connect again" in row["detail"]
 
 
+@pytest.mark.long
 def test_no_test_message_goes_to_a_topic_on_which_another_board_reports(tmp_path, monkeypatch):
     (tmp_path / "remote.py").write_text(LOG_IN + r"while True: link.write(b'\x30\x06\0\3set7'), time.sleep(1)")
     assert accept_defaults(tmp_path, monkeypatch, LOG_IN + SWITCH, "--program", "remote.py").returncode == 0

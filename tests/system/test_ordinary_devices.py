@@ -106,6 +106,7 @@ while True:
 """
 
 
+@pytest.mark.long
 def test_device_that_reports_only_changes_gets_a_campaign(tmp_path):
     write_project(tmp_path, QUIET.replace("ERRORS", "KeyError"))
     assert make_campaign(tmp_path)[1]["works"] == {"running": True}
@@ -114,6 +115,7 @@ def test_device_that_reports_only_changes_gets_a_campaign(tmp_path):
     assert "nothing shows that the boards do more than run" in str(restart_broker(tmp_path, 3)[0]["checks"])
 
 
+@pytest.mark.long
 def test_client_that_reads_its_answer_is_given_one(tmp_path):
     source = """import link, requests, time
 link.join()
@@ -143,6 +145,7 @@ while True:
 """
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("keeps_listening", [False, True])
 def test_message_is_kept_only_if_it_is_taken_repeatedly(tmp_path, keeps_listening):
     write_project(tmp_path, LAMP.replace("KEEPS_LISTENING", str(keeps_listening)))
@@ -177,6 +180,7 @@ def test_swallowed_error_is_named_and_usual_waits_are_not(tmp_path, calls, handl
     assert not re.search("waits|probably|ValueError", detail), detail
 
 
+@pytest.mark.long
 def test_bundle_is_one_archive_that_runs_elsewhere(tmp_path):
     source = SWALLOWS.replace("CALLS", 'client.publish("level", open("level.txt").read())').replace("HANDLER", "except")
     write_project(tmp_path, source, **{"level.txt": "7", "notes.txt": "a password", "unused.py": ""})

@@ -65,7 +65,7 @@ def test_board_that_never_calls_its_broker_is_not_valid(tmp_path, start, faults)
     assert judge(tmp_path, faults, start=start)[0] == "unknown"
 
 
-@pytest.mark.repeats(keep=1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("keys", "start", "step", "warning"),
     [

@@ -61,6 +61,7 @@ def test_own_check_gets_story_and_picture(failed_run: Path) -> None:
     assert "<h1>up" not in page.read_text()
 
 
+@pytest.mark.rest
 def test_markdown_shows_users_text_as_text(failed_run: Path) -> None:
     text = run_brownout("report", "--format", "md", folder=failed_run, code=0).stdout
     assert r"\<h1>up\</h1> !\[logo\](logo.png) \*now\* at https\://x.test" in text

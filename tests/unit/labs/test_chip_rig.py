@@ -95,6 +95,7 @@ def test_image_is_placed_at_block_addresses(tmp_path: Path) -> None:
     assert image.data[0x100 : 0x100 + 400] == struct.pack("<I", 4711) * 100
 
 
+@pytest.mark.rest
 def test_filesystem_holds_firmware_config_and_journal() -> None:
     firmware = build_firmware(load_board_model("pico"))
     files = read_littlefs_image(build_file_system(firmware, BOARD_CONFIG))

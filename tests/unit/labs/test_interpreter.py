@@ -89,6 +89,7 @@ def test_distribution_wins_over_wheel_and_old_build(tmp_path):
     assert passed_over[0] in run_in_bare_environment(tmp_path, [old.parent], show).stderr
 
 
+@pytest.mark.rest
 def test_build_without_raw_repl_is_the_last_resort(tmp_path):
     """Debian 13's is such a build."""
     limited = write_build(tmp_path / "limited", has_raw_repl=False)

@@ -177,6 +177,7 @@ def test_operation_on_unknown_board_is_rejected() -> None:
 # From a run to explicit events.
 
 
+@pytest.mark.rest
 def test_run_converts_to_explicit_campaign(tmp_path: Path, run_folder: Callable[[str, Path], Path]) -> None:
     folder = run_folder("chips", tmp_path)
     with pytest.raises(UsageError, match="violated nothing"):
@@ -193,6 +194,7 @@ def test_run_converts_to_explicit_campaign(tmp_path: Path, run_folder: Callable[
     assert [fault.when for fault in reloaded.faults] == [fault.when for fault in run_plan.faults]
 
 
+@pytest.mark.rest
 def test_consecutive_operations_can_use_separate_clients(
     simulated_run: Callable[..., Simulated],
 ) -> None:

@@ -91,6 +91,7 @@ def test_rows_of_faults_are_those_of_the_run(study, tmp_path):
     assert [{name: row[name] for name in own_rows[0]} for row in read_csv(study.folder / "faults.csv")[:4]] == own_rows
 
 
+@pytest.mark.rest
 def test_different_charts_have_different_titles(study):
     charts = {path.read_text() for path in (study.folder / "charts").glob("*.svg")}
     titles = [re.search('aria-label="(.*?)"', chart)[1] for chart in charts]

@@ -139,6 +139,7 @@ def test_bugs_of_the_benchmark_fit_the_firmware(tmp_path: Path) -> None:
         shutil.rmtree(tmp_path / "bug")
 
 
+@pytest.mark.rest
 def test_early_violation_is_shrunk_without_simulating_the_rest(tmp_path):
     (tmp_path / "check.py").write_text(CHECK % 0)
     (tmp_path / "early.toml").write_text(

@@ -219,6 +219,7 @@ RIG_DOCUMENTS = [
 ]
 
 
+@pytest.mark.rest
 @given(mutated_documents(RIG_DOCUMENTS))
 def test_mutated_rig_parses_or_raises_usage_error(document: dict[str, Any]) -> None:
     document.pop("lab", None)

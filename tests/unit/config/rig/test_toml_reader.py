@@ -142,6 +142,7 @@ def test_durations_convert_exactly_between_units(digits: int, decimals: int, uni
             table.get_integer("latency_ms", 0, 10**18)
 
 
+@pytest.mark.rest
 @given(st.text(max_size=12))
 def test_arbitrary_duration_parses_or_raises_value_error(text: str) -> None:
     try:

@@ -52,6 +52,7 @@ def test_board_lines_interleave_with_faults(invalid_run_folder: Path, capsys: py
     )
 
 
+@pytest.mark.rest
 def test_evidence_lines_are_marked(invalid_run_folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     lines = json.loads(replay_lines_output(capsys, invalid_run_folder, "--json"))
     marked = [line.get("input") or line["effect"] for line in lines if line["evidence"]]
