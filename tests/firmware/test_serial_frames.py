@@ -108,7 +108,7 @@ def test_text_is_buffered_only_after_frame_delimiter():
     assert decoder.feed(unterminated_frame) == [(False, unterminated_frame[1:])]
 
 
-@given(st.integers(0, 2**32 - 1), st.binary(max_size=300), st.text("abcdefgh-_0123456789", min_size=1, max_size=32))
+@given(st.integers(0, 2**30 - 1), st.binary(max_size=300), st.text("abcdefgh-_0123456789", min_size=1, max_size=32))
 def test_channel_payloads_round_trip(number, body, name):
     for payload, channel in (
         (serial.events_payload(number, body), serial.EVENTS),

@@ -20,7 +20,9 @@ UpdateRank = tuple[int, int, int]  # stamp, writer, number
 def updates_by_key(cluster: GossipCluster) -> dict[str, list[tuple[UpdateRank, str | None]]]:
     """Every update of each key, by its rank: the last one is what all boards come to hold."""
     updates: dict[str, list[tuple[UpdateRank, str | None]]] = {key: [] for key in UPDATED_KEYS}
-    for event in cluster.find_events("written"):
+    # A board that issues a deletion again reports that as a merge of its own update.
+    reissues = [event for event in cluster.find_events("merged", value=None) if event.fields["writer"] == event.board]
+    for event in [*cluster.find_events("written"), *reissues]:
         fields = event.fields
         updates[fields["key"]].append(((fields["stamp"], event.board, fields["number"]), fields["value"]))
     return {key: sorted(key_updates, key=lambda update: update[0]) for key, key_updates in updates.items()}

@@ -38,7 +38,7 @@ SIZES = {
     "breaker": 2953,
     "byzantine": 21125,
     "commit": 9307,
-    "gossip": 8315,
+    "gossip": 9600,
     "hand_over": 3240,
     "lifeguard": 5661,
     "membership": 3555,
