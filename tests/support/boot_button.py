@@ -19,6 +19,7 @@ class ButtonBoard:
 
     def __init__(self):
         self.is_boot_held, self.resets_into_loader, self._is_in_reset = True, [], False
+        self.console = b""  # what its firmware answers to any input
 
     def reset_input_buffer(self):
         pass
@@ -51,6 +52,8 @@ def _serve(listener, board, loader_port):
             data = b"".join(manager.filter(data))
             if board.resets_into_loader[-1:] == [True]:
                 rom.sendall(data)
+            elif board.resets_into_loader and data:
+                client.sendall(board.console)
         rom.shutdown(socket.SHUT_RDWR)
 
 

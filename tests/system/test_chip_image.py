@@ -29,6 +29,7 @@ from brownout.hardware.flashing.uf2 import encode_uf2
 from cli_runner import BROWNOUT_ARGV, run_brownout
 from esp32_images import random_program_image, stock_micropython_image
 from esp32_mock_bootloader import mock_bootloader
+from fake_devices import CORRUPTED
 from thoroughness import quick_or_long
 
 pytestmark = [pytest.mark.rest, pytest.mark.system]
@@ -230,3 +231,26 @@ def test_image_for_a_larger_flash_is_refused_before_writing(tmp_path: Path) -> N
         errors = run_brownout(*command, code=4, folder=tmp_path).stderr
     assert "the image needs 8 MB of flash, and the chip has 4 MB" in errors
     assert "the writing begins" not in errors
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("console", "exit_code", "expected"),
+    [
+        (b"MicroPython v1.22.2 on 2024-02-22; ESP32\r\n>>> ", 0, ("; MicroPython v1.22.2 runs", "1.24 or later")),
+        (CORRUPTED, 4, ("  The filesystem appears to be corrupted", "erase-flash")),
+    ],
+    ids=["old release", "damaged files"],
+)
+def test_write_ends_with_what_the_board_says(tmp_path: Path, console, exit_code, expected) -> None:
+    (tmp_path / "image.bin").write_bytes(stock_micropython_image(size=0x1000) + b"MicroPython".ljust(16))
+    with board_with_boot_button("esp32") as (board, url):
+        board.console = console
+        command = [*BROWNOUT_ARGV, "chip", "write", "--chip", "esp32", str(tmp_path / "image.bin"), f"b1={url}"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            output = ""
+            for line in process.stdout:
+                board.is_boot_held &= "the writing begins" not in line
+                output += line
+    assert process.returncode == exit_code, output
+    assert all(text in output for text in expected), output

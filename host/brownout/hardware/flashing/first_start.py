@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import serial
 
+from ...history.consoles.systems import ROM_LINES
 from .board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, read_board_output
 from .install_advice import format_remedy_for_chip
 
@@ -28,6 +29,7 @@ PORT_TIMEOUT_S = 10.0  # a chip's own USB port disappears while the chip restart
 
 ASK_FOR_BANNER, INTERRUPT, SOFT_RESET = b"\x02", b"\x03", b"\x04"
 MAKES_FILE_SYSTEM = b"Performing initial setup"  # an interrupt would leave the file system half made
+ROM_IS_DONE = b"entry 0x"  # an ESP32's ROM hands over to the image
 BANNER = re.compile(rb"MicroPython (\S{1,60}) on \d{4}-\d\d-\d\d;.*?>>> ", re.DOTALL)
 # The command SYNC and the beginning of its answer, from "Serial Protocol" in esptool's documentation.
 SYNC_COMMAND = b"\xc0\x00\x08\x24\x00\x00\x00\x00\x00\x07\x07\x12\x20" + b"\x55" * 32 + b"\xc0"
@@ -135,7 +137,7 @@ class _StartWatch:
                 self._tell_user(PRESS_RESET)
             # What it prints after the press is judged on its own.
             self.is_in_boot_loader, self.data, self.output = True, b"", BoardOutput()
-        elif self.is_in_boot_loader and b"entry 0x" in self.data:
+        elif self.is_in_boot_loader and ROM_IS_DONE in self.data:
             self.is_in_boot_loader, self._booted_at_s = False, time.monotonic()
 
     def _choose_question(self) -> bytes:
@@ -146,7 +148,9 @@ class _StartWatch:
         running_s = now_s - self._booted_at_s
         if self.is_in_boot_loader:
             return ASK_FOR_BANNER if self._is_micropython else b""
-        if not self.data and PROBE_AFTER_S <= running_s < PROBE_AFTER_S + 2 * ASK_INTERVAL_S:
+        # Not every ROM says that it waits for a download. One that has loaded nothing is asked, as esptool would ask.
+        has_started = ROM_IS_DONE in self.data or not all(map(ROM_LINES.match, self.output.lines))
+        if not has_started and PROBE_AFTER_S <= running_s < PROBE_AFTER_S + 4 * ASK_INTERVAL_S:
             return SYNC_COMMAND
         if not self._is_micropython:
             return b""

@@ -81,9 +81,9 @@ def test_damaged_file_system_gets_the_erase_command(watch):
 
 
 @pytest.mark.parametrize("is_pressed", [True, False])
-@pytest.mark.parametrize("is_silent", [True, False])
-def test_chip_in_its_boot_loader_asks_for_reset(watch, is_silent, is_pressed):
-    script = ({} if is_silent else {0.2: DOWNLOAD_MODE}) | ({12: ROM_START, 13: BANNER} if is_pressed else {})
+@pytest.mark.parametrize("rom_output", [b"", DOWNLOAD_MODE, b"rst:0x1 (POWERON_RESET),boot:0xf (UART_BOOT(UART0))\r\n"])
+def test_chip_in_its_boot_loader_asks_for_reset(watch, rom_output, is_pressed):
+    script = {0.2: rom_output} | ({12: ROM_START, 13: BANNER} if is_pressed else {})
     board = watch(script, {first_start.SYNC_COMMAND: b"\xc0\x01\x08\x04\x00\x07\x07\x12\x20\x00\x00\xc0"})
     assert board.requests == ["it stays in its boot loader; press its RESET button"]
     assert (bool(board.result.release), "RESET" in board.result.problem) == (is_pressed, not is_pressed)
