@@ -2,13 +2,14 @@
 
 import re
 from random import Random
+from statistics import median
 
 import pytest
 from brownout import run
 from brownout.checkers.analysis.distribution import Duration
 from brownout.checkers.analysis.fault_summary import FIGURES, name_key
 from brownout.output.report.convergence import format_ms
-from brownout.output.report.recovery_charts import draw_recoveries
+from brownout.output.report.recovery_charts import draw_parts, draw_recoveries
 from brownout.output.report.recovery_text import list_remarks
 from brownout.output.report.svg import AxisScale, time_scale
 from sim_runner import SIM_RIG, parse_campaign_text
@@ -82,6 +83,14 @@ def test_outlier_is_named_although_it_was_cut_short():
     rows[77]["states"]["recovery"], rows[77]["recovery"]["cut_short_after_ms"] = "cut_short", 7000
     (remark,) = list_remarks(rows, str)
     assert "f77" in remark and "took > 7.00 s" in remark
+
+
+def test_bars_show_the_median_of_each_part():
+    rows = draw_night(1, "outlier")
+    medians_ms = [
+        median(row["recovery"][part] for row in rows) for part in ("booting_ms", "connecting_ms", "exchanging_ms")
+    ]
+    assert re.findall("a median of ([^<]*)", draw_parts(rows)) == [format_ms(ms) for ms in medians_ms]
 
 
 def test_chart_of_eight_hours_is_small():
