@@ -65,12 +65,19 @@ def take_own(names):
 def start():
     import json
 
-    from brownout_node import ports, shell
+    from brownout_node import ports
 
     with open("config.json") as file:
         document = json.load(file)
+    port = ports.load()
+    if getattr(port, "memory", None):
+        # An ESP32 has to set Wi-Fi's memory aside before its heap grows, which loading the shell can already cause.
+        port.prepare(document)
+
+    from brownout_node import shell
+
     take_own(document.get("protocols", ()))
-    shell.run(document, ports.load(), healthy)
+    shell.run(document, port, healthy)
 
 
 def safe_mode(reason):

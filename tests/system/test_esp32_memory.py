@@ -14,6 +14,7 @@ import pytest
 from brownout.cli import main
 from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.heap_needs import required_heap_kib
+from brownout.history.consoles.tracebacks import TracebackFinder
 from brownout.history.folder import load_history
 from brownout.util import resources
 from flash_helpers import MODEL, exec_on_board, flash_single_board, make_flash_target
@@ -72,6 +73,14 @@ print(len(pin), before - lowest)
 pin = None
 gc.collect()
 print(before - free())
+"""
+TRACEBACK_SCRIPT = """
+import sys
+from brownout_node import shell
+try:
+    shell.run(None, None)
+except AttributeError as error:
+    sys.print_exception(error)
 """
 # Events pile up, since the cables are out.
 EVENT_BACKLOG_CAMPAIGN = """
@@ -136,6 +145,22 @@ def test_flasher_measures_memory_without_the_last_program(tmp_path: Path) -> Non
         target = make_flash_target(lab, build_firmware(MODEL))
         flash_single_board(target, reset=False, need_kib=required_heap_kib)
         assert lab.power_state("b1")["starts"] == 1, "on a bench, a restart would run that program again"
+
+
+@pytest.mark.parametrize(("needed_kib", "has_line_numbers"), [(100, True), (112, False)])
+def test_only_a_tight_board_gets_no_line_numbers(tmp_path: Path, needed_kib: int, has_line_numbers: bool) -> None:
+    firmware = build_firmware(MODEL)
+    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+        result = flash_single_board(
+            make_flash_target(lab, firmware, flight=1),
+            reset=False,
+            need_kib=lambda _protocols, frozen, boards: 50 if frozen else needed_kib,
+        )
+        traceback_lines = exec_on_board(lab, TRACEBACK_SCRIPT).splitlines()
+    assert result.line_numbers == has_line_numbers
+    assert (result.hashes == firmware.hashes) == has_line_numbers
+    ((summary, _text),) = filter(None, map(TracebackFinder().feed, traceback_lines))
+    assert re.search(r"\(shell\.mpy:\d{3}\)$" if has_line_numbers else r"\(shell\.mpy\)$", summary)
 
 
 @pytest.fixture
@@ -203,7 +228,7 @@ def test_state_that_fills_the_heap_at_boot_leaves_wifi_memory_free(
 def test_wifi_out_of_memory_is_reported(rig_file: Path, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     """As where the system's memory is left in one piece: the heap takes all of it, and the board would stay deaf."""
     undivided_firmware = copy_and_patch_firmware(
-        tmp_path / "whole", "ports/esp_memory.py", "_MAX_PIECES = const(5)", "_MAX_PIECES = const(0)"
+        tmp_path / "whole", "ports/esp_memory.py", "_MAX_PIECES = const(6)", "_MAX_PIECES = const(0)"
     )
     crashes_check = run_and_collect_checks(EVENT_BACKLOG_CAMPAIGN, rig_file, capsys, undivided_firmware)["crashes"]
     assert crashes_check["verdict"] == "unknown", "no protocol did anything wrong"

@@ -7,7 +7,8 @@
     port.reset_cause()                why this boot began, as text
     port.unique_id()                  bytes that no other board has
     port.entropy()                    24 random bits
-    port.prepare(document)            starts drivers that need memory outside the heap, before anything large is loaded
+    port.prepare(document)            starts drivers that need memory outside the heap, before anything large is loaded.
+                                      It may be called twice
     port.join(config)                 a job (see shell.py) that ends once the network is up, or raises OSError. It may
                                       be called repeatedly
     port.stop_radio()                 with Wi-Fi: switches the radio off until the next join()

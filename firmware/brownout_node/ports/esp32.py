@@ -16,6 +16,10 @@ class Port(chip.Port):
     memory = esp_memory
     max_segments = esp_memory.MAX_SEGMENTS
 
+    def prepare(self, document):
+        super().prepare(document)  # the radio's driver takes its memory first
+        esp_memory.prepare(document)
+
     def join(self, config):
         """Like chip.Port.join, but also raises OSError if the system is out of memory and so drops packets silently."""
         yield from super().join(config)

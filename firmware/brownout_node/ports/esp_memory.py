@@ -1,9 +1,10 @@
 """Measures the memory that an ESP32's system has for Wi-Fi, sockets and threads, and protects it from Python's heap.
 
 When the heap is full it doubles, or takes the system's largest free block if that is smaller, and it returns areas that
-become empty (MicroPython's py/gc.c). The third expansion would take everything, and no packet could be sent or
-received. So the free memory is split into pieces, which the heap can take only one at a time.
-Must not keep more than one.
+become empty (MicroPython's py/gc.c). Its second area would leave Wi-Fi too little, and its third would take everything.
+So before the heap grows, the system's share is split off in small pieces. The second area is what remains beside them,
+and after that the heap can take only one piece at a time. Must not keep more than one. The flasher's board_heap.py
+predicts all this.
 """
 
 import _thread
@@ -15,14 +16,17 @@ import esp32
 
 from ..core import const
 
-# Of the 33 KB that an idle board leaves the system, 7 received packets take 12 and the heap may take a piece. This many
-# written segments, of 1,536 bytes each, still leave 8 KB.
+# Of the 35 KB that an idle board leaves the system, 7 received packets take 12 and the heap may take a piece. This many
+# written segments, of 1,536 bytes each, still leave 10 KB.
 MAX_SEGMENTS = 4
 _MAX_PACKET_BYTES = const(2048)  # size of the largest packet; with less free memory, packets are dropped silently
-_PIECE_BYTES = const(6144)  # holds three packets, and exceeds the minimum stack size of a thread
-_MAX_PIECES = const(5)
-_MIN_FREE_HEAP_BYTES = const(20 * 1024)  # a heap with less room than this keeps taking and returning pieces
+_PIECE_BYTES = const(6912)  # holds four packets, and exceeds the minimum stack size of a thread
+_MAX_PIECES = const(6)
+# About this much garbage arises between two collections. A heap with less room keeps taking and returning pieces.
+_MIN_FREE_HEAP_BYTES = const(6 * 1024)
 _RESERVED_SOCKETS = const(2)  # left available for the broker connection and for probing another broker
+
+separators = None  # what divide() returned
 
 
 def free():
@@ -31,7 +35,7 @@ def free():
 
 
 def least():
-    """The lowest number of free bytes since boot, which is usually the moment of divide()."""
+    """The lowest number of free bytes since boot."""
     return sum([region[3] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])
 
 
@@ -72,8 +76,16 @@ def pin_piece():
     return None
 
 
+def prepare(document):
+    """Divides the memory of a board with MQTT, once. With TLS the shell does that later, when it has connected."""
+    global separators
+    mqtt = document.get("mqtt")
+    if mqtt and mqtt.get("tls") is None and separators is None:
+        separators = divide()
+
+
 def divide():
-    """Splits the free memory into 6 KB pieces. Returns the sockets that separate them: keep these, but never use them.
+    """Splits 7 KB pieces off the free memory. Returns the sockets that separate them: keep these, but never use them.
 
     Each piece is the stack of a thread, with a socket allocated after it. All threads run until the last socket exists.
     Otherwise the allocator would put a socket into a piece that is already free, where it would separate nothing.

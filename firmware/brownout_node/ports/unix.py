@@ -121,7 +121,9 @@ class Port:
         return int.from_bytes(os.urandom(3), "big")
 
     def prepare(self, document):
-        """Does nothing: no driver here competes with the heap."""
+        """No driver here competes with the heap, except on a virtual board with the memory of an ESP32."""
+        if self.memory is not None:
+            self.memory.prepare(document)
 
     def join(self, config):
         """The computer's network is already up, so this only checks an emulated ESP32's memory."""

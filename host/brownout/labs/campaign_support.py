@@ -55,7 +55,14 @@ def _find_lack_of_heap(run_plan: Plan, campaign: Campaign, rig: Rig) -> list[str
         if (board.model in STOCK_HEAP_MODELS or imitates_esp32) and board.mesh == "mqtt" and rig.boards:
             try:
                 require_enough_heap(
-                    board.name, STOCK_ESP32_HEAP, required_heap_kib, campaign.protocols, campaign.boards, ("", ""), mqtt
+                    board.name,
+                    STOCK_ESP32_HEAP,
+                    required_heap_kib,
+                    campaign.protocols,
+                    campaign.boards,
+                    ("", ""),
+                    mqtt,
+                    has_recorder=rig.board(board.name).flight,
                 )
             except RigError:
                 return [f"more memory than a stock ESP32 has{' with TLS' if mqtt['tls'] else ' on Wi-Fi'}"]

@@ -150,6 +150,9 @@ class OpenRig:
         for result in results:
             for path, name in result.kept.items():
                 options.get("progress", quiet)(f"{result.board}: its own {path} is kept there as {name}", 1, 1)
+        if tight_boards := [result.board for result in results if not result.line_numbers]:
+            note = f"{', '.join(tight_boards)}: short of memory, so the firmware's tracebacks have no line numbers"
+            options.get("progress", quiet)(note, 1, 1)
         raise_if_flash_failed(results)
         return results
 

@@ -79,6 +79,7 @@ class Testbed(WatchedRig):
         self._network_rules = network.link_rules([board.name for board in boards]) if network else []
         self._barrier_rules = barrier_rules  # the script lifts these when it begins
         self.flashed_hashes: dict[str, str] = {}
+        self._flashed_hashes_by_board: dict[str, dict[str, str]] = {}
         self._must_restore_power = False
         self._powered_ns = 0
 
@@ -259,9 +260,17 @@ class Testbed(WatchedRig):
         )
         for result in self.write_flash_targets(targets, genesis="always", reset=False, progress=self.progress):
             self.flashed_hashes |= result.hashes
+            self._flashed_hashes_by_board[result.board] = result.hashes
 
     def facts(self) -> dict[str, Any]:
-        metadata = {**super().facts(), "firmware_flashed": {"files": self.flashed_hashes}}
+        flashed: dict[str, Any] = {"files": self.flashed_hashes}
+        # Boards of another model, or with less memory, get other files.
+        other_boards = {
+            board: hashes for board, hashes in self._flashed_hashes_by_board.items() if hashes != self.flashed_hashes
+        }
+        if other_boards:
+            flashed["boards"] = other_boards
+        metadata = {**super().facts(), "firmware_flashed": flashed}
         if self.rig.place.stretches_campaigns:  # the time that the slowest board took from power-on until it was ready
             ready_times_ns = [
                 event.received_ns for event in self.telemetry.events() if event.kind in ("boot", "connected")

@@ -11,15 +11,22 @@ from typing import Any, Protocol
 
 from ...errors import RigError
 from ...protocols.registry import DEFAULT_PROTOCOLS
-from .heap_needs import LOAD_KIB, SPARE_KIB, TLS_KIB, required_heap_kib
+from .heap_needs import LOAD_KIB, RECORDER_KIB, SPARE_KIB, TLS_KIB, required_heap_kib
 
 HEAP_RATIO_32_TO_64_BITS = 0.70  # heap of a 32-bit board / heap of a 64-bit one, for the same firmware
-# System memory that an ESP32 needs once its radio is on: 8 KiB to join and connect, 6 for written segments, 12 for
-# received packets, and 10 in reserve. A stock image has 40.
+# System memory that an ESP32 needs once its radio is on: 11 KiB to join and connect, 6 for written segments, 12 for
+# received packets, and 7 in reserve.
 CONNECTION_KIB = 36
+COMFORTABLE_SPARE_KIB = 8  # a board with less than this beyond CONNECTION_KIB is tight, and gets no line numbers
+LINE_NUMBERS_FRACTION = 0.06  # their share of the heap that freezing saves
 # the share of the 54 KiB saved by freezing that modules in ROMFS still need: a Pico gains 21 KiB
 ROMFS_HEAP_FRACTION = 0.6
 HEAP_TABLES_FRACTION = 3 / 128  # the share of each heap area that MicroPython's own tables take
+# How the firmware divides an ESP32's system memory (ports/esp_memory.py). Each piece was the stack of a thread.
+PIECE_COUNT = 6
+PIECE_STACK_BYTES = 6912
+THREAD_BYTES = 350  # what a thread takes beside its stack; it is free again afterwards, and belongs to the piece
+SEPARATOR_BYTES = 350  # the socket between two pieces, and the allocator's own headers
 
 
 class HeapEstimator(Protocol):
@@ -51,23 +58,62 @@ class BoardHeap:
         return kib if self.word_bits == 32 else -int(-kib // HEAP_RATIO_32_TO_64_BITS)
 
     def free_system_kib(self, heap_kib: int) -> int:
-        """Returns the KiB of system memory that stay free when Python's heap has grown to `heap_kib`.
+        """Returns the KiB of system memory that stay free when Python's heap has grown to `heap_kib`."""
+        return self.free_system_bytes(heap_kib * 1024) // 1024
+
+    def free_system_bytes(self, needed_heap_bytes: float, *, is_divided: bool = True) -> int:
+        """Returns the system memory that stays free when Python's heap has grown to hold `needed_heap_bytes`.
+
+        is_divided: whether the firmware divides that memory before the heap grows, as it does without TLS.
 
         A full heap doubles, or takes the largest free block if that is smaller. It never shrinks.
         """
-        largest_blocks = [block for _free, block in self.system_regions]
-        heap_bytes = float(self.size_bytes - max(largest_blocks))
+        heap_bytes = float(self.size_bytes - max(block for _free, block in self.system_regions))
         free_bytes = sum(free for free, _block in self.system_regions)
-        while heap_bytes < heap_kib * 1024 and max(largest_blocks) > 0:
-            largest_index = largest_blocks.index(max(largest_blocks))
-            area_bytes = min(largest_blocks[largest_index], int(heap_bytes))
-            largest_blocks[largest_index] -= area_bytes
+        # A region's largest block is reported rounded down. The region's free bytes say how much larger it can be.
+        blocks = [min(free, block + _size_class_step(block) - 1) for free, block in self.system_regions]
+        if is_divided:
+            blocks = self._divide(blocks)
+        while heap_bytes < needed_heap_bytes and (largest_bytes := max(blocks)) > 0:
+            area_bytes = min(largest_bytes - largest_bytes % _size_class_step(largest_bytes), int(heap_bytes))
+            blocks[blocks.index(largest_bytes)] -= area_bytes
             free_bytes -= area_bytes
             heap_bytes += area_bytes * (1 - HEAP_TABLES_FRACTION)
-        return free_bytes // 1024
+        return free_bytes
+
+    def _divide(self, blocks: Sequence[int]) -> list[int]:
+        """Returns the sizes of the free blocks after the firmware has split its pieces off them."""
+        piece_bytes = self.scale_to_word_size(PIECE_STACK_BYTES + THREAD_BYTES)
+        used_bytes = piece_bytes + self.scale_to_word_size(SEPARATOR_BYTES)
+        remainders, pieces = list(blocks), []
+        for _ in range(PIECE_COUNT):
+            if max(remainders) <= 2 * PIECE_STACK_BYTES:
+                break
+            smallest_fit = min(block for block in remainders if block >= used_bytes)
+            remainders[remainders.index(smallest_fit)] -= used_bytes
+            pieces.append(piece_bytes)
+        return remainders + pieces
 
 
-STOCK_ESP32_HEAP = BoardHeap(114_688, 32, ((100_000, 57_344),))
+def _size_class_step(block_bytes: int) -> int:
+    """ESP-IDF's allocator has 16 classes of size between two powers of two. Returns their width at this size."""
+    return 1 << max(0, block_bytes.bit_length() - 5)
+
+
+@dataclass(frozen=True)
+class HeapFit:
+    """How the firmware fits a board.
+
+    has_line_numbers: False if the board is so tight that its modules should be built without them.
+    spare_system_bytes: what an ESP32 on Wi-Fi keeps beyond the needs of its connection; None for other boards.
+    """
+
+    has_line_numbers: bool
+    spare_system_bytes: int | None
+
+
+# ESP32_GENERIC with its radio on. It is MicroPython 1.27 with Wi-Fi CSI, which stock images have from 1.29 on.
+STOCK_ESP32_HEAP = BoardHeap(146_112, 32, ((476, 448), (93_540, 90_112)))
 # All of ESP-IDF's heap regions, used or not, on that board. It has just enough for the default protocols on Wi-Fi.
 STOCK_ESP32_RAM_BYTES = 254 * 1024
 RAM_VARIATION_BYTES = 24 * 1024  # between images of one chip
@@ -95,35 +141,53 @@ def require_enough_heap(
     board_count: int,
     releases: tuple[str, str],
     mqtt_settings: Mapping[str, Any] | None = None,
-) -> None:
-    """Raises RigError, with the numbers and what to try, if the board would run out of memory.
+    *,
+    has_recorder: bool = True,
+) -> HeapFit:
+    """Returns how the firmware fits. Raises RigError, with the numbers and what to try, if the board would run out.
 
     releases: (the release frozen into the board's image or "", the release to run).
     mqtt_settings: the board's settings for its connection to the broker.
+    has_recorder: whether the board records its inputs for a replay.
     """
     frozen_release, target_release = releases
     frozen = bool(frozen_release) and frozen_release == target_release
     tls_kib = TLS_KIB if mqtt_settings and mqtt_settings.get("tls") else 0
     shares_system_memory = bool(heap.system_regions and mqtt_settings)
     reserved_kib = heap.scale_to_word_size(CONNECTION_KIB + tls_kib)
+    files_kib = estimate_heap_kib(protocols, frozen=False, boards=board_count)
+    frozen_kib = estimate_heap_kib(protocols, frozen=True, boards=board_count)
 
-    def required_kib(frozen: bool) -> int:
-        kib = estimate_heap_kib(protocols, frozen=frozen or heap.uses_romfs, boards=board_count)
-        if heap.uses_romfs and not frozen:
-            kib += round(ROMFS_HEAP_FRACTION * (estimate_heap_kib(protocols, frozen=False, boards=board_count) - kib))
+    def required_kib(frozen: bool, has_line_numbers: bool = False) -> int:
+        if frozen:
+            kib = frozen_kib
+        elif heap.uses_romfs:
+            kib = frozen_kib + round(ROMFS_HEAP_FRACTION * (files_kib - frozen_kib))
+        elif has_line_numbers:
+            kib = files_kib
+        else:
+            kib = files_kib - round(LINE_NUMBERS_FRACTION * max(0, files_kib - frozen_kib))
         return heap.scale_to_word_size(kib + (0 if shares_system_memory else tls_kib))
 
-    def free_system_kib(frozen: bool) -> int:
-        # the rest fits into the last area
-        return heap.free_system_kib(required_kib(frozen) - heap.scale_to_word_size(SPARE_KIB - LOAD_KIB))
+    def free_system_bytes(frozen: bool, has_line_numbers: bool = False) -> int:
+        # The heap grows only for what the board holds under load, which is less than the estimate with its margin.
+        unused_kib = SPARE_KIB - LOAD_KIB + (0 if has_recorder else RECORDER_KIB)
+        held_kib = required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(unused_kib)
+        return heap.free_system_bytes(held_kib * 1024, is_divided=not tls_kib)
 
-    def has_enough_memory(frozen: bool) -> bool:
-        return required_kib(frozen) <= heap.size_kib and (
-            not shares_system_memory or free_system_kib(frozen) >= reserved_kib
-        )
+    def has_enough_memory(frozen: bool, has_line_numbers: bool = False, spare_kib: int = 0) -> bool:
+        if required_kib(frozen, has_line_numbers) > heap.size_kib:
+            return False
+        demand_kib = reserved_kib + heap.scale_to_word_size(spare_kib)
+        return not shares_system_memory or free_system_bytes(frozen, has_line_numbers) >= demand_kib * 1024
 
     if has_enough_memory(frozen):
-        return
+        is_comfortable = has_enough_memory(frozen, has_line_numbers=True, spare_kib=COMFORTABLE_SPARE_KIB)
+        # Leaving the line numbers out saves nothing where the code runs from the flash.
+        has_line_numbers = frozen or heap.uses_romfs or is_comfortable
+        if not shares_system_memory:
+            return HeapFit(has_line_numbers, None)
+        return HeapFit(has_line_numbers, free_system_bytes(frozen, has_line_numbers) - reserved_kib * 1024)
     remedies = ["fewer protocols", "another board"]
     if shares_system_memory:
         remedies.insert(1, 'its cable instead of Wi-Fi (mesh = "serial")')
@@ -141,7 +205,7 @@ def require_enough_heap(
     )
     if required_kib(frozen) <= heap.size_kib:
         capacity_text = (
-            f"would keep {free_system_kib(frozen)} KiB for Wi-Fi and MQTT,"
+            f"would keep {free_system_bytes(frozen) // 1024} KiB for Wi-Fi and MQTT,"
             f" which need {reserved_kib} and share memory with the heap"
         )
     else:
@@ -149,6 +213,6 @@ def require_enough_heap(
     source_text = "" if frozen else ", from ROMFS" if heap.uses_romfs else ", from files"
     raise RigError(
         f"board {board} {capacity_text},"
-        f" and {', '.join(protocols)} need {required_kib(frozen)} KiB on {board_count} boards"
+        f" and {', '.join(protocols)} need {required_kib(frozen, has_line_numbers=True)} KiB on {board_count} boards"
         f"{source_text}{release_note}; try {', '.join(remedies[:-1])} or {remedies[-1]}"
     )

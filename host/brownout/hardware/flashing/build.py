@@ -13,7 +13,7 @@ import re
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, lru_cache, partial
 from pathlib import Path
 
@@ -33,6 +33,8 @@ from .short_names import shorten_names
 from .strip_schema import strip_schemas
 
 COMPILER_FLAGS = ("-O0",)  # keeps the asserts of users' protocols, which the simulator runs too, and line numbers
+NO_LINE_NUMBERS_FLAGS = ("-O3",)  # this also drops asserts, so it is only for modules that do not match DEBUG_CODE
+DEBUG_CODE = re.compile(rb"\b(assert|__debug__)\b")
 # A function with this comment above it is compiled to machine code, if the model names its chip's architecture.
 NATIVE_MARKER = re.compile(rb"^( *)# (native|viper)\n", re.MULTILINE)
 ENTRY_FILES = ("boot.py", "main.py")
@@ -60,11 +62,20 @@ class Firmware:
     custom_files: tuple[FirmwareFile, ...] = ()  # the user's own protocols, built for use with frozen firmware
     # Builds the same firmware with nothing stripped or renamed, for boards that run it from ROMFS.
     build_unstripped: Callable[[], Firmware] | None = field(default=None, compare=False, repr=False)
+    # Builds it without the line numbers of tracebacks, for boards that are short of memory.
+    build_without_line_numbers: Callable[[], Firmware] | None = field(default=None, compare=False, repr=False)
 
     @property
     def files_with_frozen_image(self) -> tuple[FirmwareFile, ...]:
         """The files that a board still needs if its image has this firmware frozen in."""
         return (*self.custom_files, *(file for file in self.files if not file.path.endswith((".py", ".mpy"))))
+
+    def without_line_numbers(self) -> Firmware:
+        """Returns this firmware with modules that take less heap. Files that were added to it, such as keys, stay."""
+        if self.build_without_line_numbers is None:
+            return self
+        rebuilt_files = {file.path: file for file in self.build_without_line_numbers().files}
+        return replace(self, files=tuple(rebuilt_files.get(file.path, file) for file in self.files))
 
     @cached_property
     def hashes(self) -> dict[str, str]:
@@ -86,12 +97,14 @@ def build_firmware(
     custom_protocols: Mapping[str, str] | None = None,
     protocols: Sequence[str] = DEFAULT_PROTOCOLS,
     unstripped: bool = False,
+    line_numbers: bool = True,
 ) -> Firmware:
     """Builds firmware for boards of one model.
 
     source: a folder laid out like `firmware/`, to use instead of the bundled one.
     custom_protocols: protocols from outside that folder, as file name -> source text.
     unstripped: strip nothing, so that other scripts on the board can use the modules.
+    line_numbers: whether tracebacks show them. Custom protocols keep theirs in any case.
     """
     package = resources.firmware_package_directory() if source is None else source / "brownout_node"
     entry_directory = resources.entry_scripts_directory() if source is None else source
@@ -112,22 +125,26 @@ def build_firmware(
     )
     if not unstripped:
         sources = _strip_modules_cached(tuple(sorted(sources.items())), (*entry_sources, WRITE_FILES_CODE.encode()))
-    modules = [(name.removesuffix(".py") + ".mpy", path, sources[name]) for name, path, _ in modules]
+    jobs = [
+        (name.removesuffix(".py") + ".mpy", path, sources[name], line_numbers or name in custom_sources)
+        for name, path, _ in modules
+    ]
+    jobs += [(*module, True) for module in relocated_modules]
     with ThreadPoolExecutor(COMPILE_WORKER_COUNT) as pool:
-        files = list(
-            pool.map(
-                lambda module: _compile_module_cached(model, compiler, unstripped, *module),
-                [*modules, *relocated_modules],
-            )
-        )
+        files = list(pool.map(lambda job: _compile_module_cached(model, compiler, unstripped, *job), jobs))
     custom_files = tuple(files[len(modules) :])
     files[len(modules) :] = [
         _make_firmware_file(name, append_hash_line(text)) for name, text in zip(ENTRY_FILES, entry_sources, strict=True)
     ]
     files.sort(key=lambda file: file.path)
-    build_unstripped = partial(build_firmware, model, source, custom_protocols, protocols, unstripped=True)
+    build_again = partial(build_firmware, model, source, custom_protocols, protocols)
     return Firmware(
-        tuple(files), compiler, compute_release_id(entry_directory, package), custom_files, build_unstripped
+        tuple(files),
+        compiler,
+        compute_release_id(entry_directory, package),
+        custom_files,
+        build_unstripped=partial(build_again, unstripped=True),
+        build_without_line_numbers=partial(build_again, line_numbers=False),
     )
 
 
@@ -232,11 +249,17 @@ def _cache_folder() -> Path:
 
 
 def _compile_module_cached(
-    model: BoardModel, compiler_version_text: str, unstripped: bool, board_path: str, source_path: Path, source: bytes
+    model: BoardModel,
+    compiler_version_text: str,
+    unstripped: bool,
+    board_path: str,
+    source_path: Path,
+    source: bytes,
+    line_numbers: bool = True,
 ) -> FirmwareFile:
     # Tracebacks call a stripped module NAME.mpy: that string is already on the heap, and NAME.py would add another.
     flags: tuple[str, ...] = (
-        *COMPILER_FLAGS,
+        *(COMPILER_FLAGS if line_numbers or DEBUG_CODE.search(source) else NO_LINE_NUMBERS_FLAGS),
         "-s",
         board_path.removesuffix(".mpy") + ".py" if unstripped else board_path,
     )

@@ -14,6 +14,7 @@ from collections.abc import Collection, Sequence
 TLS_KIB = 25  # a connection's buffers and certificates, at most
 SPARE_KIB = 10  # MicroPython's own modules take about 3 KiB, and campaigns differ from the measured ones
 LOAD_KIB = 6  # the part of that which an ESP32 under load, with events on its cable, was seen to hold
+RECORDER_KIB = 4  # the part of each row that records the board's inputs, which an ESP32 does only on request
 
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.

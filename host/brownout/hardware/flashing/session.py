@@ -103,6 +103,7 @@ class FlashResult:
     hashes: dict[str, str] = field(default_factory=dict)  # path -> hash, as in the board's `file` events
     duration_s: float = 0.0
     error: str | None = None
+    line_numbers: bool = True  # False if they were left out of the modules, because the board is short of memory
 
 
 def build_config_file(config: Mapping[str, Any]) -> FirmwareFile:
@@ -136,12 +137,13 @@ class FlashSession:
     def flash_board(self, genesis: str, reset: bool, estimate_heap_kib: HeapEstimator | None = None) -> None:
         self._start_flash_program()
         self._read_board_report()
-        required_files, rom_modules = self._required_files(), self._rom_modules()
+        rom_modules = self._rom_modules()
+        self.heap = replace(self.heap, uses_romfs=bool(rom_modules))
+        if estimate_heap_kib is not None:
+            self._fit_firmware_to_heap(estimate_heap_kib, reset)
+        required_files = self._required_files()
         if rom_modules:
             required_files = tuple(file for file in required_files if not file.path.endswith(".mpy"))
-            self.heap = replace(self.heap, uses_romfs=True)
-        if estimate_heap_kib is not None:
-            self._require_enough_heap(estimate_heap_kib, reset)
         config_file = build_config_file(self.target.config)
         required_paths = {file.path for file in required_files} | {CONFIG_FILE}
         stale_paths = sorted(set(self._board_files) - required_paths)
@@ -316,10 +318,11 @@ class FlashSession:
         self._rom_files = content
         return list(content)
 
-    def _require_enough_heap(self, estimate_heap_kib: HeapEstimator, reset: bool) -> None:
+    def _fit_firmware_to_heap(self, estimate_heap_kib: HeapEstimator, reset: bool) -> None:
+        """Refuses a board with too little memory, and leaves the line numbers out for one that has only just enough."""
         config = self.target.config
         try:
-            require_enough_heap(
+            fit = require_enough_heap(
                 self.target.board,
                 self.heap,
                 estimate_heap_kib,
@@ -327,6 +330,7 @@ class FlashSession:
                 len(config["roster"]),
                 (self.result.frozen, self.target.firmware.release),
                 config.get("mqtt"),
+                has_recorder=bool(config.get("flight")),
             )
         except RigError as error:
             if self.heap.system_regions and not self.target.is_freshly_reset:
@@ -335,6 +339,9 @@ class FlashSession:
                 raise HeapHeldError(str(error)) from error
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise
+        if not fit.has_line_numbers:
+            self.target = replace(self.target, firmware=self.target.firmware.without_line_numbers())
+            self.result.line_numbers = False
 
     def _require_enough_space(self, stale_paths: Sequence[str], files: Sequence[FirmwareFile], reset: bool) -> None:
         """Refuses an update that would not fit, because unlike a first flash it cannot be undone."""

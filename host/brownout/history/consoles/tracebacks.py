@@ -19,6 +19,9 @@ FRAME_LOCATION = re.compile(r'  File "(?:.*/)?([^"]+)", line (\d+)')
 # Modules that were stripped to save heap (NAME.mpy) have meaningless function names; see
 # hardware/flashing/short_names.py. Their line numbers still match the sources.
 STRIPPED_FRAME = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy", line \d+), in \S+')
+# A board that is short of memory has them without line numbers, and then prints line 1, which never holds their code.
+UNNUMBERED_FRAME = re.compile(r'(  File "(?:.*/)?brownout_node/[^"]+\.mpy"), line 1\b(?:, in \S+)?')
+FRAME_FILE = re.compile(r'  File "(?:.*/)?([^"]+)"(?:, line (\d+))?')
 LAB_FRAME = re.compile(r'  File "(?:[/.]rom/|rom\.mpy")')  # of a virtual board's boot ROM and stand-ins
 FRAME = re.compile(r'  File "([^"]+)", line (\d+), in (\S+)')
 # What MicroPython prints before the traceback of a task or a thread that has died.
@@ -109,7 +112,7 @@ class TracebackFinder:
             if TRACEBACK_HEADER in line:
                 self._lines = [TRACEBACK_HEADER]
                 return None
-        self._lines.append(STRIPPED_FRAME.sub(r"\1", line))
+        self._lines.append(STRIPPED_FRAME.sub(r"\1", UNNUMBERED_FRAME.sub(r"\1", line)))
         if len(self._lines) > MAX_TRACEBACK_LINES:
             del self._lines[MAX_TRACEBACK_LINES // 2]
         if line.startswith(" "):
@@ -118,9 +121,9 @@ class TracebackFinder:
         is_degraded, self._previous_line = DEGRADED_NOTICE in self._previous_line, ""
         if is_degraded or line.startswith("KeyboardInterrupt"):
             return None
-        locations = [match.groups() for match in map(FRAME_LOCATION.match, lines) if match]
-        own_locations = [match.groups() for match in map(FRAME_LOCATION.match, without_lab_frames(lines)) if match]
+        locations = [match.groups() for match in map(FRAME_FILE.match, lines) if match]
+        own_locations = [match.groups() for match in map(FRAME_FILE.match, without_lab_frames(lines)) if match]
         if [file for file, _ in locations] == ["<stdin>"]:
             return None
-        location_text = f" ({own_locations[-1][0]}:{own_locations[-1][1]})" if own_locations else ""
+        location_text = f" ({':'.join(filter(None, own_locations[-1]))})" if own_locations else ""
         return line.strip() + location_text, "\n".join(lines)

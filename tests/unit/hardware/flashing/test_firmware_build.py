@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import dataclasses
 import functools
 import hashlib
 import re
@@ -14,7 +15,7 @@ import pytest
 from brownout.config.rig.boards import load_board_model
 from brownout.errors import UsageError
 from brownout.hardware.flashing import syntax
-from brownout.hardware.flashing.build import _cache_folder, _strip_modules_cached, build_firmware
+from brownout.hardware.flashing.build import FirmwareFile, _cache_folder, _strip_modules_cached, build_firmware
 from brownout.hardware.flashing.strip_schema import SCHEMA_KINDS, strip_row_names, strip_schemas
 from brownout.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from brownout.util import resources
@@ -284,3 +285,30 @@ def test_slim_modules_use_no_removed_schema_names() -> None:
             node.attr for node in attributes if isinstance(node.value, ast.Name) and node.value.id == "schema"
         }
         assert schema_attributes <= {"MESSAGES", "EVENTS", "HEADER", "EVENT_HEADER", "BATCH"}
+
+
+FAILING_PROTOCOL = """
+def fail():
+    raise ValueError
+"""
+
+
+@pytest.mark.rest
+def test_build_without_line_numbers_is_smaller_and_keeps_what_users_added() -> None:
+    firmware = build_firmware(load_board_model("esp32"), None, {"mine.py": FAILING_PROTOCOL}, ("vote", "mine"))
+    certificate = FirmwareFile("brownout_node.der", b"added later", "")
+    firmware = dataclasses.replace(firmware, files=(*firmware.files, certificate))
+    sizes = {file.path: len(file.data) for file in firmware.files}
+    smaller_sizes = {file.path: len(file.data) for file in firmware.without_line_numbers().files}
+    assert smaller_sizes.keys() == sizes.keys()
+    assert smaller_sizes["brownout_node/core/vote.mpy"] < 0.95 * sizes["brownout_node/core/vote.mpy"]
+    for path in ("brownout_node/core/mine.mpy", "main.py", certificate.path):
+        assert smaller_sizes[path] == sizes[path]
+
+
+@pytest.mark.rest
+def test_build_without_line_numbers_keeps_asserts(firmware_copy: Path) -> None:
+    with (firmware_copy / "brownout_node/core/vote.py").open("a", encoding="utf-8") as file:
+        file.write("assert PROTOCOL, 'the text of an assertion'\n")
+    firmware = build_firmware(load_board_model("esp32"), firmware_copy, protocols=("vote",), line_numbers=False)
+    assert any(b"the text of an assertion" in file.data for file in firmware.files)
