@@ -32,6 +32,7 @@ BACKUP_STATES = {  # a release's folder -> the cluster, height and digest of all
     "5b28c86": (7, 352, "dbb0e3962ad54e5b"),
     "5567d7b": (7, 317, "6ddfe1cb6e45f067"),
     "3b08c69": (7, 379, "98f75b653ab14f18"),
+    "1f8463e": (7, 373, "688fc559af0f8f85"),
 }
 FLASH_STATES = BACKUP_STATES | {"2bcbe19": (10, 336, "980d67110fea7568")}  # its flash images are of another run
 LabCommand = Callable[..., Any]
