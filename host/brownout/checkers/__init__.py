@@ -215,6 +215,8 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     if not indexed_run.timeline.delays.is_empty and (notes := describe_marks(document["metrics"])):
         document["notes"] = [*document.get("notes", ()), *notes]
     subject.add_to_verdict(document, indexed_run, checks)
+    if manifest.untested_edit:
+        document["notes"] = [*document.get("notes", ()), f"warning: {manifest.untested_edit}"]
     if manifest.trace_hash is not None:
         document["trace_hash"] = manifest.trace_hash
     return document

@@ -15,6 +15,7 @@ from ..history.types import BoardEvent
 from .analysis.board_lives import NEVER_NS
 from .analysis.gossip_spread import SpreadMeter
 from .analysis.holdings import Update
+from .analysis.interval_index import Span
 from .analysis.run import Run
 from .analysis.store_holdings import read_item
 from .analysis.stretches import overlaps_of
@@ -107,21 +108,30 @@ def check_every_stretch(run: Run, findings: Findings, meter: SpreadMeter, *, nee
             arrival_ns = NEVER_NS if has_lost_journal else meter.latest_arrival_ns(board, update, update.at_ns)
             if arrival_ns - update.at_ns <= run.converge_ns:
                 continue
-            if not overlaps_of(run.stretches.of_boards(board), update.at_ns, arrival_ns, run.converge_ns):
+            if not overlaps_of(
+                run.stretches.across_standstills.of_boards(board), update.at_ns, arrival_ns, run.converge_ns
+            ):
                 continue
             for peer, from_ns, limit_ns in _iter_deadlines(run, meter, board, update, arrival_ns, needs_all_boards):
-                if run.piece.has(from_ns + limit_ns) and meter.surely_lacks(board, update, from_ns, from_ns + limit_ns):
+                end_ns = run.timeline.find_deadline_ns(from_ns, limit_ns, ())
+                clear_spans = run.timeline.clear_stretches(from_ns, end_ns, ())
+                if run.piece.has(end_ns) and _surely_lacks(meter, board, update, clear_spans):
                     findings.wrong(
                         f"{board} did not get the update of {update.key!r} from {run.moment(update.at_ns, 2)} within"
                         f" {limit_ns / 1e9:g} s, although {peer} had it and was within its reach from"
                         f" {run.moment(from_ns)}",
                         *_find_update_event(run, peer, update),
-                        deadline(from_ns, limit_ns),
+                        deadline(end_ns - limit_ns, limit_ns),
                         kind=FindingKind.LATE,
                         board=board,
                         peers=[peer],
                     )
                     return
+
+
+def _surely_lacks(meter: SpreadMeter, board: str, update: Update, spans: Iterable[Span]) -> bool:
+    """spans: the times between mishaps. Their ends belong to the mishaps."""
+    return all(meter.surely_lacks(board, update, from_ns + 1, until_ns - 1) for from_ns, until_ns in spans)
 
 
 def last_heard_ns(run: Run, board: str) -> int:
@@ -144,15 +154,16 @@ def _iter_deadlines(
     run: Run, meter: SpreadMeter, board: str, update: Update, until_ns: int, needs_all_boards: bool
 ) -> Iterator[tuple[str, int, int]]:
     """Yields (a board that had the update, from when, the limit) for each deadline that ends before `until_ns`."""
+    lasting = run.stretches.across_standstills
     for peer in (other for other in run.boards if other != board):
-        cases = [(run.stretches.of_cluster, run.converge_ns)]
+        cases = [(lasting.of_cluster, run.converge_ns)]
         # A board that refills a lost journal may need others than this peer for that.
         if not (needs_all_boards or _has_lost_journal(run, board) or _has_lost_journal(run, peer)):
-            cases.append((run.stretches.of_boards(board, peer), pair_bound_ns(run)))
+            cases.append((lasting.of_boards(board, peer), pair_bound_ns(run)))
         for stretches, limit_ns in cases:
             for start_ns, end_ns in overlaps_of(stretches, update.at_ns, until_ns, limit_ns):
                 from_ns = meter.latest_arrival_ns(peer, update, start_ns)
-                if from_ns + limit_ns <= min(end_ns, recorded_until_ns(run, board)):
+                if run.timeline.find_deadline_ns(from_ns, limit_ns, ()) <= min(end_ns, recorded_until_ns(run, board)):
                     yield peer, from_ns, limit_ns
 
 

@@ -91,18 +91,18 @@ def _check_every_stretch(run: Run, findings: Findings, protocol: str) -> None:
     if (meter := run.own_state(protocol)) is None:
         return
     divergence = Divergence(meter.holdings, run.timeline, run.ended_ns)
-    long_periods = [period for period in divergence.periods_ns if period[1] - period[0] >= run.converge_ns]
+    long_periods = [period for period in divergence.whole_periods_ns if period[1] - period[0] >= run.converge_ns]
     writes = (operation for operation in run.history.operations if operation.value is not None)
     changes = [(write.invoked_ns, end_time_ns(write)) for write in writes]
     changes += [(update.at_ns, update.at_ns) for update in meter.holdings.updates]
     for period in subtract_spans(long_periods, changes):
-        for from_ns, _until_ns in overlaps_of(run.stretches.of_cluster, *period, run.converge_ns):
-            due_ns = from_ns + run.converge_ns
-            is_recorded = all(due_ns <= recorded_until_ns(run, board) for board in run.boards)
-            if is_recorded and run.piece.has(due_ns) and not divergence.is_blind(from_ns, due_ns):
+        for from_ns, until_ns in overlaps_of(run.stretches.across_standstills.of_cluster, *period, run.converge_ns):
+            due_ns = run.timeline.find_deadline_ns(from_ns, run.converge_ns, ())
+            is_recorded = due_ns <= until_ns and all(due_ns <= recorded_until_ns(run, board) for board in run.boards)
+            if is_recorded and run.piece.has(due_ns) and not divergence.is_blind_while_judged(from_ns, due_ns):
                 detail = f"the boards did not reach the same {_name_state(protocol)} in {run.converge_ns / 1e9:g} s"
                 detail += f" without writes or faults, from {run.moment(from_ns)}"
-                findings.wrong(detail, deadline(from_ns, run.converge_ns), kind=FindingKind.LATE)
+                findings.wrong(detail, deadline(due_ns - run.converge_ns, run.converge_ns), kind=FindingKind.LATE)
                 return
 
 
@@ -120,12 +120,12 @@ def _check_deadline(run: Run, findings: Findings, protocol: str, state_label: st
     divergence = Divergence(meter.holdings, run.timeline.without(run.lost_boards), run.ended_ns)
     # A state that goes on changing by itself may differ again and again: the first agreement counts.
     agreed_ns = next(
-        (until_ns for from_ns, until_ns in divergence.periods_ns if from_ns <= quiet_since_ns < until_ns),
+        (until_ns for from_ns, until_ns in divergence.whole_periods_ns if from_ns <= quiet_since_ns < until_ns),
         quiet_since_ns,
     )
     elapsed_s = (agreed_ns - quiet_since_ns) / 1e9
     findings.metrics["converged_after_s"] = round(elapsed_s, 3)
-    if agreed_ns - quiet_since_ns > run.converge_ns and not divergence.is_blind(quiet_since_ns, agreed_ns):
+    if agreed_ns - quiet_since_ns > run.converge_ns and not divergence.is_blind_while_judged(quiet_since_ns, agreed_ns):
         detail = f"the boards reached the same {state_label} {elapsed_s:.2f} s after the last change or heal"
         detail += f"; the limit is {run.converge_ns / 1e9:g} s"
         remedy = Remedy.RAISE_LIMIT if agreed_ns < run.ended_ns else ""

@@ -226,21 +226,23 @@ class Findings:
         peers: Sequence[str] = (),
         remedy: str = "",
     ) -> None:
-        """Reports a missed deadline: invalid if the boards had the whole time undisturbed, otherwise unknown.
+        """Reports a missed deadline: invalid if the time in which the boards could work adds up to the limit.
 
-        until_ns: when it finally happened; None if it had not by the end of the run. If it happened in time after a
-            mishap, the deadline is not judged. setting: as for `deadline`. The others are as for `wrong`.
+        until_ns: when it finally happened; None if it had not by the end of the run. If mishaps left the boards less
+            time than the limit until then, they have met it. setting: as for `deadline`. The others are as for `wrong`.
         """
+        timeline = run.timeline
         if until_ns is None:  # only the end of the run shows it, so the boards need the whole time before that end
-            stretches = [(run.ended_ns - run.seen_ns(since_ns, run.ended_ns), run.ended_ns)] if run.finished else []
+            since_ns = run.ended_ns - run.seen_ns(since_ns, run.ended_ns)
+            is_missed = run.finished and run.ended_ns - since_ns >= bound_ns
         else:
-            stretches = run.timeline.clear_stretches(since_ns, until_ns)
-        if starts_ns := [start_ns for start_ns, end_ns in stretches if end_ns - start_ns >= bound_ns]:
-            missed = deadline(starts_ns[0], bound_ns, setting)
+            is_missed = timeline.find_deadline_ns(since_ns, bound_ns) <= until_ns
+        if is_missed:
+            missed = deadline(timeline.find_deadline_ns(since_ns, bound_ns) - bound_ns, bound_ns, setting)
             self.wrong(
                 detail, *evidence, causes=[missed], context=context, kind=kind, board=board, peers=peers, remedy=remedy
             )
-        elif until_ns is None or not run.timeline.is_deadline_void(since_ns, until_ns, bound_ns):
+        elif until_ns is None or not timeline.is_deadline_void(since_ns, until_ns, bound_ns):
             self.open(f"{detail}; {run.reserve}", *evidence)
 
     def measure(

@@ -10,7 +10,7 @@ from ..config.faults.kinds import kinds_where
 from ..history.finding_kinds import FindingKind
 from ..history.types import CLOSING, EXAMINATION_KEY, FORGOTTEN_KEY, Check, Operation
 from ..util.plurals import format_count
-from .analysis.mishaps import MishapKind
+from .analysis.interval_index import duration_excluding_ns
 from .analysis.run import Run
 from .evidence import Findings
 
@@ -20,7 +20,6 @@ WRONG = (
     "two. Or a restart would have changed a simulated board's state, because part of it is not in its journal, or is "
     "not read back at a boot"
 )
-SLOW_PATH = (MishapKind.SLOW_GATEWAY,)
 FLASH_DAMAGING_KINDS = kinds_where(lambda kind: kind.damages_flash)
 
 
@@ -41,9 +40,9 @@ def check(run: Run) -> Check:
         boot = whole.last_boot(board)
         if not evidence and (boot is None or not boot.is_whole):
             findings.open(f"{detail}, but some of its events are missing")
-        elif whole.stretches.is_excused(board, failure["from_ns"], failure["from_ns"] + limit_ns, SLOW_PATH):
+        elif duration_excluding_ns(failure["from_ns"], failure["from_ns"] + limit_ns, whole.slow_ns) < limit_ns:
             # The examination gave up at the limit, so it is not known whether the board would have done it later.
-            findings.open(f"{detail}, while a gateway was slow", *evidence)
+            findings.open(f"{detail}, while a gateway or this computer was slow", *evidence)
         else:
             events = () if evidence or boot is None else (boot.events[0], boot.events[-1])
             findings.overdue(

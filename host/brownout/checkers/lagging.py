@@ -30,8 +30,10 @@ def report_lagging_voters(run: Run, quorums: QuorumTimeline, findings: Findings)
     starts_ns = sorted({*samples_ns, *quorums.changes_between(first_ns, last_ns)})
     for board in run.boards if run.has_examination else run.voters:
         for from_ns in starts_ns:
-            may_lag = run.reached(board, from_ns + bound_ns) < run.highest(from_ns)
-            if may_lag and _report_lag(run, quorums, findings, board, from_ns, from_ns + bound_ns):
+            if run.reached(board, from_ns + bound_ns) >= run.highest(from_ns):
+                continue
+            until_ns = run.timeline.find_deadline_ns(from_ns, bound_ns, ())
+            if until_ns <= last_ns + bound_ns and _report_lag(run, quorums, findings, board, from_ns, until_ns):
                 break
 
 
@@ -40,7 +42,8 @@ def _report_lag(run: Run, quorums: QuorumTimeline, findings: Findings, board: st
     if (
         not peers
         or not quorums.can_serve_clients(board, from_ns, until_ns)
-        or run.was_late(from_ns, until_ns, board, *peers)
+        or run.fair_ns(from_ns, until_ns, board, *peers) < catch_up_bound_ns(run)
+        or run.was_late(until_ns, until_ns + 1)
     ):
         return False
 
@@ -61,7 +64,7 @@ def _report_lag(run: Run, quorums: QuorumTimeline, findings: Findings, board: st
         f" within its reach from {run.moment(from_ns)}",
         *[event for event in boot.of(HEIGHT_KINDS) if implied_next_height(event) == height][:1],
         *(outage.applied for outage in run.outages_in(from_ns, until_ns)),
-        causes=[deadline(from_ns, until_ns - from_ns)],
+        causes=[deadline(until_ns - catch_up_bound_ns(run), catch_up_bound_ns(run))],
         context=[event for event in find_events(peer) if implied_next_height(event) == peer_height][:1],
         kind=FindingKind.LATE,
         board=board,

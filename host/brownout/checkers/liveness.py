@@ -13,10 +13,11 @@ from ..history.finding_kinds import FindingKind, Remedy
 from ..history.manifest import MessageStorm
 from ..history.types import Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
-from ..util.plurals import format_count
+from ..util.plurals import format_count, join_names
 from .analysis.board_lives import NEVER_NS
 from .analysis.interval_index import Span, duration_excluding_ns, subtract_spans
 from .analysis.run import Run, implied_next_height
+from .analysis.waiting import find_served_try_ns, list_tries
 from .evidence import Findings, step
 
 WRONG = (
@@ -90,6 +91,8 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
     asked = [_find_asking_span(run, operation) for operation in operations_after_heal]
     silences = subtract_spans([(since_ns, NEVER_NS)], asked)
     silences = piece.add_up(f"{name} silences", silences, lambda earlier, _own: subtract_spans(earlier, asked))
+    first_tries_ns = piece.add_up(f"{name} first tries", _find_first_tries_ns(operations_after_heal), _keep_first_tries)
+    has_refusals = piece.add_up(f"{name} refusals", sum(one.status == "refused" for one in operations_after_heal)) > 0
     operations_after_heal = piece.add_up(name, operations_after_heal, _keep_earliest)
     if not piece.is_last or not (cluster_operations or tried_count):
         return
@@ -116,6 +119,10 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
         if last_asked_ns - first_tried_ns < run.progress_ns <= waited_ns:
             findings.open(f"{detail}, but the clients soon stopped asking", remedy=Remedy.MORE_LOAD)
             return
+        unasked_boards = [board for board in run.live_boards() if board not in first_tries_ns]
+        if has_refusals and unasked_boards and not (run.has_log or run.plan.workload.operations):
+            findings.open(f"{detail}, but no client asked {join_names(unasked_boards)}", remedy=Remedy.MORE_LOAD)
+            return
         findings.overdue(
             run,
             first_tried_ns,
@@ -138,6 +145,13 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
             f"the first operation after the last heal succeeded only after {elapsed_ns / 1e9:.1f} s; the limit is"
             f" {run.progress_ns / 1e9:.1f} s"
         )
+        # Boards may leave the work to one of them. That one could not work before a client asked it.
+        server = first_decided.answered or first_decided.board
+        asked_ns = first_tries_ns.get(server, first_tried_ns)
+        has_served_in_time = (first_decided.finished_ns or 0) - asked_ns <= run.progress_ns
+        if asked_ns == find_served_try_ns(first_decided) and has_served_in_time and not run.has_log:
+            findings.open(f"{detail}, but no client had asked {server} before", first_decided, remedy=Remedy.MORE_LOAD)
+            return
         findings.overdue(
             run,
             first_tried_ns,
@@ -148,6 +162,16 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
             setting="progress_within_s",
             remedy=Remedy.RAISE_LIMIT,
         )
+
+
+def _find_first_tries_ns(operations: Iterable[Operation]) -> dict[str, int]:
+    """Board -> when the first of these operations, or a copy of one, was sent to it."""
+    tries = (attempt for operation in operations for attempt in (*list_tries(operation), *operation.repeated))
+    return {board: sent_ns for sent_ns, board in sorted(tries, reverse=True)}
+
+
+def _keep_first_tries(earlier: dict[str, int], later: dict[str, int]) -> dict[str, int]:
+    return later | earlier
 
 
 def _find_asking_span(run: Run, operation: Operation) -> Span:

@@ -1,10 +1,11 @@
 """Checks that the boards make progress whenever enough voters are up and can reach each other, whatever the faults.
 
 Who is enough depends on what the protocol promises: a hub that reaches a majority, a majority that is connected pair by
-pair, or all voters. The same voters must stay so for the whole bound, and have work to do. A board counts only if it
-may vote and no fault affects it; a link only if no fault affects it in either direction. Progress is a decision of the
-log or, without a log, a client's operation that succeeds, and a write if writes are waiting. Voters must also catch up
-with each other (lagging.py). liveness.py checks the time after the campaign.
+pair, or all voters. The same voters must stay so for the whole bound, and have work to do. The bound does not count
+the time of a mishap, and goes on after it. A board counts only if it may vote and no fault affects it; a link only if
+no fault affects it in either direction. Progress is a decision of the log or, without a log, a client's operation that
+succeeds, and a write if writes are waiting. Voters must also catch up with each other (lagging.py). liveness.py checks
+the time after the campaign.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from itertools import pairwise
 
 from brownout_node.core import codec, schema
 
-from ..history.finding_kinds import FindingKind
+from ..history.finding_kinds import FindingKind, Remedy
 from ..history.piece import STATE_PREFIX
 from ..history.types import Check, Operation, Outcome, Verdict
 from ..protocols.operations import LOG_OPERATIONS
@@ -26,7 +27,7 @@ from ..protocols.registry import HUB, MAJORITY
 from ..util.plurals import format_count, join_names
 from .analysis.mishaps import STALL_KINDS
 from .analysis.run import Run
-from .analysis.waiting import LOG, REFUSALS
+from .analysis.waiting import LOG, REFUSALS, find_last_failure_ns
 from .evidence import Findings, deadline
 from .lagging import report_lagging_voters
 from .liveness import SINGLE_BOARD_OPERATIONS, select_writes
@@ -70,6 +71,9 @@ class ProgressChecker:
         self._uses_log = run.has_log and any(entry.operation in LOG_OPERATIONS for entry in run.history.operations)
         self._has_takers = run.piece.add_up(f"{STATE_PREFIX}majority.has_takers", bool(run.takers), max)
         self._quorums = QuorumTimeline(run, self._needs)
+        self._lasting_quorums = self._quorums
+        if run.stretches.across_standstills is not run.stretches:
+            self._lasting_quorums = QuorumTimeline(run, self._needs, across_standstills=True)
         self._requests = sorted(self._find_requests(), key=lambda request: request.at_ns)
         self._request_times_ns = [request.at_ns for request in self._requests]
         self._stall_words = "nothing was decided for" if self._uses_log else "no operation succeeded for"
@@ -84,7 +88,7 @@ class ProgressChecker:
             if until_ns - from_ns >= run.progress_ns
         )
         if run.has_log:
-            report_lagging_voters(run, self._quorums, findings)
+            report_lagging_voters(run, self._lasting_quorums, findings)
         tested_count, unseen_fault_count = self._count_tested_faults()
         tested_count = findings.count("outages_of_a_minority_checked", tested_count)
         downtime_ns = run.add_up_longest_downtime_ns(LOG)
@@ -136,7 +140,8 @@ class ProgressChecker:
             if submitted := operations.get((event.fields["client"], event.fields["request"])):
                 yield Request(run.times.happened_ns(event), event.board, submitted, True)
 
-    def _find_progress_times_ns(self) -> list[int]:
+    @cached_property
+    def _progress_times_ns(self) -> list[int]:
         run = self._run
         times_ns: list[int] = []
         if self._uses_log:
@@ -164,7 +169,7 @@ class ProgressChecker:
         end_ns = max(run.healed_ns, *(run.undone_ns(outage) for outage in run.outages), 0)
         if storm := run.manifest.storm:  # it may have ended the campaign before any heal was recorded
             end_ns = max(end_ns, min(storm["until_ns"], run.zero_ns + int(run.history.plan["duration_s"] * 1e9)))
-        progress_ns = [at_ns for at_ns in self._find_progress_times_ns() if run.zero_ns < at_ns < end_ns]
+        progress_ns = [at_ns for at_ns in self._progress_times_ns if run.zero_ns < at_ns < end_ns]
         for from_ns, until_ns in pairwise([run.zero_ns, *progress_ns, end_ns]):
             requests = self._requests_between(from_ns, until_ns)
             if first := next((request for request in requests if not self._was_decided(request, from_ns)), None):
@@ -187,41 +192,65 @@ class ProgressChecker:
 
     def _judge_stall(self, from_ns: int, until_ns: int, findings: Findings) -> bool:
         """Reports the stall if progress was due in it. Returns whether only delays outside the boards excuse it."""
-        run, is_unseen = self._run, False
+        run, is_unseen, doubt = self._run, False, None
         requests = [
             request for request in self._requests_between(from_ns, until_ns) if not self._was_decided(request, from_ns)
         ]
         starts_ns = {*(request.at_ns for request in requests), *self._quorums.changes_between(from_ns, until_ns)}
         starts_ns.add(until_ns - run.seen_ns(from_ns, until_ns))
         for start_ns in sorted(starts_ns):
-            end_ns = start_ns + run.progress_ns
-            if end_ns > until_ns:
+            if start_ns + run.progress_ns > until_ns:
                 break
-            if not run.piece.has(end_ns):
+            end_ns = run.timeline.find_deadline_ns(start_ns, run.progress_ns, ())
+            is_excused = end_ns > until_ns
+            if is_excused and (is_unseen or run.timeline.is_deadline_void(start_ns, until_ns, run.progress_ns)):
                 continue
-            members = self._quorums.members(start_ns, end_ns)
-            waiting = self._find_waiting(requests, members, start_ns, until_ns) if members else []
-            if waiting and run.seen_ns(start_ns, end_ns, *members) < run.progress_ns:
+            end_ns = min(end_ns, until_ns)
+            if not run.piece.has(end_ns) or not (waiting := self._find_waiting(requests, start_ns, end_ns, until_ns)):
+                continue
+            detail = self._describe_stall(from_ns, until_ns, start_ns, end_ns)
+            if is_excused:
                 is_unseen = True
-            elif waiting:
+                if run.timeline.measure_settling_ns(start_ns, until_ns):
+                    doubt = f"{detail}, in which the gateway may have been back", ""
+            elif self._may_have_ended_by(waiting, end_ns, until_ns):
+                doubt = doubt or (f"{detail}, but no client asked just when it had passed", Remedy.MORE_LOAD)
+            else:
                 operations = {id(request.operation): request.operation for request in waiting}.values()
                 findings.wrong(
-                    f"{self._stall_words} {self._describe_span(from_ns, until_ns)}, although"
-                    f" {self._describe_quorum(members)} from {run.moment(start_ns)}; the limit is {self._bound_text}",
+                    detail,
                     *(outage.applied for outage in run.outages_in(start_ns, end_ns)),
                     *list(operations)[:MAX_EVIDENCE_OPERATIONS],
-                    causes=[deadline(start_ns, run.progress_ns)],
+                    causes=[deadline(end_ns - run.progress_ns, run.progress_ns)],
                     kind=FindingKind.REFUSAL,
-                    remedy=self._suggest_weaker_promise(members, until_ns),
+                    remedy=self._suggest_weaker_promise(self._lasting_quorums.members(start_ns, end_ns), until_ns),
                 )
                 return False
+        if doubt is not None:
+            findings.open(doubt[0], remedy=doubt[1])
         return is_unseen
+
+    def _describe_stall(self, from_ns: int, until_ns: int, start_ns: int, end_ns: int) -> str:
+        """start_ns, end_ns: of the time in which progress was due."""
+        run, members = self._run, self._lasting_quorums.members(start_ns, end_ns)
+        excused_s = (end_ns - start_ns - run.timeline.unhindered_ns(start_ns, end_ns, ())) / 1e9
+        return (
+            f"{self._stall_words} {self._describe_span(from_ns, until_ns)}, although"
+            f" {self._describe_quorum(members)} from {run.moment(start_ns)}; the limit is {self._bound_text}"
+            + (f", not counting {excused_s:.1f} s of mishaps" if excused_s else "")
+        )
+
+    def _may_have_ended_by(self, waiting: Sequence[Request], end_ns: int, until_ns: int) -> bool:
+        """Whether the boards may have worked again by the deadline, and only the next request came later."""
+        if self._uses_log or until_ns not in self._progress_times_ns:
+            return False
+        return all(find_last_failure_ns(request.operation) < end_ns for request in waiting)
 
     def _suggest_weaker_promise(self, members: frozenset[str], until_ns: int) -> str:
         """For a stall of a user's code that ended once the absent voters were back."""
         run = self._run
         absent = [board for board in run.voters if board not in members]
-        has_resumed = any(at_ns >= until_ns for at_ns in self._find_progress_times_ns())
+        has_resumed = any(at_ns >= until_ns for at_ns in self._progress_times_ns)
         if run.has_log or not (absent and has_resumed):
             return ""
         return (
@@ -229,11 +258,9 @@ class ProgressChecker:
             ' set progress_needs = "all" in [checks]'
         )
 
-    def _find_waiting(
-        self, requests: Sequence[Request], members: frozenset[str], start_ns: int, until_ns: int
-    ) -> list[Request]:
-        """The requests which show that these voters had work to do for a whole bound from `start_ns`, if any do."""
-        end_ns = start_ns + self._run.progress_ns
+    def _find_waiting(self, requests: Sequence[Request], start_ns: int, end_ns: int, until_ns: int) -> list[Request]:
+        """The requests which show that a quorum had work to do from `start_ns` to `end_ns`, if any do."""
+        members = self._lasting_quorums.members(start_ns, end_ns)
         requests = [request for request in requests if request.board in members]
         pooled = [  # a board keeps these until they are decided, or until it restarts
             request
@@ -250,7 +277,7 @@ class ProgressChecker:
         requests = [
             request
             for request in requests
-            if request.at_ns >= start_ns and self._quorums.can_serve_clients(request.board, start_ns, end_ns)
+            if request.at_ns >= start_ns and self._lasting_quorums.can_serve_clients(request.board, start_ns, end_ns)
         ]
         # A request that came after the bound and was served does not show that anybody had asked within it.
         requests = [one for one in requests if one.at_ns <= end_ns or one.operation.outcome is not Outcome.OK]
@@ -258,7 +285,8 @@ class ProgressChecker:
             return []
         if self._counts_only_writes and len(requests) < MIN_STALLED_WRITES:
             return []
-        is_unanswered = any(not request.is_answered_by(until_ns) for request in requests)
+        unanswered = (request for request in requests if not request.is_answered_by(until_ns))
+        is_unanswered = any(not self._run.timeline.was_hindered(one.at_ns, one.at_ns, ()) for one in unanswered)
         return requests if is_unanswered or {request.board for request in requests} == members else []
 
     def _describe_quorum(self, members: frozenset[str]) -> str:

@@ -21,10 +21,11 @@ Neighbours = Mapping[str, frozenset[str]]  # board -> itself, and those with whi
 
 
 class QuorumTimeline:
-    """needs: one of PROGRESS_NEEDS."""
+    """needs: one of PROGRESS_NEEDS. across_standstills: a standstill of the surroundings does not end a quorum."""
 
-    def __init__(self, run: Run, needs: str) -> None:
+    def __init__(self, run: Run, needs: str, *, across_standstills: bool = False) -> None:
         self._run, self._needs = run, needs
+        self._stretches = run.stretches.across_standstills if across_standstills else run.stretches
         lapses = [(board, *lapse) for board in run.voters for lapse in _find_voting_lapses(run, board)]
         absences = [*run.stretches.list_impairments(), *lapses]
         self._absences = IntervalIndex(absences, lambda absence: absence[1:])
@@ -60,7 +61,7 @@ class QuorumTimeline:
             return [
                 other
                 for other in members
-                if overlaps_of(run.stretches.of_boards(board, other), from_ns, until_ns, until_ns - from_ns)
+                if overlaps_of(self._stretches.of_boards(board, other), from_ns, until_ns, until_ns - from_ns)
             ]
         others = members - {board} if board in members else ()
         return [other for other in others if faulty_links.isdisjoint(((board, other), (other, board)))]
@@ -75,7 +76,7 @@ class QuorumTimeline:
 
     def _faulty_links(self, from_ns: int, until_ns: int) -> frozenset[Link]:
         periods = self._run.timeline.periods_between(from_ns, until_ns - 1)
-        return self._poor_links.union(*(self._run.stretches.links_impaired_by(one.link_faults) for one in periods))
+        return self._poor_links.union(*(self._stretches.links_impaired_by(one.link_faults) for one in periods))
 
     def _find_members_uncached(
         self, boards: frozenset[str], faulty_links: frozenset[Link], weight_rows: tuple[tuple[str, int], ...]

@@ -1,10 +1,9 @@
 """Runs the checks a second time where the timeline shows that their first result may mislead.
 
-- Checks skip the cases in which boards were starved of processor time, and those may include a violation. So a check
-  that passed on a busy machine is repeated as if it had been idle. If it fails then, it is `unknown`.
-- A slow gateway excuses missed deadlines in the same way, so those checks are repeated as if it had been quick. What
-  passes then has passed. What fails only then is `unknown`, so firmware that floods its gateway gains nothing by that.
-  Lost data stays `invalid`, and so does a contradiction, since no check excuses one that holds at any speed.
+- A deadline counts only the time in which the boards could have worked (analysis/timeline.py). But some excuses are
+  doubtful (analysis/doubtful_excuses.py), so the checks are repeated without them. What fails only then is `unknown`,
+  and firmware that overloads its surroundings gains nothing by that. Lost data stays `invalid`, and so does a
+  contradiction, since no check excuses one that holds at any speed.
 - What a board does after the lab has changed its files proves nothing. So a check stays `invalid` only if it is also
   invalid on the part of the history that came before.
 - The same holds once a board has used a boot number twice, since the events of those two boots cannot be told apart.
@@ -13,15 +12,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from ..history.absences import LAB_FAILURE_KEY
-from ..history.finding_kinds import FindingKind, Remedy
+from ..history.finding_kinds import FindingKind
 from ..history.in_progress import list_operations_until
-from ..history.path_delays import PATH_DELAYS_KEY
 from ..history.types import EXAMINATION_KEY, Check, History, Verdict
-from .analysis.mishaps import convert_slow_path
+from .analysis.board_lives import NEVER_NS
+from .analysis.doubtful_excuses import DoubtfulExcuse, list_doubtful_excuses
 from .analysis.run import Run
 from .crashes import describe_repeated_boot
 
@@ -31,71 +30,49 @@ MISHAP_LISTING_CHECK = "faults"
 
 def run_excusing_surroundings(run: Run, run_checks: RunChecks) -> list[Check]:
     """Runs checks so that a busy machine improves no verdict, and a failure of the lab is blamed on no board."""
-    checks = _run_excusing_gateway(run, run_checks) if run.slow_paths else _run_excusing_load(run, run_checks)
+    checks = _run_with_and_without(run, list_doubtful_excuses(run), run_checks)
     if any(check.verdict is Verdict.INVALID for check in checks) and (doubt := _find_first_doubt(run)):
         checks = _doubt_violations_after(run, checks, run_checks, *doubt)
     return checks
 
 
-def _run_excusing_load(run: Run, run_checks: RunChecks) -> list[Check]:
-    checks = run_checks(run)
-    if not run.timeline.starved_ns:
-        return checks
-    idle_run = Run(replace(run.history, manifest={**run.history.manifest, "processor": {"spells": []}}))
-    failed_idle_checks = {check.name: check for check in run_checks(idle_run) if check.verdict is not Verdict.VALID}
-    return [
-        _downgrade_to_unknown(check, failed_idle_checks[check.name])
-        if check.verdict is Verdict.VALID and check.name in failed_idle_checks
-        else check
-        for check in checks
-    ]
-
-
-def _downgrade_to_unknown(check: Check, idle_check: Check) -> Check:
-    detail = f"the host was too slow, so the boards may not be at fault: {idle_check.detail}"
-    return replace(
-        check, verdict=Verdict.UNKNOWN, detail=detail, evidence=idle_check.evidence, remedy=Remedy.FREE_THE_HOST
-    )
-
-
-def _run_excusing_gateway(run: Run, run_checks: RunChecks) -> list[Check]:
+def _run_with_and_without(run: Run, excuses: Sequence[DoubtfulExcuse], run_checks: RunChecks) -> list[Check]:
+    """Compares the results with the first of these excuses on the timeline, and without it."""
+    if not excuses:
+        return run_checks(run)
+    excuse, *others = excuses
     strict_piece = replace(run.piece, totals={})
-    strict_run = Run(replace(run.history, manifest={**run.history.manifest, PATH_DELAYS_KEY: []}, piece=strict_piece))
-    strict_checks = {check.name: check for check in _run_excusing_load(strict_run, run_checks)}
+    strict_run = Run(replace(run.history, manifest=excuse.remove(run.history.manifest), piece=strict_piece))
+    strict_checks = {check.name: check for check in _run_with_and_without(strict_run, others, run_checks)}
 
     # If the boards have needed no excuse, later pieces must not inherit the doubts that the excuse would raise.
-    if all(check.verdict is Verdict.VALID for check in strict_checks.values()):
+    if excuse.is_record_sound and all(check.verdict is Verdict.VALID for check in strict_checks.values()):
         for name, total in strict_piece.totals.items():
             if not name.startswith(f"{MISHAP_LISTING_CHECK}."):
                 run.piece.totals.setdefault(name, total)
-    checks = _run_excusing_load(run, run_checks)
-    return [_choose_result(run, check, strict_checks.get(check.name, check)) for check in checks]
+    checks = _run_with_and_without(run, others, run_checks)
+    return [_choose_result(run, excuse, check, strict_checks.get(check.name, check)) for check in checks]
 
 
-def _choose_result(run: Run, excused: Check, strict: Check) -> Check:
-    """excused, strict: the results of one check with the slow gateway on the timeline, and without."""
+def _choose_result(run: Run, excuse: DoubtfulExcuse, excused: Check, strict: Check) -> Check:
+    """excused, strict: the results of one check with the excuse on the timeline, and without."""
     if strict.verdict is Verdict.VALID:
-        return excused if excused.name == MISHAP_LISTING_CHECK else strict
+        return strict if excuse.is_record_sound and excused.name != MISHAP_LISTING_CHECK else excused
     # Boards that number their reports show a loss whenever those arrive. Of others, a report may only be overtaken.
-    if run.subject.reports_state and _has_lost_data(strict) and not _has_lost_data(excused):
+    if excuse.is_record_sound and run.subject.reports_state and _has_lost_data(strict) and not _has_lost_data(excused):
         return strict
     if excused.verdict is Verdict.INVALID or excused.verdict is strict.verdict:
         return excused
-    detail = f"{_describe_slow_gateway(run, strict)}, which may explain this: {strict.detail}"
-    doubt = replace(excused, verdict=Verdict.UNKNOWN, tested=True, remedy=Remedy.RELIEVE_GATEWAY)
+    if excused.verdict is Verdict.UNKNOWN and not excuse.is_record_sound:
+        return excused
+    found_s = (strict.first or {}).get("at_s")
+    detail = f"{excuse.explain(NEVER_NS if found_s is None else round(found_s * 1e9))}: {strict.detail}"
+    doubt = replace(excused, verdict=Verdict.UNKNOWN, tested=True, remedy=excuse.remedy)
     return replace(doubt, detail=detail, evidence=strict.evidence)
 
 
 def _has_lost_data(check: Check) -> bool:
     return check.verdict is Verdict.INVALID and FindingKind.LOST in (check.kind, *check.kinds)
-
-
-def _describe_slow_gateway(run: Run, check: Check) -> str:
-    """Names the last slow period that began before the check's first finding."""
-    found_s = (check.first or {}).get("at_s")
-    periods = sorted(run.slow_paths, key=lambda period: period.from_ns)
-    earlier = [period for period in periods if found_s is None or period.from_ns <= found_s * 1e9]
-    return convert_slow_path(run, earlier[-1] if earlier else periods[0]).detail
 
 
 def _find_first_doubt(run: Run) -> tuple[int, str] | None:

@@ -18,6 +18,7 @@ from itertools import permutations
 from typing import NamedTuple
 
 from ..consistency.protocols.model import ProtocolModel, answerer
+from ..consistency.workloads.model import end_time_ns
 from ..history.finding_kinds import FindingKind
 from ..history.piece import STATE_PREFIX
 from ..history.types import CLOSING, Operation
@@ -48,17 +49,23 @@ class Silence:
     examples: tuple[Operation, ...]
     unanswered_count: int = 0
     request_count: int = 0
+    last_answer_count: int = 0  # since the last request that got no answer
 
     def after_silence(self, operation: Operation) -> Silence:
         """The series with one more request that got no answer."""
         examples = (*self.examples[: MAX_EVIDENCE_OPERATIONS - 1], operation)
         return Silence(examples, self.unanswered_count + 1, self.request_count + 1)
 
-    def after_answer(self) -> Silence | None:
+    def after_answer(self, operation: Operation) -> Silence | None:
         """The series with one more request that was answered; None if that ends it."""
         if 2 * self.unanswered_count <= self.request_count:
             return None
-        return Silence(self.examples, self.unanswered_count, self.request_count + 1)
+        # Clients ask more often during an outage. So answers also end it once they have lasted as long as it has.
+        first_ns, last_ns = self.examples[0].invoked_ns, self.examples[-1].invoked_ns
+        has_lasted = operation.invoked_ns - last_ns > last_ns - first_ns + ATTEMPT_NS
+        if has_lasted and self.last_answer_count >= MIN_UNANSWERED:
+            return None
+        return Silence(self.examples, self.unanswered_count, self.request_count + 1, self.last_answer_count + 1)
 
 
 class ServiceState(NamedTuple):
@@ -155,6 +162,9 @@ class _SilenceWatch:
         if model.find_needs(operation) is None or self._was_slow_lately(model, operation, board, ATTEMPT_NS):
             return
         recent = [drop for drop in self._drops.get(model.name, ()) if ended_ns - drop.invoked_ns < DROPS_WINDOW_NS]
+        # A stall may lose many requests. They count as one, unless the board has served another in between.
+        if recent and not (is_closing or self._has_served(board, "", recent[-1].invoked_ns, operation.invoked_ns)):
+            return
         drops = self._drops[model.name] = (*recent[1 - MIN_UNANSWERED :], operation)
         if is_closing or (len(drops) >= MIN_UNANSWERED and not self._is_load_high(calm_from_ns, ended_ns)):
             self._has_reported = True
@@ -172,7 +182,7 @@ class _SilenceWatch:
                 for board in (answerer(operation), ""):
                     self._slow_answers_ns[model.name, board, wait_ns] = ended_ns
         for group in filter(self._silences.__contains__, groups):
-            if silence := self._silences.pop(group).after_answer():
+            if silence := self._silences.pop(group).after_answer(operation):
                 self._silences[group] = silence
 
     def _is_unanswered(self, model: ProtocolModel, operation: Operation, board: str, ended_ns: int) -> bool:
@@ -201,20 +211,33 @@ class _SilenceWatch:
         silence = self._silences[group] = self._silences.get(group, Silence(())).after_silence(operation)
         examples, limit_ns = silence.examples, self._run.progress_ns
         from_ns = examples[0].invoked_ns
-        if silence.unanswered_count < MIN_UNANSWERED or operation.invoked_ns - from_ns < limit_ns - ATTEMPT_NS:
+        if silence.unanswered_count < MIN_UNANSWERED or self._has_reported:
             return
-        if self._has_reported or self._is_load_high(from_ns, ended_ns):
+        _, board, name = group
+        end_ns = self._run.timeline.find_deadline_ns(from_ns, limit_ns, ())
+        if operation.invoked_ns < end_ns - ATTEMPT_NS or self._is_load_high(from_ns, ended_ns):
+            return
+        if self._has_served(board, name, operation.invoked_ns, end_ns):  # it has worked again just in time
             return
         self._has_reported = True
-        _, board, name = group
         self._findings.wrong(
             f"{board or 'the boards'} did not serve {silence.unanswered_count} of {silence.request_count}"
             f" {name + ' ' if name else ''}requests from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)},"
             f" although no fault kept {'it' if board else 'them'} from that; the limit is {limit_ns / 1e9:g} s",
             *examples,
-            causes=[deadline(from_ns, limit_ns)],
+            causes=[deadline(end_ns - limit_ns, limit_ns)],
             kind=FindingKind.REFUSAL,
         )
+
+    def _has_served(self, board: str, name: str, from_ns: int, until_ns: int) -> bool:
+        """Whether that board served that kind of request in that period. Either is empty for any."""
+        first, last = (bisect_right(self._served, at_ns, key=end_time_ns) for at_ns in (from_ns, until_ns))
+        return any(board in ("", one.answered) and name in ("", one.operation) for one in self._served[first:last])
+
+    @cached_property
+    def _served(self) -> list[Operation]:
+        operations = self._run.history.operations
+        return sorted((one for one in operations if one.status in ("ok", "mismatch")), key=end_time_ns)
 
     def _is_load_high(self, from_ns: int, until_ns: int) -> bool:
         from_ns = max(from_ns, until_ns - self._run.progress_ns)

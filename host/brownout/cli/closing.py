@@ -246,7 +246,7 @@ def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[
 
 def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int) -> list[Line]:
     """The main figures: a line for the whole run, one for each fault, and what their marks mean."""
-    from ..output.report import convergence, incidents
+    from ..output.report import convergence, incidents, outage_text
 
     metrics = document.get("metrics", {})
     lines = _describe_own_metrics(document["checks"], layout)
@@ -257,6 +257,8 @@ def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int
         return lines
     if summary := convergence.describe_convergence(metrics["overall"]):
         lines += layout.wrap("spread     ", summary)
+    if outages_text := outage_text.describe_outages_without_fault(metrics):
+        lines += layout.wrap("downtime   ", outages_text, "yellow")
     if len(metrics["faults"]) > convergence.MAX_FAULTS_IN_ORDER:
         lines += _summarise_faults(metrics["faults"], layout, max_faults)
     else:

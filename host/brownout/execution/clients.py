@@ -13,7 +13,7 @@ Separate objects decide what is asked, and know only the loop:
     load/scripted.py     operations that a campaign lists
     load/background.py   gossip writes, and keys that are left alone
     load/around_faults.py
-                         requests during faults, which narrow down their downtime
+                         requests during and after faults, which narrow down their downtime
     load/earlier.py      the reads with which a resumed run begins
     load/closing.py      the final reads, and the requests of the closing examination
 """
@@ -147,6 +147,9 @@ class Workload:
         self.loop.zero_s = now_s - self._first_s
         for source in self.sources:
             source.start(now_s)
+
+    def note_last_heal(self) -> None:
+        self.loop.is_healed = True
 
     def restrict_to_boards(self, boards: Sequence[str]) -> None:
         """From now on, clients ask only these boards."""

@@ -21,6 +21,7 @@ from ..history.absences import (
     GATEWAY_AWAY,
     GONE,
     LAB_FAILURE_KEY,
+    MIN_GATEWAY_SETTLING_NS,
     NO_PORT,
     NOT_BOOTED,
     POWERED_NS,
@@ -38,8 +39,7 @@ MIN_GONE_AFTER_S = 3.0  # a board without a port that has been silent for this l
 MIN_PATIENCE_S, MAX_PATIENCE_S = 120.0, 600.0  # for a gateway or broker; between them, as long as the campaign lasts
 BROKER_SLACK_NS = 3_000_000_000  # boards and host need this long to reconnect once their broker is back
 BROKER_RESTART_AFTER_NS = 10_000_000_000  # until then, its service manager or its owner may start it again
-# A gateway that is back still counts as away until the events that waited on its boards have arrived.
-MIN_GATEWAY_SETTLING_NS, MAX_GATEWAY_SETTLING_NS = 2_000_000_000, 10_000_000_000
+MAX_GATEWAY_SETTLING_NS = 10_000_000_000  # for the events that waited on its boards
 # Under any other kind of fault, a board may lose its port or restart.
 PORT_SPARING_KINDS = kinds.kinds_where(
     lambda kind: kind.group in ("link", "broker", "message") and not kind.power_effect

@@ -16,7 +16,8 @@ from brownout_node.core import schema
 
 from ..config.campaign.planner import Plan
 from ..config.campaign.record_size import is_long_plan
-from ..config.campaign.workload import WorkloadPlan
+from ..config.campaign.workload import AFTERMATH_S, WorkloadPlan
+from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig
 from ..consistency.protocols import ProtocolModels
 from ..consistency.protocols.model import Circumstances
@@ -29,6 +30,8 @@ from ..history.types import (
     CONVERGING_KEY,
     DIGEST_CHANGES_KEY,
     EXAMINATION_KEY,
+    FaultRecord,
+    FaultStage,
     Operation,
     Outcome,
 )
@@ -280,6 +283,15 @@ class RunSession(BaseSession):
     def _prepare_measuring(self, injector: FaultInjector, workload: Workload) -> FaultInjector:
         """Lets clients ask around the faults, and random faults on boards wait for the last one's catch-up."""
         injector.stage_listeners.append(workload.around_faults.on_fault_record)
+        coming_faults = {fault.id for fault in self.plan.faults}
+
+        def note_heal(fault: PlannedFault, record: FaultRecord) -> None:
+            if record.stage is FaultStage.HEALED:
+                coming_faults.discard(fault.id)
+                if not coming_faults:
+                    workload.note_last_heal()
+
+        injector.stage_listeners.append(note_heal)
         if self.plan.random_faults and self.has_slow_steps:
             injector.recovery_wait = RecoveryWait(self.plan.random_faults, self.plan.checks["converge_within_s"])
             self.testbed.telemetry.subscribe(injector.recovery_wait.on_events)
@@ -311,6 +323,7 @@ class RunSession(BaseSession):
         timeout_s = float(self.plan.checks["progress_within_s"])
         cluster_state = self.testbed.cluster_state
         self.progress("waiting for progress", 0, 1)
+        self.workload.note_last_heal()  # some faults are never recorded as healed
         is_until_served = self.workload.plan.until_served and self.workload.plan.operations
         since_ns = self.testbed.now_ns()
         if is_until_served:
@@ -328,6 +341,8 @@ class RunSession(BaseSession):
             self.testbed.clock.sleep(POST_HEAL_LOAD_S)
         elif not is_until_served:
             self.testbed.clock.sleep(POST_HEAL_TRICKLE_S if self.plan.workload.get("full_s") else POST_HEAL_LOAD_S)
+        if self.workload.plan.around_faults_per_s:  # the last fault gets its whole aftermath too
+            self.testbed.clock.sleep(max(0.0, AFTERMATH_S - (self.testbed.now_ns() - since_ns) / 1e9))
         self.progress("waiting for progress", 1, 1)
 
     def _wait_until_served(self, since_ns: int, deadline_ns: int) -> None:

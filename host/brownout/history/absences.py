@@ -17,6 +17,8 @@ BEGAN_AT_KEY = "began_at"  # in the manifest of a run in real time: when its cam
 LAB_FAILURE_KEY = "lab_failure"  # in a manifest: `from_ns` and `what` of a failure that changed what boards had stored
 POWERED_NS = "powered_ns"  # in a board's entry in a fault's evidence: when the fault had given its power back
 BOARD_GATEWAYS_KEY = "board_gateways"  # in the manifest: board -> the gateways of its port and of its switch
+# A gateway that is back still counts as away for at least this long, until the events that waited have arrived.
+MIN_GATEWAY_SETTLING_NS = 2_000_000_000
 GATEWAY_AWAY = "out of reach"  # the `how` of an InfrastructureFailure of a gateway
 RESUMES_KEY = "resumes"  # in a manifest: `from_ns` and `until_ns` of each break after which the run was resumed
 HOST_AWAY = "away from the run"  # the `how` of the InfrastructureFailure that stands for such a break

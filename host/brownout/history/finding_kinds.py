@@ -49,6 +49,7 @@ class Remedy(StrEnum):
     NOT_MENDED = "the bug is not mended: see it with --rig sim, or run this again on a quiet machine"
     SHRINK_FOR_RIG = "run it with --rig sim, then restate that run for this rig with `brownout shrink --rig RIG`"
     FREE_THE_HOST = "stop other work on this computer, use fewer boards, or use the simulator (--rig sim)"
+    SEND_LESS = "find out why the firmware sends so many messages, or lower the load"
     RELIEVE_GATEWAY = (
         "stop other work on the gateway, and let `brownout rig qualify` measure it again; if the rate of messages is"
         " far above the usual one, suspect the firmware"

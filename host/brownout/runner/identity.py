@@ -32,11 +32,37 @@ def describe_identity(planned: PlannedRun) -> dict[str, Any]:
         "awaits_resume": planned.request.resume,
         "plan": _digest_plan(planned),
         "choices": _describe_choices(planned.request),
+        "firmware": _digest_firmware(planned.request.firmware),
     }
 
 
 def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def _list_firmware_files(firmware: Path | None) -> list[Path]:
+    return [] if firmware is None else sorted(path for path in firmware.resolve().rglob("*.py") if path.is_file())
+
+
+def _digest_firmware(firmware: Path | None) -> dict[str, str]:
+    paths = _list_firmware_files(firmware)
+    return {str(path): _digest(path.read_text(encoding="utf-8", errors="replace")) for path in paths}
+
+
+def list_edited_code(request: RunRequest, folder: Path) -> list[str]:
+    """The user's files of firmware, protocols and checks that differ from those with which this run began."""
+    manifest, stored_sources = read_json_object(folder, MANIFEST), read_json_object(folder, PLAN).get("sources", {})
+    edited = {name for name, text in request.campaign.sources.items() if stored_sources.get(name, text) != text}
+
+    # The command need not repeat --firmware. If the folder has gone, nobody expects it to be tested.
+    firmware = request.firmware or (Path(manifest["firmware"]) if manifest.get("firmware") else None)
+    first_digests = manifest[IDENTITY_KEY].get("firmware")
+    if first_digests is None:  # An earlier release has begun the run.
+        begun_s = (folder / PLAN).stat().st_mtime
+        edited |= {str(path) for path in _list_firmware_files(firmware) if path.stat().st_mtime > begun_s}
+    elif first_digests and (digests := _digest_firmware(firmware)):
+        edited |= {name for name, _digest in digests.items() ^ first_digests.items()}
+    return sorted(edited)
 
 
 def _digest_plan(planned: PlannedRun) -> dict[str, str]:

@@ -24,7 +24,8 @@ from ..history.folder import MANIFEST, PLAN, read_json_object
 from ..history.in_progress import is_run_closed, is_run_in_progress
 from ..history.integrity import OPERATIONS
 from ..subject_table import FOLDER_BY_TABLE
-from .identity import list_changed_choices, list_plan_changes
+from ..util.plurals import format_count
+from .identity import list_changed_choices, list_edited_code, list_plan_changes
 from .last_run import AFRESH_ADVICE, IDENTITY_KEY, is_meant_to_be_resumed
 from .planning import PlannedRun, RunRequest, fit_and_plan
 
@@ -98,6 +99,17 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
         if missing := sorted(stored_names.difference(board.name for board in rig.boards)):
             raise CannotResumeError(f"{rig.source} no longer has {', '.join(missing)}")
     return replace(planned, plan=stored_plan)
+
+
+def describe_untested_edit(planned: PlannedRun, folder: Path) -> str:
+    """A resume flashes nothing. Says so if the boards' code was edited meanwhile; otherwise empty."""
+    if not (paths := list_edited_code(planned.request, folder)):
+        return ""
+    files = paths[0] + (f" and {format_count(len(paths) - 1, 'more file')}" if len(paths) > 1 else "")
+    return (
+        f"the edit of {files} is not under test, since a resumed run keeps the code that it began with."
+        f" To test it, {AFRESH_ADVICE}"
+    )
 
 
 def _require_known_code(todays_plan: Plan, folder: Path) -> None:

@@ -4,7 +4,10 @@ import json
 import shutil
 import socket
 from dataclasses import replace
+from pathlib import Path
 
+import brownout_node
+import known_stalls
 import pytest
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.fit import with_duration
@@ -18,7 +21,8 @@ from brownout.history.folder import MANIFEST, PLAN, read_json_object
 from brownout.history.manifest import forget_later_phases, join_parts
 from brownout.history.manifest_rules import RunPhase
 from brownout.labs.shared_lock import hold_rig
-from brownout.runner.last_run import LastRun, find_last_run
+from brownout.runner.identity import _digest_firmware
+from brownout.runner.last_run import IDENTITY_KEY, LastRun, find_last_run
 from night_bench import read_files
 from simulated_breaks import FULL, POWER_CUT, drive_bench
 
@@ -90,6 +94,32 @@ def test_unsynced_run_is_not_resumed_after_a_reboot(tmp_path):
         assert_refused(bench, None, "this computer has restarted since")
 
     drive_bench(tmp_path, NIGHT, 1, scenario)
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("edited", ["firmware", "protocol", None])
+def test_resume_says_that_an_edit_is_not_under_test(tmp_path, edited):
+    firmware = shutil.copytree(Path(brownout_node.__file__).parents[1], tmp_path / "mine")
+    protocol = Path(shutil.copy(known_stalls.PROTOCOL_FILE, tmp_path))
+    edited_file = {"firmware": firmware / "brownout_node" / "core" / "register.py", "protocol": protocol}.get(edited)
+
+    def scenario(bench):
+        folder, _error = break_early(bench, resume=True)
+
+        def record_firmware(manifest):  # The simulator itself runs only the firmware that it has imported.
+            manifest["firmware"], manifest[IDENTITY_KEY]["firmware"] = str(firmware), _digest_firmware(firmware)
+
+        edit_json(folder / MANIFEST, record_firmware)
+        if edited_file:
+            edited_file.write_text(edited_file.read_text() + "# edited\n")
+        result = bench.run(resume=True)
+        assert result.folder == folder
+        for notes in (bench.notes, result.document.get("notes", ())):
+            warnings = [note for note in notes if "not under test" in note]
+            assert len(warnings) == bool(edited)
+            assert all(edited_file.name in warning and "--afresh" in warning for warning in warnings)
+
+    drive_bench(tmp_path, NIGHT.replace("voters = 3", f'voters = 3\nprotocols = ["{protocol}"]'), 1, scenario)
 
 
 def test_stored_plan_with_strange_code_is_not_resumed(tmp_path):

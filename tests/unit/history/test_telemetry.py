@@ -408,6 +408,23 @@ def test_brokerless_host_records_only_its_stalls():
     assert ([failure.what for failure in lag.infrastructure_failures()], lag.lag_summary()) == (["host"], (0, []))
 
 
+@pytest.mark.parametrize(("period_s", "failure_count"), [(2, 3), (20, 0)])
+def test_brief_standstills_count_together_if_they_are_close(period_s, failure_count):
+    lag = HostLagMonitor(None, lambda: 0)
+    for index in range(3):
+        lag.record_wakeup(index * period_s * SECOND_NS, (index * period_s + 1) * SECOND_NS, 0)
+    assert (len(lag.list_brief_standstills()), len(lag.infrastructure_failures())) == (3, failure_count)
+
+
+def test_flood_is_recorded_with_its_messages():
+    lag = HostLagMonitor(None, lambda: 0)
+    for at_s, message_count in enumerate((20, 900, 1100, 20)):
+        for _ in range(message_count):
+            lag.count_message()
+        lag.record_wakeup(at_s * SECOND_NS, (at_s + 1) * SECOND_NS, 0)
+    assert lag.list_floods() == [(SECOND_NS, 3 * SECOND_NS, 2000)]
+
+
 def test_spare_board_events_are_not_malformed():
     telemetry = Telemetry("bed", boards=["b1"])
     telemetry.spares = frozenset(["b4"])

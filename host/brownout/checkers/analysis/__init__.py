@@ -50,6 +50,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
     fault_rows = piece.add_up("fault rows", figures.study_fault_rows)
     slow_cases = note_slow_cases(run, figures.study_fault_rows)
     recoveries = piece.add_up("recoveries", [recovery.to_json() for recovery in time_recoveries(run)])
+    other_outages = piece.add_up("outages without fault", figures.list_outages_without_fault())
     return {
         "decision_ms_on_the_proposers_clock": summarise("decision on the proposer", proposer_times),
         "decision_ms_until_all_voters": summarise("decision on all voters", figures.decision_spreads()),
@@ -69,6 +70,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         "overall": figures.overall if piece.is_whole else {"spread_ms": everybody, **add_up_overall(figures)},
         "faults": fault_rows if piece.is_last else [],
         **({"slow_cases": slow_cases} if len(fault_rows) > MAX_FAULTS_IN_ORDER and piece.is_last else {}),
+        **({"outages_without_fault": other_outages} if other_outages else {}),
         "recovery": recoveries if piece.is_last else [],
         "failover": failover_metrics(history, piece.add_up("failovers", failovers)),
         "anomalies": anomaly_metrics(history, run),

@@ -19,6 +19,7 @@ class Request(NamedTuple):
     tries: tuple[tuple[int, str], ...] = ()  # when it was sent to which board
     turned_down_ns: int | None = None  # when a refusal or an error came
     touched_by: tuple[str, ...] = ()  # as in Duration
+    served_try_ns: int | None = None  # when the try was sent that was served
 
     @property
     def latency(self) -> Duration:

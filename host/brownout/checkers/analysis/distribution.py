@@ -13,7 +13,7 @@ STATISTICS = {"min": 0, "p50": 50, "p90": 90, "p99": 99, "max": 100}  # name -> 
 # A time is uncertain if lost events can move it by this much. Its error matters if it also reaches this share of it.
 UNCERTAIN_FROM_MS, MAX_ERROR_SHARE = 20.0, 0.2
 UNKNOWN_ERROR = math.inf
-TOUCHED_BY_KEY = "touched_by"
+TOUCHED_BY_KEY, CERTAIN_KEY = "touched_by", "certain"
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
@@ -131,50 +131,87 @@ def duration_to_json(duration: Duration | None) -> dict[str, Any] | None:
     return None if duration is None else duration.to_json()
 
 
-def _pick_percentiles(durations: Sequence[Duration], percents: Sequence[float]) -> list[Duration]:
-    """A percentile is a lower bound if it depends on how long the unfinished durations take."""
+def _bound_moves(
+    values_and_errors: Sequence[tuple[float, float]],
+    doubtful_count: int,
+    measured: Sequence[float],
+    percents: Iterable[float],
+) -> list[float]:
+    """How far each percentile of `measured` can be off, if the sample has these values and so many of any size."""
+    lowest = sorted([0.0] * doubtful_count + [value - error for value, error in values_and_errors])
+    highest = sorted([value + error for value, error in values_and_errors]) + [math.inf] * doubtful_count
+    moves = []
+    for percent in percents:
+        value = percentile(measured, percent)
+        moves.append(max(value - percentile(lowest, percent), percentile(highest, percent) - value))
+    return moves
+
+
+def _pick_percentiles(durations: Sequence[Duration], percents: Sequence[float], missing_count: int) -> list[Duration]:
+    """A percentile is a lower bound if it depends on how long the unfinished durations take.
+
+    An uncertain or missing duration may have any length. That widens a percentile's error by what it can move it. The
+    percentile is itself uncertain only if that has no bound, or if it is much and either has a cause to name, or
+    cannot be stated as an error.
+    """
     measured_ms = sorted(duration.ms for duration in durations)
     worst_case_ms = sorted(math.inf if duration.is_unfinished else duration.ms for duration in durations)
+    certain = [duration for duration in durations if not duration.is_uncertain]
+    doubtful_count = len(durations) - len(certain) + missing_count
     errors_ms = bound_percentile_errors([(duration.ms, duration.error_ms) for duration in durations], percents)
-    is_uncertain = any(duration.is_uncertain for duration in durations)
+    moves_ms = [0.0] * len(percents)
+    if doubtful_count:
+        moves_ms = _bound_moves([(one.ms, 0.0) for one in certain], doubtful_count, measured_ms, percents)
+        errors_ms = [UNKNOWN_ERROR] * len(percents)
+        if all(duration.error_ms != UNKNOWN_ERROR for duration in certain):
+            errors_ms = _bound_moves([(one.ms, one.error_ms) for one in certain], doubtful_count, measured_ms, percents)
     has_upper_bounds = any(duration.is_upper_bound for duration in durations)
     causes = {cause for duration in durations for cause in duration.touched_by}
     picks = []
-    for percent, error_ms in zip(percents, errors_ms, strict=True):
+    for percent, error_ms, move_ms in zip(percents, errors_ms, moves_ms, strict=True):
         ms = percentile(measured_ms, percent)
+        needs_mark = does_error_matter(ms, move_ms) and (bool(causes) or error_ms == UNKNOWN_ERROR)
+        is_uncertain = move_ms == math.inf or needs_mark
         is_unfinished = percentile(worst_case_ms, percent) > ms
         pick = Duration(ms, is_unfinished, is_uncertain, has_upper_bounds and not is_unfinished, error_ms)
-        picks.append(pick.mark_touched_by(causes))
+        picks.append(pick.mark_touched_by(causes if is_uncertain else ()))
     return picks
 
 
-def duration_percentile(durations: Iterable[Duration], percent: float) -> Duration | None:
-    """Like `percentile`: 0 gives the shortest, and 100 the longest. None if there are no durations."""
+def duration_percentile(durations: Iterable[Duration], percent: float, missing_count: int = 0) -> Duration | None:
+    """Like `percentile`: 0 gives the shortest, and 100 the longest. None if there are no durations.
+
+    missing_count: how many more there are, of which nothing is known.
+    """
     sample = list(durations)
-    return _pick_percentiles(sample, [percent])[0] if sample else None
+    return _pick_percentiles(sample, [percent], missing_count)[0] if sample else None
 
 
-def summarise_durations(durations: Iterable[Duration]) -> dict[str, Any]:
+def summarise_durations(durations: Iterable[Duration], missing_count: int = 0) -> dict[str, Any]:
     """Like `summarise_distribution`, with more keys where they apply.
 
-    unfinished, uncertain, at_most: how many durations have that mark.
+    unfinished, uncertain, at_most: how many durations have that mark. Missing ones count as uncertain.
+    certain: the statistics that the uncertain durations have not made uncertain.
     touched_by: cause -> how many durations it has touched.
     more_than: the statistics that are only lower bounds.
-    errors_ms: the error of each statistic.
+    errors_ms: the error of each statistic that is not uncertain.
     """
     sample = list(durations)
     summary: dict[str, Any] = {"count": len(sample)}
+    if uncertain_count := sum(duration.is_uncertain for duration in sample) + missing_count:
+        summary["uncertain"] = uncertain_count
     if not sample:
         return summary
-    picks = dict(zip(STATISTICS, _pick_percentiles(sample, list(STATISTICS.values())), strict=True))
+    picks = dict(zip(STATISTICS, _pick_percentiles(sample, list(STATISTICS.values()), missing_count), strict=True))
     summary |= {name: round(pick.ms, 3) for name, pick in picks.items()}
     if unfinished_count := sum(duration.is_unfinished for duration in sample):
         summary["unfinished"] = unfinished_count
         summary["more_than"] = [name for name, pick in picks.items() if pick.is_unfinished]
-    if uncertain_count := sum(duration.is_uncertain for duration in sample):
-        summary["uncertain"] = uncertain_count
-    elif picks["max"].error_ms != UNKNOWN_ERROR:
-        summary["errors_ms"] = {name: round_error(pick.error_ms) for name, pick in picks.items()}
+    certain_picks = {name: pick for name, pick in picks.items() if not pick.is_uncertain}
+    if uncertain_count and certain_picks:
+        summary[CERTAIN_KEY] = list(certain_picks)
+    if certain_picks and all(pick.error_ms != UNKNOWN_ERROR for pick in certain_picks.values()):
+        summary["errors_ms"] = {name: round_error(pick.error_ms) for name, pick in certain_picks.items()}
     if upper_bound_count := sum(duration.is_upper_bound for duration in sample):
         summary["at_most"] = upper_bound_count
     if touched_counts := Counter(cause for duration in sample for cause in duration.touched_by):
@@ -187,5 +224,6 @@ def pick_statistic(summary: Mapping[str, Any], name: str) -> Figure:
     is_lower_bound = name in summary.get("more_than", ())
     is_upper_bound = bool(summary.get("at_most")) and not is_lower_bound
     error_ms = summary.get("errors_ms", {}).get(name, UNKNOWN_ERROR)
-    causes = tuple(summary.get(TOUCHED_BY_KEY, ()))
-    return Figure(summary[name], is_lower_bound, bool(summary.get("uncertain")), is_upper_bound, error_ms, causes)
+    is_uncertain = bool(summary.get("uncertain")) and name not in summary.get(CERTAIN_KEY, ())
+    causes = tuple(summary.get(TOUCHED_BY_KEY, ())) if is_uncertain else ()
+    return Figure(summary[name], is_lower_bound, is_uncertain, is_upper_bound, error_ms, causes)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from itertools import groupby
 from typing import Any
 
 from .distribution import UNCERTAIN_FROM_MS, Duration
 from .holdings import Holdings
-from .interval_index import IntervalIndex
+from .interval_index import IntervalIndex, Span, merge_spans, subtract_spans
 from .judged_time import JudgedTime
 from .timeline import Timeline
 
@@ -42,7 +42,8 @@ def count_distinct_states(holdings: Holdings, timeline: Timeline) -> list[tuple[
 class Divergence:
     """The times in which states differed.
 
-    counts: as `count_distinct_states` returns them. periods_ns: (from, until) for the judged part of each such time.
+    counts: as `count_distinct_states` returns them. whole_periods_ns: (from, until) for each such time.
+    periods_ns: their judged parts.
     """
 
     def __init__(self, holdings: Holdings, timeline: Timeline, end_ns: int) -> None:
@@ -59,7 +60,7 @@ class Divergence:
         self._is_open_at_end = from_ns is not None
         if from_ns is not None:
             self.periods_ns.append((from_ns, max(from_ns, end_ns)))
-        self.periods_ns = self._judged_time.restrict(self.periods_ns)
+        self.whole_periods_ns, self.periods_ns = self.periods_ns, self._judged_time.restrict(self.periods_ns)
         self._end_ns, self._error_ms = end_ns, holdings.error_ms
         self._periods = IntervalIndex(self.periods_ns, lambda period: period)
         self._blind_periods = IntervalIndex(
@@ -72,17 +73,35 @@ class Divergence:
         """Whether changes of state in that period may be missing."""
         return self._blind_periods.has_overlap(from_ns, until_ns)
 
+    def is_blind_while_judged(self, from_ns: int, until_ns: int) -> bool:
+        stretches = self._judged_time.list_stretches(from_ns, until_ns)
+        return not stretches or any(self.is_blind(*stretch) for stretch in stretches)
+
+    def measure_doubt_ms(self, from_ns: int, until_ns: int) -> tuple[float, float]:
+        """How far missing events can move the total time in which states differed, and the longest stretch of it."""
+        periods_ns = self._clip(self._periods.iter_overlapping(from_ns, until_ns), from_ns, until_ns)
+        blind_ns = self._clip(self._blind_periods.iter_overlapping(from_ns, until_ns), from_ns, until_ns)
+        blind_ns = self._judged_time.restrict(blind_ns)
+
+        # In a blind time the states may have differed throughout, or not at all.
+        cases = [merge_spans([*periods_ns, *blind_ns]), subtract_spans(periods_ns, blind_ns)]
+        cases_ms = [[0.0, *((end_ns - start_ns) / 1e6 for start_ns, end_ns in case)] for case in cases]
+        cases_ms += [self._best_case._lengths_ms(from_ns, until_ns)] if self._best_case else []
+        lengths_ms = self._lengths_ms(from_ns, until_ns)
+        total_doubt_ms = max(abs(sum(case_ms) - sum(lengths_ms)) for case_ms in cases_ms)
+        return total_doubt_ms, max(abs(max(case_ms) - max(lengths_ms)) for case_ms in cases_ms)
+
+    @staticmethod
+    def _clip(spans: Iterable[Span], from_ns: int, until_ns: int) -> list[Span]:
+        return merge_spans((max(from_ns, start_ns), min(until_ns, end_ns)) for start_ns, end_ns in spans)
+
     def measure(self, from_ns: int, until_ns: int) -> tuple[float, Duration]:
         """Returns (the share of its judged time in which states differed, the longest stretch of it)."""
-        lengths_ms = self._lengths_ms(from_ns, until_ns)
-        best_lengths_ms = self._best_case._lengths_ms(from_ns, until_ns) if self._best_case else lengths_ms
-        stretches = self._judged_time.list_stretches(from_ns, until_ns)
-        is_blind = not stretches or any(self.is_blind(*stretch) for stretch in stretches)
-        is_uncertain = is_blind or any(
-            abs(combine(lengths_ms) - combine(best_lengths_ms)) >= UNCERTAIN_FROM_MS for combine in (sum, max)
-        )
+        lengths_ms, judged_ns = self._lengths_ms(from_ns, until_ns), self._judged_time.length_ns(from_ns, until_ns)
+        _, doubt_ms = self.measure_doubt_ms(from_ns, until_ns)
+        is_uncertain = not judged_ns or doubt_ms >= UNCERTAIN_FROM_MS
         is_unfinished = self._is_open_at_end and until_ns >= self._end_ns
-        share = sum(lengths_ms) * 1e6 / max(1, self._judged_time.length_ns(from_ns, until_ns))
+        share = sum(lengths_ms) * 1e6 / max(1, judged_ns)
         longest = Duration(max(lengths_ms), is_unfinished, is_uncertain)
         longest = longest.mark_touched_by(self._find_delay_causes(from_ns, until_ns))
         # Only sampled states have a bound. Otherwise a clock's smallest error may join two stretches, or part them.

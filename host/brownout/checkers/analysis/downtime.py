@@ -6,8 +6,11 @@
     unknown        |-----|                                        |------|
 
 There are two sorts of evidence. The timeline shows that no board could have answered. Or a request waited at a board
-that could have. A request that went to a dead board, or to one on the small side of a split, shows nothing. The time
-between two answers for which there is no evidence is the error of a downtime (waiting.py). Gives no verdicts.
+that could have. A request that went to a dead board, or to one on the small side of a split, shows nothing.
+
+A downtime is at most the time between two answers, and at least its sure part (waiting.py makes an error of these). A
+board may drop a request, so a try that is never served is sure only for the moment in which it was sent. And unless
+the boards keep one log, each board that could have answered must have been tried. Gives no verdicts.
 """
 
 from __future__ import annotations
@@ -20,6 +23,10 @@ from .client_request import Request
 from .interval_index import Span
 from .link_faults import CUT, DOUBTFUL, HOST
 from .timeline import Period, Timeline
+
+# A refusal shows only one moment. But the time until the next request belongs to the outage, if it is this short.
+MAX_BRIDGED_NS = 600_000_000
+ENOUGH_BOARDS = 7  # if so many have failed, they stand for all
 
 
 class Reach(NamedTuple):
@@ -37,11 +44,17 @@ class Reach(NamedTuple):
 
 
 class Evidence(NamedTuple):
-    """A time without service. It continues an earlier one that ended at most `max_gap_ns` before it."""
+    """A time without service. It continues an earlier one that ended at most `max_gap_ns` before it.
+
+    board: the one that was tried; None if the timeline is the evidence.
+    served_after_ns: how long the try took; None if it was never served.
+    """
 
     from_ns: int
     until_ns: int
     max_gap_ns: int
+    board: str | None = None
+    served_after_ns: int | None = None
 
 
 class ServiceReach:
@@ -49,6 +62,7 @@ class ServiceReach:
 
     weights: each board's vote, if an answer may need other boards; None if any board answers by itself.
     needs_majority: no answer is possible without more than half of the weight.
+    has_one_log: a request that waits at one board would have waited at any other.
     notice_ns: how long a board may take to notice that others have returned.
     """
 
@@ -59,6 +73,7 @@ class ServiceReach:
         weights: Mapping[str, int] | None = None,
         *,
         needs_majority: bool = False,
+        has_one_log: bool = False,
         notice_ns: int = 0,
     ) -> None:
         self.notice_ns = notice_ns
@@ -66,22 +81,32 @@ class ServiceReach:
         self._end_ns = end_ns
         self._weights = weights
         self._needs_majority = needs_majority
+        self._has_one_log = has_one_log
         self._reach_by_start: dict[int, Reach] = {}
 
-    def find_outages(self, requests: Sequence[Request], served_ns: Sequence[int]) -> list[Span]:
-        """The periods without service, in order. served_ns: the times of all answers, in order."""
+    def list_evidence(self, requests: Sequence[Request], served_ns: Sequence[int]) -> list[Evidence]:
+        """In order. served_ns: the times of all answers, in order."""
         evidence = [piece for request in requests for piece in self._iter_waits(request, served_ns)]
         evidence += self._iter_dark_periods(served_ns) if requests else ()
-        outages: list[Span] = []
-        for from_ns, until_ns, max_gap_ns in sorted(evidence):
-            if outages:
-                start_ns, end_ns = outages[-1]
-                was_served_between = bisect_right(served_ns, from_ns) > bisect_right(served_ns, start_ns)
-                if from_ns - end_ns <= max_gap_ns and not was_served_between:
-                    outages[-1] = start_ns, max(end_ns, until_ns)
-                    continue
-            outages.append((from_ns, until_ns))
-        return outages
+        return sorted(evidence, key=lambda piece: piece[:3])
+
+    def find_sure_part(self, evidence: Sequence[Evidence], usual_latency_ns: int) -> Span | None:
+        """The part of an outage in which there surely was no service. evidence: that of the outage, in order."""
+        failures: list[Evidence] = []
+        for piece in evidence:
+            if piece.served_after_ns is not None and piece.served_after_ns <= 2 * usual_latency_ns:
+                continue
+            is_lost = piece.board is not None and piece.served_after_ns is None
+            failures.append(piece._replace(until_ns=piece.from_ns) if is_lost else piece)
+        if not failures:
+            return None
+        from_ns, until_ns = failures[0].from_ns, max(piece.until_ns for piece in failures)
+        tried_boards = {piece.board for piece in failures} - {None}
+        reaches = map(self._find_reach, self._timeline.periods_between(from_ns, until_ns))
+        useful_boards = frozenset.intersection(*(reach.useful_boards for reach in reaches))
+        if self._has_one_log or useful_boards <= tried_boards or len(tried_boards) >= ENOUGH_BOARDS:
+            return from_ns, until_ns
+        return None
 
     def _iter_waits(self, request: Request, served_ns: Sequence[int]) -> Iterator[Evidence]:
         """Each try counts until any request is served, or until its board is no longer a useful one.
@@ -101,7 +126,9 @@ class ServiceReach:
 
             # A long wait suggests that there was no service just before it either. A prompt answer suggests nothing.
             if until_ns is not None and until_ns >= sent_ns:
-                yield Evidence(sent_ns, until_ns, unserved_until_ns - sent_ns)
+                served_after_ns = request.until_ns - sent_ns if sent_ns == request.served_try_ns else None
+                max_gap_ns = max(unserved_until_ns - sent_ns, 0 if request.is_served else MAX_BRIDGED_NS)
+                yield Evidence(sent_ns, until_ns, max_gap_ns, board, served_after_ns)
 
     def _iter_dark_periods(self, served_ns: Sequence[int]) -> Iterator[Evidence]:
         for period in self._timeline.periods_between(0, self._end_ns):
@@ -144,5 +171,21 @@ class ServiceReach:
         in_majority = frozenset(
             board for board in reachable if 2 * group_weights[period.contacts[board]] > total_weight
         )
-        is_dark = not in_majority if self._needs_majority else not period.running
+        is_dark = not (in_majority if self._needs_majority else reachable)
         return Reach((in_majority or reachable) - unreliable, is_dark)
+
+
+def join_evidence(evidence: Sequence[Evidence], served_ns: Sequence[int]) -> list[Span]:
+    """The periods without service, in order."""
+    outages: list[Span] = []
+    for from_ns, until_ns, max_gap_ns, *_ in evidence:
+        if outages:
+            start_ns, end_ns = outages[-1]
+            was_served_between = bisect_right(served_ns, from_ns) > bisect_right(served_ns, start_ns)
+            # After a long outage, even a prompt answer says more about its end than the last refusal does.
+            max_gap_ns = max(max_gap_ns, min(end_ns - start_ns, MAX_BRIDGED_NS))
+            if from_ns - end_ns <= max_gap_ns and not was_served_between:
+                outages[-1] = start_ns, max(end_ns, until_ns)
+                continue
+        outages.append((from_ns, until_ns))
+    return outages

@@ -13,6 +13,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from ...config.campaign.workload import AFTERMATH_S
 from ...history.fault_dates import Dated
 from .board_lives import CONNECTED_KINDS, NEVER_NS
 from .boots import Outage
@@ -35,7 +36,7 @@ from .recovery import measure_boots, measure_joins
 from .run import Run
 from .verdict_part import VerdictPart
 from .views import ViewChange
-from .waiting import GOSSIP, LOG
+from .waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
 
 DOWNTIMES = {LOG: "log downtime", GOSSIP: "gossip downtime"}
 CATCH_UPS = ("store catch-up", "log catch-up", "own catch-up")
@@ -146,16 +147,38 @@ class FaultFigures:
 
     # Downtime.
 
+    def find_downtime_span_ns(self, name: str) -> tuple[int, int]:
+        """From when and until when the outages of LOG or GOSSIP belong to this fault.
+
+        An outage belongs to what it follows. So the aftermath ends early if a mishap comes, or another fault comes or
+        goes.
+        """
+        run, healed_ns = self._run, self.end.at_ns
+        ends_ns = [healed_ns + round(AFTERMATH_S * 1e9)]
+        for other in run.outages_in(healed_ns, ends_ns[0]):
+            if self._planned_end_s(other) != self._planned_end_s(self._fault):
+                other_from_ns = run.date_beginning(other).earliest_ns
+                ends_ns += (at_ns for at_ns in (other_from_ns, run.date_end(other).at_ns) if at_ns >= healed_ns)
+        judged_stretches = run.judged_time.list_stretches(healed_ns, ends_ns[0])
+        ends_ns.append(next((end_ns for start_ns, end_ns in judged_stretches if start_ns == healed_ns), healed_ns))
+        return self.beginning.at_ns, run.waits[name].find_aftermath_end_ns(healed_ns, min(ends_ns))
+
     def _measure_downtime(self, name: str) -> Case:
-        waits, from_ns = self._run.waits[name], self.beginning.at_ns
-        downtime = waits.measure_fault_downtime(self.beginning, self.end)
+        waits = self._run.waits[name]
+        from_ns, until_ns = self.find_downtime_span_ns(name)
+        downtime = waits.measure_fault_downtime(self.beginning, self.end, until_ns)
         if downtime is None:
             return Case(None)
         if self._was_host_away():
             downtime = Duration(downtime.ms, downtime.is_unfinished, is_uncertain=True)
-        until_ns = waits.find_return_ns(self.end.at_ns)
         if not self._run.judged_time.covers(from_ns, until_ns):
             return Case(downtime, NOT_JUDGED)
+
+        # An outage that was going on when a mishap came may have lasted longer.
+        if not self._run.judged_time.covers(until_ns, until_ns + 1):
+            last_outage = waits.longest_outage(until_ns - NOTABLE_OUTAGE_NS, until_ns)
+            if last_outage is not None and last_outage.ms * 1e6 >= NOTABLE_OUTAGE_NS:
+                return Case(downtime, NOT_JUDGED)
 
         # The next fault matters only if the longest outage had not ended when it came.
         next_ns = self._find_next_fault_ns(from_ns, until_ns)

@@ -15,16 +15,17 @@ from itertools import chain
 from typing import Any
 
 from ...config.campaign.network import Network
+from ...config.campaign.workload import AFTERMATH_S
 from ...history.types import History
 from . import theory
 from .boots import Outage
 from .client_request import Request
 from .confidence import round_significant
-from .distribution import Duration, duration_percentile, duration_to_json, round_error, summarise_durations
+from .distribution import CERTAIN_KEY, Duration, duration_percentile, duration_to_json, round_error, summarise_durations
 from .divergence import Divergence
 from .failover import FailOver, measure_failovers
 from .fault_figures import DOWNTIMES, FaultFigures
-from .gossip_spread import Spread
+from .gossip_spread import UNCERTAIN_FROM_SHARE, Spread
 from .holdings import LOG_KEY, Holdings
 from .kind_metrics import list_metric_samples
 from .latency import DecisionTiming, measure_vote_delays_ms, time_decisions
@@ -32,7 +33,7 @@ from .leaders import measure_leader_changes
 from .link_faults import SLOWED
 from .run import Run
 from .views import Suspicion
-from .waiting import GOSSIP, LOG
+from .waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
 
 STALENESS_DELAYS_MS = (10, 100, 1000)
 MAX_ROUNDS = 23
@@ -110,13 +111,10 @@ class RunFigures:
 
     def summarise_spreads(self, durations: Iterable[Duration]) -> dict[str, Any]:
         """Like `summarise_durations`; updates of which only the number is known count as uncertain."""
-        summary = summarise_durations(durations)
         holdings, piece = self.run.store.holdings if self.run.store else Holdings(), self.run.piece
         own_count = None if piece.is_whole else holdings.unreported_in_piece
-        if count := piece.add_up("unreported updates", holdings.unreported_count if own_count is None else own_count):
-            summary["uncertain"] = summary.get("uncertain", 0) + count
-            summary.pop("errors_ms", None)
-        return summary
+        own_count = holdings.unreported_count if own_count is None else own_count
+        return summarise_durations(durations, piece.add_up("unreported updates", own_count))
 
     # A period.
 
@@ -129,6 +127,7 @@ class RunFigures:
         if run.store and run.store.holdings.unreported_count and run.store.is_blind(from_ns, until_ns):
             spread.setdefault("uncertain", 1)  # an update of this period may be missing altogether
             spread.pop("errors_ms", None)
+            spread.pop(CERTAIN_KEY, None)
         requests_by_class = {name: waits.planned_between(from_ns, until_ns) for name, waits in run.waits.items()}
         return {
             "spread_ms": spread,
@@ -178,7 +177,10 @@ class RunFigures:
         if self.divergence is None or until_ns <= from_ns:
             return None
         share, longest = self.divergence.measure(from_ns, until_ns)
-        return {"share": _round_share(share), "longest": longest.to_json()}
+        doubt_ms, _ = self.divergence.measure_doubt_ms(from_ns, until_ns)
+        is_doubted = doubt_ms * 1e6 >= UNCERTAIN_FROM_SHARE * self.run.judged_time.length_ns(from_ns, until_ns)
+        is_uncertain = is_doubted or bool(longest.touched_by)
+        return {"share": _round_share(share), "uncertain": is_uncertain, "longest": longest.to_json()}
 
     def _count_false_alarms(self, name: str, from_ns: int, until_ns: int) -> dict[str, Any] | None:
         views = self.run.views
@@ -255,6 +257,19 @@ class RunFigures:
             "states": figures.list_states(),
             **periods,
         }
+
+    def list_outages_without_fault(self) -> list[dict[str, Any]]:
+        """The outages that began in the run's piece, and belong to no fault."""
+        run, rows = self.run, []
+        from_ns, until_ns = max(run.zero_ns, run.piece.from_ns), min(run.ended_ns, run.piece.until_ns)
+        for name, waits in run.waits.items():
+            for start_ns, outage in waits.iter_notable_outages(from_ns, until_ns):
+                end_ns = start_ns + round(outage.ms * 1e6)
+                earlier_faults = run.outages_in(start_ns - round(AFTERMATH_S * 1e9), end_ns)
+                spans_ns = (FaultFigures(run, fault).find_downtime_span_ns(name) for fault in earlier_faults)
+                if not any(span_ns[0] - NOTABLE_OUTAGE_NS < start_ns < span_ns[1] for span_ns in spans_ns):
+                    rows.append({"of": name, "began_s": round(run.since_s(start_ns), 3), **outage.to_json()})
+        return sorted(rows, key=lambda row: row["began_s"])
 
     @cached_property
     def study_fault_rows(self) -> list[dict[str, Any]]:

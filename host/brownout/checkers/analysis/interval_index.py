@@ -78,6 +78,16 @@ def subtract_spans(spans: Iterable[Span], excluded: Iterable[Span]) -> list[Span
     return remaining
 
 
+def find_end_excluding_ns(from_ns: int, length_ns: int, excluded: Iterable[Span]) -> int:
+    """When a period that begins then has reached that length without the periods in `excluded`, which may overlap."""
+    for start_ns, end_ns in sorted(excluded):
+        if start_ns >= from_ns + length_ns:
+            break
+        length_ns -= max(0, start_ns - from_ns)
+        from_ns = max(from_ns, end_ns)
+    return from_ns + length_ns
+
+
 def duration_excluding_ns(from_ns: int, until_ns: int, excluded: Iterable[Span]) -> int:
     """The length of from..until without the periods in `excluded`, which may overlap."""
     if until_ns < from_ns:

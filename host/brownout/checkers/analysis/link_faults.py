@@ -16,7 +16,7 @@ from ...config.rig.sites import Sites
 from ...history.types import FaultRecord, FaultStage
 from .board_lives import NEVER_NS, Uptime
 from .boots import Outage
-from .mishaps import ABSENCE_KINDS, SET_ASIDE_KINDS, Mishap, MishapKind
+from .mishaps import ABSENCE_KINDS, SET_ASIDE_KINDS, STALL_KINDS, Mishap, MishapKind
 from .run_index import RunIndex
 
 HOST = kinds.HOST
@@ -50,6 +50,7 @@ class LinkFault:
     until_ns: int
     loss: float = 0.0
     frozen: frozenset[str] = frozenset()  # the boards that it cut off by freezing them
+    only_stops_clock: bool = False  # it is a mishap during which deadlines stand still, and after which they go on
 
 
 def find_link_faults(
@@ -110,13 +111,15 @@ def _find_mishap_links(run: RunIndex, mishap: Mishap, boards: Sequence[str]) -> 
     if mishap.kind is MishapKind.LINKS_DOWN:
         links = _expand_cuts([(everybody, everybody)], everybody)
     elif mishap.kind is MishapKind.SLOW_GATEWAY:
-        return LinkFault("", SLOWED, _expand_cuts([(everybody, everybody)], everybody), mishap.from_ns, mishap.until_ns)
+        links = _expand_cuts([(everybody, everybody)], everybody)
+        return LinkFault("", SLOWED, links, mishap.from_ns, mishap.until_ns, only_stops_clock=True)
     elif mishap.kind is MishapKind.HOST_BLIND:  # the host also passes on the messages of boards that use their cable
         links = _isolate([HOST, *(boards if run.plan.sites else _list_cable_only_boards(run))], boards)
     elif mishap.kind in ISOLATING_MISHAP_KINDS or (mishap.kind in ABSENCE_KINDS and mishap.until_ns != NEVER_NS):
         # A board that comes back may have run all the time, without its cable and its network.
         links = _isolate(mishap.boards, boards) if mishap.boards else links
-    return LinkFault("", DOUBTFUL, links, mishap.from_ns, mishap.until_ns)
+    only_stops_clock = mishap.kind in STALL_KINDS and not mishap.is_break
+    return LinkFault("", DOUBTFUL, links, mishap.from_ns, mishap.until_ns, only_stops_clock=only_stops_clock)
 
 
 def _list_cable_only_boards(run: RunIndex) -> list[str]:

@@ -6,8 +6,9 @@ from itertools import chain
 from operator import or_
 from typing import Any
 
-from .distribution import summarise_durations
+from .distribution import TOUCHED_BY_KEY, summarise_durations
 from .figures import STALENESS_DELAYS_MS, RunFigures
+from .gossip_spread import UNCERTAIN_FROM_SHARE
 from .totals import add_up_stretches, gather_durations
 
 
@@ -39,7 +40,11 @@ def add_up_overall(figures: RunFigures) -> dict[str, Any]:
         own_from_ns = max(first_ns, piece.from_ns)
         total_ns, longest_ns, _ = add_up_stretches(piece, "divergence", periods_ns, own_from_ns, until_ns)
         longest["ms"] = round(longest_ns / 1e6, 3)
-        totals["divergence"] = {"share": round(total_ns / (judged_ns + run.zero_ns - first_ns), 6), "longest": longest}
+        own_doubt_ms = figures.divergence.measure_doubt_ms(own_from_ns, until_ns)[0] if figures.divergence else 0.0
+        length_ns = judged_ns + run.zero_ns - first_ns
+        is_doubted = piece.add_up("divergence doubt", own_doubt_ms) * 1e6 >= UNCERTAIN_FROM_SHARE * length_ns
+        is_uncertain = piece.add_up("divergence touched", TOUCHED_BY_KEY in longest, or_) or is_doubted
+        totals["divergence"] = {"share": round(total_ns / length_ns, 6), "uncertain": is_uncertain, "longest": longest}
     for name, waits in run.waits.items():
         longest_ms = round(run.add_up_longest_downtime_ns(name) / 1e6, 3)
         worst = piece.add_up(f"{name} worst outage", period["outage"][name], _choose_longer)

@@ -202,7 +202,12 @@ class Run(RunIndex):
         notice_ns = self.setting("resend_ms") * 1_000_000 if self.has_log else 0
         reaches = {
             LOG: ServiceReach(
-                self.timeline, self.ended_ns, self.weights, needs_majority=needs_majority, notice_ns=notice_ns
+                self.timeline,
+                self.ended_ns,
+                self.weights,
+                needs_majority=needs_majority,
+                has_one_log=self.has_log,
+                notice_ns=notice_ns,
             ),
             GOSSIP: ServiceReach(self.timeline, self.ended_ns),
         }

@@ -18,6 +18,7 @@ from ...config.faults.planned import AMOUNT_PARAMETERS
 from ...history import fault_dates
 from ...history.absences import format_time_of_day, read_absences
 from ...history.fault_dates import Dated
+from ...history.host_lag import read_brief_standstills
 from ...history.manifest import Manifest
 from ...history.on_demand import EventsOnDemand
 from ...history.path_delays import read_path_delays
@@ -65,6 +66,7 @@ class RunIndex:
     late_ns: periods (from, until) in which the host read events late.
     starved_ns: periods in which virtual boards lacked processor time.
     path_delays: what the bench's own programs added to messages. slow_paths: the periods in which that was too much.
+    brief_standstills_ns: those of the host that are no failures by themselves. slow_ns: they and the slow paths.
     troubles: failures of the broker, proxy, host, recorder or machine that no fault explains.
     hindered_ns: all of these periods, whichever board they concern; only users' checks read it.
     """
@@ -97,9 +99,12 @@ class RunIndex:
         periods = read_path_delays(history.manifest)
         self.path_delays = [one for one in periods if one.until_ns > self.zero_ns and one.from_ns < self.ended_ns]
         self.slow_paths = [one for one in self.path_delays if one.is_slow and one.until_ns >= self.past.horizon_ns]
+        standstills_ns = read_brief_standstills(history.manifest)
+        self.brief_standstills_ns = [span for span in standstills_ns if span[1] > self.zero_ns]
+        self.slow_ns = [(period.from_ns, period.until_ns) for period in self.slow_paths] + self.brief_standstills_ns
         self.hindered_ns = self.late_ns + self.starved_ns
         self.hindered_ns += [(trouble.from_ns, trouble.until_ns) for trouble in self.failures]
-        self.hindered_ns += [(period.from_ns, period.until_ns) for period in self.slow_paths]
+        self.hindered_ns += self.slow_ns
 
     @cached_property
     def boots(self) -> dict[str, list[Boot]]:

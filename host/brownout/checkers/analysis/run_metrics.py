@@ -52,9 +52,8 @@ def analyse_figures(figures: RunFigures) -> dict[str, Any]:
     state_counts = figures.divergence.counts if figures.divergence else ()
     false_suspicions = figures.overall["false_suspicions"]
     medians: dict[str, Any] = {name: median_json(values) for name, values in figures.samples.items()}
-    if figures.spreads and "uncertain" in figures.overall["spread_ms"]:  # whole updates may be missing
-        medians["spread_ms"]["uncertain"] = True
-        medians["spread_ms"].pop("error_ms", None)
+    if figures.run.store:  # whole updates may be missing
+        medians["spread_ms"] = median_json(figures.samples["spread_ms"], figures.run.store.holdings.unreported_count)
     return {
         "metrics": with_former_names(medians),
         "rumours": figures.measure_rumours(),
@@ -93,9 +92,9 @@ def outline_analysis(verdict: VerdictDocument) -> dict[str, Any]:
     }
 
 
-def median_json(values: Sequence[Duration]) -> dict[str, Any] | None:
+def median_json(values: Sequence[Duration], missing_count: int = 0) -> dict[str, Any] | None:
     """The median of one run's values. They depend on each other, so it has no interval: `low` and `high` are None."""
-    middle = duration_percentile(values, 50)
+    middle = duration_percentile(values, 50, missing_count)
     if middle is None:
         return None
     summary = {"median": round_significant(middle.ms), "low": None, "high": None, "count": len(values)}

@@ -108,25 +108,25 @@ def _has_tails(name: str) -> bool:
 def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dict[str, Figure]:
     """Metric -> its value. Metrics without a case are left out."""
     times: dict[str, Duration | None] = {}
-    store, samples = figures.run.store, dict(figures.study_samples)
-    are_updates_missing = bool(store and store.holdings.unreported_count)
+    store, samples = figures.run.store, figures.study_samples
+    missing_update_count = store.holdings.unreported_count if store else 0
     for name, values in samples.items():
         stem = name.removesuffix("_ms")
-        if name in ("spread_ms", "fault_spread_ms") and are_updates_missing:
-            values = samples[name] = [value._replace(is_uncertain=True) for value in values]
-        times[name] = duration_percentile(values, 50)
+        missing_count = missing_update_count if name in ("spread_ms", "fault_spread_ms") else 0
+        times[name] = duration_percentile(values, 50, missing_count)
         if name in METRICS_WITH_MEAN and values:
-            times[f"{stem}_mean_ms"] = _mean_duration(values)
-        if _has_tails(name):
-            times |= {f"{stem}_p{rank}_ms": duration_percentile(values, rank) for rank in TAIL_PERCENTILES}
-    times["longest_spread_ms"] = duration_percentile(samples["spread_ms"], 100)
+            mean = _mean_duration(values)
+            times[f"{stem}_mean_ms"] = mean._replace(is_uncertain=mean.is_uncertain or missing_count > 0)
+        for rank in TAIL_PERCENTILES if _has_tails(name) else ():
+            times[f"{stem}_p{rank}_ms"] = duration_percentile(values, rank, missing_count)
+    times["longest_spread_ms"] = duration_percentile(samples["spread_ms"], 100, missing_update_count)
     metrics = {name: Figure(*time) for name, time in times.items() if time} | _summarise_whole_run(figures)
     metrics |= summarise_faults(figures.study_fault_rows, figures.main_downtime)
     if traffic:
         is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
         metrics |= {name: _mark(traffic[name], traffic["unknown"]) for name in (*COST_METRICS, *SENT_METRICS)}
         metrics |= {
-            name: _mark(traffic[name], traffic["unknown"] or are_updates_missing) for name in PER_UPDATE_METRICS
+            name: _mark(traffic[name], traffic["unknown"] or missing_update_count) for name in PER_UPDATE_METRICS
         }
         metrics |= {name: _mark(traffic[name], is_estimate) for name in RECEIVED_METRICS}
     elif nodes := node_metrics(figures.run.history):
@@ -155,7 +155,7 @@ def summarise_overall(overall: Mapping[str, Any]) -> dict[str, Figure | None]:
         if overall[name]
     }
     if divergence := overall["divergence"]:
-        metrics["divergence_share"] = _mark(divergence["share"], divergence["longest"]["uncertain"])
+        metrics["divergence_share"] = _mark(divergence["share"], (divergence["longest"] | divergence)["uncertain"])
         metrics["longest_divergence_ms"] = Figure(*Duration.from_json(divergence["longest"]))
     if staleness := overall["staleness"]:
         for ms in STALENESS_DELAYS_MS:

@@ -9,8 +9,10 @@ power of b3, and a later one the link between b1 and b2:
     b1 with b3         |========|                 |===============================|
     the whole cluster  |========|                 |======|                |=======|
 
-A time limit counts within one stretch, and begins again with the next. A check that asks something else about a period
-takes its `excuses`, and never reads the faults itself. The rules, each with an example:
+A time limit counts within one stretch, and begins again with the next. A standstill of the surroundings only stops its
+clock, so deadlines take the stretches of `across_standstills`, and their ends from `Timeline.find_deadline_ns`. A check
+that asks something else about a period takes its `excuses`, and never reads the faults itself. The rules, each with an
+example:
 
 - Only the boards that a cause touches. b5 is isolated while b2 freezes: b2's link to b5 is excused, and b2 is not.
 - Only while it lasts. b2 is isolated for 1 s of a freeze of 25 s: the other 24 s count.
@@ -53,10 +55,14 @@ Impairment = tuple[str, int, int]  # board, from, until
 
 
 class Stretches:
-    """has_log: the boards keep the built-in log, whose timeouts say how slow a link may be."""
+    """has_log: the boards keep the built-in log, whose timeouts say how slow a link may be.
 
-    def __init__(self, run: RunIndex, timeline: Timeline, has_log: bool) -> None:
+    ignores_standstills: a stretch goes on through a standstill or a slow time of the surroundings.
+    """
+
+    def __init__(self, run: RunIndex, timeline: Timeline, has_log: bool, *, ignores_standstills: bool = False) -> None:
         self._run, self._timeline = run, timeline
+        self._has_log, self._ignores_standstills = has_log, ignores_standstills
         self._boards = frozenset(run.history.board_names().values())
         self._max_delay_ms, self._max_loss = OWN_MAX_DELAY_MS, OWN_MAX_LOSS
         if has_log:
@@ -64,6 +70,12 @@ class Stretches:
         self.links_impaired_by = cache(self._find_impaired_links)
         self.of_boards = cache(self._find_stretches_of_boards)
         self._list_excuses, self._index_excuses = cache(timeline.list_excuses), cache(self._build_index)
+
+    @cached_property
+    def across_standstills(self) -> Stretches:
+        if not self._timeline.was_hindered(-NEVER_NS, NEVER_NS, ()):
+            return self
+        return Stretches(self._run, self._timeline, self._has_log, ignores_standstills=True)
 
     # Excuses. A board of None stands for any.
 
@@ -88,7 +100,13 @@ class Stretches:
 
     @cached_property
     def _hindrances(self) -> IntervalIndex[Impairment]:
-        return IntervalIndex(self.list_impairments((*IMPAIRING_CAUSES, RECONNECTING)), lambda hindrance: hindrance[1:])
+        reconnections = self.list_impairments((RECONNECTING,))
+        if self._ignores_standstills:  # a failure of the broker lasts until the boards have connected again
+            reconnections = [one for one in reconnections if not self._timeline.was_hindered(one[1], one[2], ())]
+        return IntervalIndex([*self.list_impairments(), *reconnections], lambda hindrance: hindrance[1:])
+
+    def _select_faults(self, faults: tuple[LinkFault, ...]) -> list[LinkFault]:
+        return [fault for fault in faults if not (self._ignores_standstills and fault.only_stops_clock)]
 
     # Links.
 
@@ -108,7 +126,7 @@ class Stretches:
     def _find_impaired_links(self, faults: tuple[LinkFault, ...]) -> frozenset[Link]:
         """The links that these faults together make more than a little slow or lossy."""
         strains: dict[Link, float] = defaultdict(float)
-        for fault in faults:
+        for fault in self._select_faults(faults):
             planned = self._run.planned_faults.get(fault.fault, {})
             strain = math.inf if fault.effect in (CUT, DOUBTFUL, SLOWED) else 0.0
             if planned.get("kind") == "delay" and "ms" in planned.get("parameters", ()):
@@ -131,7 +149,7 @@ class Stretches:
     @cached_property
     def of_cluster(self) -> list[Span]:
         """Those in which all boards worked, and no fault touched any link."""
-        return self._find(self._boards, lambda period: not period.link_faults)
+        return self._find(self._boards, lambda period: not self._select_faults(period.link_faults))
 
     @cached_property
     def of_groups(self) -> dict[tuple[str, ...], list[Span]]:
@@ -171,7 +189,7 @@ class Stretches:
         """Whether these boards worked for that whole time, and no fault touched these links at all."""
 
         def has_links(period: Period) -> bool:
-            return all(fault.links.isdisjoint(links) for fault in period.link_faults)
+            return all(fault.links.isdisjoint(links) for fault in self._select_faults(period.link_faults))
 
         return self._find(boards, has_links, from_ns, until_ns) == [(from_ns, until_ns)]
 
@@ -192,6 +210,8 @@ class Stretches:
         ]
         hindrances = self._hindrances.iter_overlapping(from_ns, until_ns)
         excused += [(start_ns, end_ns) for board, start_ns, end_ns in hindrances if board in boards]
+        if self._ignores_standstills:
+            return subtract_spans([(from_ns, until_ns)], excused)
         return subtract_spans(self._timeline.clear_stretches(from_ns, until_ns, ()), excused)
 
 

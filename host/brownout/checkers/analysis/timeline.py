@@ -11,8 +11,8 @@ the power of b2, later the broker dies for a moment, and at last the supply of b
     causes            |-------- fault f01 --------|           |-- mishap --| |- mishap ...
     judged  |=================================================|            | |==================|
 
-A board owes work only while it is working. A deadline runs only while the run is judged, and begins again after each
-mishap. The lost board voids only the moment of its loss: afterwards the others are judged without it.
+A board owes work only while it is working. A deadline adds up the time in which the boards could have worked, before
+and after each mishap. The lost board voids only the moment of its loss: afterwards the others are judged without it.
 
 Every check, figure and live line that depends on any of this asks the timeline. board_lives.py, link_faults.py,
 mishaps.py and excuses.py read its parts from the record. Gives no verdicts.
@@ -27,6 +27,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import groupby
 
+from ...history.absences import MIN_GATEWAY_SETTLING_NS
 from ...history.fault_dates import Dated
 from ...history.types import FaultRecord, FaultStage
 from . import unplanned
@@ -34,7 +35,7 @@ from .board_lives import NEVER_NS, Uptime, date_join, find_unreported_wait, find
 from .boots import Outage
 from .delays import Delays, convert_disk_waits, convert_path_delays
 from .excuses import SPANS_BY_CAUSE, Excuse, find_fault_excuses, make_excuse
-from .interval_index import IntervalIndex, Span, duration_excluding_ns, subtract_spans
+from .interval_index import IntervalIndex, Span, duration_excluding_ns, find_end_excluding_ns, subtract_spans
 from .link_faults import CUT, Link, LinkFault, find_link_faults
 from .mishaps import (
     ABSENCE_KINDS,
@@ -45,6 +46,7 @@ from .mishaps import (
     Mishap,
     MishapKind,
     find_mishaps,
+    is_gateway_outage,
 )
 from .report_dates import ReportDates
 from .run_index import POWER_OFF_KINDS, RunIndex
@@ -251,8 +253,8 @@ class Timeline:
 
     @property
     def slow_ns(self) -> list[Span]:
-        """The periods in which a gateway was too slow for the boards' timeouts."""
-        return [(period.from_ns, period.until_ns) for period in self._run.slow_paths]
+        """The periods in which a gateway was too slow for the boards' timeouts, or the host briefly stood still."""
+        return self._run.slow_ns
 
     @cached_property
     def delays(self) -> Delays:
@@ -357,14 +359,27 @@ class Timeline:
         )
 
     def clear_stretches(self, from_ns: int, until_ns: int, boards: tuple[str, ...] | None = None) -> list[Span]:
-        """The parts of that period between those hindrances, in order. A deadline begins again with each."""
+        """The parts of that period between those hindrances, in order."""
         return subtract_spans([(from_ns, until_ns)], self._find_hindrances(boards).iter_overlapping(from_ns, until_ns))
 
+    def find_deadline_ns(self, from_ns: int, limit_ns: int, boards: tuple[str, ...] | None = None) -> int:
+        """When a time limit ends that begins then. Its clock stands still during those hindrances."""
+        hindrances = self._find_hindrances(boards).iter_overlapping(from_ns, NEVER_NS)
+        return find_end_excluding_ns(from_ns, limit_ns, hindrances)
+
     def is_deadline_void(self, from_ns: int, until_ns: int, limit_ns: int) -> bool:
-        """Whether mishaps left the boards no stretch as long as the limit in that period."""
-        stretches = subtract_spans([(from_ns, until_ns)], self.void_periods_ns)
+        """Whether mishaps left the boards less time in that period than the limit."""
         has_mishap = _overlaps_any(self.void_periods_ns, from_ns, until_ns)
-        return has_mishap and all(end_ns - start_ns < limit_ns for start_ns, end_ns in stretches)
+        judged_ns = duration_excluding_ns(from_ns, until_ns, self.void_periods_ns)
+        return has_mishap and judged_ns + self.measure_settling_ns(from_ns, until_ns) < limit_ns
+
+    def measure_settling_ns(self, from_ns: int, until_ns: int) -> int:
+        """For how long in that period a gateway was probably back, although it still counted as away."""
+        outages = filter(is_gateway_outage, self.mishaps_between(from_ns, until_ns))
+        spans = [
+            (max(outage.from_ns, outage.until_ns - MIN_GATEWAY_SETTLING_NS), outage.until_ns) for outage in outages
+        ]
+        return until_ns - from_ns - duration_excluding_ns(from_ns, until_ns, spans)
 
 
 def _touches(mishap: Mishap, records: Sequence[FaultRecord], outage: Outage | None) -> bool:

@@ -159,8 +159,8 @@ def _may_have_caused_boot(run: RunIndex, fault: Excuse, previous_boot: Boot, boo
 def _list_stalls(run: RunIndex, board: str) -> list[Span]:
     """The periods in which the surroundings may have held up this board, or its events."""
     failures = (failure for failure in run.failures if failure.what == board or failure.what not in run.boots)
-    slow_ns = [(period.from_ns, period.until_ns) for period in run.slow_paths]
-    return [*run.late_ns, *run.starved_ns, *slow_ns, *((failure.from_ns, failure.until_ns) for failure in failures)]
+    failures_ns = ((failure.from_ns, failure.until_ns) for failure in failures)
+    return [*run.late_ns, *run.starved_ns, *run.slow_ns, *failures_ns]
 
 
 def _max_silence_ns(run: RunIndex) -> int:

@@ -7,9 +7,10 @@ it counts as having taken more than its timeout. Gives no verdicts.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
 from functools import cached_property
 from itertools import accumulate, pairwise
+from operator import itemgetter
 from statistics import median_low
 
 from ...consistency.workloads.model import STRONG
@@ -19,7 +20,7 @@ from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from .client_request import Request
 from .delays import Delays
 from .distribution import Duration
-from .downtime import ServiceReach
+from .downtime import Evidence, ServiceReach, join_evidence
 from .interval_index import IntervalIndex, Span
 from .judged_time import JudgedTime
 from .run_index import RunIndex
@@ -28,7 +29,8 @@ from .timeline import Timeline
 LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself; all others count as the log's
 REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
 ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
-AFTERMATH_NS = 2_000_000_000  # waiting that begins this soon after a fault's end may be due to the fault
+RETURN_NS = 2_000_000_000  # waiting that begins this soon after a fault's end may show that service has not returned
+NOTABLE_OUTAGE_NS = 500_000_000  # a shorter one may be an ordinary wait
 
 
 def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = False) -> dict[str, list[Request]]:
@@ -67,15 +69,38 @@ def _is_refused(operation: Operation, timeline: Timeline) -> bool:
     return operation.outcome is Outcome.FAIL and operation.status in REFUSALS
 
 
+def list_tries(operation: Operation) -> tuple[tuple[int, str], ...]:
+    """When it was sent to which board."""
+    boards = operation.tried or [operation.board]
+    return tuple((operation.invoked_ns + index * ATTEMPT_NS, board) for index, board in enumerate(boards))
+
+
+def find_served_try_ns(operation: Operation) -> int:
+    """When the try was sent that got the answer. If its board was asked several times, that is taken to be the last."""
+    tries = list_tries(operation)
+    return max((sent_ns for sent_ns, board in tries if board == operation.answered), default=tries[-1][0])
+
+
+def find_last_failure_ns(operation: Operation) -> int:
+    """The last moment for which a request shows that its board did not serve. A board may have dropped any try."""
+    tries_ns = [sent_ns for sent_ns, _board in list_tries(operation)]
+    if operation.finished_ns is None or operation.status in REFUSALS:
+        return tries_ns[-1]
+    served_try_ns = find_served_try_ns(operation)
+    if operation.finished_ns - served_try_ns >= NOTABLE_OUTAGE_NS:
+        return operation.finished_ns
+    return max((sent_ns for sent_ns in tries_ns if sent_ns != served_try_ns), default=0)
+
+
 def _read_request(operation: Operation, timed_out_ns: int, timeline: Timeline) -> Request:
     planned_ns = operation.invoked_ns if operation.planned_ns is None else operation.planned_ns
     is_refused = _is_refused(operation, timeline)
-    boards = operation.tried or [operation.board]
-    tries = tuple((operation.invoked_ns + index * ATTEMPT_NS, board) for index, board in enumerate(boards))
+    tries = list_tries(operation)
     if operation.finished_ns is not None and not is_refused:
         # Any board can tell by itself that it has forgotten a client.
         shows_service = operation.status != "expired"
-        return Request(planned_ns, operation.finished_ns, True, False, operation.operation, shows_service, tries)
+        request = Request(planned_ns, operation.finished_ns, True, False, operation.operation, shows_service, tries)
+        return request._replace(served_try_ns=find_served_try_ns(operation))
     # An error may come at once, as from a server that is still starting. Its client would have waited longer.
     gave_up_ns = None if operation.status == "error" else operation.gave_up_ns
     until_ns = max(operation.invoked_ns, gave_up_ns or timed_out_ns)
@@ -115,7 +140,15 @@ class Waits:
         """(from, until) for each judged time without service, in order."""
         if self._reach is None:
             return list(self._split_at_answers(self._periods_ns))
-        return self._judged_time.restrict(self._reach.find_outages(self._telling_requests, self.served_ns))
+        return self._judged_time.restrict(self._whole_outages_ns)
+
+    @cached_property
+    def _whole_outages_ns(self) -> list[Span]:
+        return join_evidence(self._evidence, self.served_ns)
+
+    @cached_property
+    def _evidence(self) -> list[Evidence]:
+        return [] if self._reach is None else self._reach.list_evidence(self._telling_requests, self.served_ns)
 
     @cached_property
     def _outages(self) -> IntervalIndex[Span]:
@@ -137,46 +170,94 @@ class Waits:
         outage = Duration(length_ns / 1e6, is_never_served and end_ns <= until_ns)
         return self._delays.mark(outage, min(until_ns, end_ns) - length_ns)
 
-    def measure_fault_downtime(self, beginning: Dated, end: Dated) -> Duration | None:
-        """`measure_downtime` with its error. None if nothing is known, since nobody asked in all that time."""
+    def find_aftermath_end_ns(self, healed_ns: int, until_ns: int) -> int:
+        """Until when outages count for a fault that ended at `healed_ns`, if those that begin by `until_ns` do."""
+        if self._telling_requests:  # after the load, nothing is known
+            until_ns = min(until_ns, self._telling_requests[-1].planned_ns)
+        for from_ns, end_ns in self._outages.iter_overlapping(until_ns, until_ns):
+            # A request that has only just been sent may come to wait for a later cause.
+            if until_ns - from_ns >= NOTABLE_OUTAGE_NS:
+                return max(end_ns, self.find_return_ns(healed_ns))
+        return max(until_ns, self.find_return_ns(healed_ns))
+
+    def measure_fault_downtime(self, beginning: Dated, end: Dated, aftermath_end_ns: int) -> Duration | None:
+        """The longest outage until the end of the fault's aftermath, with its error. None if nobody has asked."""
         from_ns, until_ns = beginning.at_ns, max(beginning.at_ns, end.at_ns)
-        return_ns = self.find_return_ns(until_ns)
-        downtime = self.measure_downtime(from_ns, until_ns)
-        if downtime is None and not self.planned_between(from_ns, return_ns):
+        downtime = self.measure_downtime(from_ns, until_ns, aftermath_end_ns)
+        if downtime is None and not self.planned_between(from_ns, aftermath_end_ns):
             return None
         downtime = downtime or Duration(0.0)
 
-        # At best the fault was as short as its dates allow, and the wait for the last answer was just the usual one.
-        shortest = self.measure_downtime(beginning.latest_ns, max(beginning.latest_ns, end.earliest_ns))
-        shortest_ms = min(downtime.ms, shortest.ms if shortest else 0.0) - self._usual_latency_ms(from_ns, return_ns)
-        if self._reach is not None and (dark_end_ns := self._reach.find_dark_end_ns(from_ns, until_ns)):
-            # The timeline lets boards return at the latest possible moment. And they may have been able to answer at
-            # once, while requests waited at a board that had not noticed them yet.
-            outages = self._outages.iter_overlapping(dark_end_ns, dark_end_ns)
-            after_dark_ns = max((end_ns - dark_end_ns for _, end_ns in outages), default=0)
-            unnoticed_ns = min(self._reach.notice_ns, after_dark_ns)
-            shortest_ms -= (end.latest_ns - end.earliest_ns + unnoticed_ns) / 1e6
+        # At best the fault began as late as its dates allow, and the outage was no longer than its sure part.
+        shortest_ms = min(downtime.ms, self._measure_sure_ms(beginning.latest_ns, aftermath_end_ns, end))
 
         # At worst there was no service in all the time between two answers. It has surely returned only at the first
         # answer to a request that came after the fault.
         latest_end_ns = max(beginning.latest_ns, end.latest_ns)
         sure_return_ns = self._find_first_answer_ns(latest_end_ns) or self.find_return_ns(latest_end_ns)
-        first, last = bisect_right(self.served_ns, beginning.earliest_ns), bisect_left(self.served_ns, sure_return_ns)
-        moments_ns = [beginning.earliest_ns, *self.served_ns[first:last], sure_return_ns]
-        longest_ms = max(later_ns - earlier_ns for earlier_ns, later_ns in pairwise(moments_ns)) / 1e6
+        longest_ms = self._measure_longest_gap_ms(beginning.earliest_ns, max(sure_return_ns, aftermath_end_ns))
         return downtime.with_bounds(shortest_ms, longest_ms)
 
-    def _usual_latency_ms(self, from_ns: int, until_ns: int) -> float:
-        requests = self.planned_between(from_ns - AFTERMATH_NS, until_ns)
-        return median_low([request.latency.ms for request in requests if request.is_served] or [0.0])
+    def iter_notable_outages(self, from_ns: int, until_ns: int) -> Iterator[tuple[int, Duration]]:
+        """(its beginning, its length) for each outage that began in that period, and surely was no ordinary wait.
 
-    def measure_downtime(self, from_ns: int, until_ns: int) -> Duration | None:
+        Of one that a mishap overlaps, only the judged time counts, as a lower bound.
+        """
+        for start_ns, end_ns in self._whole_outages_ns:
+            if not from_ns <= start_ns < until_ns or end_ns - start_ns < NOTABLE_OUTAGE_NS:
+                continue
+            parts_ns = self._judged_time.list_stretches(start_ns, end_ns)
+            sure_ms = sum(self._measure_sure_ms(*part_ns) for part_ns in parts_ns)
+            if sure_ms * 1e6 < max(NOTABLE_OUTAGE_NS, 4 * self._find_usual_latency_ns(start_ns, end_ns)):
+                continue
+            earlier_count = bisect_right(self.served_ns, start_ns)
+            if parts_ns != [(start_ns, end_ns)] or earlier_count == len(self.served_ns):
+                outage = Duration(sure_ms, is_unfinished=True)
+            else:
+                last_answer_ns = self.served_ns[earlier_count - 1] if earlier_count else start_ns
+                longest_ms = (self.served_ns[earlier_count] - last_answer_ns) / 1e6
+                outage = Duration((end_ns - start_ns) / 1e6).with_bounds(sure_ms, longest_ms)
+            yield start_ns, self._delays.mark(outage, start_ns)
+
+    def _measure_longest_gap_ms(self, from_ns: int, until_ns: int) -> float:
+        first, last = bisect_right(self.served_ns, from_ns), bisect_left(self.served_ns, until_ns)
+        moments_ns = [from_ns, *self.served_ns[first:last], until_ns]
+        return max(later_ns - earlier_ns for earlier_ns, later_ns in pairwise(moments_ns)) / 1e6
+
+    def _measure_sure_ms(self, from_ns: int, until_ns: int, fault_end: Dated | None = None) -> float:
+        """The longest time in that period in which there surely was no service."""
+        reach, longest_ns = self._reach, 0
+        for start_ns, end_ns in self._outages.iter_overlapping(from_ns, until_ns):
+            if reach is None or end_ns - start_ns <= longest_ns:
+                continue
+            first, last = (bisect_left(self._evidence, at_ns, key=itemgetter(0)) for at_ns in (start_ns, end_ns))
+            usual_ns = self._find_usual_latency_ns(start_ns, end_ns)
+            if (sure_part := reach.find_sure_part(self._evidence[first:last], usual_ns)) is None:
+                continue
+            sure_until_ns = min(sure_part[1], end_ns, until_ns)
+            sure_ns = sure_until_ns - max(sure_part[0], from_ns) - usual_ns
+            if fault_end is not None and (dark_end_ns := reach.find_dark_end_ns(start_ns, end_ns)):
+                # The timeline lets boards return at the latest possible moment. And they may have been able to answer
+                # at once, while requests waited at a board that had not noticed them yet.
+                unnoticed_ns = min(reach.notice_ns, max(0, sure_until_ns - dark_end_ns))
+                sure_ns -= fault_end.latest_ns - fault_end.earliest_ns + unnoticed_ns
+            longest_ns = max(longest_ns, sure_ns)
+        return longest_ns / 1e6
+
+    def _find_usual_latency_ns(self, from_ns: int, until_ns: int) -> int:
+        """That of the requests just before and after an outage."""
+        before = self.planned_between(from_ns - RETURN_NS, from_ns)
+        after = self.planned_between(until_ns, until_ns + RETURN_NS)
+        served = (request for request in (*before, *after) if request.is_served and len(request.tries) <= 1)
+        return median_low([request.until_ns - request.planned_ns for request in served] or [0])
+
+    def measure_downtime(self, from_ns: int, until_ns: int, aftermath_end_ns: int = 0) -> Duration | None:
         """The longest outage that a fault of that period may have caused: from its start until service has returned.
 
         If there were requests after the fault's end and none was served, the figure is only a lower bound, even if the
         longest outage so far has ended.
         """
-        longest = self.longest_outage(from_ns, self.find_return_ns(until_ns))
+        longest = self.longest_outage(from_ns, max(aftermath_end_ns, self.find_return_ns(until_ns)))
         was_asked_later = bool(self._telling_requests) and self._telling_requests[-1].planned_ns >= until_ns
         if longest is not None and was_asked_later and self._find_first_answer_ns(until_ns) is None:
             return longest._replace(is_unfinished=True)
@@ -186,7 +267,7 @@ class Waits:
         """Until when an outage counts for a fault that ended then: until a request is served that came later."""
         # Under a sparse load, the next request may come much later, and wait for a reason of its own. So after a short
         # time, only waiting that is already going on counts.
-        last_ns = healed_ns + AFTERMATH_NS
+        last_ns = healed_ns + RETURN_NS
         if count := bisect_right(self._periods_ns, last_ns, key=lambda period: period[0]):
             last_ns = max(last_ns, self._periods_ns[count - 1][1])
         return min(last_ns, self._find_first_answer_ns(healed_ns) or last_ns)

@@ -18,11 +18,13 @@ from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS
 from ...execution.survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
 from ...history.absences import ABSENCES_KEY, EQUIPMENT_FAILURES_KEY, LAB_FAILURE_KEY, read_absences
 from ...history.gc_tuning import disable_gc
+from ...history.host_lag import HOST_LAG_KEY, PERIOD_KEYS
 from ...history.piece import FOREVER_NS, Piece
 from ...history.stored_plan import StoredPlan
 from ...history.types import EXAMINATION_KEY, IN_PROGRESS_KEY, Gap, History, Verdict
 from ...history.verdict import FirstViolation
 from .. import build_verdict, check_to_json, run_checks
+from ..analysis.interval_index import find_end_excluding_ns
 from ..analysis.run import Run
 from ..analysis.unplanned import SELF_RECOVERY_GRACE_NS
 from ..convergence import pair_bound_ns
@@ -74,7 +76,11 @@ class PieceCutter:
     def _find_horizon_ns(self, from_ns: int) -> int:
         """From when the piece that begins then needs the record: with its faults, and the events that they held up."""
         start_ns = self._start_of_trouble_ns
-        return min(start_ns(from_ns) - self._look_back_ns, start_ns(from_ns - self._look_ahead_ns) - SLACK_NS)
+        # A deadline does not count the time of a mishap, so it may have begun that much earlier.
+        failures = (row for row in self.manifest.get("surroundings", ()) if row["what"] != "recorder")
+        mirrored_failures = [(-row["until_ns"], -row["from_ns"]) for row in failures]
+        earliest_ns = -find_end_excluding_ns(-start_ns(from_ns), self._look_back_ns, mirrored_failures)
+        return min(earliest_ns, start_ns(from_ns - self._look_ahead_ns) - SLACK_NS)
 
     def _start_of_trouble_ns(self, at_ns: int) -> int:
         """When the oldest fault or mishap began that was not over by then; that time itself if there was none.
@@ -91,10 +97,10 @@ class PieceCutter:
 def _select_delays(manifest: Mapping[str, Any], from_ns: int, until_ns: int) -> dict[str, Any]:
     """A copy that lists only those delays and mishaps that touch this period, as they were known at its end."""
     selected = dict(manifest)
-    for key, name in (("processor", "spells"), ("host_lag", "late_ns")):
+    for key, name in (("processor", "spells"), *((HOST_LAG_KEY, name) for name in PERIOD_KEYS)):
         if name in (manifest.get(key) or ()):
             periods = [period for period in manifest[key][name] if period[1] >= from_ns and period[0] <= until_ns]
-            selected[key] = {**manifest[key], name: periods}
+            selected[key] = {**selected[key], name: periods}
     failures = manifest.get("surroundings", ())
     selected["surroundings"] = [row for row in failures if row["until_ns"] >= from_ns and row["from_ns"] <= until_ns]
     for key in manifest.keys() & {ABSENCES_KEY, EQUIPMENT_FAILURES_KEY}:

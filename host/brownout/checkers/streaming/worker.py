@@ -21,6 +21,7 @@ from ...config.campaign.record_size import WINDOW_EVENTS
 from ...history.absences import read_absences
 from ...history.folder import RunFolder, read_gaps, read_manifest_and_plan
 from ...history.gc_tuning import raise_gc_threshold
+from ...history.host_lag import read_brief_standstills
 from ...history.in_progress import NEWS, RunProgress, read_progress
 from ...history.path_delays import read_path_delays
 from ...history.reader import RecordReader
@@ -75,6 +76,7 @@ def _list_earlier_troubles(
     starts_ns = (
         [spell[0] for spell in (manifest.get("processor") or {}).get("spells", ())],
         [period[0] for period in manifest.get("host_lag", {}).get("late_ns", ())],
+        [from_ns for from_ns, _until_ns in read_brief_standstills(manifest)],
         [period.from_ns for period in read_path_delays(manifest) if period.is_slow],
         [failure["from_ns"] for failure in manifest.get("surroundings", ())],
         [crash["at_ns"] for crash in manifest.get("crashes", ())],

@@ -18,6 +18,7 @@ from ...util.operating_system import IS_WINDOWS
 from ..faults.kinds import FOR_GOOD
 from .check_table import Needs, select_rows
 from .planner import Plan
+from .workload import AFTERMATH_S
 
 # A long run is judged in pieces. The judge holds about so many events, or faults, at a time.
 WINDOW_EVENTS, WINDOW_FAULTS = 150_000, 200
@@ -53,7 +54,8 @@ def _estimate_request_counts(plan: Plan) -> tuple[float, float]:
     full_load_s = min(plan.duration_s, workload.get("full_s") or plan.duration_s)
     operation_count = workload["operations_per_s"] * full_load_s
     if operation_count and (around_faults_per_s := workload.get("around_faults_per_s")):
-        operation_count += around_faults_per_s * min(plan.duration_s, sum(fault.for_s for fault in plan.faults))
+        probed_s = sum(fault.for_s + AFTERMATH_S for fault in plan.faults)
+        operation_count += around_faults_per_s * min(plan.duration_s, probed_s)
     return operation_count, workload["rumours_per_s"] * full_load_s
 
 

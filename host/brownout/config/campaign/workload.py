@@ -34,6 +34,7 @@ from ...util.toml_reader import TomlTable, short_repr
 from .fault_spec import MAX_DURATION_S
 
 MAX_OPERATIONS = 100_000
+AFTERMATH_S = 5.0  # an outage that begins this soon after a fault has ended belongs to that fault
 MAX_TIMEOUT_S = 600
 SCRIPTED_WORKLOAD_KEYS = (
     "operation_timeout_s",
@@ -111,9 +112,10 @@ class WorkloadPlan:
         4.0, stretch=LOAD, needs=replace(GOSSIP, idle_value=0))
     deletes: float = declare(SHARE, "the share of the gossip updates that delete a key", 0.2, needs=RUMOURS)
     around_faults_per_s: float = declare(number_in(0, 100),
-        "how often, at least, the log and the gossip store are each asked while a fault lasts. Further requests fill"
-        " the pauses in the load, so that a downtime's error is about the time between two requests. They come during"
-        " the first minute of a fault, and after its end", 0.0, stretch=LOAD)
+        "how often, at least, the log and the gossip store are each asked around a fault. Further requests fill the"
+        " pauses in the load, so that a downtime's error is about the time between two requests. They come during the"
+        " first minute of a fault, for 5 s after its end, and whenever a request is not served. One also ends"
+        " each pause that is longer than 1 s, and than the load's average pause", 0.0, stretch=LOAD)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
         "how long a client waits for an answer, including retries, before it gives up. The final reads at the end of a"
         " run use `progress_within_s` instead. With the protocol `work`, the default is eight times what its"

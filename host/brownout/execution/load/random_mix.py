@@ -42,6 +42,9 @@ class RandomClients(RequestSource):
         self._overdue_schedules: list[ClientSchedule] = []  # their next operation is due, and waits for a free client
         self._patience = Patience(loop.attempt_timeout_s)
         self._replayable_operations: deque[PendingOperation] = deque(maxlen=edge_cases.MAX_REPLAYABLE_REQUESTS)
+        # Operation -> the boards that have refused it since the last heal, and since it was last served.
+        self._refusing_boards: dict[str, set[str]] = {}
+        loop.end_listeners.append(self._note_refusal)
         if loop.plan.odd:
             loop.end_listeners.append(self._keep_for_replay)
 
@@ -154,6 +157,7 @@ class RandomClients(RequestSource):
         can_ask_others = self._loop.wire.can_retry(spec) and spec.elsewhere
         fanout = edge_cases.FAN_OUT_BOARD_COUNT if edge_case == edge_cases.FAN_OUT and can_ask_others else 1
         boards, probed_board = self._loop.silent_boards.choose_boards(boards, self._loop.task.now_s(), can_ask_others)
+        boards = sorted(boards, key=self._refusing_boards.get(name, set()).__contains__)
         pending = self._loop.start_operation(
             slot,
             (name, key, value, expected),
@@ -198,6 +202,16 @@ class RandomClients(RequestSource):
         """The boards in the order in which the client asks them."""
         boards = slot.random.sample(self._loop.boards, len(self._loop.boards))
         return [self._loop.boards[slot.client % len(self._loop.boards)]] if spec.stays else boards
+
+    def _note_refusal(self, pending: PendingOperation) -> None:
+        """After the last heal a deadline runs, and only one board may serve. So those that refuse are asked last."""
+        operation = pending.operation
+        if not self._loop.is_healed or operation.answered is None:
+            return
+        refusing_boards = self._refusing_boards.setdefault(operation.operation, set())
+        refusing_boards.add(operation.answered)
+        if operation.status != "refused" or refusing_boards.issuperset(self._loop.boards):
+            refusing_boards.clear()
 
     def _probe_silent_board(self, pending: PendingOperation, board: str) -> None:
         """Sends a copy of the request to a board that has stopped answering, to find out whether it is back."""

@@ -94,9 +94,11 @@ class RequestLoop:
         self.operations: list[Operation] = []  # in order of invocation; owned by the task until `drain` returns
         self.on_invoke: OperationListener | None = None  # is called before an operation is sent
         self.on_complete: OperationListener | None = None
-        self.end_listeners: list[Callable[[PendingOperation], None]] = []  # for sources that watch all operations
+        self.start_listeners: list[Callable[[PendingOperation], None]] = []  # for sources that watch all operations
+        self.end_listeners: list[Callable[[PendingOperation], None]] = []
         self.defers_retries = False  # while it is true, a scripted request that names one board is not sent again
         self.is_draining = False  # the load is over, and sources start no more operations
+        self.is_healed = False  # no further fault will come
         self.zero_s = 0.0  # the campaign's time zero, by the task's clock
         self._pending_operations: dict[tuple[int, int], PendingOperation] = {}
         self._drained = clock.signal()
@@ -216,6 +218,8 @@ class RequestLoop:
 
     def _send_first_try(self, pending: PendingOperation) -> None:
         self.task.call_at(pending.deadline_s, partial(self.give_up, pending), pending)
+        for listener in self.start_listeners:
+            listener(pending)
         self._send_request(pending)
 
     def publish(self, board: str, message: bytes) -> bool:

@@ -3,21 +3,27 @@
 The host sends itself probes through the broker, at QoS 1 like events. A probe waits in the same queues and is handled
 by the same thread, so its delay equals that of the events, whatever faults the boards are under. A broker that is down
 or stalled also delays it; the checkers know about that fault. The sending thread also notes when it did not get to run,
-which means that the host stalled or the machine was suspended. Must not judge.
+which means that the host stalled or the machine was suspended, and when the boards sent far more than usual, which may
+be the cause of any delay. Must not judge.
 """
 
 from __future__ import annotations
 
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 
+from ...history.host_lag import FLOOD_MESSAGES_PER_S
 from ...history.types import InfrastructureFailure
 
 PROBE_INTERVAL_S = 0.25
 MIN_OUTAGE_S = 0.5  # a shorter outage may be just a reconnection
 MAX_LAG_S = 2.0  # with more delay, an event's arrival time says little about when it happened
+MIN_STANDSTILL_S = 0.75  # between two wake-ups, which are PROBE_INTERVAL_S apart on a computer that keeps up
+SERIES_S = 10.0  # brief standstills within this time count together
 MAX_PROBES_IN_FLIGHT = 64
+MAX_PERIODS = 1000  # of brief standstills, and of floods; the oldest are forgotten first
 BROKER_STALLED = "there and did not answer"
 
 LagInterval = tuple[int, int]  # (sent, received), in nanoseconds since the run began
@@ -47,6 +53,10 @@ class HostLagMonitor:
         self._max_lag_ns = 0
         self._lag_intervals: list[LagInterval] = []
         self._failures: list[InfrastructureFailure] = []
+        self._brief_standstills: deque[LagInterval] = deque(maxlen=MAX_PERIODS)
+        self._listed_until_ns = -1  # the brief standstills that ended by then are among the failures
+        self._floods: deque[tuple[int, int, int]] = deque(maxlen=MAX_PERIODS)
+        self._message_count = 0  # since the last wake-up
         self._disconnected_ns: int | None = None  # when the connection was lost
         self._last_wakeup: tuple[int, int] | None = None  # the clock, and the machine's total time asleep
         self._stop = threading.Event()
@@ -77,6 +87,21 @@ class HostLagMonitor:
         """Records a delay on a channel other than the broker: input that came at `from_ns` waited until `until_ns`."""
         with self._lock:
             self._record_delay_locked(from_ns, until_ns)
+
+    def count_message(self) -> None:
+        """Called for each message from a board."""
+        with self._lock:
+            self._message_count += 1
+
+    def list_floods(self) -> list[tuple[int, int, int]]:
+        """(from, until, the number of messages) for each period with at least FLOOD_MESSAGES_PER_S."""
+        with self._lock:
+            return list(self._floods)
+
+    def list_brief_standstills(self) -> list[LagInterval]:
+        """Those of this host that are too short to be failures by themselves."""
+        with self._lock:
+            return list(self._brief_standstills)
 
     def discard_probes(self) -> None:
         """Forgets the probes in flight, because the connection was lost."""
@@ -138,6 +163,7 @@ class HostLagMonitor:
 
     def record_wakeup(self, previous_ns: int, now_ns: int, suspended_ns: int) -> None:
         """Records a late wake-up. suspended_ns: how long the machine was suspended, which `clock` does not count."""
+        self._record_message_rate(previous_ns, now_ns)
         if suspended_ns > self.bound_ns:
             description = f"asleep for {suspended_ns / 1e9:.0f} s"
             with self._lock:
@@ -145,6 +171,28 @@ class HostLagMonitor:
         elif now_ns - previous_ns > self.bound_ns:
             with self._lock:
                 self._failures.append(InfrastructureFailure("host", "at a standstill", previous_ns, now_ns))
+        elif now_ns - previous_ns > MIN_STANDSTILL_S * 1e9:
+            self._record_brief_standstill(previous_ns, now_ns)
+
+    def _record_brief_standstill(self, from_ns: int, until_ns: int) -> None:
+        """Once the latest ones add up to more than the bound, each of them is a failure."""
+        with self._lock:
+            self._brief_standstills.append((from_ns, until_ns))
+            series = [span for span in self._brief_standstills if until_ns - span[1] <= SERIES_S * 1e9]
+            if sum(end_ns - start_ns - PROBE_INTERVAL_S * 1e9 for start_ns, end_ns in series) > self.bound_ns:
+                unlisted = (span for span in series if span[1] > self._listed_until_ns)
+                self._failures += (InfrastructureFailure("host", "at a standstill", *span) for span in unlisted)
+                self._listed_until_ns = until_ns
+
+    def _record_message_rate(self, from_ns: int, until_ns: int) -> None:
+        with self._lock:
+            count, self._message_count = self._message_count, 0
+            if not count or count < FLOOD_MESSAGES_PER_S * (until_ns - from_ns) / 1e9:
+                return
+            if self._floods and from_ns - self._floods[-1][1] <= self.bound_ns:
+                from_ns, _, earlier_count = self._floods.pop()
+                count += earlier_count
+            self._floods.append((from_ns, until_ns, count))
 
     def send_probe(self) -> None:
         """Sends one probe. After `start`, this is called every PROBE_INTERVAL_S."""

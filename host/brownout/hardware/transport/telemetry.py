@@ -130,6 +130,8 @@ class Telemetry:
         Anything that is not a valid event from a board of this run is counted as malformed, and otherwise ignored.
         """
         now_ns = self._clock()
+        if self.lag is not None:
+            self.lag.count_message()
         if board in self.spares:
             return []
         if (reason := self._rejection_reason(board, data)) is not None:

@@ -138,7 +138,8 @@ def _format_staleness(period: Figures, delay_ms: int) -> str:
 
 def _format_divergence(period: Figures) -> str:
     divergence = period["divergence"]
-    return _format_share(divergence["share"], divergence["longest"]) if divergence else NO_VALUE
+    # In the verdicts of earlier releases, the share has no mark of its own.
+    return _format_share(divergence["share"], divergence["longest"] | divergence) if divergence else NO_VALUE
 
 
 def _format_false_suspicions(period: Figures) -> str:

@@ -25,7 +25,7 @@ from ..story import Story
 from ..story.clock import RunClock
 from ..story.commands import advise_on_violation, list_next_commands, suggest_remedy
 from ..story.steps import select_steps
-from . import convergence, evidence, picture, templates, timelines
+from . import convergence, evidence, outage_text, picture, templates, timelines
 from .consoles import console_excerpts
 from .mishaps import describe_judged_share, mishap_table
 from .narrative import describe_run
@@ -82,6 +82,7 @@ def render_run_page(
         manifest=run.history.manifest,
         verdict=verdict,
         checks=checks,
+        outage_sentences=outage_text.list_outage_sentences(verdict.get("metrics", {})),
         summary=describe_verdict(verdict, run.manifest.expects),
         story=describe_run(run, faults, decided_height_count, verdict.get("coverage", {})),
         consoles=console_excerpts(run, failed_check_evidence(checks), folder),

@@ -48,9 +48,11 @@ QUORUM = ""  # in place of a board
 class Duties:
     """Says which boards owed service."""
 
-    def __init__(self, run: Run) -> None:
+    def __init__(self, run: Run, *, across_standstills: bool = False) -> None:
         self._run = run
-        self._quorums = QuorumTimeline(run, run.limits.progress_needs or MAJORITY)
+        self._stretches = run.stretches.across_standstills if across_standstills else run.stretches
+        needs = run.limits.progress_needs or MAJORITY
+        self._quorums = QuorumTimeline(run, needs, across_standstills=across_standstills)
         self._find_in_steps = cache(self._find)
 
     def find_owing_boards(self, from_ns: int, until_ns: int) -> frozenset[str]:
@@ -63,7 +65,7 @@ class Duties:
         members = self._quorums.members(from_ns, until_ns) if from_ns < until_ns else frozenset[str]()
 
         def were_untouched(boards: frozenset[str]) -> bool:
-            return run.stretches.were_untouched(boards, set(permutations(boards, 2)), from_ns, until_ns)
+            return self._stretches.were_untouched(boards, set(permutations(boards, 2)), from_ns, until_ns)
 
         if not members or not were_untouched(members):
             return frozenset()
@@ -86,6 +88,7 @@ class ServiceWatch:
         self.state = WatchState(dict(silences), list(hung_requests), list(slow_answers_ns))
         self.owed_count = 0
         self._run, self._duties, self._findings = run, duties, findings
+        self._lasting_duties = Duties(run, across_standstills=True)
         self._shares_writes = run.history.manifest[SHARES_WRITES_KEY]
         self._timeout_ns = round(run.plan.workload.operation_timeout_s * 1e9)
         self._reported_boards: set[str] = set()
@@ -119,12 +122,13 @@ class ServiceWatch:
         elif is_left_to_leader:
             if operation.status == "ok":  # any board can tell that a `cas` does not match
                 self.state.silences.pop(group, None)
-        elif (silence := self.state.silences.pop(group, None)) and (longer_silence := silence.after_answer()):
+        elif (silence := self.state.silences.pop(group, None)) and (longer_silence := silence.after_answer(operation)):
             self.state.silences[group] = longer_silence
 
     def _find_owing_boards(self, first: Operation, last: Operation) -> frozenset[str]:
         """The boards that owed all requests from one to the other. They get some time to recover before the first."""
-        return self._duties.find_owing_boards(
+        duties = self._duties if first is last else self._lasting_duties  # a mishap in between ends no duty
+        return duties.find_owing_boards(
             first.invoked_ns - self._run.progress_ns // 2,
             min(last.finished_ns or last.gave_up_ns or 0, last.invoked_ns + ATTEMPT_NS),
         )
@@ -136,7 +140,8 @@ class ServiceWatch:
             silence = Silence(())  # a fault has come in between, and the time limit begins again
         silence = self.state.silences[group] = silence.after_silence(operation)
         from_ns = silence.examples[0].invoked_ns
-        if operation.invoked_ns - from_ns < max(run.progress_ns - ATTEMPT_NS, run.progress_ns // 2):
+        end_ns = run.timeline.find_deadline_ns(from_ns, run.progress_ns, ())
+        if operation.invoked_ns < end_ns - min(ATTEMPT_NS, run.progress_ns // 2):
             return
         if silence.unanswered_count < (MIN_STALLED_WRITES if debtor == QUORUM else MIN_UNANSWERED):
             return
@@ -150,7 +155,7 @@ class ServiceWatch:
             f" from {run.moment(from_ns)} to {run.moment(ended_ns)}, although {reason}; the limit is"
             f" {run.progress_ns / 1e9:g} s",
             *silence.examples,
-            causes=[deadline(from_ns, run.progress_ns)],
+            causes=[deadline(end_ns - run.progress_ns, run.progress_ns)],
             kind=FindingKind.REFUSAL,
         )
 
