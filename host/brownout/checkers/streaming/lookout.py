@@ -16,12 +16,13 @@ from typing import Any
 
 from ...config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Holds, Needs, select_rows
 from ...config.campaign.record_size import WINDOW_EVENTS, can_judge_in_pieces, has_lasting_faults
+from ...config.campaign.workload import AFTERMATH_S
 from ...history.gc_tuning import disable_gc
 from ...history.piece import STATE_PREFIX, Piece
 from ...history.types import Check, FaultStage, Verdict
 from ...protocols.operations import LOG_OPERATIONS
 from .. import check_to_json, run_checks, run_rows
-from ..analysis.boots import Boot
+from ..analysis.boots import Boot, Outage
 from ..analysis.excuses import FAULTS
 from ..analysis.fault_summary import pick_headline_figures
 from ..analysis.figures import DURING, RunFigures
@@ -134,6 +135,7 @@ class Lookout(PieceCutter):
             outage
             for outage in run.outages
             if outage.fault not in self._reported_faults and (outage.until_ns or run.ended_ns) < run.piece.until_ns
+            if is_overdue or _is_aftermath_over(run, outage)
         ]
         for outage, row in zip(outages, RunFigures(run, outages).fault_rows(DURING) if outages else (), strict=True):
             has_caught_up = not any(catch_up and catch_up["more_than"] for catch_up in row["catch_up"].values())
@@ -161,6 +163,13 @@ def describe_violations(run: Run, checks: list[dict[str, Any]]) -> Iterator[dict
         if (first := describe_first_violation(lambda: run, [check])) is not None:
             at_s = run.since_s(run.ended_ns) if first["at_s"] is None else first["at_s"]
             yield {"type": "violation", **first, "at_s": at_s, "board": check.get("first", {}).get("board")}
+
+
+def _is_aftermath_over(run: Run, outage: Outage) -> bool:
+    """Until then, an outage may still begin that counts as the fault's downtime."""
+    healed_ns = run.date_end(outage).at_ns
+    has_next_begun = any(other.from_ns > healed_ns for other in run.outages)
+    return has_next_begun or run.ended_ns - healed_ns > AFTERMATH_S * 1e9
 
 
 def _may_be_held_up(run: Run, board: str) -> bool:
