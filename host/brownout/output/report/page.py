@@ -255,6 +255,7 @@ def board_rows(database: RunDatabase) -> list[dict[str, Any]]:
     vote_counts = {board: counts for board, *counts in database.fetch_rows(VOTE_COUNTS_QUERY)}
     manifest_entries = {entry["name"]: entry for entry in run.manifest.boards if "name" in entry}
     flashed_hashes = run.manifest.firmware_flashed.get("files") or {}
+    flashed_hashes_by_board = run.manifest.firmware_flashed.get("boards") or {}  # only those that got other files
     rows = []
     for name in run.boards:
         boots = run.boots.get(name, [])
@@ -275,7 +276,7 @@ def board_rows(database: RunDatabase) -> list[dict[str, Any]]:
                 else entry.get("implementation", "–"),
                 "version": boot_event.fields["version"] if boot_event else entry.get("version", "–"),
                 "firmware": (boot_event.fields["firmware"] if boot_event else entry.get("firmware")) or "–",
-                "files": _describe_file_match(reported_hashes, flashed_hashes),
+                "files": _describe_file_match(reported_hashes, flashed_hashes_by_board.get(name, flashed_hashes)),
                 "boots": len(boots),
                 "next_height": next_heights.get((name, boots[-1].number), 0) if boots else 0,
                 "votes": vote_counts.get(name, (0, 0))[0],

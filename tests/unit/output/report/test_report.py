@@ -79,6 +79,18 @@ def _render_with_fresh_environment() -> str:
 
 
 @pytest.mark.rest
+def test_board_is_compared_with_the_files_that_it_got(tmp_path: Path) -> None:
+    history = build_eventful_history(operation_count=6).history()
+    flashed_files = history.manifest["firmware_flashed"]["files"]
+    other_files = dict.fromkeys(flashed_files, "0" * 16)
+    history.manifest["firmware_flashed"] = {"files": other_files, "boards": {"b1": flashed_files}}
+    folder = write_run_folder(history, tmp_path)
+    check_run_folder(folder)
+    parsed, _text = render_and_parse_report(folder)
+    assert parsed.text.count("all 2 as flashed") == 1 and "0 of 2 as flashed" in parsed.text
+
+
+@pytest.mark.rest
 def test_valid_run_report_is_complete_and_offline(tmp_path: Path) -> None:
     folder = write_run_folder(build_eventful_history(operation_count=60).history(), tmp_path)
     check_run_folder(folder)
