@@ -68,6 +68,15 @@ def test_stock_esp32_has_room_to_spare(heap: BoardHeap, has_line_numbers: bool, 
     assert board_heap.CONNECTION_KIB >= 36 and fit.spare_system_bytes >= 8 * KIB
 
 
+def test_accepted_board_outlasts_what_soak_took_on_the_emulator() -> None:
+    most_heap_bytes, least_system_bytes = 98_032, 19_216  # of three boards like CSI_HEAP
+    demand_bytes = board_heap.CONNECTION_KIB * KIB
+    predicted_bytes = demand_bytes + fit_default_protocols(CSI_HEAP, 3).spare_system_bytes
+    assert predicted_bytes <= CSI_HEAP.free_system_bytes(most_heap_bytes)
+    taken_bytes = predicted_bytes - least_system_bytes
+    assert demand_bytes - taken_bytes > 4 * 2048, "a board with nothing to spare still has room for some packets"
+
+
 def test_board_with_psram_keeps_line_numbers() -> None:
     psram_region = (4_100_000, 4_063_232)
     heap = BoardHeap(56_000 + psram_region[1], 32, (*CSI_HEAP.system_regions, psram_region))
