@@ -16,13 +16,14 @@ import esp32
 
 from ..core import const
 
-# Of the 38 KB that an idle board leaves the system, 7 received packets take 12 and the heap may take a piece. This many
-# written segments, of 1,536 bytes each, still leave 12 KB.
+# Of the 35 KB that an idle board leaves the system, 7 received packets take 12 and the heap may take a piece. This many
+# written segments, of 1,536 bytes each, still leave 10 KB.
 MAX_SEGMENTS = 4
 _MAX_PACKET_BYTES = const(2048)  # size of the largest packet; with less free memory, packets are dropped silently
 _PIECE_BYTES = const(6912)  # holds four packets, and exceeds the minimum stack size of a thread
 _MAX_PIECES = const(6)
-_MIN_FREE_HEAP_BYTES = const(20 * 1024)  # a heap with less room than this keeps taking and returning pieces
+# About this much garbage arises between two collections. A heap with less room keeps taking and returning pieces.
+_MIN_FREE_HEAP_BYTES = const(6 * 1024)
 _RESERVED_SOCKETS = const(2)  # left available for the broker connection and for probing another broker
 
 separators = None  # what divide() returned

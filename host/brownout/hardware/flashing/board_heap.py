@@ -15,7 +15,7 @@ from .heap_needs import LOAD_KIB, RECORDER_KIB, SPARE_KIB, TLS_KIB, required_hea
 
 HEAP_RATIO_32_TO_64_BITS = 0.70  # heap of a 32-bit board / heap of a 64-bit one, for the same firmware
 # System memory that an ESP32 needs once its radio is on: 8 KiB to join and connect, 6 for written segments, 12 for
-# received packets, 7 for the piece that the firmware adds to a crowded heap as working room, and 3 in reserve.
+# received packets, 7 for the piece that a crowded heap takes as working room, and 3 in reserve.
 CONNECTION_KIB = 36
 COMFORTABLE_SPARE_KIB = 8  # a board with less than this beyond CONNECTION_KIB is tight, and gets no line numbers
 LINE_NUMBERS_FRACTION = 0.06  # their share of the heap that freezing saves
