@@ -173,7 +173,8 @@ class Waits:
     def find_aftermath_end_ns(self, healed_ns: int, until_ns: int) -> int:
         """Until when outages count for a fault that ended at `healed_ns`, if those that begin by `until_ns` do."""
         if self._telling_requests:  # after the load, nothing is known
-            until_ns = min(until_ns, self._telling_requests[-1].planned_ns)
+            last = self._telling_requests[-1]
+            until_ns = min(until_ns, last.until_ns if last.is_served else last.planned_ns)
         for from_ns, end_ns in self._outages.iter_overlapping(until_ns, until_ns):
             # A request that has only just been sent may come to wait for a later cause.
             if until_ns - from_ns >= NOTABLE_OUTAGE_NS:
