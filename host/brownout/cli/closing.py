@@ -270,9 +270,9 @@ def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int
 
 
 def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_faults: int) -> list[Line]:
-    """The medians of each kind of fault and the slowest case; if there is room, the slowest faults too."""
+    """The medians of each kind of fault, the slowest case and the remarks; if there is room, the slowest faults too."""
     from ..checkers.analysis.fault_summary import list_slowest
-    from ..output.report import convergence, recovery_text
+    from ..output.report import convergence, recovery_text, remarks
 
     has_room = max_faults >= MAX_FAULTS_SHOWN
     header, rows = recovery_text.median_table(faults)
@@ -280,6 +280,8 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_f
     lines = [(line, "") for line in _fit_table([header, *shown_rows], layout.width)] if rows else []
     for row in list_slowest(faults)[:1]:
         lines += layout.wrap("slowest    ", recovery_text.describe_case(row, "{:.0f} s".format))
+    for remark in remarks.list_remarks(faults, "{:.0f} s".format):
+        lines += layout.wrap("remark     ", remark, "yellow")
     header, fault_rows = convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)
     if has_room and fault_rows:
         lines += [(line, "") for line in _fit_table([header, *fault_rows[:max_faults]], layout.width)]

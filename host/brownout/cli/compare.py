@@ -73,21 +73,26 @@ def compare(
     compared seed by seed (a paired test) if both ran the same seeds once each, and there are enough seeds for that test
     to show a difference.
 
+    Two nights are compared over their faults instead: if a group has fewer than six runs, but each has a run with more
+    than ten faults, the recovery, catch-up and downtime of each kind of fault get an interval.
+
     Without --by, the groups depend on what you name. Runs are normally grouped by the version of their firmware. A
     version is known by the name of the firmware's folder or, if all runs have the same name, by its files. Your own
     firmware, in a campaign's `[under_test]` table, is known only by the name of its `program`. If you name
     several folders of runs, each folder is a group; but if the folders together hold exactly two versions of the
-    firmware, each version is a group. If you name several studies, each study is a group. If you name one study that
-    varies a single setting, each value of that setting is a group.
+    firmware, each version is a group. If you name two runs of one version, each is a group. If you name several
+    studies, each study is a group. If you name one study that varies a single setting, each value of that setting is a
+    group.
     """
     from ..checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions, select_main_rows
+    from ..checkers.analysis.compare_nights import are_nights
     from ..checkers.analysis.groups import read_groups, select_metrics
     from ..output.report.comparison import name_row, write_comparison
 
     is_key_given = click.get_current_context().get_parameter_source("by") is not click.core.ParameterSource.DEFAULT
     with LiveProgress() as progress:
         groups = read_groups(runs or (RUNS_FOLDER,), by if is_key_given else None, progress)
-        document = compare_groups(select_metrics(groups, metrics) if metrics else groups)
+        document = compare_groups(select_metrics(groups, metrics, with_kinds=are_nights(groups)) if metrics else groups)
     exit_code, last_lines = 0, []
     if page is not None:
         with keep_foreign_text(page):
@@ -98,7 +103,7 @@ def compare(
             exit_code, result = 1, f"REGRESSION above {fail_above:g} %: {', '.join(document['regressions'])}"
         elif failing_groups := _find_groups_with_more(document, "invalid"):
             exit_code, result = 1, f"REGRESSION: a larger share of the runs is invalid in {', '.join(failing_groups)}"
-        elif reason := explain_inconclusive(document):
+        elif reason := explain_inconclusive(document, metrics):
             exit_code, result = 3, f"UNKNOWN: {reason}"
         elif unjudged_groups := _find_groups_with_more(document, "unknown"):
             exit_code, result = 3, f"UNKNOWN: a larger share of the runs is unknown in {', '.join(unjudged_groups)}"
@@ -131,7 +136,7 @@ def _comparison_to_json(
 
 def _list_caveats(document: Mapping[str, Any], above_percent: float) -> list[str]:
     """What the result of --fail-above rests on, and what it leaves out."""
-    from ..checkers.analysis.compare import explain_doubt, find_regressions
+    from ..checkers.analysis.compare import explain_doubt, find_regressions, is_tested, is_worse
     from ..output.report.comparison import name_row
 
     rows, regressions = document["metrics"], find_regressions(document, above_percent)
@@ -142,6 +147,12 @@ def _list_caveats(document: Mapping[str, Any], above_percent: float) -> list[str
     for row in rows:
         if not row["better"]:
             rows_by_caveat["not judged, since the check does not say which way is `better`"].append(row)
+        elif row["within_error"] and is_worse(row, above_percent):
+            rows_by_caveat["these got worse, but by less than the errors of their measurements"].append(row)
+        elif document["faults"] and "faults" not in row:
+            continue  # the line on the nights says that these are not tested
+        elif document["faults"] and not is_tested(row):
+            rows_by_caveat["not tested, since too few faults have them"].append(row)
         elif not regressions and _is_marked(row):
             rows_by_caveat["a regression could hide in these, which are uncertain or only bounds"].append(row)
     return [
@@ -152,7 +163,9 @@ def _list_caveats(document: Mapping[str, Any], above_percent: float) -> list[str
 
 
 def _is_marked(row: Mapping[str, Any]) -> bool:
-    sides = filter(None, (row["before"], row["after"]))
+    from ..checkers.analysis.compare import read_sides
+
+    sides = filter(None, read_sides(row))
     return any(side.get(mark) for side in sides for mark in ("more_than", "uncertain", "at_most"))
 
 
@@ -164,21 +177,20 @@ def _find_groups_with_more(document: Mapping[str, Any], verdict: str) -> list[st
 
 def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
     from ..checkers.analysis.compare import format_verdict_summary
-    from ..output.report.comparison import comparison_tables
+    from ..output.report.comparison import comparison_tables, describe_method
     from ..output.report.convergence import MARKS_NOTE
 
     echo_line(f"grouped by {document['by']}; --by chooses another key", err=True)
     for name, reason in document["passed_over"].items():
         echo_line(f"skipped {name}: {reason}", err=True)
-    lines = [format_verdict_summary(document), *filter(None, [document["too_few"]]), *document["notes"]]
+    lines = [format_verdict_summary(document), *describe_method(document), *document["notes"]]
     lines += ["runs with equal seeds are paired"] if any(row["paired"] for row in document["metrics"]) else []
     for table in comparison_tables({**document, "metrics": rows}):
         lines += ["", *align_columns([table.header, *table.rows])]
     if hidden_count := len(document["metrics"]) - len(rows):
         moved_count = sum(row["moved"] for row in document["metrics"]) - sum(row["moved"] for row in rows)
-        lines.append(
-            f"{format_count(hidden_count, 'more row')}, {moved_count or 'none'} of them significant; --all prints them"
-        )
+        moved_text = f", {moved_count or 'none'} of them significant" if moved_count or not document["faults"] else ""
+        lines.append(f"{format_count(hidden_count, 'more row')}{moved_text}; --all prints them")
     lines += [MARKS_NOTE] if any(map(_is_marked, rows)) else []
     for line in (*lines, *last_lines):
         echo_line(line)

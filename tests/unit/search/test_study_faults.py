@@ -23,6 +23,7 @@ from brownout.checkers.analysis.stored_metrics import (
     read_run_metrics,
 )
 from brownout.cli import main
+from brownout.output.report.study import draw_metric_charts
 
 pytestmark = pytest.mark.xdist_group("study of faults")
 RELEASED = Path(__file__).parents[2] / "released" / "data" / "5567d7b"
@@ -97,6 +98,18 @@ def test_different_charts_have_different_titles(study):
     titles = [re.search('aria-label="(.*?)"', chart)[1] for chart in charts]
     assert len(set(titles)) == len(titles) > 40
     assert ">20 % loss<" in (study.folder / "charts" / "store_catch_up_after_split_ms.svg").read_text()
+
+
+@pytest.mark.rest
+def test_charts_show_an_error_that_matters(study):
+    summary = json.loads((study.folder / "study.json").read_text())
+    for cell in summary["cells"]:
+        cell["metrics"]["spread_ms"]["error_ms"] = 1
+    assert "±" not in draw_metric_charts(summary, "spread_ms")["spread_ms.svg"]
+    summary["cells"][0]["metrics"]["spread_ms"]["error_ms"] = 3748
+    charts = draw_metric_charts(summary, "spread_ms")
+    assert all(" ± 3748" in charts[f"spread_ms{part}.svg"] for part in ("", "-cdf", "-runs"))
+    assert charts["spread_ms.svg"].count("error of the measurement") == 1
 
 
 def test_page_and_terminal_answer_by_kind_in_one_table(study, capsys):

@@ -1,7 +1,8 @@
 """Compares the verdicts and metrics of groups of runs, each with the first.
 
 Each run contributes one value for each metric: values within a run are not independent, so pooling them would show
-differences that do not exist. This module must not judge a run.
+differences that do not exist. Where there are too few runs for that, compare_nights.py compares their faults.
+This module must not judge a run.
 """
 
 from __future__ import annotations
@@ -16,21 +17,22 @@ from pathlib import Path
 from typing import Any
 
 from ...contracts import Progress, quiet
+from .compare_nights import FAULTS, are_nights, compare_over_faults, count_faults
 from .confidence import (
     CONFIDENCE,
     MIN_VALUES,
     compare_medians,
     estimate_paired_shift,
-    median,
     round_significant,
 )
 from .groups import Groups, Trial, group_run_folders
-from .kind_metrics import divide_by_kind, list_kind_metrics
+from .kind_metrics import NIGHT_METRICS, divide_by_kind, list_kind_metrics
 from .own_metrics import HIGHER, LOWER
 from .permutation import compute_p_values
 from .run_summary import MAIN_METRICS, summarise_runs
 
 MAX_MAIN_METRICS, MAX_OTHER_CHANGES = 6, 4
+MIN_FAULTS = 10  # of one kind, on each side; about so many give an interval
 
 
 def compare_runs(runs: Sequence[Path], group_by: str, progress: Progress = quiet) -> dict[str, Any]:
@@ -51,9 +53,13 @@ def compare_groups(groups: Groups) -> dict[str, Any]:
     }
     smallest_size = min(map(len, groups.trials.values()))
     rows = [row for name, after in others for row in _compare_two_groups(before, after, name, len(others))]
+    for index, entries in compare_over_faults(rows, groups).items() if are_nights(groups) else ():
+        rows[index] |= entries
     for row in rows:
         details = groups.own_metrics.get(row["metric"], {"better": LOWER})
-        row |= {"better": details.get("better"), "unit": details.get("unit", "")}
+        row |= {"percent": _express_in_percent(row), "better": details.get("better"), "unit": details.get("unit", "")}
+        row |= _allow_for_errors(row)
+    has_fault_intervals = any(FAULTS in row and is_tested(row) for row in rows)
     return {
         "by": groups.key,
         "groups": {name: counts.total() for name, counts in verdicts.items()},
@@ -64,7 +70,43 @@ def compare_groups(groups: Groups) -> dict[str, Any]:
         "passed_over": groups.skipped,
         "notes": list(groups.notes),
         "metrics": rows,
+        FAULTS: count_faults(groups) if has_fault_intervals else None,
     }
+
+
+def read_sides(row: Mapping[str, Any]) -> tuple[Any, Any]:
+    """The medians that a row compares, with their marks: those of the faults, or else those of the runs."""
+    source = row.get(FAULTS, row)
+    return source["before"], source["after"]
+
+
+def is_tested(row: Mapping[str, Any]) -> bool:
+    """Whether the row has a p-value, or an interval over its faults."""
+    return row["low" if FAULTS in row else "chance"] is not None
+
+
+def _allow_for_errors(row: Mapping[str, Any]) -> dict[str, Any]:
+    """The entries that the errors of the two measurements change. A shift that they could make up is no change."""
+    errors_ms = sum(side.get("error_ms") or 0.0 for side in read_sides(row) if side)
+    is_within_error = row["moved"] and errors_ms >= abs(row["shift"]) > 0
+    entries = {"moved": row["moved"] and not is_within_error, "within_error": is_within_error}
+
+    # An interval over faults stands in for a p-value, so it must not promise more than was measured.
+    if FAULTS in row and is_tested(row):
+        entries["low"] = round_significant(min(row["low"], row["shift"] - errors_ms))
+        entries["high"] = round_significant(max(row["high"], row["shift"] + errors_ms))
+    return entries
+
+
+def _express_in_percent(row: Mapping[str, Any]) -> float | None:
+    """The shift as a share of the first group's median."""
+    before, after = read_sides(row)
+    if not before or not after or not before["median"] or row["shift"] is None:
+        return None
+    # Paired runs can fall by more than that median, if the slow ones fall most. No time falls by more than all of it,
+    # so the change of the medians is given then.
+    change = row["shift"] if row["shift"] >= -abs(before["median"]) else after["median"] - before["median"]
+    return round_significant(100 * change / abs(before["median"]))
 
 
 def _compare_two_groups(
@@ -81,6 +123,8 @@ def _compare_two_groups(
     p_values = compute_p_values(
         [trial.values for trial in before], [trial.values for trial in after], is_paired=is_paired
     )
+    if len(before) == 1 or len(after) == 1:  # one run does not show how much the runs of its group differ
+        p_values = {key: p_value for key, p_value in p_values.items() if p_value * comparison_count <= 1 - CONFIDENCE}
     keys = dict.fromkeys(key for trial in (*before, *after) for key in trial.figures)
     cells = list(dict.fromkeys(cell for cell, _ in keys))
     rows = []
@@ -113,25 +157,26 @@ def _measure_change(
         shift = estimate_paired_shift(differences)
     elif change := compare_medians(old_values, new_values):
         shift = change.shift, change.low, change.high
-    base = median(sorted(old_values)) if old else 0
     return {
         "values": {"before": old_values, "after": new_values},
         "before": summarise_runs(old) if old else None,
         "after": summarise_runs(new) if new else None,
         **dict(zip(("shift", "low", "high"), map(round_significant, shift), strict=True)),
-        "percent": round_significant(100 * shift[0] / abs(base)) if base else None,
     }
 
 
 def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
     """The rows of the metrics that matter for the campaign, and after them the largest of the other changes."""
+    fault_rows = [row for row in rows if FAULTS in row]
+    rows = [row for row in rows if FAULTS not in row]
     present = {row["metric"] for row in rows}
     latencies = sorted(name for name in present if re.fullmatch(r"operation_.*(?<!_p\d\d)_ms", name))
     usual = [*groups.own_metrics, *MAIN_METRICS, *latencies, "messages_sent"]
     names = [name for name in groups.main_metrics or usual if name in present]
+    names = [name for name in names if not fault_rows or name not in NIGHT_METRICS]  # those pool the kinds
     del names[max(MAX_MAIN_METRICS, len(groups.main_metrics), len(groups.own_metrics)) :]
     names = list(dict.fromkeys(part for name in names for part in (name, *divide_by_kind(name, present))))
-    selected: list[Mapping[str, Any]] = []
+    selected: list[Mapping[str, Any]] = fault_rows
     for _table, grouped in groupby(rows, itemgetter("group", "cell")):
         table = list(grouped)
         changed = [row for row in table if row["moved"] and row["metric"] not in names]
@@ -143,34 +188,67 @@ def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[
 
 def find_regressions(document: Mapping[str, Any], above_percent: float) -> list[Mapping[str, Any]]:
     """The rows that got worse significantly, by more than this share of the first group's median."""
-    return [
-        row
-        for row in document["metrics"]
-        if row["moved"]
-        and row["better"]
-        and row["shift"] * (-1 if row["better"] == HIGHER else 1) > above_percent / 100 * abs(row["before"]["median"])
-    ]
+    return [row for row in document["metrics"] if row["moved"] and is_worse(row, above_percent)]
+
+
+def is_worse(row: Mapping[str, Any], above_percent: float) -> bool:
+    """Whether a row that has a shift got worse by more than this share, significantly or not."""
+    worsening = row["shift"] * (-1 if row["better"] == HIGHER else 1)
+    return bool(row["better"] and worsening > above_percent / 100 * abs(read_sides(row)[0]["median"]))
 
 
 def explain_doubt(row: Mapping[str, Any]) -> str | None:
     """Why a row's rise may not be real, or None."""
-    if row["before"]["uncertain"] or row["after"]["uncertain"]:
+    before, after = read_sides(row)
+    if before["uncertain"] or after["uncertain"]:
         return "uncertain"
-    return "only a bound" if row["before"]["more_than"] or row["after"].get("at_most") else None
+    return "only a bound" if before["more_than"] or after.get("at_most") else None
 
 
-def explain_inconclusive(document: Mapping[str, Any]) -> str | None:
-    """Why a regression could have gone unnoticed, or None."""
+def explain_inconclusive(document: Mapping[str, Any], asked_names: Sequence[str] = ()) -> str | None:
+    """Why a regression could have gone unnoticed, or None. asked_names: the metrics that the user has chosen."""
+    if document.get(FAULTS):
+        return _explain_inconclusive_nights(document, asked_names)
     for row in document["metrics"]:
         if row["after"] is None and row["metric"] in list_kind_metrics():
             continue  # other seeds may draw other kinds of fault; the metric of all faults still has to be there
         if row["after"] is None and row["before"]["count"] >= MIN_VALUES:
             return f"no run of {row['group']} has {row['metric']}"
-        # A tail is a lower bound as soon as one request times out, so only medians count.
-        is_median = not re.search(r"^longest_|_(p90|p99|mean)_ms$", row["metric"])
-        if is_median and row["before"] and row["after"] and row["after"]["more_than"] > row["before"]["more_than"]:
-            return f"{row['metric']} did not finish in {row['group']}, so it may have risen by more than is shown"
+        if reason := _explain_unfinished(row):
+            return reason
     return document["too_few"] or (None if document["metrics"] else "these runs have no metrics")
+
+
+def _explain_unfinished(row: Mapping[str, Any]) -> str | None:
+    # A tail is a lower bound as soon as one request times out, so only medians count.
+    is_median = not re.search(r"^longest_|_(p90|p99|mean)_ms$", row["metric"])
+    before, after = read_sides(row)
+    if is_median and before and after and after["more_than"] > before["more_than"]:
+        return f"{row['metric']} did not finish in {row['group']}, so it may have risen by more than is shown"
+    return None
+
+
+def _explain_inconclusive_nights(document: Mapping[str, Any], asked_names: Sequence[str]) -> str | None:
+    if any(name not in NIGHT_METRICS and name not in list_kind_metrics() for name in asked_names):
+        return str(document["too_few"])
+    first_group = next(iter(document["groups"]))
+    rows = [row for row in document["metrics"] if FAULTS in row]
+    for group in list(document["groups"])[1:]:
+        if not any(row["group"] == group and is_tested(row) for row in rows):
+            return f"{group} has too few faults of the kinds that {first_group} has"
+    for row in rows:
+        if is_tested(row):
+            if reason := _explain_unfinished(row):
+                return reason
+            continue
+
+        # Both nights had enough of these faults, but only the later one has enough cases: its boards were left behind
+        # more often, and there is nothing to compare their times with.
+        _metric, kind = list_kind_metrics()[row["metric"]]
+        old_count, new_count = (side["count"] if side else 0 for side in read_sides(row))
+        if document[FAULTS][first_group].get(kind, 0) >= MIN_FAULTS and new_count >= max(MIN_FAULTS, 3 * old_count):
+            return f"{row['metric']} has {new_count} cases in {row['group']}, and only {old_count} in {first_group}"
+    return None
 
 
 def format_verdict_summary(document: Mapping[str, Any]) -> str:

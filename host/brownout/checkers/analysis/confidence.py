@@ -91,7 +91,7 @@ def mean_interval(values: Sequence[float]) -> tuple[float, float, float]:
     if min(values) == max(values) or not deviation:
         return values[0], values[0], values[0]
     skewness = math.fsum(((value - mean) / deviation) ** 3 for value in values) * count / (count - 1) / (count - 2)
-    quantile, bend = _student_quantile(count - 1), SKEWNESS_FACTOR * skewness / 6 / math.sqrt(count)
+    quantile, bend = student_quantile(count - 1), SKEWNESS_FACTOR * skewness / 6 / math.sqrt(count)
     factors = [-quantile, quantile]
     if abs(bend) > 1e-9:
         factors += [(math.cbrt(1 + 6 * bend * (factor - bend)) - 1) / (2 * bend) for factor in factors]
@@ -106,9 +106,9 @@ def _share_interval(share: float, count: int) -> tuple[float, float]:
     return (share + weight / 2 - half_width) / (1 + weight), (share + weight / 2 + half_width) / (1 + weight)
 
 
-def _student_quantile(degrees: int) -> float:
-    """Of Student's t, for 95 %. This series (Cornish and Fisher) gives three digits from nine degrees on."""
-    z = NORMAL_QUANTILE
+def student_quantile(degrees: float, normal_quantile: float = NORMAL_QUANTILE) -> float:
+    """Of Student's t. For 95 %, this series (Cornish and Fisher) gives three digits from nine degrees on."""
+    z = normal_quantile
     terms = (z, (z**3 + z) / 4, (5 * z**5 + 16 * z**3 + 3 * z) / 96, (3 * z**7 + 19 * z**5 + 17 * z**3 - 15 * z) / 384)
     return sum(term / degrees**power for power, term in enumerate(terms))
 

@@ -14,6 +14,7 @@ from ...history.study_folder import FAILED, FIRMWARE, SUMMARY, is_study_folder, 
 from ...util.renamed_metrics import current_metric_name
 from ...util.toml_reader import spelling_hint
 from .distribution import Figure
+from .kind_metrics import FaultSamples, list_kind_metrics
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
 
 FOLDER = "folder"  # groups runs by the argument that named them
@@ -24,11 +25,13 @@ class Trial(NamedTuple):
     """What is independent of all others in its group: one run, or all runs of one seed in a study.
 
     figures: (cell, metric) -> its value; the cell is empty if there is only one.
+    faults: those of a run that is named by its folder.
     """
 
     seed: int | None
     verdicts: list[str]
     figures: dict[tuple[str, str], Figure]
+    faults: FaultSamples = FaultSamples()
 
     @property
     def values(self) -> dict[tuple[str, str], float]:
@@ -73,12 +76,15 @@ def read_groups(paths: Sequence[Path], key: str | None, progress: Progress) -> G
     return _group_studies(studies, FOLDER if len(studies) > 1 else key, progress)
 
 
-def select_metrics(groups: Groups, names: Sequence[str]) -> Groups:
+def select_metrics(groups: Groups, names: Sequence[str], *, with_kinds: bool = False) -> Groups:
+    """with_kinds: the metric of all faults also selects that of each kind."""
     names = [current_metric_name(name, groups.own_metrics) for name in names]
     known = sorted({name for trials in groups.trials.values() for trial in trials for _, name in trial.figures})
     for name in (name for name in names if name not in known):
         problem = f"--metric: no run has {name!r}{spelling_hint(name, known)}; allowed: {', '.join(known)}"
         raise UsageError("\n".join([problem, *groups.notes]))
+    if with_kinds:
+        names += [name for name, (metric, _kind) in list_kind_metrics().items() if metric in names]
 
     def select(trial: Trial) -> Trial:
         return trial._replace(figures={key: figure for key, figure in trial.figures.items() if key[1] in names})
@@ -178,8 +184,10 @@ def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, 
     manifests, skipped = _read_finished_manifests(list(folder_by_run))
     group_by_run = _firmware_labels(manifests)
     if key is None:
-        are_folders_groups = len(contents) > 1 and all(contents.values()) and len(set(group_by_run.values())) != 2
-        key = FOLDER if are_folders_groups else FIRMWARE
+        version_count = len(set(group_by_run.values()))
+        are_folders_groups = len(contents) > 1 and all(contents.values()) and version_count != 2
+        are_two_of_one_version = len(contents) == 2 and version_count == 1
+        key = FOLDER if are_folders_groups or are_two_of_one_version else FIRMWARE
     if key == FOLDER:
         group_by_run = {run: str(folder_by_run[run]) for run in manifests}
     elif key != FIRMWARE:
@@ -195,7 +203,8 @@ def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, 
     trials: dict[str, list[Trial]] = {}
     for run, group_name in group_by_run.items():
         figures = {("", name): figure for name, figure in metrics_by_run[run].figures.items()}
-        trials.setdefault(group_name, []).append(Trial(manifests[run].get("seed"), [read_stored_verdict(run)], figures))
+        trial = Trial(manifests[run].get("seed"), [read_stored_verdict(run)], figures, metrics_by_run[run].faults)
+        trials.setdefault(group_name, []).append(trial)
     return Groups(key, trials, skipped, own_metrics, notes=notes)
 
 

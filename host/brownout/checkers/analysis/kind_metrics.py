@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache
+from typing import NamedTuple
 
 from ...config.faults.kinds import KINDS
 from .distribution import Duration, Figure, duration_percentile
@@ -26,6 +27,15 @@ LATER_METRICS = ("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_c
 MAX_SHOWN_KINDS = 4
 # In a title, these names would say nothing to the reader of a paper.
 KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power cycle", "blackout": "a blackout"}
+# The metrics by which two nights are compared, in the order in which they are shown.
+NIGHT_METRICS = ("recovery_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
+
+
+class FaultSamples(NamedTuple):
+    """A run's faults. counts: kind -> how many were judged. samples: the metric of one kind -> its samples in order."""
+
+    counts: Mapping[str, int] = {}
+    samples: Mapping[str, Sequence[Duration]] = {}
 
 
 def name_kind_metric(metric: str, kind: str) -> str:
@@ -63,6 +73,15 @@ def list_metric_samples(rows: Sequence[FaultRow], main_downtime: str) -> dict[st
     del figure_by_metric["first_suspicion_ms"]  # it has a sample for each board, not for each fault
     figure_by_metric["downtime_ms"] = main_downtime
     return {metric: list_samples(rows, figure) for metric, figure in figure_by_metric.items()}
+
+
+def list_fault_samples(rows: Sequence[FaultRow], main_downtime: str) -> FaultSamples:
+    counts, samples = {}, {}
+    for kind, kind_rows in group_by_kind(sorted(rows, key=lambda row: row["began_s"])).items():
+        counts[kind] = sum(row["is_judged"] for row in kind_rows)
+        kind_samples = list_metric_samples(kind_rows, main_downtime)
+        samples |= {name_kind_metric(metric, kind): kind_samples[metric] for metric in NIGHT_METRICS}
+    return FaultSamples(counts, samples)
 
 
 def summarise_faults(rows: Sequence[FaultRow], main_downtime: str) -> dict[str, Figure]:

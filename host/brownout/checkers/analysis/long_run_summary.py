@@ -38,9 +38,13 @@ def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
     for name in ("commit", "takeover"):
         figures[f"failover_{name}_ms"] = _pick_statistic(metrics.get("failover", {}).get(f"{name}_ms", {}), "p50")
 
-    has_log_requests = bool(metrics["overall"]["latency_ms"]["log"]["count"])
-    figures |= summarise_faults(metrics["faults"], "log downtime" if has_log_requests else "gossip downtime")
+    figures |= summarise_faults(metrics["faults"], name_main_downtime(metrics))
     return {name: round_figure(figure) for name, figure in figures.items() if figure}
+
+
+def name_main_downtime(metrics: Mapping[str, Any]) -> str:
+    """What `RunFigures.main_downtime` says, from the metrics of a verdict."""
+    return "log downtime" if metrics["overall"]["latency_ms"]["log"]["count"] else "gossip downtime"
 
 
 def _pick_statistic(summary: Mapping[str, Any], name: str) -> Figure | None:

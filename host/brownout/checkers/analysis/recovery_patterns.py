@@ -1,115 +1,230 @@
-"""Looks in a run's table of faults for what a median hides: a slow board, a drift, an outlier. Gives no verdicts.
+"""Looks in a run's table of faults for what a median hides. Gives no verdicts.
 
-Each rule asks for a large difference, so that a sound night shows none.
+Each part of the recovery, and the downtime, is tested in the same way: by board, by the time of night, by the fault's
+length, and for a few slow cases. A difference counts if it is large, exceeds the errors of the measurement, and is
+unlikely to be chance among all that were looked for. So a plain night shows none.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
-from statistics import NormalDist, correlation, median
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from itertools import pairwise
+from statistics import NormalDist, correlation, linear_regression, median
 from typing import NamedTuple
 
-from .confidence import median_interval
-from .fault_summary import MEASURED, RECOVERY, FaultRow, group_by_kind, list_samples, list_slowest, read_state
+from .distribution import UNKNOWN_ERROR, Duration, duration_percentile
+from .fault_series import Case, Series, list_series, merge_kinds
+from .fault_summary import FaultRow
 
-MIN_GROUP_SIZE = 6  # fewer values give no interval for their median
-MIN_RATIO, MIN_DIFFERENCE_MS = 1.5, 100.0
-MIN_COMMON_RATIO, MAX_CHANCE = 1.3, 0.005
-MIN_OUTLIER_RATIO, MIN_OUTLIER_GROUP_SIZE = 3.0, 10
-
-
-class SlowBoard(NamedTuple):
-    """The median of a part of the recovery, after the faults that restarted this board, and after the others."""
-
-    board: str
-    part: str
-    own_ms: float
-    others_ms: float
-
-
-class Drift(NamedTuple):
-    """The median recovery of a kind, among the first and among the last third of its faults."""
-
-    kind: str
-    first_ms: float
-    last_ms: float
+BOARD, DRIFT, STRETCH, LENGTH = "board", "drift", "stretch", "length"  # what a figure can depend on
+MIN_RATIO, MIN_DIFFERENCE_MS = 1.3, 100.0
+MIN_STRETCH_RATIO = 2.0  # for a part of the night; the figures of any night rise and fall a little
+MIN_GROUP_SIZE = 4
+MAX_CHANCE = 0.02  # that a plain night shows any pattern
+STRETCH_SHARES = (1 / 3, 1 / 4, 1 / 6, 1 / 8)  # of a night's faults
+# A figure may grow or fall with the time and with the length. Stretches overlap so much that several count as one.
+TESTS_PER_CANDIDATE = {BOARD: 1, DRIFT: 2, LENGTH: 2, STRETCH: 1 / 4}
+SPEARMAN_VARIANCE = 1.06  # of a rank correlation after Fisher's transformation, times the count (Fieller, 1957)
+MIN_OUTLIER_RATIO, MAX_OUTLIER_CHANCE = 3.0, 0.01
+MIN_USUAL_CASES, FEW_CASES, FEW_SHARE = 9, 3, 0.1
 
 
-class Outlier(NamedTuple):
-    """A fault whose recovery took far longer than any other of its kind."""
+class Pattern(NamedTuple):
+    """A figure differs between two groups of faults.
 
-    row: FaultRow
-    next_ms: float
-
-
-def _is_clearly_longer(longer_ms: Sequence[float], shorter_ms: Sequence[float]) -> bool:
-    """Whether the medians lie far apart, and their 95 % intervals do not overlap."""
-    if min(len(longer_ms), len(shorter_ms)) < MIN_GROUP_SIZE:
-        return False
-    longer, shorter = median_interval(longer_ms), median_interval(shorter_ms)
-    assert longer is not None and shorter is not None
-    is_far = longer.median >= max(MIN_RATIO * shorter.median, shorter.median + MIN_DIFFERENCE_MS)
-    return is_far and longer.low > shorter.high
-
-
-def _select_measured(rows: Sequence[FaultRow]) -> list[FaultRow]:
-    measured = [row for row in rows if read_state(row, RECOVERY) == MEASURED]
-    return sorted(measured, key=lambda row: row["began_s"])
-
-
-def iter_slow_boards(rows: Sequence[FaultRow]) -> Iterator[SlowBoard]:
-    """For booting and for connecting, the board that stands out most, if any does."""
-    for part, figure in (("booting_ms", "boot"), ("connecting_ms", "join")):
-        restarts = [row for row in rows if read_state(row, figure) == MEASURED]
-        slow_boards = []
-        for board in sorted({board for row in restarts for board in row["boards"]}):
-            own_ms = [row[figure]["ms"] for row in restarts if board in row["boards"]]
-            others_ms = [row[figure]["ms"] for row in restarts if board not in row["boards"]]
-            if _is_clearly_longer(own_ms, others_ms):
-                slow_boards.append(SlowBoard(board, part, median(own_ms), median(others_ms)))
-        if slow_boards:
-            yield max(slow_boards, key=lambda slow: slow.own_ms - slow.others_ms)
-
-
-def iter_drifts(rows: Sequence[FaultRow]) -> Iterator[Drift]:
-    for kind, kind_rows in group_by_kind(_select_measured(rows)).items():
-        times_ms = [row[RECOVERY]["ms"] for row in kind_rows]
-        third = len(times_ms) // 3
-        first_ms, last_ms = times_ms[:third], times_ms[len(times_ms) - third :]
-        if _is_clearly_longer(last_ms, first_ms) or _is_clearly_longer(first_ms, last_ms):
-            yield Drift(kind, median(first_ms), median(last_ms))
-
-
-def find_common_drift(rows: Sequence[FaultRow]) -> float | None:
-    """The factor by which all recoveries together have changed from the first third to the last, if that is clear.
-
-    It shows a drift for which each kind alone has too few faults. Each time counts relative to its kind's median.
+    factor: BOARD, DRIFT, STRETCH or LENGTH.
+    own, others: the faults that hit the board, the last third, those of the stretch, or the longest third; and those
+    that they are compared with. If the series has several kinds, only the ratio of their times means something.
     """
-    measured = _select_measured(rows)
-    medians_ms = {kind: median(row[RECOVERY]["ms"] for row in own) for kind, own in group_by_kind(measured).items()}
-    shares = [row[RECOVERY]["ms"] / max(1.0, medians_ms[row["kind"]]) for row in measured]
-    third = len(shares) // 3
-    if third < MIN_GROUP_SIZE:
-        return None
-    first, last = shares[:third], shares[-third:]
-    if not median(first) or not median(last):
-        return None
-    factor = median(last) / median(first)
-    if max(factor, 1 / factor) < MIN_COMMON_RATIO:
-        return None
 
-    # Spearman's test uses the order of all faults, and so needs fewer of them than a comparison of the two thirds.
-    indexes_by_rank = sorted(range(len(shares)), key=shares.__getitem__)
-    deviations = abs(correlation(range(len(shares)), indexes_by_rank)) * math.sqrt(len(shares) - 1)
-    return factor if 2 * NormalDist().cdf(-deviations) < MAX_CHANCE else None
+    series: Series
+    factor: str
+    own: Sequence[Case]
+    others: Sequence[Case]
+    board: str = ""
 
 
-def iter_outliers(rows: Sequence[FaultRow]) -> Iterator[Outlier]:
-    """The slowest case is also the most likely to be cut short, so its lower bound counts."""
-    for kind_rows in group_by_kind(rows).values():
-        times_ms = sorted(sample.ms for sample in list_samples(kind_rows, RECOVERY))
-        if len(times_ms) < MIN_OUTLIER_GROUP_SIZE:
-            continue
-        if times_ms[-1] >= MIN_OUTLIER_RATIO * max(MIN_DIFFERENCE_MS, times_ms[-2]):
-            yield Outlier(list_slowest(kind_rows)[0], times_ms[-2])
+class Outliers(NamedTuple):
+    """A few faults of one kind, the slowest first, whose figure lies far above that of the `next_case`."""
+
+    series: Series
+    cases: Sequence[Case]
+    next_case: Case
+
+
+class _Candidate(NamedTuple):
+    """A pattern that is to be tested. positions: for each case, the value with which its figure would rise."""
+
+    pattern: Pattern
+    positions: Sequence[float]
+
+
+def find_median(cases: Sequence[Case]) -> Duration:
+    middle = duration_percentile((case.duration for case in cases), 50)
+    assert middle is not None
+    return middle
+
+
+def find_patterns(rows: Sequence[FaultRow]) -> tuple[list[Pattern], list[Outliers]]:
+    # A figure that hardly varies can show nothing, and so does not count among those that are tested.
+    series_by_figure: dict[str, list[Series]] = {}
+    for series in list_series(rows):
+        times_ms = [case.duration.ms for case in series.cases]
+        if max(times_ms) - min(times_ms) >= MIN_DIFFERENCE_MS:
+            series_by_figure.setdefault(series.figure, []).append(series)
+
+    # Each figure is tested in three ways, for each kind of fault and for its kinds together.
+    series_count = sum(len(kinds) + (len(kinds) > 1) for kinds in series_by_figure.values())
+    max_chance = MAX_CHANCE / (3 * max(1, series_count))
+    patterns: list[Pattern] = []
+    outliers: list[Outliers] = []
+    for kinds in series_by_figure.values():
+        # A slow board's faults are set aside, so that they hide no other pattern and are not named twice.
+        while slow_boards := _test_kinds(kinds, _divide_by_board, max_chance):
+            patterns += slow_boards
+            kinds = [_set_aside(series, slow_boards) for series in kinds]
+        by_time = _test_kinds(kinds, _divide_into_thirds_of_night, max_chance / 2)
+        by_time = by_time or _test_kinds(kinds, _divide_into_stretches, max_chance / 2)
+        patterns += by_time + _test_kinds(kinds, _divide_by_length, max_chance)
+        outliers += filter(None, map(_find_outliers, kinds))
+    return patterns, outliers
+
+
+def _set_aside(series: Series, patterns: Sequence[Pattern]) -> Series:
+    """The series without the faults that these patterns explain."""
+    explained = {case.row["fault"] for pattern in patterns for case in pattern.own}
+    return series._replace(cases=[case for case in series.cases if case.row["fault"] not in explained])
+
+
+# The ways to divide the faults.
+
+
+def _divide_by_board(series: Series) -> Iterator[_Candidate]:
+    for board in sorted({board for case in series.cases for board in case.row["boards"]}):
+        yield _divide_in_two(series, BOARD, [board in case.row["boards"] for case in series.cases], board)
+
+
+def _divide_into_stretches(series: Series) -> Iterator[_Candidate]:
+    count = len(series.cases)
+    for length in (round(count * share) for share in STRETCH_SHARES):
+        for start in range(0, count - length + 1, max(1, length // 6)):
+            yield _divide_in_two(series, STRETCH, [start <= index < start + length for index in range(count)])
+
+
+def _divide_in_two(series: Series, factor: str, is_own: Sequence[bool], board: str = "") -> _Candidate:
+    own = [case for case, belongs in zip(series.cases, is_own, strict=True) if belongs]
+    others = [case for case, belongs in zip(series.cases, is_own, strict=True) if not belongs]
+    return _Candidate(Pattern(series, factor, own, others, board), is_own)
+
+
+def _divide_into_thirds_of_night(series: Series) -> Iterator[_Candidate]:
+    yield _divide_into_thirds(series, DRIFT, "began_s")
+
+
+def _divide_by_length(series: Series) -> Iterator[_Candidate]:
+    candidate = _divide_into_thirds(series, LENGTH, "lasted_ms")
+    longest, shortest = candidate.pattern.own, candidate.pattern.others
+    # Faults that were planned to be equally long still differ a little, as a slow boot makes a power cut longer.
+    if shortest and find_median_length_ms(longest) >= MIN_RATIO * find_median_length_ms(shortest):
+        yield candidate
+
+
+def find_median_length_ms(cases: Sequence[Case]) -> float:
+    return float(median(case.row["lasted_ms"] for case in cases))
+
+
+def _divide_into_thirds(series: Series, factor: str, key: str) -> _Candidate:
+    ordered, third = sorted(series.cases, key=lambda case: case.row[key]), len(series.cases) // 3
+    pattern = Pattern(series, factor, ordered[len(ordered) - third :], ordered[:third])
+    return _Candidate(pattern, [case.row[key] for case in series.cases])
+
+
+# The test.
+
+
+def _test_kinds(
+    kinds: Sequence[Series], divide: Callable[[Series], Iterator[_Candidate]], max_chance: float
+) -> list[Pattern]:
+    """The clearest pattern of each kind. If none has one, the kinds together may have enough faults to show it."""
+    patterns = [pattern for series in kinds if (pattern := _find_clearest(list(divide(series)), max_chance))]
+    if not patterns and len(kinds) > 1 and (pattern := _find_clearest(list(divide(merge_kinds(kinds))), max_chance)):
+        return [pattern]
+    return patterns
+
+
+def _find_clearest(candidates: Sequence[_Candidate], max_chance: float) -> Pattern | None:
+    scores = [(_score(candidate), candidate.pattern) for candidate in candidates if _is_large(candidate.pattern)]
+    if not scores:
+        return None
+    score, pattern = max(scores, key=lambda entry: entry[0])
+    test_count = TESTS_PER_CANDIDATE[pattern.factor] * len(candidates)
+    return pattern if NormalDist().cdf(-score) * test_count <= max_chance else None
+
+
+def _is_large(pattern: Pattern) -> bool:
+    if min(len(pattern.own), len(pattern.others)) < MIN_GROUP_SIZE:
+        return False
+    min_ratio = MIN_STRETCH_RATIO if pattern.factor == STRETCH else MIN_RATIO
+    longer, shorter = pattern.own, pattern.others
+    longer_ms, shorter_ms = (median(case.duration.ms for case in cases) for cases in (longer, shorter))
+    if pattern.factor in (DRIFT, LENGTH) and longer_ms < shorter_ms:  # these may fall as well as grow
+        longer, shorter, longer_ms, shorter_ms = shorter, longer, shorter_ms, longer_ms
+
+    # The errors of the medians take long to work out, and most candidates fail without them.
+    return longer_ms >= min_ratio * shorter_ms and _lies_above(find_median(longer), find_median(shorter))
+
+
+def _lies_above(longer: Duration, shorter: Duration) -> bool:
+    """Whether the difference is worth a remark, and more than the errors could make up."""
+    errors_ms = sum(time.error_ms for time in (longer, shorter) if time.error_ms != UNKNOWN_ERROR)
+    return longer.ms - shorter.ms >= max(MIN_DIFFERENCE_MS, errors_ms)
+
+
+def _score(candidate: _Candidate) -> float:
+    """By how many standard deviations the figure follows the positions (Spearman's test)."""
+    pattern = candidate.pattern
+    positions, ranks = _rank(candidate.positions), _rank([case.duration.ms for case in pattern.series.cases])
+    strength = min(0.999, abs(correlation(positions, ranks)))
+    score = math.atanh(strength) * math.sqrt((len(ranks) - 3) / SPEARMAN_VARIANCE)
+    if pattern.factor not in (DRIFT, STRETCH):
+        return score
+
+    # Neighbouring faults that resemble each other can look like a pattern in time. What the pattern leaves unexplained
+    # shows how much they do, and so how many independent faults they are worth.
+    slope, intercept = linear_regression(positions, ranks)
+    residuals = [rank - slope * position - intercept for position, rank in zip(positions, ranks, strict=True)]
+    resemblance = sum(first * second for first, second in pairwise(residuals)) / (math.hypot(*residuals) ** 2 or 1.0)
+    return score * math.sqrt(min(1.0, (1 - resemblance) / (1 + resemblance)))
+
+
+def _rank(values: Sequence[float]) -> list[float]:
+    ordered = sorted(values)
+    return [(bisect_left(ordered, value) + bisect_right(ordered, value)) / 2 for value in values]
+
+
+# A few slow cases.
+
+
+def _find_outliers(series: Series) -> Outliers | None:
+    """The most cases that are still few, and that a wide gap separates from all others."""
+    ordered = sorted(series.cases, key=lambda case: -case.duration.ms)
+    logs = [math.log(max(MIN_DIFFERENCE_MS, case.duration.ms)) for case in ordered]
+    most = min(max(FEW_CASES, int(FEW_SHARE * len(ordered))), len(ordered) - MIN_USUAL_CASES)
+    for count in range(most, 0, -1):
+        is_wide = logs[count - 1] - logs[count] >= math.log(MIN_OUTLIER_RATIO)
+        is_beyond_errors = _lies_above(ordered[count - 1].duration, ordered[count].duration)
+        if is_wide and is_beyond_errors and _estimate_chance_of_gap(logs, count) <= MAX_OUTLIER_CHANCE:
+            return Outliers(series, ordered[:count], ordered[count])
+    return None
+
+
+def _estimate_chance_of_gap(logs: Sequence[float], count: int) -> float:
+    """How often a long tail leaves such a gap below its `count` greatest values. logs: in falling order.
+
+    In a tail, each gap times its rank has the same exponential distribution (Rényi). The next gaps give its mean.
+    """
+    next_count = max(MIN_USUAL_CASES - 1, (len(logs) - count) // 4)
+    gap, *next_gaps = (rank * (logs[rank - 1] - logs[rank]) for rank in range(count, count + next_count + 1))
+    return (1 + gap / sum(next_gaps)) ** -next_count if sum(next_gaps) else 0.0

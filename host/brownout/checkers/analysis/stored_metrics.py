@@ -22,8 +22,8 @@ from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MA
 from ...util.renamed_metrics import avoid_own_names, current_metric_name
 from .distribution import UNKNOWN_ERROR, Figure
 from .earlier_summaries import is_fault_summary, summarise_as_earlier
-from .kind_metrics import list_kind_metrics
-from .long_run_summary import summarise_long_run
+from .kind_metrics import FaultSamples, list_fault_samples, list_kind_metrics
+from .long_run_summary import name_main_downtime, summarise_long_run
 from .own_metrics import SAMPLE_COUNT
 from .run_database import RunDatabase
 from .run_index import FLAPPING_LINK_KINDS
@@ -75,6 +75,7 @@ class StoredMetrics:
     has_earlier_summaries: bool = False  # `figures` has its faults summarised as earlier releases did
     earlier_summaries: Mapping[str, Figure] | None = None  # otherwise those summaries, if they are known
     own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
+    faults: FaultSamples = field(default_factory=FaultSamples)  # empty unless they have today's definitions
 
 
 def read_run_metrics(folder: Path) -> StoredMetrics:
@@ -85,11 +86,14 @@ def read_run_metrics(folder: Path) -> StoredMetrics:
         metrics = StoredMetrics(values)
         metrics.is_dated_late = any("lasted_error_ms" not in row for row in verdict["metrics"]["faults"])
         metrics.has_earlier_summaries = any("states" not in row for row in verdict["metrics"]["faults"])
+        if not (metrics.is_dated_late or metrics.has_earlier_summaries):
+            metrics.faults = list_fault_samples(verdict["metrics"]["faults"], name_main_downtime(verdict["metrics"]))
     else:
         with RunDatabase(folder) as database:
             values = summarise_run(database.figures, measure_traffic(database))
             metrics = StoredMetrics(values, list_lower_medians(database.figures))
             metrics.earlier_summaries = summarise_as_earlier(database.figures)
+            metrics.faults = list_fault_samples(database.figures.study_fault_rows, database.figures.main_downtime)
     metrics.figures = avoid_own_names(metrics.figures, own_values) | own_values
     metrics.lower_medians = avoid_own_names(metrics.lower_medians, own_values)
     metrics.lower_medians |= list_own_lower_medians(own_values, own_details)

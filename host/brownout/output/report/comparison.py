@@ -1,4 +1,5 @@
 """Draws a comparison of groups of runs: per metric, each run's median, both groups' medians, and the shift.
+For two nights, it draws the distributions of their faults' figures together.
 
 `brownout compare --out` writes it as a page, and the live page uses the same drawings. Takes the document from
 `analysis.compare`; must not compute statistics, and must not judge.
@@ -15,16 +16,22 @@ from typing import Any
 from markupsafe import Markup
 
 from ...checkers.analysis.compare import format_verdict_summary as summarize_verdicts
+from ...checkers.analysis.compare import is_tested, read_sides
+from ...checkers.analysis.compare_nights import FAULTS
+from ...checkers.analysis.kind_metrics import NIGHT_METRICS, list_kind_metrics
 from ...checkers.analysis.own_metrics import HIGHER
 from ...errors import UsageError
 from ...util.atomic_write import write_text
-from . import svg, templates
-from .convergence import NO_VALUE, Table, format_figure, format_number, mark_figure
+from ...util.plurals import format_count
+from . import curves, svg, templates
+from .chart_files import LINE, Chart
+from .convergence import NO_VALUE, Table, format_figure, format_marks, format_number
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 
 GROUP_SIDES = (("before", "first"), ("after", "second"))  # (key in the document, CSS class)
 MAX_NAME_LENGTH = 17  # of a group's name, to the left of a drawing
 ROW_HEIGHT = 34.0
+NIGHTS_NOTE = "the intervals cover the faults of these nights, and not what differs from night to night"
 
 
 def write_comparison(comparison: Mapping[str, Any], path: Path) -> Path:
@@ -49,10 +56,19 @@ def summarize_comparison(comparison: Mapping[str, Any]) -> str:
         if row["moved"]
     ]
     change_summary = f"Changed: {', '.join(changes)}." if changes else "No metric changed significantly."
-    if comparison["too_few"] and not changes:
+    if comparison.get(FAULTS) and not changes:
+        change_summary = "No recovery, catch-up or downtime changed significantly."
+    elif comparison["too_few"] and not changes:
         change_summary = f"{comparison['too_few'].capitalize()}."
     notes = "".join(f" Note: {note}." for note in comparison.get("notes", ()))
     return f"{summarize_verdicts(comparison)}. {change_summary}{notes}"
+
+
+def describe_method(comparison: Mapping[str, Any]) -> list[str]:
+    """What a reader must know of a comparison with few runs."""
+    if comparison.get(FAULTS):
+        return [NIGHTS_NOTE, f"for all other metrics, there are {comparison['too_few']}"]
+    return [comparison["too_few"]] if comparison["too_few"] else []
 
 
 def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
@@ -61,45 +77,97 @@ def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
     return f"{row['metric']} ({details})" if details else str(row["metric"])
 
 
+def _list_fault_rows(comparison: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """The rows that are compared over faults, by group and by kind."""
+
+    def find_place(row: Mapping[str, Any]) -> tuple[int, str, int]:
+        metric, kind = list_kind_metrics()[row["metric"]]
+        return list(comparison["groups"]).index(row["group"]), kind, NIGHT_METRICS.index(metric)
+
+    return sorted((row for row in comparison["metrics"] if FAULTS in row), key=find_place)
+
+
 def comparison_tables(comparison: Mapping[str, Any]) -> list[Table]:
     """One table for each cell and each group after the first; the page and the terminal share them."""
+    return [*_list_fault_tables(comparison), *_list_run_tables(comparison)]
+
+
+def _list_fault_tables(comparison: Mapping[str, Any]) -> list[Table]:
     first_group, tables = next(iter(comparison["groups"])), []
-    for (group, cell), rows in groupby(comparison["metrics"], itemgetter("group", "cell")):
+    for group, fault_rows in groupby(_list_fault_rows(comparison), itemgetter("group")):
+        header = ["median of the faults", first_group, group, "shift", "in %", "95 % interval", "faults", "significant"]
+        tables.append(Table(header, [_format_row(row) for row in fault_rows]))
+    return tables
+
+
+def _list_run_tables(comparison: Mapping[str, Any]) -> list[Table]:
+    first_group, tables = next(iter(comparison["groups"])), []
+    run_rows = [row for row in comparison["metrics"] if FAULTS not in row]
+    for (group, cell), grouped in groupby(run_rows, itemgetter("group", "cell")):
+        rows = list(grouped)
         names = [name if cell else f"{name} ({comparison['groups'][name]})" for name in (first_group, group)]
-        header = [cell or "metric", *names, "shift", "in %", "95 % interval", "p-value", "significant"]
-        tables.append(Table(header, [_format_row(row) for row in rows]))
+        header = [cell or "metric", *names, "shift", "in %"]
+        if any(map(is_tested, rows)):
+            header += ["95 % interval", "p-value", "significant"]
+        tables.append(Table(header, [_format_row(row)[: len(header)] for row in rows]))
     return tables
 
 
 def _format_row(row: Mapping[str, Any]) -> list[str]:
-    sides = (row["before"], row["after"])
+    sides = read_sides(row)
+    counts = " and ".join(str(side["count"] if side else 0) for side in sides)
     return [
         ", ".join(filter(None, [row["metric"], row["unit"], "higher is better" * (row["better"] == HIGHER)])),
         *(format_figure(side, "median") if side else NO_VALUE for side in sides),
         format_number(row["shift"]),
         NO_VALUE if row["percent"] is None else f"{round(row['percent']):+}",
         NO_VALUE if row["low"] is None else f"{format_number(row['low'])} .. {format_number(row['high'])}",
-        format_number(row["chance"], 2),
-        "yes" if row["moved"] else "no",
+        counts if FAULTS in row else format_number(row["chance"], 2),
+        _format_significance(row),
     ]
+
+
+def _format_significance(row: Mapping[str, Any]) -> str:
+    if not is_tested(row):
+        return NO_VALUE
+    return "yes" if row["moved"] else "within error" if row["within_error"] else "no"
 
 
 def comparison_context(comparison: Mapping[str, Any]) -> dict[str, Any]:
     """What comparison_parts.html shows."""
     return {
-        "tables": comparison_tables(comparison),
+        "fault_tables": _list_fault_tables(comparison),
+        "tables": _list_run_tables(comparison),
         "drawings": metric_charts(comparison),
+        "rows_by_name": {name_row(comparison, row): row for row in comparison["metrics"]},
+        "distributions": [_draw_distributions(comparison, row) for row in _list_fault_rows(comparison)],
+        "method": describe_method(comparison) if comparison.get(FAULTS) else [],
         "summary": summarize_comparison(comparison),
     }
 
 
+def _draw_distributions(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> Chart:
+    """The cumulative distributions of both nights' faults in one chart, with a legend that gives their medians."""
+    name, groups = name_row(comparison, row), (next(iter(comparison["groups"])), row["group"])
+    samples = {}
+    for group, side in zip(groups, read_sides(row), strict=True):
+        if side:
+            label = f"{group}: {format_count(side['count'], 'fault')}, median {format_figure(side, 'median')} ms"
+            samples[label] = sorted(side["values"])
+    drawing = curves.cdf_chart(samples, f"{name}: the distributions of both nights")
+    assert drawing is not None
+    legend = [(LINE.format(style), label) for style, label in curves.legend_entries(samples)]
+    return Chart(f"{name} changed" if row["moved"] else name, drawing, legend)
+
+
 def metric_charts(comparison: Mapping[str, Any]) -> dict[str, Markup]:
-    """Maps each metric for which any run has a value to its drawing."""
+    """Maps each metric for which any run has a value to its drawing. Two nights get their distributions instead."""
     groups = comparison["groups"]
     first_group = next(iter(groups.items()))
     charts = {
         name_row(comparison, row): metric_chart(row, [first_group, (row["group"], groups[row["group"]])])
         for row in comparison["metrics"]
+        if row["moved"] and FAULTS not in row or not comparison.get(FAULTS)
     }
     return {name: chart for name, chart in charts.items() if chart is not None}
 
@@ -153,7 +221,7 @@ def _draw_group_row(
     if interval is not None:
         x = x_scale(interval["median"])
         parts.append(svg.line(x, middle_y - 12, x, middle_y + 12, f"curve {style}"))
-        parts += [svg.text(x + 5, middle_y - 7, marks)] if (marks := mark_figure("", interval)) else []
+        parts += [svg.text(x + 5, middle_y - 7, marks)] if (marks := format_marks(interval, "median")) else []
     return Markup("").join(parts)
 
 

@@ -115,10 +115,18 @@ def format_statistic(summary: Figures, name: str) -> str:
 
 def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
     """Formats the `median` or the `mean` of several runs, without a unit."""
-    text = format_number(figure[statistic], digits)
-    if does_error_matter(figure[statistic], figure.get("error_ms")):
-        text += f" ± {math.ceil(figure['error_ms'])}"
-    return mark_figure(text, figure)
+    error = pick_shown_error(figure, statistic)
+    return mark_figure(format_number(figure[statistic], digits) + (f" ± {error}" if error else ""), figure)
+
+
+def pick_shown_error(figure: Figures, statistic: str) -> int:
+    """The error that people should see beside the `median` or the `mean` of several runs; 0 if there is none."""
+    return math.ceil(figure["error_ms"]) if does_error_matter(figure[statistic], figure.get("error_ms")) else 0
+
+
+def format_marks(figure: Figures, statistic: str) -> str:
+    """What a chart writes beside such a figure: only its marks, or all of it if it has an error to show."""
+    return format_figure(figure, statistic, 3) if pick_shown_error(figure, statistic) else mark_figure("", figure)
 
 
 def _format_share(share: float | None, marks: Figures) -> str:

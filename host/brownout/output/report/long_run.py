@@ -18,16 +18,18 @@ from ...history.types import History
 from ...history.verdict import VerdictDocument
 from ..story import Story, tell_story
 from . import convergence, page, svg, timelines
+from .chart_files import LINE, Chart, Legend, write_chart_files
 from .curves import CURVE_STYLES
 from .fault_csv import write_fault_csv
 from .minute import draw_minute
-from .recovery_charts import build_recovery_context
+from .recovery_charts import build_recovery_context, name_recovery_charts
 from .templates import TEMPLATE_FOLDER
 
 FAULTS_BEFORE_VIOLATION = 8
 MIN_ZOOMED_RUN_S = 120.0  # in a shorter run, the charts of the whole run show the minute of a violation well enough
 CHART_TOP, CHART_BOTTOM = 18.0, 156.0
 TREND_TITLES = {"spread": "Median spread of an update", "log_latency": "Median latency of an operation"}
+HEAP_NOTE = "The most that each board reported in a period, so garbage counts as free."
 
 Curves = Mapping[str, Sequence[tuple[float, float]]]  # name -> (seconds since the campaign began, value)
 
@@ -60,36 +62,39 @@ def render_long_run_report(folder: Path, verdict: VerdictDocument) -> str:
 
 
 def build_long_run_context(folder: Path, run: Run, verdict: VerdictDocument, story: Story | None) -> dict[str, Any]:
-    """For the macro `first_violation` of story.html, and for `lead_up`, `recoveries` and `trends` of findings.html."""
-    trend = verdict["metrics"].get("trend", ())
-    middles_s = [(row["from_s"] + row["until_s"]) / 2 for row in trend]
-    rows = list(zip(middles_s, trend, strict=True))
-    charts = [
-        (title, "ms", {"": [(at_s, row[name]["ms"]) for at_s, row in rows if row[name]]}, _describe_marks(trend, name))
-        for name, title in TREND_TITLES.items()
-    ]
+    """For the macro `first_violation` of story.html, and for `lead_up`, `recoveries` and `trends` of findings.html.
+
+    A run with many faults also gets these charts as files.
+    """
+    recovery_context = build_recovery_context(run, verdict["metrics"])
+    trend_charts = _draw_trends(run, verdict["metrics"].get("trend", ()), story)
+    if recovery_context:
+        write_chart_files(folder, name_recovery_charts(recovery_context) | trend_charts)
+    return {
+        "bug": page.build_story_context(story, folder),
+        "recovery_context": recovery_context,
+        "minute": draw_minute(folder, run, story) if story and run.since_s(run.ended_ns) > MIN_ZOOMED_RUN_S else None,
+        "faults_before": _list_faults_before_violation(run, verdict, story),
+        "trend_charts": list(trend_charts.values()),
+    }
+
+
+def _draw_trends(run: Run, trend: Sequence[Mapping[str, Any]], story: Story | None) -> dict[str, Chart]:
+    """The charts of the figures over the run, by the stems of their files."""
+    rows = [((row["from_s"] + row["until_s"]) / 2, row) for row in trend]
+    contents: dict[str, tuple[str, str, Curves, str]] = {}  # title, unit, curves and note
+    for name, title in TREND_TITLES.items():
+        points = [(at_s, row[name]["ms"]) for at_s, row in rows if row[name]]
+        contents[name.replace("_", "-")] = title, "ms", {"": points}, _describe_marks(trend, name)
     heaps = {
         board: [(at_s, row["heap_free_bytes"][board] / 1024) for at_s, row in rows if board in row["heap_free_bytes"]]
         for board in run.boards
     }
-    charts.append(
-        ("Free heap", "KiB", heaps, "The most that each board reported in a period, so garbage counts as free.")
-    )
+    contents["free-heap"] = "Free heap", "KiB", heaps, HEAP_NOTE
     return {
-        "bug": page.build_story_context(story, folder),
-        "recovery_context": build_recovery_context(run, verdict["metrics"]),
-        "minute": draw_minute(folder, run, story) if story and run.since_s(run.ended_ns) > MIN_ZOOMED_RUN_S else None,
-        "faults_before": _list_faults_before_violation(run, verdict, story),
-        "trend_charts": [
-            {
-                "title": title,
-                "drawing": _draw_trend(run, story, title, unit, curves),
-                "legend": _list_legend(curves),
-                "note": note,
-            }
-            for title, unit, curves, note in charts
-            if any(len(points) > 1 for points in curves.values())
-        ],
+        stem: Chart(title, _draw_trend(run, story, title, unit, curves), _list_legend(curves), note)
+        for stem, (title, unit, curves, note) in contents.items()
+        if any(len(points) > 1 for points in curves.values())
     }
 
 
@@ -118,9 +123,11 @@ def _list_faults_before_violation(run: Run, verdict: VerdictDocument, story: Sto
     ]
 
 
-def _list_legend(curves: Curves) -> list[tuple[str, str]]:
+def _list_legend(curves: Curves) -> Legend:
     """With more curves than colours, only their tooltips name them."""
-    return list(zip(CURVE_STYLES, curves, strict=False)) if 1 < len(curves) <= len(CURVE_STYLES) else []
+    if not 1 < len(curves) <= len(CURVE_STYLES):
+        return []
+    return [(LINE.format(style), name) for style, name in zip(CURVE_STYLES, curves, strict=False)]
 
 
 def _draw_trend(run: Run, story: Story | None, title: str, unit: str, curves: Curves) -> Markup:

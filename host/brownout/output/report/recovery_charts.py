@@ -12,6 +12,7 @@ from typing import Any
 
 from markupsafe import Markup
 
+from ...checkers.analysis.distribution import Duration, does_error_matter
 from ...checkers.analysis.fault_summary import (
     MEASURED,
     NOT_JUDGED,
@@ -20,6 +21,7 @@ from ...checkers.analysis.fault_summary import (
     RECOVERY_PARTS,
     FaultRow,
     group_by_kind,
+    list_samples,
     list_slowest,
     read_sample,
     read_state,
@@ -29,8 +31,10 @@ from ...checkers.analysis.run import Run
 from ...checkers.analysis.slow_cases import MAX_FAULTS_IN_ORDER
 from ...util.plurals import format_count
 from . import recovery_text, svg, timelines
+from .chart_files import BOX, DOT, LINE, Chart, Legend
 from .convergence import format_ms, format_statistic
 from .curves import CURVE_STYLES
+from .remarks import list_remarks
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 
 TOP, BOTTOM, ROW_HEIGHT = 14.0, 154.0, 14.0
@@ -41,6 +45,14 @@ UNSAMPLED_ROWS = {NOTHING: "nobody behind", NOT_JUDGED: "not judged"}
 PART_STYLES = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging"}
 BAR_HEIGHT, BAR_LABEL_WIDTH = 22.0, 430.0
 LAG_STYLES = {"store": "first", "log": "second"}
+LAG_NOTE = (
+    "Each line is the age of the oldest update that the board lacks; the height of a lane is given at the top."
+    " Shaded: the fault."
+)
+LOWER_BOUND, UPPER_BOUND, UNCERTAIN = "at least", "at most", "uncertain"
+# The paths around a point whose time is not exact: two arrowheads, and a cross.
+MARK_PATHS = {LOWER_BOUND: "m-4 3l4-6l4 6", UPPER_BOUND: "m-4-3l4 6l4-6", UNCERTAIN: "m-3-3l6 6m0-6l-6 6"}
+MARKED_POINT = Markup('<path d="M{} {}{}" class="{} bound">{}</path>')
 
 
 def build_recovery_context(run: Run, metrics: Mapping[str, Any]) -> dict[str, Any] | None:
@@ -53,20 +65,36 @@ def build_recovery_context(run: Run, metrics: Mapping[str, Any]) -> dict[str, An
     styles = {kind: CURVE_STYLES[index % len(CURVE_STYLES)] for index, kind in enumerate(group_by_kind(rows))}
     rows_by_fault = {row["fault"]: row for row in rows}
     slow_cases = [(rows_by_fault[case["fault"]], case) for case in metrics.get("slow_cases", ())]
+    part_legend = [(BOX.format(PART_STYLES[part]), name) for part, name in RECOVERY_PARTS.items()]
+    lag_legend = [(LINE.format(style), name) for name, style in LAG_STYLES.items()]
+    points, bars = draw_recoveries(rows, scale, styles), draw_parts(rows)
     return {
         "summary": recovery_text.describe_typical_recovery(rows),
-        "remarks": recovery_text.list_remarks(rows, format_moment),
-        "points": draw_recoveries(rows, scale, styles),
-        "kinds": [(style, recovery_text.name_kind(kind)) for kind, style in styles.items()],
-        "has_lower_bounds": any(sample.is_unfinished for row in rows if (sample := read_sample(row, RECOVERY))),
-        "bars": draw_parts(rows),
-        "parts": [(PART_STYLES[part], name) for part, name in RECOVERY_PARTS.items()],
+        "remarks": list_remarks(rows, format_moment),
+        "points": Chart(
+            "From each fault's end until the boards agree",
+            points,
+            _list_point_legend(rows, styles),
+            "Lines follow the medians.",
+        ),
+        "bars": bars and Chart("The median of each part of the recovery", bars, part_legend),
         "cases": [
-            {"text": recovery_text.describe_case(row, format_moment), "drawing": draw_case(run, scale, row, case)}
+            Chart(
+                recovery_text.describe_case(row, format_moment),
+                draw_case(run, scale, row, case),
+                part_legend + lag_legend,
+                LAG_NOTE,
+            )
             for row, case in slow_cases
         ],
-        "lag_legend": [(style, name) for name, style in LAG_STYLES.items()],
     }
+
+
+def name_recovery_charts(context: Mapping[str, Any]) -> dict[str, Chart]:
+    """The charts of `build_recovery_context`, by the stems of their files."""
+    charts = {"recovery": context["points"], "recovery-parts": context["bars"]}
+    charts |= {f"slowest-{number}": chart for number, chart in enumerate(context["cases"], 1)}
+    return {stem: chart for stem, chart in charts.items() if chart}
 
 
 # Each fault over the run.
@@ -100,7 +128,10 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
         title = f"{recovery_text.name_fault(row)}: {recovery_text.format_recovery(row)}"
         title = f"{title}, {recovery_text.describe_longest_part(row)}" if len(samples) <= MAX_TITLED_POINTS else ""
         style = f"point {styles[row['kind']]}"
-        parts.append(_draw_point(place(row), y_scale(sample.ms), radius, style, title, sample.is_unfinished))
+        if does_error_matter(sample.ms, sample.error_ms):
+            low_y, high_y = y_scale(sample.ms - sample.error_ms), y_scale(sample.ms + sample.error_ms)
+            parts.append(svg.line(place(row), low_y, place(row), high_y, f"error {styles[row['kind']]}"))
+        parts.append(_draw_point(place(row), y_scale(sample.ms), radius, style, title, _name_mark(sample)))
 
     for kind, kind_rows in group_by_kind(row for row, _ in samples).items():
         medians = _follow_median([(place(row), sample.ms) for row, sample in samples if row["kind"] == kind])
@@ -114,11 +145,28 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
     return svg.chart(bottom + 22, "The time until the boards agreed after each fault, over the run", parts)
 
 
-def _draw_point(x: float, y: float, radius: float, style: str, title: str, is_lower_bound: bool) -> Markup:
-    """A dot, or an arrowhead for a time that is only a lower bound."""
+def _name_mark(sample: Duration) -> str:
+    """A key of MARK_PATHS, or nothing if the time has no mark."""
+    if sample.is_unfinished:
+        return LOWER_BOUND
+    return UNCERTAIN if sample.is_uncertain else UPPER_BOUND if sample.is_upper_bound else ""
+
+
+def _list_point_legend(rows: Sequence[FaultRow], styles: Mapping[str, str]) -> Legend:
+    samples = list_samples(rows, RECOVERY)
+    marks = set(map(_name_mark, samples))
+    legend = [(DOT.format(style), recovery_text.name_kind(kind)) for kind, style in styles.items()]
+    legend += [(_draw_point(11, 6, 0, "point seventh", "", mark), mark) for mark in MARK_PATHS if mark in marks]
+    if any(does_error_matter(sample.ms, sample.error_ms) for sample in samples):
+        legend.append((svg.line(11, 0, 11, 12, "error seventh"), "error"))
+    return legend
+
+
+def _draw_point(x: float, y: float, radius: float, style: str, title: str, mark: str) -> Markup:
+    """A dot, or the path of the mark."""
     tooltip = Markup("<title>{}</title>").format(title) if title else ""
-    if is_lower_bound:
-        return Markup('<path d="M{} {}m-4 3l4-6l4 6" class="{} bound">{}</path>').format(x, y, style, tooltip)
+    if mark:
+        return MARKED_POINT.format(x, y, MARK_PATHS[mark], style, tooltip)
     dot = Markup('<path d="M{} {}h0" class="{}" stroke-width="{}" stroke-linecap="round">{}</path>')
     return dot.format(x, y, style, 2 * radius, tooltip)
 

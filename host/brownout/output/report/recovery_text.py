@@ -15,16 +15,17 @@ from ...checkers.analysis.fault_summary import (
     RECOVERY,
     RECOVERY_PARTS,
     FaultRow,
+    group_by_kind,
     name_longest_part,
     read_sample,
     summarise_by_kind,
     summarise_figure,
 )
-from ...checkers.analysis.recovery_patterns import find_common_drift, iter_drifts, iter_outliers, iter_slow_boards
 from .convergence import NO_VALUE, Table, format_ms, format_statistic, format_time
 
 UNSAMPLED_WORDS = {NOTHING: "left nobody behind", NOT_JUDGED: "not judged"}
 MEDIAN_FIGURES = (RECOVERY, "store catch-up", "log catch-up", "log downtime")
+MAX_NAMED_KINDS = 4
 
 
 def name_kind(kind: str) -> str:
@@ -61,7 +62,7 @@ def describe_typical_recovery(rows: Sequence[FaultRow]) -> str:
     if not summary["count"]:
         return f"No recovery could be measured. Of {len(rows)} faults, {' and '.join(left_out)}."
     text = (
-        f"After a fault, the boards agreed again in a median of {format_statistic(summary, 'p50')};"
+        f"The boards agreed again in a median of {_list_medians_by_kind(rows)};"
         f" the longest took {format_statistic(summary, 'max')}. That covers {summary['count']} of {len(rows)} faults"
     )
     if CUT_SHORT in counts:
@@ -69,34 +70,14 @@ def describe_typical_recovery(rows: Sequence[FaultRow]) -> str:
     return text + "".join(f"; {clause}" for clause in left_out) + "."
 
 
-def list_remarks(rows: Sequence[FaultRow], format_moment: Callable[[float], str]) -> list[str]:
-    """A sentence for each thing that stands out."""
-    remarks = []
-    for board, part, own_ms, others_ms in iter_slow_boards(rows):
-        remarks.append(
-            f"{board} is slow at {RECOVERY_PARTS[part]}: a median of {format_ms(own_ms)} after its restarts,"
-            f" against {format_ms(others_ms)} for the other boards."
-        )
-    drifts = list(iter_drifts(rows))
-    for change, is_growing in (("grew", True), ("fell", False)):
-        clauses = [
-            f"after {name_kind(kind)} from {format_ms(first_ms)} to {format_ms(last_ms)}"
-            for kind, first_ms, last_ms in drifts
-            if (last_ms > first_ms) == is_growing
-        ]
-        if clauses:
-            remarks.append(f"The recovery {change} from the run's first third to its last: {', '.join(clauses)}.")
-    if not drifts and (factor := find_common_drift(rows)):
-        change = "grew" if factor > 1 else "fell"
-        remarks.append(
-            f"The recovery {change} over the run: in the last third it took {factor:.1f} times as long as at first."
-        )
-    for row, next_ms in iter_outliers(rows):
-        remarks.append(
-            f"One fault stands out: {describe_case(row, format_moment)}."
-            f" No other {name_kind(row['kind'])} took more than {format_ms(next_ms)}."
-        )
-    return remarks
+def _list_medians_by_kind(rows: Sequence[FaultRow]) -> str:
+    """`90 ms after isolate and 2.10 s after cut`. A median of all kinds together could be a time that no fault had."""
+    summaries = {kind: summarise_figure(kind_rows, RECOVERY) for kind, kind_rows in group_by_kind(rows).items()}
+    kinds = sorted((kind for kind in summaries if summaries[kind]["count"]), key=lambda kind: summaries[kind]["p50"])
+    *first, last = (f"{format_statistic(summaries[kind], 'p50')} after {name_kind(kind)}" for kind in kinds)
+    if len(kinds) > MAX_NAMED_KINDS:
+        return f"between {first[0]} and {last}, depending on the kind of fault"
+    return f"{', '.join(first)} and {last}" if first else last
 
 
 def median_table(rows: Sequence[FaultRow]) -> Table:

@@ -17,7 +17,8 @@ from ...history.study_folder import BOARDS, RIG
 from ...util.atomic_write import write_text
 from ...util.renamed_metrics import current_metric_name, former_metric_name
 from . import templates
-from .convergence import MARKS_NOTE, mark_figure
+from .chart_files import CHARTS_FOLDER
+from .convergence import MARKS_NOTE, format_marks, pick_shown_error
 from .study_chart import MAX_LINES, ChartLine, ChartPoint, draw_curve_chart, draw_study_chart
 from .study_tables import (
     MEAN,
@@ -39,7 +40,6 @@ from .study_tables import (
     predicted_value,
 )
 
-CHARTS_FOLDER = "charts"
 MAX_DRAWN_VALUE = 1e100  # a formula that gives more is left out of the chart
 MAX_LEGEND_LENGTH = 50  # of a formula that is written out in a chart
 MAX_ANSWER_CHARTS = 8
@@ -60,8 +60,10 @@ def _list_chart_lines(summary: Summary, name: str, statistic: str) -> tuple[str,
             if against not in (None, BOARDS):
                 x, theory_x = cell[table].get(against, {}).get(statistic), predicted_value(cell, str(against))
             if (figure := cell.get(table, {}).get(name)) and x is not None:
-                marks = mark_figure("", figure)
-                line.points.append(ChartPoint(x, figure[statistic], figure["low"], figure["high"], marks))
+                marks, error = format_marks(figure, statistic), pick_shown_error(figure, statistic)
+                if against not in (None, BOARDS) and (x_marks := format_marks(cell[table][against], statistic)):
+                    marks = f"{marks} (x {x_marks.strip()})".lstrip()
+                line.points.append(ChartPoint(x, figure[statistic], figure["low"], figure["high"], marks, error))
             prediction = predicted_value(cell, name)
             if prediction is not None and theory_x is not None and abs(prediction) <= MAX_DRAWN_VALUE:
                 line.theory.append(ChartPoint(theory_x, prediction))
@@ -76,14 +78,9 @@ def draw_metric_charts(summary: Summary, name: str) -> dict[str, str]:
     if count_seeds(summary) > 1 and name in (*summary["main_metrics"], *summary.get("own_metrics", ())):
         charts |= _draw_mean_and_spread(summary, name, stem)
     cells = [cell for cell in summary["cells"] if cell.get("curves", {}).get(name, {}).get("points")]
-    keys, series_x_label = list_varied_keys(summary), summary.get("own_metrics", {}).get(name, {}).get("x_label")
+    series_x_label = summary.get("own_metrics", {}).get(name, {}).get("x_label")
     curves = [
-        ChartLine(
-            f"{describe_cell(summary, cell, keys)} {mark_figure('', cell['metrics'][name])}".strip(),
-            _list_curve_points(cell["curves"][name]),
-            [],
-        )
-        for cell in cells
+        ChartLine(_name_curve(summary, cell, name), _list_curve_points(cell["curves"][name]), []) for cell in cells
     ]
     if series_x_label is not None:
         parts = _divide_lines(f"{stem}-series", curves)
@@ -112,7 +109,7 @@ def _draw_mean_and_spread(summary: Summary, name: str, stem: str) -> dict[str, s
     """The chart of the means, and the cumulative distribution over the runs of each cell."""
     label, charts = label_metric(summary, name), _draw_statistic(summary, name, MEAN, f"{stem}-mean")
     curves = [
-        ChartLine(describe_cell(summary, cell, list_varied_keys(summary)), _list_curve_points(spread), [])
+        ChartLine(_name_curve(summary, cell, name), _list_curve_points(spread), [])
         for cell in summary["cells"]
         if (spread := cell.get("over_runs", {}).get(name)) and spread["points"]
     ]
@@ -120,6 +117,15 @@ def _draw_mean_and_spread(summary: Summary, name: str, stem: str) -> dict[str, s
         file: draw_curve_chart(part, label, "share of the runs up to this value (CDF)", is_cumulative=True)
         for file, part in _divide_lines(f"{stem}-runs", curves)
     }
+
+
+def _name_curve(summary: Summary, cell: Mapping[str, Any], name: str) -> str:
+    """A cell's name in a legend, with the marks and the error of its median."""
+    description = describe_cell(summary, cell, list_varied_keys(summary))
+    marks = format_marks(cell["metrics"][name], "median")
+    if pick_shown_error(cell["metrics"][name], "median"):
+        marks = f"(median {marks})"
+    return f"{description} {marks}".strip()
 
 
 def _list_curve_points(curve: Mapping[str, Any]) -> list[ChartPoint]:

@@ -41,13 +41,17 @@ MAX_LEGEND_LETTERS = int(CHART_WIDTH - LEFT_GUTTER - 54) // LETTER_WIDTH  # in o
 
 
 class ChartPoint(NamedTuple):
-    """x: a number, or the name of a category. With `low` but no `high`, the interval has no upper end."""
+    """x: a number, or the name of a category. With `low` but no `high`, the interval has no upper end.
+
+    error: how far the measurement of `y` may be off. It is drawn as a pale bar.
+    """
 
     x: Any
     y: float
     low: float | None = None
     high: float | None = None
     marks: str = ""
+    error: float = 0.0
 
 
 class ChartLine(NamedTuple):
@@ -83,7 +87,10 @@ def draw_study_chart(
 
 def _is_steep(line: ChartLine) -> bool:
     ys = [point.y for point in line.points]
-    return 0 < min(ys) * LOGARITHMIC_Y_FROM <= max(ys)
+    is_above_zero = all(
+        point.error < point.y for point in line.points
+    )  # a logarithmic axis has no room for such errors
+    return is_above_zero and 0 < min(ys) * LOGARITHMIC_Y_FROM <= max(ys)
 
 
 def draw_curve_chart(lines: Sequence[ChartLine], x_label: str, y_label: str, *, is_cumulative: bool = False) -> Markup:
@@ -159,7 +166,9 @@ def _choose_x_axis(values: Sequence[Any]) -> tuple[Callable[[Any], float], list[
 
 
 def _choose_y_scale(points: Sequence[ChartPoint], is_logarithmic: bool) -> AxisScale:
-    values = [value for point in points for value in (point.y, point.low, point.high) if value] or [1.0]
+    values = [
+        value for point in points for value in (point.y, point.y + point.error, point.low, point.high) if value
+    ] or [1.0]
     if is_logarithmic and min(values) > 0:
         return AxisScale(min(values) / 1.5, max(values) * 1.5, BOTTOM, TOP, is_logarithmic=True)
     step = svg.nice_tick_step(max(0, *values) - min(0, *values), 6)
@@ -172,6 +181,11 @@ def _draw_line(line: ChartLine, index: int, positions: Sequence[float], y_scale:
     curve = [(x, y_scale(point.y)) for x, point in placed]
     parts = [] if has_categories else [svg.polyline(curve, f"{style} trace", line.name)]
     for x, point in placed:
+        if point.error:
+            top_y, bottom_y = y_scale(point.y + point.error), y_scale(point.y - point.error)
+            parts.append(
+                svg.rectangle(x - 12, top_y, 24, bottom_y - top_y, f"{style} band", "error of the measurement")
+            )
         if point.low is not None:
             # A mean's interval may reach down to 0, which a logarithmic axis lacks.
             low_y = BOTTOM if y_scale.is_logarithmic and point.low <= 0 else y_scale(point.low)
@@ -179,7 +193,9 @@ def _draw_line(line: ChartLine, index: int, positions: Sequence[float], y_scale:
             parts.append(svg.line(x, ends_y[0], x, TOP if point.high is None else ends_y[1], f"{style} range"))
             parts += [svg.line(x - 8, y, x + 8, y, style) for y in ends_y]
         parts.append(_draw_marker(index, x, y_scale(point.y)))
-        parts += [svg.text(x + 14, y_scale(point.y) - 10, point.marks)] if point.marks else []
+        if point.marks:
+            flip_x = CHART_WIDTH - 16 - LETTER_WIDTH * len(point.marks)
+            parts.append(svg.point_label(x, y_scale(point.y) - 10, point.marks, "", flip_x, 14))
     return parts
 
 

@@ -1,17 +1,16 @@
-"""The report of many faults opens with their recoveries, and names what stands out among them."""
+"""The report of many faults opens with their recoveries."""
 
 import re
-from random import Random
 from statistics import median
+from xml.etree import ElementTree
 
 import pytest
 from brownout import run
-from brownout.checkers.analysis.distribution import Duration
-from brownout.checkers.analysis.fault_summary import FIGURES, name_key
 from brownout.output.report.convergence import format_ms
 from brownout.output.report.recovery_charts import draw_parts, draw_recoveries
-from brownout.output.report.recovery_text import list_remarks
+from brownout.output.report.recovery_text import describe_typical_recovery
 from brownout.output.report.svg import AxisScale, time_scale
+from drawn_nights import NIGHT_S, draw_night
 from sim_runner import SIM_RIG, parse_campaign_text
 
 CAMPAIGN = """
@@ -27,70 +26,33 @@ kinds = ["cut", "isolate"]
 every_s = [1.8, 2.0]
 for_s = [0.5, 0.8]
 """
-NIGHT_S = 8 * 3600
-
-
-def draw_night(seed, plant="", count=120):
-    """The rows of a night of cuts whose times scatter widely, as those of gossip do."""
-    random, rows = Random(seed), []
-    for index in range(count):
-        board, at_s = f"b{random.randint(1, 5)}", NIGHT_S * index / count
-        parts_ms = {
-            "booting_ms": random.uniform(150, 170),
-            "connecting_ms": random.uniform(10, 30) + 900 * (plant == "join" and board == "b4"),
-            "exchanging_ms": random.lognormvariate(5.3, 0.4) * (1 + 4 * index / count * (plant == "drift")),
-        }
-        parts_ms["exchanging_ms"] += 9000 * (plant == "outlier" and index == 77)
-        rows.append(
-            {
-                "fault": f"f{index}",
-                "kind": "cut",
-                "boards": [board],
-                "parameters": {},
-                "began_s": at_s,
-                "released_s": at_s + 1,
-                "states": dict.fromkeys(map(name_key, FIGURES), "measured"),
-                "boot": Duration(parts_ms["booting_ms"]).to_json(),
-                "join": Duration(parts_ms["connecting_ms"]).to_json(),
-                "recovery": {**Duration(sum(parts_ms.values())).to_json(), **parts_ms, "board": board},
-            }
-        )
-    return rows
-
-
-@pytest.mark.parametrize(
-    ("plant", "expected"),
-    [
-        ("", ""),
-        ("join", "b4 is slow at connecting"),
-        ("drift", "The recovery grew"),
-        ("outlier", "One fault stands out: f77"),
-    ],
-)
-def test_what_is_planted_is_named_and_nothing_else(plant, expected):
-    for seed in range(20):
-        remarks = list_remarks(draw_night(seed, plant), str)
-        assert [remark[: len(expected)] for remark in remarks] == [expected] * bool(plant), (seed, remarks)
-
-
-def test_drift_of_several_rare_kinds_is_named():
-    rows = [{**row, "kind": f"kind {index % 10}"} for index, row in enumerate(draw_night(1, "drift"))]
-    assert [remark[:30] for remark in list_remarks(rows, str)] == ["The recovery grew over the run"]
-
-
-def test_outlier_is_named_although_it_was_cut_short():
-    rows = draw_night(1, "outlier")
-    rows[77]["states"]["recovery"], rows[77]["recovery"]["cut_short_after_ms"] = "cut_short", 7000
-    (remark,) = list_remarks(rows, str)
-    assert "f77" in remark and "took > 7.00 s" in remark
 
 
 def test_bars_show_the_median_of_each_part():
-    rows = draw_night(1, "outlier")
+    rows = draw_night(1, plant="outliers")
     medians_ms = [
         median(row["recovery"][part] for row in rows) for part in ("booting_ms", "connecting_ms", "exchanging_ms")
     ]
     assert re.findall("a median of ([^<]*)", draw_parts(rows)) == [format_ms(ms) for ms in medians_ms]
+
+
+def test_headline_gives_each_kind_its_own_median():
+    rows = draw_night(1, kinds=("cut", "isolate"))
+    headline = describe_typical_recovery(rows)
+    for kind in ("cut", "isolate"):
+        median_ms = median(row["recovery"]["ms"] for row in rows if row["kind"] == kind)
+        assert f"{format_ms(median_ms)} after {kind}" in headline
+    assert format_ms(median(row["recovery"]["ms"] for row in rows)) not in headline
+
+
+def test_chart_shows_errors_and_marks():
+    rows = draw_night(1)
+    rows[3]["recovery"]["error_ms"] = 5000
+    rows[4]["recovery"]["uncertain"] = rows[5]["recovery"]["at_most"] = rows[6]["recovery"]["more_than"] = True
+    chart = draw_recoveries(rows, time_scale(NIGHT_S * 10**9), {"cut": "first"})
+    assert chart.count('class="error first"') == 1
+    marked = re.findall(r'd="M[\d. ]+(m[^"]*)" class="point first bound"><title>(f\d+)', chart)
+    assert [fault for _, fault in marked] == ["f4", "f5", "f6"] and len({path for path, _ in marked}) == 3
 
 
 def test_chart_of_eight_hours_is_small():
@@ -117,3 +79,10 @@ def test_page_opens_with_each_fault_and_the_slowest_case(tmp_path):
     assert heading.startswith(f"{slowest['fault']} {slowest['kind']}")
     assert f"took {format_ms(slowest['recovery']['ms'])}, with {slowest['recovery']['board']} " in heading
     assert '<details id="kinds">' in page and '<details id="worst">' in page
+
+    # Each chart is also a file, with its legend and with colours that need no page.
+    charts = {path.stem: path.read_text() for path in (result.folder / "charts").iterdir()}
+    assert {"recovery", "recovery-parts", "slowest-1"} <= set(charts)
+    texts = {stem: set(ElementTree.fromstring(chart).itertext()) for stem, chart in charts.items()}
+    assert {"cut", "isolate"} <= texts["recovery"] and {"booting", "exchanging data"} <= texts["recovery-parts"]
+    assert ".first{stroke: #" in charts["recovery"] and not any("var(" in chart for chart in charts.values())
