@@ -153,6 +153,8 @@ def _list_caveats(document: Mapping[str, Any], above_percent: float) -> list[str
             continue  # the line on the nights says that these are not tested
         elif document["faults"] and not is_tested(row):
             rows_by_caveat["not tested, since too few faults have them"].append(row)
+        elif document["faults"] and not row["moved"] and is_worse(row, above_percent):
+            rows_by_caveat["these look worse, but it takes more faults to tell that from chance"].append(row)
         elif not regressions and _is_marked(row):
             rows_by_caveat["a regression could hide in these, which are uncertain or only bounds"].append(row)
     return [

@@ -9,7 +9,7 @@ from brownout.contracts import quiet
 from cli_runner import run_brownout, run_brownout_json
 
 PROTOCOL = '''
-"""One value, which every board repeats. After a restart, a board ignores its peers for `deaf_ms`."""
+"""One value, which every board repeats. After a restart, a board ignores peers and clients for `deaf_ms`."""
 
 from hashlib import sha256
 
@@ -34,6 +34,8 @@ class Latest:
         node.holds("latest", self.kept[1], self.kept[2])
 
     def on_command(self, client, request, operation, key, value, expected):
+        if self.node.now_ms < self.deaf_ms:
+            return
         self.keep((value, self.node.clock.now(), self.node.board))
         self.node.send(schema.ALL, SAY, self.kept)
         self.node.reply(client, request, schema.OK, value, 0)
@@ -69,11 +71,11 @@ deaf_ms = 300
 [timing]
 tick_ms = 100
 [workload]
-operations_per_s = 2
+operations_per_s = 3
 """
 RANDOM_FAULTS = '[nemesis]\nkinds = ["cut", "isolate"]\nevery_s = [3.5, 4.0]\nfor_s = [1.2, 2.0]\n'
 CUTS_IN_TURN = "".join(
-    f'[[fault]]\nkind = "cut"\nselect = ["b{index % 3 + 1}"]\nat_s = {1 + 4.5 * index}\nfor_s = 1.2\n'
+    f'[[fault]]\nkind = "cut"\nselect = ["b{index % 3 + 1}"]\nat_s = {1 + 5 * index}\nfor_s = 1.5\n'
     for index in range(21)
 )
 TWICE_AS_SLOW = "protocol.latest.deaf_ms=640"
@@ -96,7 +98,7 @@ def run_night(tmp_path):
 
 @pytest.mark.rest
 def test_command_compares_two_nights_and_the_terminal_names_a_slow_board(run_night, tmp_path):
-    (tmp_path / "night.toml").write_text(CAMPAIGN.format(duration_s=96) + CUTS_IN_TURN)
+    (tmp_path / "night.toml").write_text(CAMPAIGN.format(duration_s=106) + CUTS_IN_TURN)
     before, plain_text = run_night(1)
     after, slow_text = run_night(2, TWICE_AS_SLOW, "protocol.latest.slow_board=2")
     document = run_brownout_json(
