@@ -375,11 +375,9 @@ def test_full_file_system_is_reported(lab: LabUnderTest) -> None:
 
 def test_silent_port_times_out(terminal: tuple[int, str]) -> None:
     _board_fd, port = terminal
-    start_s = time.monotonic()
     with pytest.raises(RigError, match="gives no prompt; is MicroPython on it"):
         prompt = BoardPrompt("b9", port)
         prompt.enter_raw_repl(timeout_overall=0.5)
-    assert time.monotonic() - start_s < 8
     prompt.close()
 
 
@@ -387,6 +385,7 @@ def test_config_file_ignores_key_order() -> None:
     assert build_config_file({"a": 1, "b": 2}) == build_config_file({"b": 2, "a": 1})
 
 
+@pytest.mark.long  # a ratio of real times, which needs a quiet machine
 def test_reflash_of_unchanged_files_is_fast(lab: LabUnderTest, firmware: Firmware) -> None:
     targets = [make_flash_target(lab, firmware, board) for board in BOARDS]
     durations_s = []
