@@ -6,6 +6,7 @@ A run that missed them has not tested what the script was written for, so it is 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from ..history.finding_kinds import Remedy
@@ -17,6 +18,7 @@ from .analysis.run import Run
 from .evidence import Findings
 
 NOT_REACHED = "the script's conditions were not reached"
+UNCHECKED_TIMER = "it sets a timer beside a quicker one, and the release that wrote this file did not note its time"
 
 
 def check(run: Run) -> Check:
@@ -44,7 +46,7 @@ def check(run: Run) -> Check:
     if unmet_waits:
         findings.metrics["unmet_waits"] = unmet_waits
         detail = f"{NOT_REACHED}: {unmet_waits[0]}"
-        # Mended code may no longer send the message that showed the bug, and a campaign can allow for that.
+        # Fixed code may no longer send the message that showed the bug, and a campaign can allow for that.
         if not run.limits.allow_idle_faults:
             findings.open(detail, remedy=Remedy.LONGER_WAIT)
     return findings.check(detail)
@@ -56,11 +58,11 @@ def _describe_steps(run: Run, record: StepsRecord, findings: Findings) -> str:
         return "the run ended before the boards ran freely"
     findings.metrics |= {"skipped_steps": len(skipped), "clocks_held_s": record["held_s"]}
     detail = f"the boards followed {format_count(len(steps), 'step')}"
-    # A step that can no longer work says most, even if the boards have left an earlier one.
+    # A step that can no longer work says most, even if the boards have diverged from an earlier one.
     stale = [*record.get("renamed", ()), *record.get("unstruck", ())]
     if departures := stale or skipped or record.get("differing"):
         index = min(departures)
-        detail = f"the boards left the steps at number {index + 1} of {len(steps)}: "
+        detail = f"the boards diverged from the steps at number {index + 1} of {len(steps)}: "
         detail += _explain_departure(steps[index], index, record)
         remedy: str = Remedy.STALE_STEPS if stale else Remedy.LEFT_STEPS
         if skipped and not run.limits.allow_idle_faults:
@@ -69,6 +71,12 @@ def _describe_steps(run: Run, record: StepsRecord, findings: Findings) -> str:
         elif stale and "leading" in run.history.plan:  # the files of earlier releases only get the warning
             findings.open(detail, remedy=remedy)
         findings.metrics[LEFT_STEPS_KEY] = {"number": index + 1, "detail": detail, "remedy": str(remedy)}
+    elif simulated := run.manifest.divergence_in_simulator:  # only simulated boards show all their timers
+        findings.metrics[LEFT_STEPS_KEY] = {**simulated, "detail": f"in the simulator, {simulated['detail']}"}
+    elif unchecked := record.get("unchecked"):
+        number = unchecked[0] + 1
+        doubt = f"the boards may have diverged from the steps at number {number} of {len(steps)}: {UNCHECKED_TIMER}"
+        findings.metrics[LEFT_STEPS_KEY] = {"number": number, "detail": doubt, "remedy": str(Remedy.UNCHECKED_STEPS)}
     return f"{detail}; their protocols' clocks were held for {record['held_s']:.1f} s"
 
 
@@ -85,11 +93,14 @@ def _explain_departure(step: Mapping[str, Any], index: int, record: StepsRecord)
 
 
 def drop_doubts_beside_violation(checks: Sequence[Check]) -> list[Check]:
-    """A run that has failed needs no warning that it may have missed its failure. It still says where it left steps."""
+    """A run that has failed needs no warning that it may have missed its failure. It still says where it diverged."""
     if not any(check.verdict is Verdict.INVALID for check in checks):
         return list(checks)
     kept = []
     for check in checks:
+        if check.name == "order" and check.metrics.get(LEFT_STEPS_KEY, {}).get("remedy") == Remedy.UNCHECKED_STEPS:
+            metrics = {name: value for name, value in check.metrics.items() if name != LEFT_STEPS_KEY}
+            check = replace(check, metrics=metrics)
         if check.name != "order" or check.verdict is not Verdict.UNKNOWN:
             kept.append(check)
         elif left := check.metrics.get(LEFT_STEPS_KEY):

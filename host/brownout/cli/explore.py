@@ -29,6 +29,7 @@ from .common import (
 )
 from .exit_codes import EXIT_CODES, EXIT_INTERRUPTED
 from .firmware import firmware_option, import_firmware
+from .last_find import forget_find, remember_find
 from .printing import print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
 from .run import out_option
@@ -84,7 +85,8 @@ def explore(
     """Vary CAMPAIGN at random to find bugs.
 
     Simulates one variation of the campaign for each seed, until one fails a check. The seed determines the number of
-    boards, the faults, the load, the timing and the network conditions.
+    boards, the faults, the load, the timing and the network conditions. A `brownout shrink` right afterwards takes the
+    first seed that has failed.
     """
     time_limit_s = None if time_limit is None else parse_positive_duration(time_limit)
     if firmware is not None and dask is not None:
@@ -123,6 +125,10 @@ def explore(
             dask_address=dask,
             check_repeatability=True,
         )
+    if result.violations:
+        remember_find(_list_replay_arguments(campaign, rig_name, result.violations[0].seed, image))
+    else:
+        forget_find()
     if as_json:
         print_json(exploration_to_json(result, campaign, rig_name, image))
     elif is_screen_folded() and not result.errors:
@@ -160,14 +166,18 @@ def translate_legacy_options(args: list[str]) -> list[str]:
     return ["explore", *args]
 
 
-def format_replay_command(campaign: str, rig: str, seed: int, image: Path | None = None) -> str:
+def _list_replay_arguments(campaign: str, rig: str, seed: int, image: Path | None) -> list[str]:
     from ..execution.recording import firmware, rerun_command
 
-    return rerun_command.format_command(
-        rerun_command.rerun_argv(campaign, rig, seed, from_explore=True, image=image),
-        firmware.selected_folder(),
-        relative=True,
-    )
+    arguments = rerun_command.rerun_argv(campaign, rig, seed, from_explore=True, image=image)
+    folder = firmware.selected_folder()
+    return arguments if folder is None else [*arguments, "--firmware", str(folder)]
+
+
+def format_replay_command(campaign: str, rig: str, seed: int, image: Path | None = None) -> str:
+    from ..execution.recording import rerun_command
+
+    return rerun_command.format_command(_list_replay_arguments(campaign, rig, seed, image), None, relative=True)
 
 
 def exploration_to_json(

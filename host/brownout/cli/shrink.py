@@ -22,8 +22,9 @@ from ..util.atomic_write import write_text
 from ..util.earlier_files import write_and_keep_earlier
 from ..util.plurals import format_count
 from ..util.processor_time import read_processor_s
-from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
+from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, warn_of_idle_options
 from .firmware import prepare_to_execute, recorded_firmware_source
+from .last_find import RunOrFindParamType
 from .printing import echo_line, print_result, rich_console
 from .progress import LiveProgress
 from .screen import SCREEN_LINES, is_screen_folded
@@ -44,7 +45,7 @@ SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
 
 
 @click.command()
-@run_argument
+@click.argument("run", type=RunOrFindParamType(path_type=Path), default="latest")
 @click.option(
     "--out", "file", type=PATH, default=Path("minimal.toml"), show_default=True, help="The campaign to write."
 )
@@ -99,7 +100,8 @@ def shrink(
     """Reduce a failing RUN to a minimal campaign.
 
     Removes faults, client requests and boards, and shortens the run, as long as a check that RUN failed still fails in
-    the simulator. If the run recorded its firmware or your MicroPython project, that copy is used.
+    the simulator. If the run recorded its firmware or your MicroPython project, that copy is used. No fault gets
+    longer than it was in the run. Right after `explore`, the default for RUN is what that has found.
 
     If a simulated run fails only with its exact timing, the result has a table `[chance]` that fixes the seed.
 
@@ -107,8 +109,9 @@ def shrink(
     does not fail by itself.
 
     With --rig, the result is meant to fail on that rig. It lists the few requests, messages, waits and power cuts that
-    break the rule, and the host leads the boards through them. What the simulator cannot show, such as a defect of a
-    board or a server, is reduced by runs on the rig itself.
+    break the rule, and the host replays these steps on the boards. If no steps fail with only the run's faults, the
+    result is a campaign of faults. What the simulator cannot show, such as a defect of a board or a server, is reduced
+    by runs on the rig itself.
 
     On success the exit code is 1 (invalid), because the reduced campaign still fails the check. It is 2 if the
     failure cannot be reproduced.
@@ -178,7 +181,7 @@ class _ShrinkJob:
                 progress("shrink", count, 0, f"{self._step}, {format_count(count, noun, plural)}{self._size_note}")
 
             try:
-                return shrink_run(
+                result = shrink_run(
                     recorded_run,
                     load_rig("sim"),
                     check=check,
@@ -188,6 +191,8 @@ class _ShrinkJob:
                     on_smallest=self._save,
                     target=target,
                 )
+                self._save(result.campaign, _name_checks(result))
+                return replace(result, campaign=_restore_own_names(result.campaign, recorded_run.plan_json))
             except NotReproducedError:
                 if target is None or recorded_run.plan_json["rung"] == "sim":
                     raise
@@ -210,6 +215,7 @@ class _ShrinkJob:
         from ..config.campaign.file import CampaignPart
         from ..config.campaign.toml_format import format_campaign
 
+        campaign = _restore_own_names(campaign, self._recorded_run.plan_json)
         campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, self._file.parent)
         for name, source in campaign.sources.items() if not self.is_written else ():
             write_text(self._file.parent / name, source)
@@ -220,6 +226,27 @@ class _ShrinkJob:
         write = write_text if self.is_written else write_and_keep_earlier
         self.is_written = True  # set first, because an interrupt may arrive right after the write
         write(self._file, format_campaign(campaign, comment, is_compact=bool(self._target or campaign.steps)))
+
+
+def _name_checks(result: ShrinkResult) -> str:
+    """The one whose story the result tells comes first."""
+    return f"{result.first_check} and then {result.check}" if result.first_check else result.check
+
+
+def _restore_own_names(campaign: Campaign, plan_json: Mapping[str, Any]) -> Campaign:
+    """Calls the boards as the run's file of outages or links did, if it is certain which board is which."""
+    from ..config.campaign.led_steps import LINK_ARROW
+    from ..config.campaign.topology_support import rename_boards
+
+    own_names = plan_json.get("own_names", {})
+    names = [own_names[board["name"]] for board in plan_json["boards"] if board["name"] in own_names]
+    # Steps only ever lose their last board, but a campaign of faults may lose any, and the others then move up.
+    is_certain = bool(campaign.steps) or campaign.boards == len(plan_json["boards"])
+    numbered = tuple(f"b{number}" for number in range(1, campaign.boards + 1))
+    if not (names and is_certain and campaign.names in ((), numbered)) or LINK_ARROW in "".join(names):
+        return campaign
+    names = [*names, *numbered[len(names) :]][: campaign.boards]
+    return replace(rename_boards(replace(campaign, names=numbered), names), names=tuple(names))
 
 
 def _reject_source_conflicts(folder: Path, sources: dict[str, str]) -> None:
@@ -280,7 +307,7 @@ def _verify_on_rig(
 
 
 def _explain_miss(checks: Sequence[CheckDocument], name: str) -> str:
-    """What that check has said instead, and whether the boards left their steps."""
+    """What that check has said instead, and whether the boards diverged from the steps."""
     skips = [check["metrics"].get("skipped_steps") for check in checks if check["name"] == "order"]
     reasons = [f"the boards could not take {format_count(count, 'step')}" for count in skips if count]
     reasons += [f"{name} said: {check['detail']}" for check in checks if check["name"] == name]
@@ -312,7 +339,7 @@ def _print_shrink_result(
     duration = "" if result.campaign.steps else f", {result.campaign.duration_s:g} s"
     console.print(f"to        {_format_campaign_size(result.after)}{duration} ({result.ended})")
     first_line, *further_lines = rates
-    console.print(f"violates  {result.check}, {first_line}")
+    console.print(f"violates  {_name_checks(result)}, {first_line}")
     for line in further_lines:
         console.print(f"          {line}")
     tries = format_count(result.tries, "run" if result.runs_on_rig else "simulation")
@@ -358,7 +385,9 @@ def _describe_failure_rates(result: ShrinkResult, rig: str, verified: Verificati
     elif result.campaign.chance:
         yield "its [chance] fixes the timing, so it holds only in the simulator; --rig RIG restates it for boards"
     elif result.campaign.steps:
-        yield "the host leads the boards through its steps, and holds their protocols' clocks between those"
+        yield "the host replays its steps, and holds the protocols' clocks between those"
+    if result.lacks_steps:
+        yield "no list of steps was found that fails with only the run's faults, so it is a campaign of faults"
     if verified.runs:
         yield f"fails in {verified.violated} of {format_count(verified.runs, 'run')} on {rig}"
     for name, count in verified.other_checks.items():

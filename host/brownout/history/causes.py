@@ -29,7 +29,19 @@ class CauseStep(PartedStep):
     fault: str  # the id of the fault that made this boot or this copy; empty if none did
 
 
-class ToldStep(TypedDict):
+class Origin(TypedDict):
+    """The fault of the run for which a step stands: one of these boards' power, or of their links, at that time."""
+
+    at_s: float
+    boards: list[str]
+    is_power: bool
+
+
+class FurtherToldStep(TypedDict, total=False):
+    origin: Origin
+
+
+class ToldStep(FurtherToldStep):
     """One of the few steps to which a failure was shrunk. Times are seconds of those steps, and not of the run."""
 
     boards: list[str]
@@ -39,11 +51,12 @@ class ToldStep(TypedDict):
     effects: str  # on the board's values, and its events and answers
     sources: list[str]  # the boards that sent such a message
     sent_s: float | None  # when the first of them did
-    is_fault: bool  # a loss of power, a boot, a copy or a late message
+    is_fault: bool  # a loss of power, a boot, a copy, or messages that were late or lost
 
 
 class FurtherShrunkSteps(TypedDict, total=False):
     has_other_arrivals: bool  # messages that the steps do not tell have arrived, without an effect
+    later_steps: list[ToldStep]  # what changed the failing boards in the ending
 
 
 class ShrunkSteps(FurtherShrunkSteps):

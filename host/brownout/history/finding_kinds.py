@@ -42,11 +42,12 @@ class Remedy(StrEnum):
     LONGER_FAULT = "let the fault last longer, or add load for it to act on"
     LONGER_WAIT = "raise that wait's `within_s`, or look whether a fault prevents what it waits for"
     LOOSEN_SCRIPT = "leave more time before that step, or give each request a `client` of its own"
-    LEFT_STEPS = "mended code may do that; if the file also passes with the bug put back, find and shrink it again"
+    LEFT_STEPS = "fixed code may do that; if the file also passes with the bug put back, find and shrink it again"
+    UNCHECKED_STEPS = "put the bug back; if the file fails, shrink that run, and if not, find and shrink the bug again"
     STALE_STEPS = (
         "the steps no longer fit the code: correct that one, or put the bug back, and find and shrink it again"
     )
-    NOT_MENDED = "the bug is not mended: see it with --rig sim, or run this again on a quiet machine"
+    NOT_MENDED = "the bug is not fixed: see it with --rig sim, or run this again on a quiet machine"
     SHRINK_FOR_RIG = "run it with --rig sim, then restate that run for this rig with `brownout shrink --rig RIG`"
     FREE_THE_HOST = "stop other work on this computer, use fewer boards, or use the simulator (--rig sim)"
     SEND_LESS = "find out why the firmware sends so many messages, or lower the load"

@@ -100,6 +100,7 @@ class StaleSteps(TypedDict, total=False):
     unstruck: list[int]  # power cuts that never came
     renamed: list[int]  # deliveries of a type of message that the code no longer has
     differing: list[int]  # the boards did something else than the step's `did` says
+    unchecked: list[int]  # they have set a timer that their `did`, of an earlier release, does not cover
 
 
 class StepsRecord(StaleSteps):
@@ -157,6 +158,7 @@ class Manifest:
     paused_s: float = 0.0  # what was added to the plan for slow switches and boots
     waited_s: float = 0.0  # how long the campaign's clock stood still while faults waited for real boards
     fails_in_simulator: Sequence[str] = ()  # for a shrunk campaign on boards: the checks that its code fails there
+    divergence_in_simulator: Mapping[str, Any] | None = None  # the same for the metric `left_steps`
     script: ScriptRecord | None = None  # only if its steps were carried out one by one
     steps: StepsRecord | None = None  # only if the host led the boards through [[step]] tables
     finished: bool = False  # if not, it was stopped or is still going, and the boards may not have settled

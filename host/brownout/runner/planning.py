@@ -135,9 +135,12 @@ def _describe_fit(planned: PlannedRun) -> dict[str, Any]:
         entries["own_names"] = {board: own_name for own_name, board in own_names.items()}
     # A campaign that allows idle faults cannot tell by its faults whether it has reached its conditions.
     if campaign.checks.allow_idle_faults and plan.rung in ("virtual", "bench") and not plan.needs_chance:
-        from ..labs.simulated.counterpart import list_simulated_violations
+        from ..labs.simulated.counterpart import simulate_counterpart
 
-        entries["fails_in_simulator"] = list_simulated_violations(request.campaign, plan, request.firmware)
+        counterpart = simulate_counterpart(request.campaign, plan, request.firmware)
+        entries["fails_in_simulator"] = counterpart.violated
+        if counterpart.divergence is not None:
+            entries["divergence_in_simulator"] = counterpart.divergence
     return entries
 
 

@@ -5,15 +5,18 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ..config.campaign.file import Campaign
+from ..config.campaign.ineffective import list_unread_settings
 from ..config.faults.kinds import JOURNAL_LOSS_KINDS, kinds_where
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import single_board_config
-from .custom_protocols import has_own_code, list_option_values
+from .custom_protocols import custom_protocol_names, has_own_code, list_option_values
 
 RESTARTS = frozenset(kinds_where(lambda kind: bool(kind.power_effect))) - JOURNAL_LOSS_KINDS
 LOSSES, DELAYS = frozenset(("drop", "loss")), frozenset(("hold", "delay"))
 # To a protocol, the kinds of one family look alike.
 FAMILIES = (RESTARTS, LOSSES, DELAYS, frozenset(("split", "isolate", "link_flap", "one_way")))
+# The event loop reads these settings, but they reach a protocol only through one method.
+METHOD_BY_SETTING = {"tick_ms": "on_tick", "catch_up_early": "on_reachable"}
 
 
 def list_excluded_kinds(campaign: Campaign) -> frozenset[str]:
@@ -41,9 +44,21 @@ def list_changed_settings(campaign: Campaign, drawn: Campaign) -> tuple[str, ...
         own_values = list_option_values(campaign, protocol)
         rows += [(f"{protocol}.{name}", own_values.get(name), value) for name, value in values.items()]
     config = single_board_config(campaign.timing)
-    rows += [(name, getattr(config, name, None), value) for name, value in drawn.timing.items()]
+    unread_names = _list_idle_settings(drawn)
+    rows += [
+        (name, getattr(config, name, None), drawn.timing[name]) for name in drawn.timing if name not in unread_names
+    ]
     changes = [f"{name} {own} → {value}" for name, own, value in rows if own != value]
     return (*changes, *(["quicker boots and links ([sim])"] if drawn.sim != campaign.sim else []))
+
+
+def _list_idle_settings(campaign: Campaign) -> set[str]:
+    """The keys of [timing] and [bounds] that make no difference to its protocols."""
+    names = set(list_unread_settings(campaign))
+    if campaign.program is None and custom_protocol_names(campaign) == campaign.protocols:
+        source = "\n".join(campaign.sources.values())
+        names.update(name for name, method in METHOD_BY_SETTING.items() if name not in source and method not in source)
+    return names
 
 
 def pin_settings(campaign: Campaign, drawn: Campaign) -> Campaign:

@@ -1,6 +1,6 @@
 """Shrinks a failure of a user's own firmware in the simulator: its faults, its inputs, its boards and its time.
 
-The limits, the time before the first fault and one fault always stay, so that mended firmware passes the result.
+The limits, the time before the first fault and one fault always stay, so that fixed firmware passes the result.
 """
 
 from __future__ import annotations

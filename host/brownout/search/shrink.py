@@ -20,9 +20,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import takewhile
 
+from ..checkers.analysis.first_violation import rank_violation
 from ..config.campaign.file import Campaign
 from ..config.campaign.plan_file import read_plan
-from ..config.campaign.planner import Plan, plan
+from ..config.campaign.planner import Plan, can_follow_steps, plan
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError
 from ..labs.simulated import require_sim_spec
@@ -81,6 +82,8 @@ class ShrinkResult:
     needs: str = ""  # what the failure needs and that rig lacks, if it is not reliable there
     runs_on_rig: dict[str, int] | None = None  # if it was shrunk on the rig itself: its `runs`, and how many `violated`
     processor_seconds: float = 0.0  # the command fills it in
+    lacks_steps: bool = False  # steps were tried for the rig, but none fail within the faults of the run
+    first_check: str = ""  # the check that the result fails first, and whose story it tells, if that is another
 
 
 class NotReproducedError(UsageError):
@@ -127,7 +130,10 @@ def shrink_run(
 
     def try_steps(failing_plan: Plan, noise: NetworkNoise | None) -> ShrinkResult | None:
         result = _shrink_steps(failing_plan, noise, oracle, target or rig, progress, on_smallest)
-        return result and replace(result, rig=target.name if target else "", seconds=time.monotonic() - started_s)
+        if result is None:
+            return None
+        result = _note_first_check(result, rig)
+        return replace(result, rig=target.name if target else "", seconds=time.monotonic() - started_s)
 
     if (is_aimed or run_plan.steps) and (in_steps := try_steps(run_plan, run.noise)):
         return in_steps
@@ -147,12 +153,21 @@ def shrink_run(
         if in_steps := try_steps(plan(smallest, rig, run_plan.seed), None):
             return replace(in_steps, before=before, window_s=window)
         result = _aim_result(result, oracle, target, progress)
-        result = replace(result, campaign=name_boards_for_rig(result.campaign, target))
+        campaign = name_boards_for_rig(result.campaign, target)
+        result = replace(result, campaign=campaign, lacks_steps=can_follow_steps(run_plan))
         on_smallest(result.campaign, check_name)
     elif target is not None:
         result = replace(result, rig=target.name, needs=TRIAL_BOOTS)
+    result = _note_first_check(result, rig) if can_follow_steps(run_plan) else result
     after = _measure_size(oracle, result.campaign, run_plan.seed)
     return replace(result, after=after, tries=oracle.simulation_count, seconds=time.monotonic() - started_s)
+
+
+def _note_first_check(result: ShrinkResult, rig: Rig) -> ShrinkResult:
+    """One bug often breaks two rules at nearly the same time, and their order may change while it is shrunk."""
+    checks = simulate(plan(result.campaign, rig, 1), rig, traced=False).checks
+    first = min((check for check in checks if check["verdict"] == "invalid"), key=rank_violation, default=None)
+    return result if first is None or first["name"] == result.check else replace(result, first_check=first["name"])
 
 
 def _sort_checks_for_boards(run: FailedRun) -> tuple[str, ...]:
@@ -267,7 +282,7 @@ def _aim_result(
 
 
 def _is_miss_noticed(campaign: Campaign, oracle: FailureOracle, target: Rig) -> bool:
-    """A run on boards is simulated first. That tells a miss from mended code, if the simulation fails with any seed."""
+    """A run on boards is simulated first. That tells a miss from fixed code, if the simulation fails with any seed."""
     sampler = FailureOracle(oracle.rig, oracle.check, list(range(1, SAMPLE_SIZE + 1)))
     is_noticed = has_counterpart(campaign, target.rung) and all(sampler.simulate_each_seed(campaign, SAMPLE_SIZE))
     oracle.simulation_count += sampler.simulation_count

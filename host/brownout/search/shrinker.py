@@ -13,6 +13,7 @@ from ..config.campaign.shared_state import BoardInput
 from ..config.campaign.workload import PlannedOperation
 from ..util.ddmin import minimal_failing_subset
 from .failure_oracle import FailureOracle
+from .fault_lengths import has_longer_faults, keep_fault_lengths
 from .reductions import (
     hurry_campaign,
     remove_board,
@@ -49,6 +50,7 @@ class CampaignShrinker:
         self.oracle = oracle
         self.campaign = campaign
         self._progress = progress
+        self._original = campaign  # no fault may get longer than it is there; it loses the same boards
 
     def run(self) -> None:
         limits = self.campaign.checks
@@ -80,10 +82,12 @@ class CampaignShrinker:
                 )
         self._progress("unhurried", campaign_size(self.campaign))
         for factor in STRETCH_FACTORS:
-            is_short_enough = self.campaign.duration_s * factor <= MAX_STRETCHED_S
-            if is_short_enough and self._accept_candidate_if_failing(stretch_campaign(self.campaign, factor)):
+            stretched = stretch_campaign(self.campaign, factor)
+            if has_longer_faults(stretched, self._original):
+                stretched = keep_fault_lengths(stretched, self.campaign)
+            if self.campaign.duration_s * factor <= MAX_STRETCHED_S and self._accept_candidate_if_failing(stretched):
                 break
-        # With mended code the result has to be valid. That needs the user's own limits, and requests after the faults.
+        # With fixed code the result has to be valid. That needs the user's own limits, and requests after the faults.
         self._accept_candidate_if_failing(replace(self.campaign, checks=limits))
         if self.campaign.workload.operations:
             workload = replace(self.campaign.workload, until_served=True)
@@ -114,7 +118,9 @@ class CampaignShrinker:
                 break
 
     def _accept_candidate_if_failing(self, candidate: Campaign) -> bool:
-        if candidate != self.campaign and self.oracle.still_violates(candidate):
+        if candidate == self.campaign or has_longer_faults(candidate, self._original):
+            return False
+        if self.oracle.still_violates(candidate):
             self.campaign = candidate
             return True
         return False
@@ -203,7 +209,9 @@ class CampaignShrinker:
     def _remove_boards(self) -> None:
         for number in range(self.campaign.boards, 0, -1):
             if self.campaign.boards > 1 and (smaller := remove_board(self.campaign, number)) is not None:
-                self._accept_candidate_if_failing(smaller)
+                original, self._original = self._original, remove_board(self._original, number) or smaller
+                if not self._accept_candidate_if_failing(smaller):
+                    self._original = original
 
     def _simplify_settings(self) -> None:
         if self.campaign.timing and not self._accept_candidate_if_failing(replace(self.campaign, timing={})):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import re
 import warnings
 from collections.abc import Mapping
 from contextlib import redirect_stdout
@@ -16,7 +18,7 @@ from ..config.campaign.planner import Plan, can_follow_steps
 from ..config.rig.file import Rig, load_rig
 from ..errors import RigError, UsageError
 from ..history.causes import Causes, ShrunkSteps, find_first_check
-from ..history.evidence_types import EvidenceType, evidence_time_s, evidence_type
+from ..history.evidence_types import CHANGE_KEY, EvidenceType, evidence_time_s, evidence_type
 from ..history.verdict import VerdictDocument
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import user_code_location
@@ -77,10 +79,10 @@ def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: st
     recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise)
     if (check := find_violated_check(recording.run.history, check_name)) is None:
         return None, False
-    trials = StepTrials(rig, BrokenRule.of(check), FIRST_TRIAL_CALLS)
+    trials = StepTrials(rig, BrokenRule.of(check), FIRST_TRIAL_CALLS, absences=recording.measure_absences())
     drafts = iter_drafts(recording, check)
     if plan.steps:  # the story is that of the campaign's own steps
-        return next(filter(None, (tell_steps(draft, trials) for draft in drafts)), None), False
+        return next(filter(None, (tell_steps(draft, trials, {}) for draft in drafts)), None), False
 
     def allow_more_trials(smallest: Campaign) -> None:
         if len(smallest.steps) <= PROMISING_STEPS:
@@ -88,33 +90,56 @@ def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: st
 
     draft = shrink_steps(drafts, trials, allow_more_trials)
     is_cut_short = trials.is_out_of_calls
-    return None if draft is None else tell_steps(draft, trials), is_cut_short
+    began_ns = recording.run.history.manifest["began_ns"]
+    run_times_s = {label: (at_ns - began_ns) / 1e9 for label, at_ns in recording.step_times_ns.items()}
+    return None if draft is None else tell_steps(draft, trials, run_times_s), is_cut_short
 
 
-def tell_steps(draft: Draft, trials: StepTrials) -> ShrunkSteps | None:
-    """None if they keep the rule, or are none or too many."""
+def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float]) -> ShrunkSteps | None:
+    """None if they keep the rule, or are none or too many. run_times_s: when the failed run took each, by label."""
     narrator = Narrator(draft.campaign)
-    failure = trials.run(draft.campaign, has_ending=draft.needs_ending, is_patient=True, on_injector=narrator.attach)
+    failure = trials.run(
+        draft.campaign,
+        has_ending=draft.needs_ending,
+        is_patient=True,
+        on_injector=narrator.attach,
+        make_testbed=narrator.make_testbed,
+    )
     if failure is None:
         return None
     document = TimeConverter(failure.history).convert_times(check_to_json(failure.check))
     proof = document.get("first", {}).get("proof", [])
     events = [entry for entry in proof if evidence_type(entry) is EvidenceType.EVENT]
-    steps = narrator.tell(failure.history, {(one["board"], one.get("boot"), one.get("sequence")) for one in events})
+    cited_events = {(one["board"], one.get("boot"), one.get("sequence")) for one in events}
+    steps = narrator.tell(failure.history, cited_events, run_times_s, has_ending=draft.needs_ending)
     # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
     is_only_silence = draft.needs_ending and failure.leader.now_ns > 0
     is_too_long = len(steps) > (MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS)
     if is_too_long or not (steps or is_only_silence):
         return None
+    sentence, later_steps = trials.rule.find_in(failure.check) or "", []
+    if draft.needs_ending:
+        violation_s = document.get("first", {}).get("at_s", math.inf) - failure.history.manifest["steps"]["held_s"]
+        later_steps = narrator.tell_ending(_list_failing_boards(failure, sentence, proof), violation_s)
+    if later_steps:  # they tell the same changes as these entries, and more of each
+        proof = [entry for entry in proof if not entry.get(CHANGE_KEY)]
     return ShrunkSteps(
         steps=steps,
+        later_steps=later_steps,
         has_other_arrivals=any(line.turn.is_unnamed for line in narrator.lines),
         board_count=draft.campaign.boards,
         ended_s=failure.leader.now_ns / 1e9,
         ending=_describe_ending(draft) if draft.needs_ending else "",
         proof=_list_proof_in_ending(proof, failure) if draft.needs_ending else [],
-        sentence=trials.rule.find_in(failure.check) or "",
+        sentence=sentence,
     )
+
+
+def _list_failing_boards(failure: Failure, sentence: str, proof: list[dict[str, Any]]) -> set[str]:
+    """Those that the finding names or cites; all, if it has none."""
+    boards = set(failure.history.board_names().values())
+    named = {*re.findall(r"[\w-]+", sentence), *(str(entry.get("board")) for entry in proof)}
+    return boards & named or boards
 
 
 def _describe_ending(draft: Draft) -> str:

@@ -1,4 +1,8 @@
-"""Makes campaigns of a recording's steps, each with another ending, in which the boards run freely. Pure."""
+"""Makes campaigns of a recording's steps, each with another ending, in which the boards run freely. Pure.
+
+The endings are: none, if the violation comes during the steps; a time without faults; and, for a missed deadline, the
+rest of the faults that lasted through it. Each of those comes with a light load, and without any.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +20,7 @@ from ..history.evidence_types import EvidenceType, evidence_type
 from ..history.finding_kinds import FindingKind
 from ..history.types import Check
 from ..labs.simulated.network import NetworkNoise
+from .absences import mark_off_boards
 from .explicit import FailedRun, make_planned_campaign
 from .recording import Recording
 
@@ -47,7 +52,7 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
         timing["catch_up_early"] = 1  # a campaign with steps has to ask for it
     planned = replace(planned, timing={"seed": run_plan.seed, **timing})  # boards keep their random numbers
     if run_plan.steps:  # it is a list of steps already
-        steps = tuple(replace(step, label=label, did=None) for label, step in enumerate(planned.steps))
+        steps = mark_off_boards(replace(step, label=label, did=None) for label, step in enumerate(planned.steps))
         yield from (
             Draft(replace(planned, steps=steps), needs_ending, is_from_file=True) for needs_ending in (False, True)
         )
@@ -78,7 +83,7 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
             yield from iter_until(until_ns, needs_ending=True)
         for_s = round(FAULT_DELAY_S + limit_s + MARGIN_S, 1)
         lasting = [fault for fault in planned.faults if _lasts_through(fault, first["at_s"] - limit_s / 2)]
-        faults = tuple(replace(fault, at_s=0.0, for_s=for_s, when=None) for fault in lasting)
+        faults = tuple(_continue_fault(fault, first["at_s"] - limit_s, for_s) for fault in lasting)
         yield from iter_until(since_ns, needs_ending=True, faults=faults, duration_s=for_s)
     for until_ns in sorted({min(healed_ns, violation_ns), violation_ns, ended_ns}):
         yield from iter_until(until_ns, needs_ending=True)
@@ -113,6 +118,13 @@ def _list_workloads(original: WorkloadPlan, *, avoids_writes: bool) -> list[Work
         return [silent]
     light = replace(silent, operations_per_s=OPERATIONS_PER_S)
     return [silent, light] if avoids_writes else [light, silent]
+
+
+def _continue_fault(fault: FaultSpec, from_s: float, max_for_s: float) -> FaultSpec:
+    """What was left of the fault at that time. The boards' clocks stand still while it is put in place."""
+    left_s = fault.for_s - max(0.0, from_s - fault.at_s)
+    for_s = max_for_s if FOR_GOOD in fault.parameters else min(max_for_s, round(FAULT_DELAY_S + left_s, 3))
+    return replace(fault, at_s=0.0, for_s=for_s, when=None)
 
 
 def _lasts_through(fault: FaultSpec, at_s: float) -> bool:

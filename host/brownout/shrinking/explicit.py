@@ -135,7 +135,7 @@ def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread
         ),
         faults=faults,
         names=tuple(board.name for board in run_plan.boards),
-        # A shrunk campaign may keep a single operation, or none, and has to be valid once the bug is mended.
+        # A shrunk campaign may keep a single operation, or none, and has to be valid once the bug is fixed.
         checks=replace(CheckLimits(**run_plan.checks), operations_at_least=0, allow_idle_faults=True),
         **{name: getattr(run_plan, name) for name in COPIED_FIELDS},
     )

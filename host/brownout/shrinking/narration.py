@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterator, Mapping
 from hashlib import sha256
+from itertools import groupby
 from typing import Literal
 
 from ..checkers import evidence
 from ..config.campaign.led_steps import OFF, ON, RESET, TORN, WIPED
+from ..execution.steps.leader import NS_PER_MS
 from ..execution.steps.post import Letter
 from ..history.causes import ToldStep
 from ..history.types import History
@@ -16,49 +19,132 @@ from ..protocols.hooks import STARTED_EVENT
 from ..protocols.registry import MESSAGE_IDS, MESSAGES, PROTOCOLS
 from ..util.plurals import join_names
 from ..util.value_changes import describe_value_changes, format_value
+from .missed_messages import Gap, MissedMessages
 from .stored_words import describe_contents, describe_writes
-from .watch import Line, StepWatch
+from .watch import InputWatch, Line
 
 ROUTINE_EVENTS = ("boot", "connected", "digest", "metrics", "rejected", "update_held", "submitted", STARTED_EVENT)
 MAX_EVENTS = 2  # of one line
 MAX_BODY_LENGTH = 200
+MAX_ALIKE_LINES = 3  # a change that comes more often by itself is told once for each row of such changes
+MAX_LATER_LINES = 40  # after the steps; of more, the middle is left out
 ORDER_S = 1e-6  # steps at one time are this far apart in the story, so that sorting keeps their order
 SAME_TIME_S = 0.0005  # the story shows whole milliseconds
 POWER_WORDS = {OFF: "loses power", WIPED: "loses power, and its journal", ON: "restarts", RESET: "restarts"}
 
 
-class Narrator(StepWatch):
-    """Call `tell` after the trial that it has watched."""
+class Narrator(InputWatch):
+    """Call `tell` after the trial that it has watched, and then `tell_ending` if that had one."""
 
-    def tell(self, history: History, cited_events: set[tuple[str, int, int]]) -> list[ToldStep]:
-        """cited_events: those in the proof of the violation, each by its board, boot and number."""
-        self._history, self._cited_events = history, cited_events
+    def tell(
+        self,
+        history: History,
+        cited_events: set[tuple[str, int, int]],
+        run_times_s: Mapping[int, float],
+        *,
+        has_ending: bool,
+    ) -> list[ToldStep]:
+        """cited_events: those in the proof of the violation, each by its board, boot and number.
+
+        run_times_s: by the label of a step, its time in the failed run.
+        """
+        self._history, self._cited_events, self._run_times_s = history, cited_events, run_times_s
         # Built-in protocols say in their events what they do.
         self._built_in_names = {name for name in self._state_names if "." in name and "._" not in name}
         self._state_names = {name for name in self._state_names if "." not in name}
         self._told_letters: set[Letter] = set()
         self._repeats: dict[int, list[Line]] = {}  # by the id of a line: the earlier ones that it stands for
         self._events = {(event.board, event.boot, event.sequence): event for event in history.events}
-        told, sent_s = [], dict[Letter, float]()
-        for index, line in enumerate(self._select_lines()):
-            at_s = line.at_ns / 1e9 + index * ORDER_S
-            sent_s |= dict.fromkeys(line.turn.sent, at_s)
-            label, action = self._describe_action(line)
-            effects = "; ".join(self._iter_effects(line))
-            letter, step = line.turn.received, line.turn.step
-            told.append(
-                ToldStep(
-                    boards=[line.turn.board],
-                    at_s=at_s,
-                    label=label,
-                    action=action,
-                    effects=effects,
-                    sources=[letter.sender] if letter else [],
-                    sent_s=sent_s.get(letter, letter.sent_ns / 1e9) if letter else None,
-                    is_fault=bool(line.stop or (not line.turn.is_unnamed and (step.power or step.again or step.older))),
-                )
-            )
+        self._missed = MissedMessages(self.leader, self._campaign.leading, has_ending=has_ending)
+        selected_ids = set(map(id, self._fold_routine(self._select_lines())))
+        gaps = {gap.letters[0]: gap for gap in self._missed.list_gaps()}
+
+        # A gap is told right after the turn in which its first message was sent.
+        told: list[ToldStep] = []
+        sent_s: dict[Letter, float] = {}
+        for line in self.lines:
+            if id(line) in selected_ids:
+                told.append(self._tell_line(line, len(told), sent_s))
+                sent_s |= dict.fromkeys(line.turn.sent, told[-1]["at_s"])
+            for gap in filter(None, map(gaps.get, line.turn.sent)):
+                told.append(self._tell_gap(gap, len(told)))
         return _join_alike(told)
+
+    def tell_ending(self, boards: Collection[str], until_s: float) -> list[ToldStep]:
+        """Each change of these boards after the steps, up to that time of the story."""
+        released_ns = self._injector.steps_record["released_ns"] or 0
+        for line in self.later_lines:
+            line.at_ns = self.leader.now_ns + max(0, line.at_ns - released_ns)
+        own_lines = (line for line in self.later_lines if line.turn.board in boards and self._has_effect(line))
+        lines = self._fold_routine([line for line in own_lines if line.at_ns <= until_s * 1e9 + NS_PER_MS])
+        told = _join_alike([self._tell_line(line, index, {}) for index, line in enumerate(lines)])
+        for step in told:  # only the arrivals were watched
+            step["sent_s"] = step["at_s"] if step["sources"] else None
+        if (omitted_count := len(told) - MAX_LATER_LINES) <= 1:
+            return told
+        half, text = MAX_LATER_LINES // 2, f"{omitted_count} further changes follow"
+        omission = _make_plain_step([], told[half]["at_s"], text, text)
+        return [*told[:half], omission, *told[-half:]]
+
+    def _tell_line(self, line: Line, index: int, sent_s: Mapping[Letter, float]) -> ToldStep:
+        label, action = self._describe_action(line)
+        letter, step = line.turn.received, line.turn.step
+        told = ToldStep(
+            boards=[line.turn.board],
+            at_s=line.at_ns / 1e9 + index * ORDER_S,
+            label=label,
+            action=action + self._describe_repeats(line),
+            effects="; ".join(self._iter_effects(line)),
+            sources=[letter.sender] if letter else [],
+            sent_s=sent_s.get(letter, letter.sent_ns / 1e9) if letter else None,
+            is_fault=bool(line.stop or (not line.turn.is_unnamed and (step.power or step.again or step.older))),
+        )
+        if step.power and step.label in self._run_times_s:
+            told["origin"] = {"at_s": self._run_times_s[step.label], "boards": [line.turn.board], "is_power": True}
+        return told
+
+    def _tell_gap(self, gap: Gap, index: int) -> ToldStep:
+        label, text = self._missed.describe(gap, self._describe_content)
+        told = _make_plain_step([gap.receiver], gap.from_ns / 1e9 + index * ORDER_S, label, text)
+        told["is_fault"] = True
+        if not gap.is_off and (at_s := self._run_times_s.get(gap.letters[0].sent_in)) is not None:
+            told["origin"] = {"at_s": at_s, "boards": [gap.receiver, *gap.senders], "is_power": False}
+        return told
+
+    def _fold_routine(self, lines: list[Line]) -> list[Line]:
+        """A counter that goes up with each beacon would bury the story. Between two other lines it gets only one."""
+        sorts = {id(line): self._find_routine_sort(line) for line in lines}
+        counts = Counter(filter(None, sorts.values()))
+        folded: list[Line] = []
+        for is_routine, group in groupby(lines, key=lambda line: counts[sorts[id(line)]] > MAX_ALIKE_LINES):
+            if not is_routine:
+                folded += group
+                continue
+            latest: dict[Hashable, Line] = {}
+            for line in group:
+                if (earlier := latest.pop(sorts[id(line)], None)) is not None:
+                    self._merge_into(line, earlier)
+                latest[sorts[id(line)]] = line
+            folded += latest.values()
+        return folded
+
+    def _find_routine_sort(self, line: Line) -> Hashable:
+        """What lines must share to be folded. None if a step names this one, or it does more than change values."""
+        turn = line.turn
+        is_cited = any((turn.board, *event) in self._cited_events for event in line.events)
+        if line.stop or line.answered or is_cited or not (turn.is_unnamed or turn.step.wait_ms is not None):
+            return None
+        message = turn.received and (turn.received.kind, turn.received.sender)
+        names = tuple(name for name in line.changed_names if name in self._observed_names | self._state_names)
+        return turn.board, message, turn.step.request if message is None else None, line.timers, names
+
+    def _merge_into(self, line: Line, earlier: Line) -> None:
+        self._repeats[id(line)] = [*self._repeats.get(id(earlier), ()), earlier, *self._repeats.get(id(line), ())]
+        # A value that goes to and fro would seem not to have changed, so it keeps its last change.
+        line.old = line.old | {
+            name: earlier.old[name] for name in earlier.changed_names if earlier.old[name] != line.new.get(name)
+        }
+        line.events = earlier.events + line.events
 
     def _select_lines(self) -> list[Line]:
         selected: list[Line] = []
@@ -69,8 +155,7 @@ class Narrator(StepWatch):
             elif line.turn.step.power == ON and last.turn.step.power == OFF and last.at_ns == line.at_ns:
                 selected[-1] = line  # a power cut is told with the boot that follows it at once
             elif _is_repetition(last, line):
-                self._repeats[id(line)] = [*self._repeats.get(id(last), ()), last]
-                line.old, line.events = last.old, last.events + line.events
+                self._merge_into(line, last)
                 selected[-1] = line
             else:
                 selected.append(line)
@@ -95,7 +180,7 @@ class Narrator(StepWatch):
 
     def _has_effect(self, line: Line) -> bool:
         is_cited = any((line.turn.board, *event) in self._cited_events for event in line.events)
-        has_changed = not (self._observed_names or self._state_names).isdisjoint(line.changed_names)
+        has_changed = not (self._observed_names | self._state_names).isdisjoint(line.changed_names)
         return bool(line.stop or line.answered or is_cited or has_changed or self._describe_writes(line))
 
     def _describe_writes(self, line: Line) -> str:
@@ -103,14 +188,22 @@ class Narrator(StepWatch):
 
     def _describe_action(self, line: Line) -> tuple[str, str]:
         """In a word or two, and in full."""
+        names = join_names([repr(name) for name in line.timers]) if line.timers else ""
+        timers = f"runs its {'timer' if len(line.timers) == 1 else 'timers'} {names}" if names else ""
+        if line.turn.step.wait_ms is not None and line.turn.received is None:
+            return timers or "lets time pass", timers or "lets time pass"
+        label, action = self._describe_input(line)
+        return label, f"{timers}, and {action}" if timers else action
+
+    def _describe_input(self, line: Line) -> tuple[str, str]:
         step = line.turn.step
         if (letter := line.turn.received) is not None:
             head = "gets"
             if not line.turn.is_unnamed and (step.again or step.older):
                 head = "gets a copy of" if step.again else "gets an old"
-            is_own = any(letter.kind in PROTOCOLS[name].handled_messages for name in self._own_protocols)
-            content = _describe_content(letter, self._history.board_names(), is_own=is_own)
-            return f"{head} {letter.kind}", f"{head} {letter.kind}{content}"
+            delay_ms = 0 if step.again else self._missed.measure_delay_ms(letter)
+            delay = f", sent {delay_ms} ms earlier," if delay_ms else ""
+            return f"{head} {letter.kind}", f"{head} {letter.kind}{self._describe_content(letter)}{delay}"
         if step.request is not None:
             entry = {"operation": step.request, "key": step.key, "value": step.value, "expected": step.expected}
             head = "is asked again to" if step.again else "is asked to"
@@ -119,15 +212,17 @@ class Narrator(StepWatch):
             text = POWER_WORDS[step.power]
         elif step.drift_ppm is not None:
             text = f"has a clock that gains {step.drift_ppm / 1e4:g} % and is {step.ahead_ms} ms ahead"
-        elif step.connects:
-            text = "connects"
-        elif step.wait_ms is None:
-            text = "starts"
         else:
-            text = "lets time pass" if line.timer is None else f"runs its timer {line.timer!r}"
-        if repeats := self._repeats.get(id(line)):
-            return text, f"{text} ({len(repeats) + 1} times since {repeats[0].at_ns / 1e9:.3f} s)"
+            text = "connects" if step.connects else "starts"
         return text, text
+
+    def _describe_repeats(self, line: Line) -> str:
+        repeats = self._repeats.get(id(line))
+        return f" ({len(repeats) + 1} times since {repeats[0].at_ns / 1e9:.3f} s)" if repeats else ""
+
+    def _describe_content(self, letter: Letter) -> str:
+        is_own = any(letter.kind in PROTOCOLS[name].handled_messages for name in self._own_protocols)
+        return _describe_content(letter, self._history.board_names(), is_own=is_own) if letter.kind else ""
 
     def _iter_effects(self, line: Line) -> Iterator[str]:
         names = [name for name in line.changed_names if name in self._observed_names | self._state_names]
@@ -170,6 +265,12 @@ class Narrator(StepWatch):
         return [key for key in arrived if key in self._cited_events or self._events[key].kind not in ROUTINE_EVENTS]
 
 
+def _make_plain_step(boards: list[str], at_s: float, label: str, action: str) -> ToldStep:
+    return ToldStep(
+        boards=boards, at_s=at_s, label=label, action=action, effects="", sources=[], sent_s=None, is_fault=False
+    )
+
+
 def _join_alike(steps: list[ToldStep]) -> list[ToldStep]:
     """Makes one step of a message that several boards get at one time, or that one board gets from several."""
     joined = steps[:1]
@@ -198,7 +299,7 @@ def _is_repetition(last: Line, line: Line) -> bool:
             return False
         if any(letter.delivered_ns is not None for letter in one.turn.sent):
             return False
-    return (last.timer, last.changed_names) == (line.timer, line.changed_names)
+    return (last.timers, last.changed_names) == (line.timers, line.changed_names)
 
 
 def _describe_content(letter: Letter, board_names: Mapping[int, str], *, is_own: bool) -> str:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Iterator
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
+from operator import itemgetter
 from typing import Any
 
 from brownout_node import hooks
@@ -16,6 +18,8 @@ from ..config.campaign.planner import Plan
 from ..config.rig.file import Rig
 from ..consistency.workloads import client_operations, operation_id
 from ..contracts import Progress, quiet
+from ..execution.session import RunSession
+from ..execution.steps.injector import StepInjector
 from ..execution.steps.leader import NS_PER_MS
 from ..execution.steps.post import Letter, Post
 from ..labs.simulated.board import SimBoard
@@ -23,7 +27,8 @@ from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import simulate
 from ..labs.simulated.testbed import SimTestbed
 from ..labs.simulated.world import HOST_SOURCE
-from .link_record import LinkRecord
+from .absences import USUAL_TRANSIT_MS, Absences, mark_off_boards, measure_steps
+from .link_record import FOR_EVER_NS, LinkFaults, LinkRecord
 
 
 class Recording:
@@ -44,34 +49,71 @@ class Recording:
         self._operation_names = {operation_id(name, plan.protocols): name for name in reversed(list(names))}
         make_testbed = partial(_RecordedTestbed, self)
         self.plan = plan
+        self.noisy_until_ns = 0  # until then, the network may lose or delay any message by itself
+        self.step_times_ns: dict[int, int] = {}  # by label, for the steps that have been listed
         self.run = simulate(
-            plan, rig, weather=noise, traced=False, checked=False, make_testbed=make_testbed, progress=progress
+            plan,
+            rig,
+            weather=noise,
+            traced=False,
+            checked=False,
+            course=self._create_session,
+            make_testbed=make_testbed,
+            progress=progress,
         )
+
+    def _create_session(self, *arguments: Any) -> RunSession:
+        self._session = RunSession(*arguments)
+        return self._session
+
+    @cached_property
+    def _link_faults(self) -> LinkFaults:
+        network = self.plan.network
+        max_usual_ns = round((USUAL_TRANSIT_MS + (network.worst_conditions[0] if network else 0.0)) * NS_PER_MS)
+        ended_ns = self.run.history.manifest["ended_ns"]
+        return self.links.measure(self._post.letters, ended_ns, max_usual_ns, self.noisy_until_ns)
+
+    def measure_absences(self) -> Absences:
+        """For how long the run's boards were off, and its links silent."""
+        if self.plan.steps and isinstance(injector := self._session.injector, StepInjector):
+            return measure_steps(injector.leader, self.plan.leading)
+        return self._link_faults.absences
 
     def measure_leading(self) -> Leading:
         """What the run's faults have done to its messages."""
-        letters = self._post.letters
-        leading = self.links.measure(letters, self.run.history.manifest["ended_ns"])
+        letters, leading = self._post.letters, self._link_faults.leading
         if self.plan.program is None:
             return leading
         return replace(leading, message_types=tuple(sorted({letter.kind for letter in letters})))
 
     def list_steps(self, until_ns: int) -> list[Step]:
         """The steps up to that time, with the waits between them, and each with its own label."""
-        return [replace(step, label=label) for label, step in enumerate(self._iter_steps(until_ns))]
+        steps = []
+        for label, (at_ns, step) in enumerate(self._iter_steps(until_ns)):
+            steps.append(replace(step, label=label))
+            self.step_times_ns[label] = at_ns
+        return list(mark_off_boards(steps))
 
-    def _iter_steps(self, until_ns: int) -> Iterator[Step]:
+    def _iter_steps(self, until_ns: int) -> Iterator[tuple[int, Step]]:
+        """Each with its time. A wait ends when a link becomes faulty or sound, so that it has one set of those."""
         now_ns = min(self.first_boots_ns.values(), default=0)
         for board, boot_ns in self.first_boots_ns.items():
-            yield Step(board=board, late_ms=(boot_ns - now_ns) / NS_PER_MS)
-        for at_ns, step in self.timed_steps:
+            yield now_ns, Step(board=board, late_ms=(boot_ns - now_ns) / NS_PER_MS)
+        spans_by_link = self._link_faults.spans
+        edges = sorted((at_ns, link) for link, spans in spans_by_link.items() for span in spans for at_ns in span)
+        faulty_links: tuple[str, ...] = ()
+        entries: Iterator[tuple[int, str | Step]] = heapq.merge(edges, self.timed_steps, key=itemgetter(0))
+        for at_ns, entry in entries:
             if at_ns > until_ns:
                 break
             if at_ns > now_ns:
-                yield Step(wait_ms=(at_ns - now_ns) / NS_PER_MS)
+                yield now_ns, Step(wait_ms=(at_ns - now_ns) / NS_PER_MS, faulty_links=faulty_links)
                 now_ns = at_ns
-            yield step
-        yield Step(wait_ms=max(0, until_ns - now_ns) / NS_PER_MS)
+            if isinstance(entry, str):
+                faulty_links = tuple(sorted({*faulty_links} ^ {entry}))
+            else:
+                yield now_ns, replace(entry, faulty_links=faulty_links) if faulty_links else entry
+        yield now_ns, Step(wait_ms=max(0, until_ns - now_ns) / NS_PER_MS, faulty_links=faulty_links)
 
     def note_sent(self, board: str, address: int, data: bytes, at_ns: int) -> None:
         for letter in self._post.add(board, address, data, 0, at_ns):
@@ -110,6 +152,13 @@ class _RecordedTestbed(SimTestbed):
     def __init__(self, recording: Recording, *arguments: Any, **options: Any) -> None:
         self._recording = recording
         super().__init__(*arguments, **options)
+        network, links = self.world.network, self.plan.network
+        network.rules_listener = lambda pairs: recording.links.note_rules(pairs, self.engine.now_ns)
+        if links is not None and any(links.worst_conditions):
+            recording.noisy_until_ns = FOR_EVER_NS
+        elif not network.noise.is_disabled:
+            until_s = network.noise.until_s
+            recording.noisy_until_ns = FOR_EVER_NS if until_s is None else round(until_s * 1e9)
 
     def _make_board(self, *arguments: Any) -> SimBoard:
         return _RecordedBoard(self._recording, *arguments)

@@ -9,15 +9,16 @@ from dataclasses import replace
 from itertools import groupby
 
 from ..config.campaign.file import Campaign
-from ..config.campaign.led_steps import OFF, ON, TORN, WIPED, Step
+from ..config.campaign.led_steps import OFF, ON, TORN, WIPED, Step, split_link
 from ..util.ddmin import minimal_failing_subset
 from .endings import Draft, hurry_ending
+from .faulty_links import keep_faulty_links, keep_what_has_acted, limit_losses_to_steps, list_faulty_links
 from .trials import StepTrials
 from .watch import StepWatch
 
 # Once boards run freely, the seed decides their timing. A failure that comes only then must not depend on it.
 ENDING_SEEDS = (1, 2, 3, 4, 5)
-NO_STEP = Step(wait_ms=0.0)  # a campaign without steps would not be led
+NO_STEP = Step(wait_ms=0.0)  # a campaign without steps would not be replayed
 SHORT_WAIT_MS = 5.0
 FEW_STEPS = 20  # with no more than these, the shortcuts for long lists are not worth their trials
 LAST_INPUT_COUNT = 3  # a power cut is tried after earlier inputs of the same sorts as so many of the last before it
@@ -127,6 +128,7 @@ class StepShrinker:
 
     def _shrink(self) -> None:
         self._remove_beginning()
+        self._try_healing(lambda _step, _link: False)
         self._remove_idle_steps()
         self._cut_power_sooner()
         self._remove_short_waits()
@@ -141,9 +143,12 @@ class StepShrinker:
             self._join_waits()
             size = len(self._steps)
             self._remove_boards()
+            self._heal_links()
             self._move_waits()
         self._shorten_waits()
         self._simplify_steps()
+        self._heal_idle_links()
+        self._shorten_link_limits()
         for fault in self.campaign.faults:
             others = tuple(other for other in self.campaign.faults if other is not fault)
             self.try_campaign(replace(self.campaign, faults=others))
@@ -153,7 +158,7 @@ class StepShrinker:
 
         is_free: it is tried even if the trials are exhausted.
         """
-        key = hash((campaign.steps, campaign.boards, repr(campaign.faults)))
+        key = hash((campaign.steps, campaign.boards, repr(campaign.faults), campaign.leading))
         if key in self._passing or (self._trials.is_exhausted and not is_free):
             return False
         for seed in self._seeds:
@@ -244,18 +249,51 @@ class StepShrinker:
     def _remove_boards(self) -> None:
         """The last board goes, and with it perhaps the steps that only a larger quorum needed."""
         while (campaign := self.campaign).boards > 3 and not (campaign.network or campaign.sites or campaign.faults):
-            steps = tuple(step for step in self._steps if f"b{campaign.boards}" not in step.boards) or (NO_STEP,)
-            voters, learners = min(campaign.voters, campaign.boards - 1), max(0, campaign.learners - 1)
-            if not self.try_campaign(replace(campaign, steps=steps, voters=voters, learners=learners, serial_only=0)):
+            if not self.try_campaign(_remove_last_board(campaign)):
                 return
+
+    # Fewer faults of links.
+
+    def _try_healing(self, is_kept: Callable[[Step, str], bool]) -> bool:
+        healed = keep_faulty_links(self.campaign, is_kept)
+        return healed == self.campaign or self.try_campaign(healed)
+
+    def _heal_idle_links(self) -> None:
+        if list_faulty_links(self.campaign) and not self._trials.is_exhausted:
+            watch = StepWatch(self.campaign)
+            self._trials.run(self.campaign, has_ending=False, on_injector=watch.attach)
+            if (healed := keep_what_has_acted(self.campaign, watch.leader)) != self.campaign:
+                self.try_campaign(healed)
+
+    def _heal_links(self) -> None:
+        """Keeps only the links that have to be faulty, and only in the steps in which they have to."""
+
+        def fails_with_links(links: list[str]) -> bool:
+            return self._try_healing(lambda _step, link: link in links)
+
+        def fails_in_steps(labels: list[int]) -> bool:
+            return self._try_healing(lambda step, _link: step.label in labels)
+
+        self._heal_idle_links()
+        minimal_failing_subset(list_faulty_links(self.campaign), fails_with_links, lambda: self._trials.is_exhausted)
+        labels = [step.label for step in self._steps if step.faulty_links]
+        minimal_failing_subset(labels, fails_in_steps, lambda: self._trials.is_exhausted)
+        self._join_waits()
+
+    def _shorten_link_limits(self) -> None:
+        shorter = limit_losses_to_steps(keep_faulty_links(self.campaign, lambda _step, _link: True))
+        if shorter != self.campaign:
+            self.try_campaign(shorter)
 
     # Fewer and shorter waits.
 
     def _join_waits(self) -> None:
-        """Makes one wait of those that follow each other. The boards do just the same."""
+        """Makes one wait of those that follow each other under the same faults. The boards do just the same."""
         steps: list[Step] = []
         new_labels: dict[int | None, int] = {}
-        for is_wait, group in groupby(self._steps, key=lambda step: step.wait_ms is not None):
+        for (is_wait, _links), group in groupby(
+            self._steps, key=lambda step: (step.wait_ms is not None, step.faulty_links)
+        ):
             if is_wait:
                 waits = list(group)
                 new_labels |= {wait.label: waits[0].label for wait in waits}
@@ -267,15 +305,19 @@ class StepShrinker:
     def _remove_short_waits(self) -> None:
         """The time that messages took seldom matters. It is added to the next longer wait."""
         sending_labels = {step.sent_in for step in self._steps}
-        steps, saved_ms = [], 0.0
+        steps, saved = [], list[Step]()
         for step in self._steps:
+            # Time is not moved into a fault, or out of one.
+            if saved and (step.power or (step.wait_ms is not None and step.faulty_links != saved[0].faulty_links)):
+                steps.append(_add_waits(*saved))
+                saved = []
             if step.wait_ms is None:
                 steps.append(step)
             elif step.wait_ms < SHORT_WAIT_MS and step.label not in sending_labels:
-                saved_ms += step.wait_ms
+                saved.append(step)
             else:
-                steps.append(_add_waits(step, Step(wait_ms=saved_ms)))
-                saved_ms = 0.0
+                steps.append(_add_waits(step, *saved))
+                saved = []
         self._try_steps(steps)
 
     def _list_waits(self) -> list[Step]:
@@ -308,13 +350,30 @@ class StepShrinker:
 
 
 def _add_waits(*waits: Step) -> Step:
-    return replace(waits[0], wait_ms=round(sum(wait.wait_ms or 0.0 for wait in waits), 6))
+    """The sum has only the faults that all of them have, so that none gets longer."""
+    wait_ms = round(sum(wait.wait_ms or 0.0 for wait in waits), 6)
+    lasting = [wait for wait in waits if wait.wait_ms] or waits
+    links = tuple(link for link in lasting[0].faulty_links if all(link in wait.faulty_links for wait in lasting))
+    known_off_boards = [wait.off_boards for wait in lasting if wait.off_boards is not None]
+    off_boards = frozenset.intersection(*known_off_boards) if known_off_boards else None
+    return replace(waits[0], wait_ms=wait_ms, faulty_links=links, off_boards=off_boards)
+
+
+def _remove_last_board(campaign: Campaign) -> Campaign:
+    board = f"b{campaign.boards}"
+    campaign = keep_faulty_links(campaign, lambda _step, link: board not in split_link(link))
+    steps = tuple(step for step in campaign.steps if board not in step.boards) or (NO_STEP,)
+    voters, learners = min(campaign.voters, campaign.boards - 1), max(0, campaign.learners - 1)
+    return replace(campaign, steps=steps, voters=voters, learners=learners, serial_only=0)
 
 
 def _list_plainer_steps(step: Step) -> list[Step]:
     """The plainest first."""
     if step.wait_ms is not None:
-        return [replace(step, wait_ms=time_ms) for time_ms in _list_rounder_times(step.wait_ms)]
+        times_ms = _list_rounder_times(step.wait_ms)
+        if step.faulty_links or step.off_boards:  # a fault must not get longer
+            times_ms = [10 * math.floor(step.wait_ms / 10), math.floor(step.wait_ms)]
+        return [replace(step, wait_ms=time_ms) for time_ms in times_ms]
     if step.late_ms is not None:
         return [replace(step, late_ms=time_ms) for time_ms in _list_rounder_times(step.late_ms)]
     if step.power in (TORN, WIPED):

@@ -1,4 +1,4 @@
-"""Leads simulated boards through a campaign's steps, and says whether they break the rule that a run has broken."""
+"""Replays a campaign's steps on simulated boards, and says whether they break the rule that a run has broken."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ from ..execution.steps.post import Letter
 from ..history.finding_kinds import FindingKind
 from ..history.types import Check, History
 from ..labs.simulated.runs import simulate
+from ..labs.simulated.testbed import SimTestbed
+from .absences import USUAL_TRANSIT_MS, Absences
 
 SETUP_CALLS = 300  # what it costs to start and check a run, in calls of the simulator
-USUAL_TRANSIT_MS = 60.0  # a message that takes longer counts as delayed; a board may erase its flash for nearly as long
 BUILT_IN_CHECKS = frozenset(row.name for row in (*LEADING_ROWS, *TRAILING_ROWS)) - {"crashes"}
 # What differs between two violations of one rule: texts in quotes, lists, and words that have a digit.
 PARTICULARS = re.compile(r"'[^']*'|\[.*\]|\{.*\}|\w*\d\w*|None|s\b|\W")
@@ -107,6 +108,7 @@ class StepTrials:
     """Tries lists of steps against one broken rule.
 
     max_calls: limits the work, in calls of the simulator, so that every machine comes to the same result.
+    absences: those of the failed run. Steps with longer ones do not count as failing.
     """
 
     rig: Rig
@@ -115,6 +117,7 @@ class StepTrials:
     is_out_of_time: Callable[[], bool] = lambda: False
     on_trial: Callable[[], None] = lambda: None
     call_count: int = 0
+    absences: Absences | None = None
 
     @property
     def is_out_of_calls(self) -> bool:
@@ -132,6 +135,7 @@ class StepTrials:
         has_ending: bool = True,
         is_patient: bool = False,
         on_injector: Callable[[StepInjector], None] = lambda _injector: None,
+        make_testbed: Callable[..., SimTestbed] = SimTestbed,
     ) -> Failure | None:
         """None if the rule holds. The seed acts only after the steps.
 
@@ -155,14 +159,20 @@ class StepTrials:
         self.on_trial()
         self.call_count += SETUP_CALLS
         try:
-            run = simulate(plan(campaign, self.rig, seed), self.rig, traced=False, checked=False, course=make_session)
+            run_plan = plan(campaign, self.rig, seed)
+            run = simulate(
+                run_plan, self.rig, traced=False, checked=False, course=make_session, make_testbed=make_testbed
+            )
             self.call_count += run.calls
             check = find_violated_check(run.history, self.rule.check)
         except (RigError, UsageError):  # a user's check may count on something that is left out
             return None
         if check is None or self.rule.find_in(check) is None or "steps" not in run.history.manifest:
             return None
-        return Failure(sessions[0].injector.leader, check, run.history)
+        leader, boards = sessions[0].injector.leader, [board.name for board in run_plan.boards]
+        if self.absences is not None and not self.absences.cover(leader, campaign.leading, boards):
+            return None
+        return Failure(leader, check, run.history)
 
 
 def keeps_assumptions(campaign: Campaign, leader: Leader, letter: Letter) -> bool:
@@ -175,9 +185,10 @@ def keeps_assumptions(campaign: Campaign, leader: Leader, letter: Letter) -> boo
     is_copy = letter.delivered_ns is not None
     if is_copy or (leading is None and {"hold", "delay"}.isdisjoint(campaign.explore_without)):
         return True
-    if (leading is None or leading.in_order) and leader.post.is_overtaken(letter):
+    if leader.post.is_overtaken(letter) and leader.keeps_order(letter):
         return False
     max_transit_ms = USUAL_TRANSIT_MS + (campaign.network.worst_conditions[0] if campaign.network else 0.0)
     if leading is not None:
-        max_transit_ms = max(max_transit_ms, leading.arrive_within_ms)
+        link_limits_ms = [link.arrive_within_ms or 0 for link in leading.link if link.name == letter.link]
+        max_transit_ms = max(max_transit_ms, leading.arrive_within_ms, *link_limits_ms)
     return leader.now_ns - letter.sent_ns <= max_transit_ms * NS_PER_MS

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
+from brownout_node.core import schema
+
 from ..config.campaign.file import Campaign
-from ..config.campaign.led_steps import ON, RESET
+from ..config.campaign.led_steps import ON, RESET, Step
 from ..execution.steps.injector import StepInjector
 from ..execution.steps.leader import Turn
 from ..execution.steps.post import Letter
@@ -16,11 +20,13 @@ from ..labs.simulated.board import SimBoard
 from ..labs.simulated.observer import copy_plain_value
 from ..labs.simulated.testbed import SimTestbed
 from ..protocols.programs.journal_store import LAST_KEY
-from ..protocols.registry import custom_protocols
+from ..protocols.registry import OPERATIONS, custom_protocols
 from .stored_words import FIRST_OWN_KEY
+from .watched_boards import BoardInput, WatchedTestbed
 
 Values = dict[str, Any]
 DIGEST_ATTRIBUTE = "_digest_reported"  # Brownout adds it to a protocol that promises to converge
+NO_IMPACT, SENDS, CHANGES = range(3)  # what a timer or a tick has done
 
 
 @dataclass
@@ -31,7 +37,7 @@ class Line:
     at_ns: int
     old: Values
     new: Values
-    timer: object = None  # the name of one that has expired
+    timers: tuple[object, ...] = ()  # the names of those that have acted; only an InputWatch knows them
     journal: dict[int, bytes | None] = field(default_factory=dict)  # after a restart: what users' code has stored
     stop: str = ""  # why the board did not finish the turn
     events: list[tuple[int, int]] = field(default_factory=list)  # their boots and numbers
@@ -59,7 +65,8 @@ class StepWatch:
     def attach(self, injector: StepInjector) -> None:
         assert isinstance(injector.testbed, SimTestbed)
         self._injector, self._boards = injector, injector.testbed.world.boards
-        injector.leader.on_turn = self._on_turn
+        self.leader = injector.leader
+        self.leader.on_turn = self._on_turn
 
     def _on_turn(self, turn: Turn) -> None:
         board, old = self._boards[turn.board], self._values.get(turn.board)
@@ -68,17 +75,14 @@ class StepWatch:
         if board.node is None:
             line.stop = "" if turn.step.power else "crashes" if board.crashes else "loses power inside a write"
         else:
-            line.timer = board.hooks and board.hooks.expired_name
             boot = board.node.boot
             if turn.step.power in (ON, RESET) and board.journal is not None:
-                line.journal = {key: board.journal.get(key) for key in board.journal.keys(FIRST_OWN_KEY, LAST_KEY)}
+                line.journal = _read_own_records(board.journal)
             first_event = self._last_events.get((turn.board, boot), 0) + 1
             line.events = [(boot, number) for number in range(first_event, board.telemetry.sequence + 1)]
             self._last_events[turn.board, boot] = board.telemetry.sequence
-            # A number that is only ever set to the present time, or a later one, is a deadline or a time stamp.
-            for name in line.changed_names if not turn.step.power else ():
-                if not _is_time(new[name], line.old[name], board.node.now_ms):
-                    self._state_names.add(name)
+            if not turn.step.power:
+                self._state_names.update(_list_changes_of_state(line, board.node.now_ms))
         for operation in self._injector.clients.operations:
             if operation.finished_ns is not None and (operation.client, operation.request) not in self._answered:
                 self._answered.add((operation.client, operation.request))
@@ -137,6 +141,90 @@ class StepWatch:
             elif not line.turn.is_unnamed:
                 idle_labels.add(line.turn.step.label)
         return idle_labels
+
+
+class InputWatch(StepWatch):
+    """Also needs `make_testbed` in its trial. It then knows which timer has acted, and sees what follows the steps.
+
+    `later_lines` has each input of that time that has changed a value. Their times are those of the engine.
+    """
+
+    def __init__(self, campaign: Campaign) -> None:
+        super().__init__(campaign)
+        self.make_testbed = partial(WatchedTestbed, self._watch_input)
+        self.later_lines: list[Line] = []
+        self._is_attached = False
+        self._impacts: list[tuple[int, BoardInput]] = []  # of the timers and the tick in the present turn
+
+    def attach(self, injector: StepInjector) -> None:
+        super().attach(injector)
+        self._is_attached = True
+
+    def _watch_input(self, board: SimBoard, board_input: BoardInput, handle: Callable[[], object]) -> None:
+        if self._is_attached and self.leader.on_turn is None:
+            handle()
+            self._note_later_input(board, board_input)
+        elif self._is_attached and not (board_input.message or board_input.is_boot):
+            self._impacts.append((self._measure_impact(board, handle), board_input))
+        else:
+            handle()
+
+    def _measure_impact(self, board: SimBoard, handle: Callable[[], object]) -> int:
+        node: Any = board.node
+        old = self._read_values(board, self._values.get(board.name, {}))
+        effect_count, message_count = len(node._records) + len(node._events), len(node._messages)
+        handle()
+        line = Line(Turn(Step(), board.name, None, []), 0, old, self._read_values(board, old))
+        if _list_changes_of_state(line, node.now_ms) or len(node._records) + len(node._events) > effect_count:
+            return CHANGES
+        return SENDS if len(node._messages) > message_count else NO_IMPACT
+
+    def _on_turn(self, turn: Turn) -> None:
+        super()._on_turn(turn)
+        # Of timers that are due together, those that have done the most are named. Beside a message or a request,
+        # only one that has changed something is.
+        is_time_alone = turn.step.wait_ms is not None and turn.received is None
+        most = max((impact for impact, _input in self._impacts), default=NO_IMPACT) if is_time_alone else CHANGES
+        self.lines[-1].timers = tuple(name for impact, one in self._impacts if impact == most for name in one.timers)
+        self._impacts = []
+
+    def _note_later_input(self, board: SimBoard, board_input: BoardInput) -> None:
+        old = self._values.get(board.name, {})
+        new = self._values[board.name] = self._read_values(board, old)
+        if new == old or board.node is None:
+            return
+        line = Line(self._make_turn(board, board_input), board.engine.now_ns, old, new, board_input.timers)
+        if not board_input.is_boot:
+            self._state_names.update(_list_changes_of_state(line, board.node.now_ms))
+        elif board.journal is not None:
+            line.journal = _read_own_records(board.journal)
+        self.later_lines.append(line)
+
+    def _make_turn(self, board: SimBoard, board_input: BoardInput) -> Turn:
+        """The turn that the input would be in a step."""
+        if board_input.message is None:
+            return Turn(Step(power=ON) if board_input.is_boot else Step(wait_ms=0.0), board.name, None, [])
+        source, data = board_input.message
+        kind, content = self.leader.post.read_message(data)
+        if source != schema.HOST and kind:
+            sender = board.config.names.get(source, str(source))
+            letter = Letter(sender, board.name, kind, content, data, 0, board.engine.now_ns, 0)
+            return Turn(Step(), board.name, letter, [], is_unnamed=True)
+        if kind == "command" and isinstance(content, tuple | list):
+            _request, operation, key, value, expected = content
+            step = Step(request=str(OPERATIONS.get(operation, operation)), key=key, value=value, expected=expected)
+        else:
+            step = Step(connects=not data)
+        return Turn(step, board.name, None, [], is_unnamed=True)
+
+
+def _list_changes_of_state(line: Line, now_ms: int) -> list[str]:
+    """A number that is only ever set to the present time, or a later one, is a deadline or a time stamp."""
+    return [name for name in line.changed_names if not _is_time(line.new[name], line.old[name], now_ms)]
+
+
+def _read_own_records(journal: Any) -> dict[int, bytes | None]:
+    return {key: journal.get(key) for key in journal.keys(FIRST_OWN_KEY, LAST_KEY)}
 
 
 def _read_built_in_store(protocol: Any) -> Values:

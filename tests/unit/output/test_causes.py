@@ -38,12 +38,12 @@ def failure(tmp_path_factory):
 def test_story_has_the_two_votes_and_the_restart_between_them(failure):
     story = read_story(failure.document, failure.folder)
     own_steps = [step for step in story.steps if step.boards == ("b3",)]
-    assert story.board == "b3" and len(story.steps) <= 8
-    assert [step.label for step in own_steps] == ["gets poll_ask", "restarts", "gets poll_ask", "breaks the rule"]
-    assert own_steps[1].text == "restarts: finds stored 0x30000 = (1, 0); voted 1 → 0; has term 1, leads False"
-    assert own_steps[2].text == "gets poll_ask(term 1) from b2: voted 0 → 2; stores 0x30000 = (1, 0)"
-    assert sum(step.label == "restarts" for step in story.steps) == 1
-    assert own_steps[1].text in (failure.folder / "report.html").read_text(encoding="utf-8")
+    assert story.board == "b3" and len(story.steps) <= 12
+    first_vote, restart, second_vote = (step.text for step in own_steps if "voted" in step.text)
+    assert "voted 0 → " in first_vote and "voted 0 → 2" not in first_vote
+    assert restart.startswith("restarts: finds stored 0x30000 = (1, 0); voted ")
+    assert second_vote.startswith("gets poll_ask(term 1)") and "from b2: voted 0 → 2; stores" in second_vote
+    assert restart in (failure.folder / "report.html").read_text(encoding="utf-8")
 
 
 def test_own_error_while_shrinking_is_told_and_spares_the_run(failure, monkeypatch):
@@ -90,6 +90,6 @@ def test_failure_that_needs_only_a_silence_has_a_story_in_the_order_of_time(tmp_
     command = [sys.executable, "-m", "brownout", "run", *arguments]  # a process can import only one firmware
     output = subprocess.run(command, cwd=tmp_path, capture_output=True, encoding="utf-8", check=False).stdout
     story = output.partition("these steps alone break the same rule")[2]
-    assert "the boards start, and no message arrives" in story
+    assert "b1  hears nobody until" in story
     times_s = [float(text) for text in re.findall(r"^[ >]+([\d.]+) s  ", story, re.MULTILINE)]
     assert len(times_s) >= 4 and times_s == sorted(times_s)

@@ -116,7 +116,7 @@ def find_left_steps(run):
 def test_result_fails_with_the_bug_and_passes_once_mended(tmp_path, name, seed):
     text = shrink_to_text(write_campaign(tmp_path, name, draw_power_cuts(name, seed), [BUGS[name]]), seed)
     faulty = write_campaign(tmp_path, name, text, [BUGS[name]])
-    assert any(step.power for step in faulty.steps) and faulty.leading.lost_for_ms == 0
+    assert any(step.power for step in faulty.steps) and not any(step.faulty_links for step in faulty.steps)
     run = run_on_sim(faulty, seed + 100)
     assert run.verdict == "invalid" and not find_left_steps(run)
     assert run_on_sim(write_campaign(tmp_path, name, text), seed + 100).verdict == "valid"
@@ -127,7 +127,7 @@ def test_short_split_is_not_made_longer(tmp_path):
     text = draw_power_cuts("pump", 1).replace("fault = [", split).replace("voters = 3", "voters = 2")
     text = shrink_to_text(write_campaign(tmp_path, "pump", text.replace('["b3"]', '["b2"]'), [BUGS["pump"]]))
     mended = write_campaign(tmp_path, "pump", text)
-    assert 0 < mended.leading.lost_for_ms <= 250
+    assert mended.leading.lost_for_ms == 0 and all(link.lost_for_ms <= 250 for link in mended.leading.link)
     assert run_on_sim(mended).verdict == "valid"
 
 
@@ -166,8 +166,11 @@ def test_record_has_what_the_faults_did_to_messages(tmp_path, fault, is_late, is
     text += 'campaign = { name = "c", duration_s = 3, voters = 3, protocols = ["roll.py"] }'
     run_plan = brownout.plan(write_campaign(tmp_path, "roll", text), SIM_RIG, 1)
     leading = Recording(run_plan, SIM_RIG, None).measure_leading()
-    assert 80 < leading.arrive_within_ms < 170 if is_late else leading.arrive_within_ms < 5
-    assert 900 <= leading.lost_for_ms <= 1020 if is_lost else leading.lost_for_ms == 0
+    assert leading.arrive_within_ms < 5 and leading.lost_for_ms == 0
+    assert len(leading.link) == 6 * is_late + 4 * is_lost
+    for link in leading.link:
+        assert 80 < link.arrive_within_ms < 170 if is_late else link.arrive_within_ms is None
+        assert 900 <= link.lost_for_ms <= 1020 and "b1" in link.name if is_lost else link.lost_for_ms == 0
 
 
 @pytest.mark.parametrize("name", BUGS)
@@ -231,9 +234,16 @@ def test_story_has_each_step_at_its_time_with_what_was_stored(tmp_path):
     campaign = replace(campaign, voters=2, faults=(), duration_s=0.5, steps=steps, leading=Leading(arrive_within_ms=2))
     folder = brownout.run(campaign, SIM_RIG, 1, tmp_path / "runs").folder
     told = json.loads((folder / "causes.json").read_text(encoding="utf-8"))["shrunk"]["steps"]
-    assert [(round(step["at_s"], 3), *step["boards"], step["effects"]) for step in told] == [
+    assert [
+        (round(step["at_s"], 3), *step["boards"], step["effects"])
+        for step in told
+        if not step["label"].startswith("misses")
+    ] == [
+        (0.4, "b1", "claims 0 → 1"),
+        (0.5, "b1", "claims 1 → 2"),
         (0.6, "b1", "drives False → True; stores 0x30000 = b'drives'"),
         (0.7, "b1", ""),
+        (1.302, "b2", "claims 0 → 2"),
         (1.402, "b2", "drives False → True; stores 0x30000 = b'drives'"),
         (1.7, "b1", "finds stored 0x30000 = b'drives'; claims 2 → 0; has drives True"),
     ]

@@ -28,7 +28,7 @@ KNOWN_BUG_COUNT, SAMPLE_SEED = 12, 1
 SEARCH_LIMIT, SHRINK_LIMIT = "60s", "5m"
 RUN_COUNT = 3
 TARGET_PERCENT, TARGET_SHRINK_S, TARGET_STORY_STEPS = 90.0, 10.0, 15
-MENDED_FOLDER, FIRMWARE_FOLDER, SHRUNK_FILE = "mended", "faulty", "minimal.toml"
+FIXED_FOLDER, FIRMWARE_FOLDER, SHRUNK_FILE = "fixed", "faulty", "minimal.toml"
 
 
 class PlantedBug(NamedTuple):
@@ -58,14 +58,14 @@ def plant_bugs(parent: Path) -> Iterator[PlantedBug]:
     for published_bug in list_published_bugs():
         folder = parent / published_bug.name
         write_protocol(published_bug, folder)
-        write_protocol(published_bug, folder / MENDED_FOLDER, is_planted=False)
+        write_protocol(published_bug, folder / FIXED_FOLDER, is_planted=False)
         yield PlantedBug(folder, (CAMPAIGN_FILE,))
 
     firmware = resources.firmware_directory()
     files = sorted((firmware.parent / "tests" / "mutants").glob("*.toml"))
     for file in Random(SAMPLE_SEED).sample(files, min(KNOWN_BUG_COUNT, len(files))):
         known_bug, folder = tomllib.loads(file.read_text(encoding="utf-8")), parent / file.stem
-        (folder / MENDED_FOLDER).mkdir(parents=True)
+        (folder / FIXED_FOLDER).mkdir(parents=True)
         copy = shutil.copytree(firmware, folder / FIRMWARE_FOLDER, ignore=shutil.ignore_patterns("__pycache__"))
         path = resources.firmware_files(copy / "brownout_node")[f"brownout_node/{known_bug['file']}"]
         path.write_text(path.read_text(encoding="utf-8").replace(known_bug["old"], known_bug["new"]), encoding="utf-8")
@@ -95,16 +95,16 @@ def shrink_bug(bug: PlantedBug, rig: str, time_limit: str) -> dict[str, Any]:
 
 
 def explain_miss(bug: PlantedBug, rig: str, shrunk: Mapping[str, Any]) -> str:
-    """Runs the mended code too. Returns why the bug was missed; nothing if it was reproduced."""
+    """Runs the fixed code too. Returns why the bug was missed; nothing if it was reproduced."""
     if "verified" not in shrunk:
         return "it could not be shrunk and run"
     if shrunk["needs"]:
         return f"it needs {shrunk['needs']}"
     if shrunk["verified"]["violated"] < RUN_COUNT:
         return f"it failed in {shrunk['verified']['violated']} of {RUN_COUNT} runs"
-    shutil.copy(bug.folder / SHRUNK_FILE, bug.folder / MENDED_FOLDER)
-    verdict = _run_command(bug.folder / MENDED_FOLDER, "run", SHRUNK_FILE, "--rig", rig, "--seed", "1").get("verdict")
-    return "" if verdict == "valid" else f"once mended, it is {verdict or 'not run'}"
+    shutil.copy(bug.folder / SHRUNK_FILE, bug.folder / FIXED_FOLDER)
+    verdict = _run_command(bug.folder / FIXED_FOLDER, "run", SHRUNK_FILE, "--rig", rig, "--seed", "1").get("verdict")
+    return "" if verdict == "valid" else f"once fixed, it is {verdict or 'not run'}"
 
 
 def _run_command(folder: Path, *arguments: str) -> dict[str, Any]:
@@ -119,7 +119,7 @@ def summarise_reproductions(miss_by_bug: Mapping[str, str]) -> Measurement:
     misses = [f"{name} ({reason})" for name, reason in miss_by_bug.items() if reason]
     reproduced_count = len(miss_by_bug) - len(misses)
     return Measurement.from_values(
-        "found bugs that fail three times of three on virtual boards, and pass once mended",
+        "found bugs that fail three times of three on virtual boards, and pass once fixed",
         100 * reproduced_count / len(miss_by_bug) if miss_by_bug else None,
         "%",
         TARGET_PERCENT,

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from math import ceil, inf
 from pathlib import Path
 from random import Random
@@ -14,8 +14,11 @@ from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, PATH, TIME, Key, TableKeys
 from ...util.toml_reader import REQUIRED, TomlTable
 from ..faults.kinds import FOR_GOOD
 from .fault_spec import AN_END, MIN_FAULT_S, SELECTOR, FaultSpec, Selector
+from .log_times import DATE_ORDERS
 from .network import abbreviate_boards
-from .outage_file import DATE_ORDERS, read_outage_file
+from .outage_events import OUTAGE_KINDS as LOGGED_KINDS
+from .outage_events import RESET, FieldOutage
+from .outage_file import read_outage_file
 
 CHURN = "churn"
 OUTAGE_KINDS = ("cut", "isolate", "wipe")
@@ -39,11 +42,22 @@ CHURN_KEYS = TableKeys(CAMPAIGN_FILE, "[churn]",
 })  # fmt: skip
 OUTAGES_KEYS = TableKeys(CAMPAIGN_FILE, "[outages]",
     "Replays [a record of outages](../guides/field-failures.md#replay-a-night) as faults.", {
-    "file": Key(PATH, "a CSV file with the columns board, start and end"),
+    "file": Key(PATH, "a CSV file with the columns board, start, end and perhaps kind; or with time, board and event"),
     "speed": Key(number_in(0.001, 1e6), "how many times faster than in the file the outages come and go", 1),
     "dates": Key(one_of(DATE_ORDERS), "how to read a date such as 03/01/2026, if the file does not show it", None),
-    "kind": _KIND_KEY,
+    "kind": Key(one_of(LOGGED_KINDS),
+        "what an outage is if its line does not say so: a loss of power, of the network, a restart, or a loss of power"
+        " and journal", "cut"),
 })  # fmt: skip
+
+
+@dataclass(frozen=True)
+class OutageLog:
+    """What [outages] has read. citations: by a fault's `place`, that place with its times in the file."""
+
+    faults: tuple[FaultSpec, ...] = ()
+    citations: Mapping[str, str] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -69,6 +83,8 @@ class Churn:
 
 def _make_outage(place: str, kind: str, board: str, start_s: float, end_s: float) -> FaultSpec:
     at_s = round(start_s, 3)
+    if kind == RESET:
+        return FaultSpec(place, kind, at_s, 0.0, select=(board,))
     if end_s == inf:
         kind = "cut" if kind == "wipe" else kind  # the journal of a dead board does not matter
         return FaultSpec(place, kind, at_s, MIN_FAULT_S, select=(board,), parameters={FOR_GOOD: True})
@@ -83,14 +99,14 @@ def read_churn(table: TomlTable) -> Churn | None:
     return churn if churn.up_s and (churn.down_s or for_good) else None
 
 
-def read_outages(table: TomlTable, duration_s: float) -> list[FaultSpec]:
+def read_outages(table: TomlTable, duration_s: float) -> OutageLog:
     values = OUTAGES_KEYS.read(table)
-    path, speed, kind = Path(values["file"]), values["speed"], values["kind"]
-    outages, is_by_clock = read_outage_file(path, values.get("dates"))
+    path, speed = Path(values["file"]), values["speed"]
+    outages, is_by_clock, warnings = read_outage_file(path, values.get("dates"), values["kind"])
     lead_s = LEAD_S * is_by_clock
     faults = [
         _make_outage(f"{path.name}:{line}", kind, board, lead_s + start_s / speed, lead_s + end_s / speed)
-        for board, start_s, end_s, line in outages
+        for board, start_s, end_s, line, kind, _times in outages
     ]
     last = max(faults, key=lambda fault: fault.at_s + fault.for_s)
     if (end_s := round(last.at_s + last.for_s, 6)) > duration_s:
@@ -98,7 +114,19 @@ def read_outages(table: TomlTable, duration_s: float) -> list[FaultSpec]:
             f"{path.parent / last.place}: this outage lasts until {end_s:g} s, and the campaign ends at"
             f" {duration_s:g} s; set campaign.duration_s = {ceil(end_s)}, or raise outages.speed"
         )
-    return faults
+    citations = {
+        fault.place: f"{fault.place}, {_describe_times(outage)}" for fault, outage in zip(faults, outages, strict=True)
+    }
+    return OutageLog(tuple(faults), citations, tuple(warnings))
+
+
+def _describe_times(outage: FieldOutage) -> str:
+    """Such as `2026-04-30 22:15:40 to 23:41:03`, in which the end leaves out a date that the start has."""
+    start, end = outage.times
+    if outage.kind == RESET or not end:
+        return f"{'at' if outage.kind == RESET else 'from'} {start}"
+    date = re.match(r"[^:]*[ T](?=\d{1,2}:)", start)
+    return f"{start} to {end.removeprefix(date[0] if date else '')}"
 
 
 def derive_field_names(labels: Iterable[str], board_count: int, source: str) -> tuple[str, ...]:

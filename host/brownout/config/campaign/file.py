@@ -59,8 +59,8 @@ from .fault_spec import FAULT_KEYS, read_fault
 from .fault_spec import MAX_DURATION_S as MAX_DURATION_S
 from .fault_spec import FaultSpec as FaultSpec
 from .fault_spec import Selector as Selector
-from .field_failures import CHURN_KEYS, OUTAGES_KEYS, Churn, derive_field_names, read_churn, read_outages
-from .led_steps import LEADING_KEYS, STEP_KEYS, Leading, Step, read_leading, read_steps
+from .field_failures import CHURN_KEYS, OUTAGES_KEYS, Churn, OutageLog, derive_field_names, read_churn, read_outages
+from .led_steps import LEADING_KEYS, STEP_KEYS, Leading, Step, read_leading, read_steps, split_link
 from .network import LISTED, NETWORK_KEYS, Network, read_network
 from .under_test import UnderTest
 from .waits import WAIT_KEYS, Wait, read_waits
@@ -150,7 +150,7 @@ class CheckLimits:
         " `valid` run although nothing explains it. A crash is never allowed", 0)
     allow_idle_faults: bool = declare(BOOLEAN,
         "whether a run may be `valid` although a fault found nothing to act on, such as no message to drop, or a"
-        " `[[wait]]` was in vain. `shrink` sets it, because mended code may no longer send the message that showed"
+        " `[[wait]]` was in vain. `shrink` sets it, because fixed code may no longer send the message that showed"
         " the bug", False)
     # fmt: on
 
@@ -190,8 +190,9 @@ class Campaign:
     explore_without: tuple[str, ...] = ()  # kinds of fault that the search must not make
     waits: tuple[Wait, ...] = ()
     checker_path: str = field(default="", compare=False, repr=False)  # the `__file__` of the check, if it needs one
-    steps: tuple[Step, ...] = ()  # the boards are led through these first; all times count from their end
+    steps: tuple[Step, ...] = ()  # the host replays these first; all times count from their end
     leading: Leading | None = None
+    outage_log: OutageLog = field(default_factory=OutageLog, compare=False, repr=False)  # `faults` has its faults too
 
     @property
     def subject(self) -> Subject:
@@ -211,6 +212,9 @@ class Campaign:
             names[f"wait[{number}]"] = (*wait.senders, *wait.receivers)
         for number, step in enumerate(self.steps):
             names[f"step[{number}]"] = step.boards
+            names[f"step[{number}].faulty_links"] = [name for link in step.faulty_links for name in split_link(link)]
+        for number, link in enumerate(self.leading.link if self.leading else ()):
+            names[f"leading.link[{number}]"] = split_link(link.name)
         return names
 
     def doing(self, operations: Iterable[PlannedOperation]) -> Campaign:
@@ -407,8 +411,8 @@ def _read_board_counts(table: TomlTable, max_voters: int) -> tuple[int, int]:
 def _add_surroundings(campaign: Campaign, document: TomlTable) -> Campaign:
     """Reads [network], [churn], [outages], [sim] and [chance]."""
     network = read_network(document.get_table("network")) if "network" in document else None
-    outages = read_outages(document.get_table("outages"), campaign.duration_s) if "outages" in document else []
-    labels = [name for fault in outages for name in fault.select or ()]
+    outages = read_outages(document.get_table("outages"), campaign.duration_s) if "outages" in document else OutageLog()
+    labels = [name for fault in outages.faults for name in fault.select or ()]
     if network is not None and network.topology == LISTED:
         labels += [name for link in network.links for name in (link.first, link.second)]
     campaign_table = document.get_table("campaign")
@@ -418,7 +422,8 @@ def _add_surroundings(campaign: Campaign, document: TomlTable) -> Campaign:
         )
     return replace(
         campaign,
-        faults=(*campaign.faults, *outages),
+        faults=(*campaign.faults, *outages.faults),
+        outage_log=outages,
         network=network,
         churn=read_churn(document.get_table("churn")) if "churn" in document else None,
         sim=read_sim_timing(document.get_table("sim", {})),

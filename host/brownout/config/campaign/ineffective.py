@@ -51,6 +51,7 @@ def list_ineffective_settings(
     """package: the `brownout_node` that the boards run, if it is not the one that this process imports."""
     warnings = [warning for use in _iter_tables(campaign, rig) for warning in _describe_unmet_needs(use)]
     warnings += campaign.network.warnings if campaign.network else ()
+    warnings += campaign.outage_log.warnings
     if (bits := campaign.options.get("work", {}).get("bits", 0)) > MAX_WORK_BITS:
         warnings.append(f"protocol.work.bits = {bits} acts as {MAX_WORK_BITS}, the most that boards accept")
     if (recovery := campaign.options.get("recovery", {})).get("from_check") and not recovery.get("from_height"):

@@ -1,4 +1,4 @@
-"""The [[step]] tables of a campaign: the inputs through which the host leads the boards before they run freely."""
+"""The [[step]] tables of a campaign: the inputs that the host replays on the boards before they run freely."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ from ...util.toml_keys import (
     TEXT,
     TEXTS,
     TableKeys,
+    ValueType,
     declare,
     integer_in,
     keys_of,
     number_in,
     one_of,
+    texts_of,
 )
 from ...util.toml_reader import TomlTable
 from .workload import OPERATION_KEYS
@@ -39,7 +41,22 @@ KEYS_BY_ACTION = {
     "late_ms": (("board",), ()),
     "drift_ppm": (("board",), ("ahead_ms",)),
 }
+LINK_ARROW = ">"
 _VALUE = OPERATION_KEYS.keys["value"].type
+_LINK_EXAMPLE = 'such as "b1>b2" for the messages from b1 to b2'
+
+
+def name_link(sender: str, receiver: str) -> str:
+    return f"{sender}{LINK_ARROW}{receiver}"
+
+
+def split_link(link: str) -> list[str]:
+    """Its sender and its receiver."""
+    return link.split(LINK_ARROW)
+
+
+def _rename_link(link: str, new_names: Mapping[str, str]) -> str:
+    return name_link(*(new_names.get(board, board) for board in split_link(link)))
 
 
 @dataclass(frozen=True)
@@ -75,12 +92,21 @@ class Step:
     drift_ppm: int | None = declare(integer_in(-1_000_000, 10_000_000),
         "from now until the last step, its clock gains so many millionths", None)
     ahead_ms: int = declare(integer_in(-(2**30), 2**30), "beside that drift, its clock is so far ahead", 0)
+    faulty_links: tuple[str, ...] = declare(texts_of(f"a list of links, {_LINK_EXAMPLE}"),
+        "links, such as `b1>b2`, that lose or delay what is sent on them during this step, unless a later step names"
+        " it. [`[[leading.link]]`](#leadinglink) says how far", ())
     did: str | None = declare(TEXT,
         "a checksum of what the boards sent, stored and scheduled in this step when `shrink` wrote it", None)
     # fmt: on
     label: int = field(default=-1, compare=False, repr=False)
     sent_in: int | None = field(default=None, compare=False, repr=False)  # the label of the step that sent the message
     content: object = field(default=None, compare=False, repr=False)  # the message's fields
+    # Of a wait that is being shrunk: the boards that were off during this time of the failed run.
+    off_boards: frozenset[str] | None = field(default=None, compare=False, repr=False)
+
+    @classmethod
+    def from_table(cls, table: Mapping[str, Any]) -> Step:
+        return cls(**{**table, "faulty_links": tuple(table.get("faulty_links", ()))})
 
     def to_table(self) -> dict[str, Any]:
         """The keys that differ from their defaults, for TOML and for plan.json."""
@@ -92,13 +118,48 @@ class Step:
 
     def rename_boards(self, new_names: Mapping[str, str]) -> Step:
         board = new_names.get(self.board or "", self.board)
-        return replace(self, board=board, sender=new_names.get(self.sender or "", self.sender))
+        sender = new_names.get(self.sender or "", self.sender)
+        faulty_links = tuple(_rename_link(link, new_names) for link in self.faulty_links)
+        return replace(self, board=board, sender=sender, faulty_links=faulty_links)
 
 
 STEP_KEYS = TableKeys(CAMPAIGN_FILE, "[[step]]",
-    "One input through which the host [leads the boards](rules.md#steps) before the rest of the campaign begins."
+    "One input that the host [replays on the boards](rules.md#steps) before the rest of the campaign begins."
     " `shrink --rig` writes these. Each has one of `wait_ms`, `gets`, `request`, `power`, `starts`, `connects`,"
     " `late_ms` and `drift_ppm`.", keys_of(Step))  # fmt: skip
+
+
+@dataclass(frozen=True)
+class LinkLimits:
+    """One [[leading.link]]."""
+
+    # fmt: off
+    name: str = declare(TEXT, "its sender and its receiver, such as `b1>b2`")
+    lost_for_ms: int = declare(integer_in(0, MAX_WAIT_MS),
+        "it loses messages for so long in a row, and then lets one through", 0)
+    arrive_within_ms: int | None = declare(integer_in(1, MAX_WAIT_MS),
+        "a message that it does not lose arrives after so much time; by default as in `[leading]`", None)
+    in_order: bool = declare(BOOLEAN, "if false, its messages may overtake each other", True)
+    # fmt: on
+
+
+LINK_LIMIT_KEYS = TableKeys(CAMPAIGN_FILE, "[[leading.link]]",
+    "What one direction of a link does to messages while a step lists it in `faulty_links`. Without such a table, it"
+    " loses them all. `shrink` writes here no more than that link did in the failed run.",
+    keys_of(LinkLimits))  # fmt: skip
+
+
+def _read_link_limits(table: TomlTable, name: str) -> tuple[LinkLimits, ...]:
+    links = []
+    for entry in table.get_table_array(name):
+        links.append(LinkLimits(**LINK_LIMIT_KEYS.read(entry)))
+        _require_link(entry, "name", links[-1].name)
+    return tuple(links)
+
+
+def _require_link(table: TomlTable, key: str, link: str) -> None:
+    if len(split_link(link)) != 2:
+        raise table.make_error(key, repr(link), f"a link, {_LINK_EXAMPLE}")
 
 
 @dataclass(frozen=True)
@@ -110,20 +171,27 @@ class Leading:
         "such a message arrives after so much of the steps' time, unless it is lost", 5)
     in_order: bool = declare(BOOLEAN, "it also arrives before a later one of its link that a step names", True)
     lost_for_ms: int = declare(integer_in(0, MAX_WAIT_MS),
-        "a link loses such messages for so long in a row, and then lets one through", 0)
+        "every link loses such messages for so long in a row, and then lets one through", 0)
     lost_at_cuts: bool = declare(BOOLEAN, "those that are on their way when their sender stops are lost", False)
     join_ms: int = declare(integer_in(0, MAX_WAIT_MS),
         "those to and from a board are lost for so long after its boot, or until a step gives it an input", 0)
     message_types: tuple[str, ...] = declare(TEXTS,
         "the types of message that a program sent in the failed run, by which a renamed one is noticed", ())
+    link: tuple[LinkLimits, ...] = declare(ValueType("array of tables", _read_link_limits),
+        "single links; see the next table", ())
     # fmt: on
 
     def to_table(self) -> dict[str, Any]:
-        return LEADING_KEYS.values_of(self, "arrive_within_ms", "lost_for_ms")
+        table = LEADING_KEYS.values_of(self, "arrive_within_ms", "lost_for_ms")
+        return table | ({"link": [LINK_LIMIT_KEYS.values_of(link) for link in self.link]} if self.link else {})
 
     @classmethod
     def from_table(cls, table: Mapping[str, Any]) -> Leading:
-        return cls(**{**table, "message_types": tuple(table.get("message_types", ()))})
+        links = tuple(LinkLimits(**entry) for entry in table.get("link", ()))
+        return cls(**{**table, "message_types": tuple(table.get("message_types", ())), "link": links})
+
+    def rename_boards(self, new_names: Mapping[str, str]) -> Leading:
+        return replace(self, link=tuple(replace(link, name=_rename_link(link.name, new_names)) for link in self.link))
 
 
 LEADING_KEYS = TableKeys(CAMPAIGN_FILE, "[leading]",
@@ -137,7 +205,7 @@ def read_leading(document: TomlTable) -> Leading | None:
         return None
     if "step" not in document:
         raise document.make_error("leading", "there are no steps", "a campaign with [[step]] tables")
-    return Leading.from_table(LEADING_KEYS.read(document.get_table("leading")))
+    return Leading(**LEADING_KEYS.read(document.get_table("leading")))
 
 
 def read_steps(
@@ -155,14 +223,17 @@ def _read_step(table: TomlTable, model: str | None, protocols: tuple[str, ...], 
         place = actions[-1] if actions else "gets"
         raise table.make_error(place, "a step does exactly one thing", f"one of {', '.join(KEYS_BY_ACTION)}")
     needed, optional = KEYS_BY_ACTION[actions[0]]
-    table.reject_unknown_keys(*actions, *needed, *optional, "did")
+    table.reject_unknown_keys(*actions, *needed, *optional, "faulty_links", "did")
     for name in needed:
         table.get_text(name)
     if "request" in table:
         table.get_choice("request", workloads.client_operations(model, protocols))
     if "gets" in table and checks_messages:
         table.get_choice("gets", tuple(MESSAGE_IDS))
-    return Step(**STEP_KEYS.read(table))
+    step = Step(**STEP_KEYS.read(table))
+    for link in step.faulty_links:
+        _require_link(table, "faulty_links", link)
+    return step
 
 
 def list_fault_kinds(steps: Sequence[Step]) -> set[str]:

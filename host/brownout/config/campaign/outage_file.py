@@ -1,167 +1,298 @@
-"""Reads a CSV file of outages from the field: board, start, end. Must not know campaigns."""
+"""Reads a CSV file of outages from the field. Must not know campaigns.
+
+It has either one outage on each line (board, start, end, and perhaps kind), or one event (time, board, event).
+"""
 
 from __future__ import annotations
 
 import re
+import unicodedata
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
-from datetime import UTC, datetime
-from math import inf, isfinite
+from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
 from ...errors import UsageError
 from ...util import text_table
-from ...util.toml_reader import parse_duration, short_repr
+from ...util.plurals import format_count
+from ...util.text_table import Row
+from ...util.toml_reader import short_repr
+from .log_times import DATE_ORDERS as DATE_ORDERS
+from .log_times import (
+    DAY_S,
+    OFFSET,
+    SPREADSHEET_DAYS,
+    TIME_OF_DAY,
+    find_first_time_of_day_s,
+    infer_date_order,
+    parse_time,
+)
+from .outage_events import CUT, DOWN, ISOLATE, OUTAGE_KINDS, RESET, WIPE, LoggedEvent, find_meaning, pair_events
+from .outage_events import FieldOutage as FieldOutage
 
 MAX_LINES = 10_000
-DAY_FIRST, MONTH_FIRST = DATE_ORDERS = ("day first", "month first")
+MAX_NAMED_WORDS = 10  # of those that cannot be used
 COLUMN_WORDS = {
     "start": ("start", "started", "begin", "from", "down", "off", "since"),
     "end": ("end", "ended", "stop", "to", "until", "up", "back", "restored"),
     "board": ("board", "node", "device", "host", "hostname", "sensor", "name"),
 }
+EVENT_COLUMN_WORDS = {
+    "time": ("time", "timestamp", "datetime", "date", "ts", "when", "at", "changed"),
+    "event": ("event", "status", "state", "payload", "action", "message", "kind"),
+    "board": (*COLUMN_WORDS["board"], "client", "clientid", "entity", "topic"),
+}
+KIND_HEADINGS = (["kind"], ["outage", "kind"], ["fault", "kind"])
 SECONDS_BY_WORD = {"ms": 0.001, "min": 60, "minutes": 60, "h": 3600, "hours": 3600}  # in a column's heading
 NO_END = ("", "-", "–", "never", "inf", "na", "n/a", "#n/a", "nan", "nat", "null", "none", "\\n")
-OFFSET, TIME_OF_DAY, DATE, ZONED_DATE = "a number", "a time of day", "a date", "a date with a time zone"
-MIN_UNIX_S, MIN_UNIX_MS, DAY_S = 1e8, 1e11, 86_400
-SPREADSHEET_DAYS = (36_526, 55_000)  # the numbers by which spreadsheets store the years 2000 to 2050
-MONTH_NAME_FORMATS = ("%d %b %Y", "%d %B %Y", "%b %d %Y", "%B %d %Y", "%d %b %y")
-_DATE_PATTERN = re.compile(r"(\d{1,4})([-/.]) ?(\d{1,2})\2 ?(\d{1,4})")
-_MOMENT_PATTERN = re.compile(
-    r"(?:(.+?)(?:T|,? ))?(\d{1,2}):([0-5]\d)(?::([0-5]\d(?:[.,]\d+)?))? ?([AP]M)?"
-    r" ?(Z|UTC|GMT)? ?(?:([+-]\d\d):?(\d\d)?)?",
-    re.IGNORECASE,
-)
+KIND_ADVICE = f"allowed: {', '.join(OUTAGE_KINDS)}"
+EVENT_ADVICE = "allowed: offline, online, power lost, power back, disconnected, connected, reboot, and the like"
+_CLOCK_PATTERN = re.compile(r"\d{1,2}:\d\d")
 
 
-class FieldOutage(NamedTuple):
-    """end_s: infinite if the board never came back."""
+class OutageFile(NamedTuple):
+    """outages: in their order. is_by_clock: the file has the times of a clock, so they count from the first start.
 
-    board: str
-    start_s: float
-    end_s: float
-    line: int
+    warnings: name each column and each word that is not used.
+    """
+
+    outages: list[FieldOutage]
+    is_by_clock: bool
+    warnings: list[str]
 
 
-def read_outage_file(path: Path, date_order: str | None) -> tuple[list[FieldOutage], bool]:
-    """Returns the outages in order, and whether the file has the times of a clock. These count from the first start."""
-    rows, units_s = _read_columns(path)
-    date_order = date_order or _infer_date_order(cell for _, cells in rows for cell in cells[1:])
-    outages, first_form = [], ""
-    for line, (board, *cells) in rows:
-        times_s = [inf, inf]
+def read_outage_file(path: Path, date_order: str | None, usual_kind: str = CUT) -> OutageFile:
+    """usual_kind: for the lines that do not say theirs."""
+    return _OutageReader(path, date_order, usual_kind).read()
+
+
+class _OutageReader:
+    def __init__(self, path: Path, date_order: str | None, usual_kind: str) -> None:
+        self._path, self._date_order, self._usual_kind = path, date_order, usual_kind
+        self._form = ""  # that of the first time, which all others must have too
+        self._warnings: list[str] = []
+        self._spellings: dict[str, list[str]] = defaultdict(list)  # those of each board, the first one first
+
+    def read(self) -> OutageFile:
+        lines = text_table.read_table_lines(self._path, MAX_LINES)
+        delimiter = text_table.find_delimiter(lines)
+        rows = list(text_table.iter_rows(self._path, lines, delimiter))
+        if found := text_table.find_header(rows, COLUMN_WORDS, COLUMN_WORDS):
+            outages = self._read_outages(rows[found[0]][1], found[1], rows[found[0] :])
+        elif found := text_table.find_header(rows, EVENT_COLUMN_WORDS, EVENT_COLUMN_WORDS):
+            outages = self._read_events_below(rows[found[0]][1], found[1], rows[found[0] :], delimiter)
+        elif event_rows := _split_bare_events(rows):
+            outages = self._read_events(event_rows, 1.0)
+        else:
+            outages = self._read_bare_outages(rows)
+        return OutageFile(_merge_overlaps(outages), self._form != OFFSET, self._warnings)
+
+    # What both forms share.
+
+    def _select_columns(self, header: Sequence[str], places: Sequence[int], rows: Iterable[Row]) -> list[Row]:
+        """The cells at these places, of each row below the header. Only a last cell `kind` may be left off."""
+        rows = [(line, cells) for line, cells in rows if cells != header and not cells[0].startswith("#")]
+        if not rows:
+            raise UsageError(f"{self._path}: has no outages; allowed: lines with a board, a start and an end")
+        for line, cells in rows:
+            if len(cells) <= max(places[:3]) or any(cells[len(header) :]):
+                allowed = f"{len(header)} ({', '.join(header)})"
+                raise UsageError(f"{self._path}:{line}: has {len(cells)} cells; allowed: {allowed}")
+        for place, heading in enumerate(header):
+            values = {cell for _line, cells in rows for cell in cells[place : place + 1] if cell}
+            if place not in places and (heading or values):
+                self._warn_of_column(repr(heading) if heading else f"number {place + 1}", values)
+        return [(line, [cells[place] if place < len(cells) else "" for place in places]) for line, cells in rows]
+
+    def _warn_of_column(self, name: str, values: Iterable[str]) -> None:
+        has_kinds = any(find_meaning(value) in OUTAGE_KINDS for value in values)
+        advice = "; call it `kind` if it says what each outage was" if has_kinds else ""
+        self._warnings.append(f"{self._path.name}: the column {name} is not used{advice}")
+
+    def _warn_of_words(self, lines_by_word: dict[str, list[int]], consequence: str) -> None:
+        for word, lines in list(lines_by_word.items())[:MAX_NAMED_WORDS]:
+            count = f" (in {format_count(len(lines), 'line')})" if len(lines) > 1 else ""
+            self._warnings.append(f"{self._path.name}:{lines[0]}: {short_repr(word)}{count} {consequence}")
+        if others := list(lines_by_word)[MAX_NAMED_WORDS:]:
+            self._warnings.append(f"{self._path.name}: the same holds for {short_repr(others)}, {len(others)} in all")
+
+    def _read_time(self, line: int, column: str, cell: str, unit_s: float) -> float:
+        try:
+            time_s, form = parse_time(cell, unit_s, self._date_order)
+        except ValueError as error:
+            raise UsageError(f"{self._path}:{line}: {column}: {error}") from None
+        self._form = self._form or form
+        if form != self._form:
+            raise UsageError(f"{self._path}:{line}: {column}: {cell!r} is {form}, but the first time is {self._form}")
+        return time_s
+
+    def _require_board(self, line: int, board: str) -> None:
         if not board:
-            raise UsageError(f"{path}:{line}: the board is missing")
-        for index, name in enumerate(("start",) if cells[1].lower() in NO_END else ("start", "end")):
-            try:
-                times_s[index], form = _parse_time(cells[index], units_s[index], date_order)
-            except ValueError as error:
-                raise UsageError(f"{path}:{line}: {name}: {error}") from None
-            if form != (first_form := first_form or form):
-                raise UsageError(
-                    f"{path}:{line}: {name}: {cells[index]!r} is {form}, but the first time is {first_form}"
-                )
-        if first_form == TIME_OF_DAY and times_s[0] - times_s[1] > DAY_S / 2:
-            times_s[1] += DAY_S
-        if times_s[1] < times_s[0]:
-            raise UsageError(f"{path}:{line}: it ends at {cells[1]}, before it starts at {cells[0]}")
-        outages.append(FieldOutage(board, times_s[0], times_s[1], line))
-    if first_form == OFFSET and _are_spreadsheet_days(outages) and not rows[0][1][1][-1].isalpha():
-        raise UsageError(
-            f"{path}:{rows[0][0]}: start: {rows[0][1][1]} may be a spreadsheet's number for a date;"
-            " save the column as dates, or write s after the seconds"
-        )
-    if first_form != OFFSET:
-        outages = _count_from_first_start(outages, wraps_at_midnight=first_form == TIME_OF_DAY)
-    return _merge_overlaps(outages), first_form != OFFSET
+            raise UsageError(f"{self._path}:{line}: the board is missing")
+
+    def _refuse_spreadsheet_days(self, outages: Sequence[FieldOutage], column: str) -> None:
+        first_day, last_day = SPREADSHEET_DAYS
+        is_in_range = self._form == OFFSET and all(first_day <= outage.start_s <= last_day for outage in outages)
+        first_cell = outages[0].times[0]
+        if is_in_range and any(outage.end_s - outage.start_s < 1 for outage in outages) and first_cell[-1].isdigit():
+            raise UsageError(
+                f"{self._path}:{outages[0].line}: {column}: {first_cell} may be a spreadsheet's number for a date;"
+                " save the column as dates, or write s after the seconds"
+            )
+
+    # One outage on each line.
+
+    def _read_bare_outages(self, rows: Sequence[Row]) -> list[FieldOutage]:
+        header = ["board", "start", "end", "kind"]
+        rows = [(line, cells) for line, cells in rows if not cells[0].startswith("#")]
+        if rows and not re.search(r"\d", "".join(rows[0][1][1:2])):
+            raise UsageError(
+                f"{self._path}:{rows[0][0]}: {short_repr(rows[0][1])};"
+                " allowed: a header with board, start and end, or with time, board and event"
+            )
+        return self._read_outages(header, {name: place for place, name in enumerate(header)}, rows)
+
+    def _read_outages(self, header: Sequence[str], places: dict[str, int], rows: Sequence[Row]) -> list[FieldOutage]:
+        kind_places = [place for place, cell in enumerate(header) if text_table.split_heading(cell) in KIND_HEADINGS]
+        rows = self._select_columns(header, [places["board"], places["start"], places["end"], *kind_places[:1]], rows)
+        start_unit_s, end_unit_s = (_find_unit_s(header[places[name]]) for name in ("start", "end"))
+        self._date_order = self._date_order or infer_date_order(cell for _, cells in rows for cell in cells[1:3])
+        outages, unknown_lines = [], defaultdict(list)
+        for line, (board, start, end, *words) in rows:
+            self._require_board(line, board)
+            end = "" if end.lower() in NO_END else end
+            start_s = self._read_time(line, "start", start, start_unit_s)
+            end_s = self._read_time(line, "end", end, end_unit_s) if end else inf
+            if self._form == TIME_OF_DAY and start_s - end_s > DAY_S / 2:
+                end_s += DAY_S
+            if end_s < start_s:
+                raise UsageError(f"{self._path}:{line}: it ends at {end}, before it starts at {start}")
+            meaning = find_meaning(words[0]) if any(words) else DOWN
+            if meaning not in (DOWN, *OUTAGE_KINDS) or (any(words) and words[0].isdigit()):
+                unknown_lines[words[0]].append(line)
+            kind = meaning if meaning in OUTAGE_KINDS else self._usual_kind
+            outages.append(FieldOutage(board, start_s, end_s, line, kind, (start, end)))
+        self._warn_of_words(unknown_lines, f"is no kind of outage, so it counts as {self._usual_kind}; {KIND_ADVICE}")
+        self._refuse_spreadsheet_days(outages, "start")
+        if self._form == TIME_OF_DAY:
+            first_s = find_first_time_of_day_s(outage.start_s for outage in outages)
+            outages = [_shift(outage, DAY_S if outage.start_s < first_s else 0) for outage in outages]
+        return self._count_from_first_start(outages)
+
+    def _count_from_first_start(self, outages: Sequence[FieldOutage]) -> list[FieldOutage]:
+        first_s = 0.0 if self._form == OFFSET else min(outage.start_s for outage in outages)
+        return [_shift(outage, -first_s) for outage in outages]
+
+    # One event on each line.
+
+    def _read_events_below(
+        self, header: Sequence[str], places: dict[str, int], rows: Sequence[Row], delimiter: str | None
+    ) -> list[FieldOutage]:
+        if delimiter is None and len(header) == len(places):  # a time and an event may have spaces of their own
+            return self._read_events(_split_bare_events(rows[1:]) or self._select_columns(header, (0, 1, 2), rows), 1.0)
+        headings = [text_table.split_heading(cell) for cell in header]
+        time_places = [places["time"]]
+        if ["date"] in headings and ["time"] in headings:
+            time_places = [headings.index(["date"]), headings.index(["time"])]
+        rows = self._select_columns(header, [places["board"], places["event"], *time_places], rows)
+        boards = [cells[0] for _line, cells in rows]
+        if "topic" in headings[places["board"]]:
+            boards = _remove_shared_levels(boards)
+        events = [
+            (line, [" ".join(cells[2:]), board, cells[1]]) for (line, cells), board in zip(rows, boards, strict=True)
+        ]
+        return self._read_events(events, _find_unit_s(header[places["time"]]))
+
+    def _read_events(self, rows: Sequence[Row], unit_s: float) -> list[FieldOutage]:
+        """rows: each with a time, a board and an event."""
+        self._date_order = self._date_order or infer_date_order(cells[0] for _line, cells in rows)
+        events, unknown_lines = [], defaultdict(list)
+        for line, (time, board, word) in rows:
+            if (meaning := find_meaning(word)) is None:
+                unknown_lines[word].append(line)
+                continue
+            self._require_board(line, board)
+            board = self._find_first_spelling(line, board)
+            events.append(LoggedEvent(self._read_time(line, "time", time, unit_s), board, meaning, line, time))
+        self._warn_of_words(unknown_lines, f"is no known event, so it is left out; {EVENT_ADVICE}")
+        if self._form == TIME_OF_DAY:
+            first_s = find_first_time_of_day_s(event.at_s for event in events)
+            events = [event._replace(at_s=event.at_s + DAY_S * (event.at_s < first_s)) for event in events]
+        # Events of the same second keep their order, which is reversed in a log that has its newest line first.
+        if events and events[0].at_s > events[-1].at_s:
+            events.reverse()
+        outages = pair_events(sorted(events, key=lambda event: event.at_s), self._usual_kind)
+        if not outages:
+            reason = f"; it has the unknown events {short_repr(list(unknown_lines))}" if unknown_lines else ""
+            raise UsageError(f"{self._path}: no outage begins in it{reason}; {EVENT_ADVICE}")
+        # A misspelt `online` would leave its board off for good.
+        boards, idle_lines = {outage.board for outage in outages}, defaultdict(list)
+        for event in (event for event in events if event.board not in boards):
+            idle_lines[event.board].append(event.line)
+        self._warn_of_words(idle_lines, "has no outage, so its events are left out")
+        self._refuse_spreadsheet_days(outages, "time")
+        return self._count_from_first_start(outages)
+
+    def _find_first_spelling(self, line: int, board: str) -> str:
+        """A device and its broker may differ in how they write its name, and their events still belong together."""
+        spellings = self._spellings[unicodedata.normalize("NFKC", board).casefold().rstrip(".:")]
+        if board not in spellings:
+            spellings.append(board)
+            if len(spellings) > 1:
+                self._warnings.append(f"{self._path.name}:{line}: {board!r} is taken for {spellings[0]!r}")
+        return spellings[0]
 
 
-def _are_spreadsheet_days(outages: Sequence[FieldOutage]) -> bool:
-    first_day, last_day = SPREADSHEET_DAYS
-    is_in_range = all(first_day <= outage.start_s <= last_day for outage in outages)
-    return is_in_range and any(outage.end_s - outage.start_s < 1 for outage in outages)
+def _find_unit_s(heading: str) -> float:
+    return next((SECONDS_BY_WORD[word] for word in text_table.split_heading(heading) if word in SECONDS_BY_WORD), 1.0)
 
 
-def _read_columns(path: Path) -> tuple[list[text_table.Row], list[float]]:
-    """Returns the cells board, start and end of each row, and the units of the last two."""
-    lines = text_table.read_table_lines(path, MAX_LINES)
-    rows = list(text_table.iter_rows(path, lines, text_table.find_delimiter(lines)))
-    places, header = [0, 1, 2], ["board", "start", "end"]
-    if found := text_table.find_header(rows, COLUMN_WORDS, COLUMN_WORDS):
-        places, header, rows = [found[1][name] for name in header], rows[found[0]][1], rows[found[0] :]
-    rows = [(line, cells) for line, cells in rows if cells != header and not cells[0].startswith("#")]
-    if not rows:
-        raise UsageError(f"{path}: has no outages; allowed: lines with a board, a start and an end")
-    if not found and not re.search(r"\d", "".join(rows[0][1][1:2])):
-        raise UsageError(f"{path}:{rows[0][0]}: {short_repr(rows[0][1])}; allowed: a header with board, start and end")
+def _split_bare_events(rows: Iterable[Row]) -> list[Row]:
+    """Reads rows without a header as a time, a board and an event. Empty unless most of them end with a known one."""
+    events = []
     for line, cells in rows:
-        if len(cells) <= max(places) or any(cells[len(header) :]):
-            raise UsageError(f"{path}:{line}: has {len(cells)} cells; allowed: {len(header)} ({', '.join(header)})")
-    headings = (text_table.split_heading(header[place]) for place in places[1:])
-    units_s = [next((SECONDS_BY_WORD[word] for word in words if word in SECONDS_BY_WORD), 1.0) for words in headings]
-    return [(line, [cells[place] for place in places]) for line, cells in rows], units_s
+        if cells[0].startswith("#"):
+            continue
+        time_count = 2 if len(cells) > 3 and _CLOCK_PATTERN.match(cells[1]) else 1  # a date, and a time of day
+        time, board, word = (
+            " ".join(cells[:time_count]),
+            "".join(cells[time_count : time_count + 1]),
+            cells[time_count + 1 :],
+        )
+        events.append((line, [time, board, " ".join(filter(None, word))]))
+    if any(re.search(r"(?<![\w:])\d{1,2}:\d\d(?::\d\d)?(?![\w:])", cells[1]) for _line, cells in events):
+        return []  # that is no board, but a second time
+    # A number in the last place is the end of an outage.
+    words = [cells[2] for _line, cells in events if cells[0][:1].isdigit() and not re.search(r"\d", cells[2])]
+    return events if 2 * sum(find_meaning(word) is not None for word in words) > len(events) else []
 
 
-def _infer_date_order(cells: Iterable[str]) -> str | None:
-    for match in filter(None, map(_DATE_PATTERN.match, cells)):
-        if len(match[1]) <= 2 and (match[2] == "." or max(int(match[1]), int(match[3])) > 12):
-            return MONTH_FIRST if int(match[3]) > 12 else DAY_FIRST
-    return None
+def _remove_shared_levels(topics: Sequence[str]) -> list[str]:
+    """Leaves `porch` of `home/porch/status`, if all topics have the other levels."""
+    levels = [topic.split("/") for topic in topics]
+    shared = set(levels[0]).intersection(*levels)
+    return ["/".join([level for level in own if level not in shared] or own) for own in levels]
 
 
-def _parse_time(cell: str, unit_s: float, date_order: str | None) -> tuple[float, str]:
-    """Returns seconds, and the form in which they were written."""
-    if match := _MOMENT_PATTERN.fullmatch(cell):
-        date, hour, minute, second, half, utc, zone_hours, zone_minutes = match.groups("")
-        if int(hour) > (12 if half else 24):
-            raise ValueError(f"{short_repr(cell)} has no such hour")
-        hours = int(hour) % 12 + 12 * (half.upper() == "PM") if half else int(hour)
-        minutes = (hours - int(zone_hours or 0)) * 60 + int(minute) - int(zone_hours[:1] + (zone_minutes or "0"))
-        seconds = minutes * 60 + float(second.replace(",", ".") or 0)
-        if not date:
-            return seconds, TIME_OF_DAY
-        return _parse_date(date, date_order) + seconds, ZONED_DATE if utc or zone_hours else DATE
-    if _DATE_PATTERN.fullmatch(cell):
-        return _parse_date(cell, date_order), DATE
-    text = text_table.normalise_number(cell)
-    with suppress(ValueError):
-        seconds = parse_duration(text) if text[-1:].isalpha() else float(text) * unit_s
-        if seconds >= 0 and isfinite(seconds):
-            return seconds / (1000 if seconds >= MIN_UNIX_MS else 1), ZONED_DATE if seconds >= MIN_UNIX_S else OFFSET
-    raise ValueError(f"{short_repr(cell)} is not a time; allowed: seconds, 23:10:05, or 2026-03-01 23:10:05")
-
-
-def _parse_date(text: str, date_order: str | None) -> float:
-    formats: Sequence[str] = MONTH_NAME_FORMATS
-    if match := _DATE_PATTERN.fullmatch(text):
-        if len(match[1]) < 4 and date_order is None:
-            raise ValueError(f'{text} is ambiguous; set outages.dates to "{DAY_FIRST}" or "{MONTH_FIRST}"')
-        start = "%d %m" if date_order == DAY_FIRST else "%m %d"
-        formats = ["%Y %m %d"] if len(match[1]) == 4 else [f"{start} %Y", f"{start} %y"]
-    for date_format in formats:
-        with suppress(ValueError):
-            return datetime.strptime(re.sub(r"\W+", " ", text), date_format).replace(tzinfo=UTC).timestamp()
-    raise ValueError(f"{short_repr(text)} is not a date; allowed: one such as 2026-03-01")
-
-
-def _count_from_first_start(outages: Sequence[FieldOutage], *, wraps_at_midnight: bool) -> list[FieldOutage]:
-    """Without dates, the record is taken to begin after the longest time in which no outage starts."""
-    starts_s = sorted(outage.start_s for outage in outages)
-    gaps = zip([starts_s[-1] - DAY_S, *starts_s], starts_s, strict=False)
-    first_s = max(gaps, key=lambda gap: gap[1] - gap[0])[1] if wraps_at_midnight else starts_s[0]
-    return [
-        outage._replace(start_s=outage.start_s + shift_s, end_s=outage.end_s + shift_s)
-        for outage in outages
-        for shift_s in [DAY_S * (outage.start_s < first_s) - first_s]
-    ]
+def _shift(outage: FieldOutage, by_s: float) -> FieldOutage:
+    return outage._replace(start_s=outage.start_s + by_s, end_s=outage.end_s + by_s)
 
 
 def _merge_overlaps(outages: Iterable[FieldOutage]) -> list[FieldOutage]:
+    """A board has one power and one network. A restart in a time without power is the end of that time."""
+
+    def find_supply(outage: FieldOutage) -> tuple[str, bool]:
+        return outage.board, outage.kind == ISOLATE
+
     merged: list[FieldOutage] = []
-    for outage in sorted(outages):
-        if merged and merged[-1].board == outage.board and outage.start_s <= merged[-1].end_s:
-            merged[-1] = merged[-1]._replace(end_s=max(merged[-1].end_s, outage.end_s))
-        else:
+    for outage in sorted(outages, key=lambda outage: (find_supply(outage), outage.start_s, outage.end_s, outage.line)):
+        if outage.kind == RESET:  # it takes as long as the board needs for it
+            outage = outage._replace(end_s=outage.start_s)
+        if not merged or find_supply(last := merged[-1]) != find_supply(outage) or outage.start_s > last.end_s:
             merged.append(outage)
+            continue
+        latest = max(last, outage, key=lambda one: one.end_s)
+        kind = max(last.kind, outage.kind, key=(ISOLATE, RESET, CUT, WIPE).index)
+        merged[-1] = last._replace(end_s=latest.end_s, kind=kind, times=(last.times[0], latest.times[1]))
     return sorted(merged, key=lambda outage: (outage.start_s, outage.board))

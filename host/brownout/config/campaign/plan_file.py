@@ -35,7 +35,7 @@ def read_plan(document: dict[str, Any]) -> Plan:
         **subject.plan_fields(),
         "network": Network.from_json(document["network"]) if "network" in document else None,
         "waits": tuple(Wait.from_table(entry) for entry in document.get("waits", ())),
-        "steps": tuple(Step(**entry) for entry in document.get("steps", ())),
+        "steps": tuple(Step.from_table(entry) for entry in document.get("steps", ())),
         "leading": Leading.from_table(document["leading"]) if "leading" in document else None,
         "explore_without": tuple(document.get("explore_without", ())),
         "left_out": tuple(document.get("left_out", ())),

@@ -7,6 +7,7 @@ that the rig cannot carry out is refused here, before anything starts.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
@@ -46,7 +47,7 @@ from .fit import fit_campaign_to_rig
 from .led_steps import STEPS_OPTION, Leading, Step, list_fault_kinds
 from .network import Network, abbreviate_boards
 from .plan_part import PlanPart
-from .topology_support import connect_boards
+from .topology_support import connect_boards, map_own_board_names
 from .under_test import UnderTest
 from .waits import Wait, list_barrier_rules
 
@@ -106,6 +107,8 @@ class Plan:
     explore_without: tuple[str, ...] = ()  # the kinds of fault that the protocol does not claim to survive
     random_faults: tuple[str, ...] = field(default=(), compare=False)  # the ids of the nemesis's; not in plan.json
     leading: Leading | None = None
+    own_names: Mapping[str, str] = field(default_factory=dict)  # by board: what the user's files call it
+    citations: Mapping[str, str] = field(default_factory=dict)  # by fault: its line and times in a file of outages
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -142,6 +145,7 @@ class Plan:
         optional_fields.update(
             FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "leading", "explore_without", "random_faults"]
         )
+        optional_fields.update(["own_names", "citations"])
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -165,6 +169,7 @@ class Plan:
             document["leading"] = _to_sorted_json(self.leading.to_table())
         if self.explore_without:
             document["explore_without"] = list(self.explore_without)
+        document |= {name: dict(table) for name in ("own_names", "citations") if (table := getattr(self, name))}
         if self.needs_chance:
             document["needs_chance"] = True
         if self.left_out:
@@ -190,6 +195,9 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     campaign = PlanPart.of(campaign.subject).with_chosen_boards(campaign, rig, [board.name for board in boards])
     if campaign.sites is None and rig.sites is not None:
         campaign = replace(campaign, sites=rig.sites.restrict_to_boards(board.name for board in boards))
+    # A shrunk campaign calls the boards of any rig b1, b2 and so on, which is no name that its user has chosen.
+    board_by_own_name = map_own_board_names(campaign, [board.name for board in boards])
+    own_names = {board: name for name, board in board_by_own_name.items() if not re.fullmatch(r"b\d+", name)}
     campaign = connect_boards(campaign, rig, [board.name for board in boards], seed)
     random = Random(f"{campaign.name}:{seed}")
     planner = FaultPlanner(
@@ -223,12 +231,22 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
             fault.id for fault, draft in zip(faults, drafts, strict=True) if id(draft) in nemesis_identities
         ),
         left_out=campaign.left_out + (NONE_DRAWN if (campaign.nemesis or campaign.churn) and not faults else ()),
+        own_names=own_names,
+        citations=_cite_logged_outages(campaign, faults),
         noise=noise,
         rig_sim=rig.sim_times,
         waits=campaign.waits,
         needs_chance=bool(campaign.chance) and not rig.place.imports_firmware,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},
     )
+
+
+def _cite_logged_outages(campaign: Campaign, faults: Sequence[PlannedFault]) -> dict[str, str]:
+    if not (citations := campaign.outage_log.citations):
+        return {}
+    places = {(spec.kind, spec.at_s, spec.select): spec.place for spec in campaign.faults if spec.place in citations}
+    keys = {fault.id: (fault.kind, fault.at_s, fault.boards) for fault in faults}
+    return {fault_id: citations[places[key]] for fault_id, key in keys.items() if key in places}
 
 
 def _skew_end_s(fault: PlannedFault) -> float:

@@ -35,7 +35,9 @@ def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool =
     sections.append(format_table("[campaign]", campaign_values))
     sections += [format_table(f"[{name}]", table) for name in ("sim", "chance") if (table := getattr(campaign, name))]
     if campaign.leading is not None and campaign.steps:
-        sections.append(format_table("[leading]", campaign.leading.to_table()))
+        leading = campaign.leading.to_table()
+        links = format_inline_tables("link", leading.pop("link", ()))
+        sections.append(format_table("[leading]", leading) + links)
     sections += _format_replica_tables(campaign, subject_table) if has_clients else [subject_table]
     defaults = _list_defaults(campaign) if is_compact else {}
     if has_clients and (workload_values := _omit_defaults(_workload_toml_values(campaign.workload), defaults)):

@@ -72,6 +72,8 @@ def rename_boards(campaign: Campaign, boards: Sequence[str]) -> Campaign:
         for operation in campaign.workload.operations
     ]
     campaign = replace(campaign, steps=tuple(step.rename_boards(new_names) for step in campaign.steps))
+    if campaign.leading is not None:
+        campaign = replace(campaign, leading=campaign.leading.rename_boards(new_names))
     if campaign.sites is not None:
         campaign = replace(campaign, sites=campaign.sites.map_boards(rename))
     waits = tuple(wait.restrict_to_boards(rename) or wait for wait in campaign.waits)

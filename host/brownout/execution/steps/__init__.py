@@ -1,4 +1,4 @@
-"""Leads boards through a campaign's steps, in the same way on every rig.
+"""Replays a campaign's steps on boards, in the same way on every rig.
 
 injector.py  the steps' place in a run: their power cuts, the release of the boards, and then the campaign's faults
 leader.py    carries out each step, and keeps the boards' time

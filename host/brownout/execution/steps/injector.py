@@ -1,4 +1,4 @@
-"""Gives the steps their place in a run: it leads the boards, releases them, and then applies the campaign's faults.
+"""Gives the steps their place in a run: it replays them, releases the boards, and then applies the campaign's faults.
 
 A step's power cut is an ordinary fault, with its proof, that lasts until the step which ends it. The campaign's clock
 stands still during the steps.
@@ -23,7 +23,7 @@ from ..faults.injector import FaultInjector
 from .clients import LedWorkload
 from .leader import NS_PER_MS, Leader
 from .orders import Answer, BrokerOrders, Order, Orders, Records
-from .staleness import checksum_turns, list_renamed_steps
+from .staleness import UncheckedTimers, has_diverged, list_renamed_steps
 
 POLL_S = 0.05
 EVENT_TIMEOUT_S = 2.0
@@ -91,15 +91,19 @@ class StepInjector(FaultInjector):
 
     def _lead(self) -> None:
         leader, record = self.leader, self.steps_record
+        unchecked_timers = UncheckedTimers()
         leader.begin()
         for index, step in enumerate(self._plan.steps):
             self.on_step(index)
             leader.take(step)
             if len(leader.skipped) > len(record["skipped"]):
                 record["skipped"].append(index)
-            elif step.did is not None and step.did != checksum_turns(leader.turns, self._plan):
+            elif step.did is not None and has_diverged(step.did, leader.turns, self._plan):
                 record.setdefault("differing", []).append(index)
+            unchecked_timers.note_step(index, step.did, leader.turns)
             self.after_step(step)
+        if unchecked := unchecked_timers.list_steps():
+            record["unchecked"] = unchecked
         leader.finish(may_lose_messages={"drop", "loss"}.isdisjoint(self._plan.explore_without))
         for index, step in enumerate(self._plan.steps if leader.unstruck else ()):
             if any(step is cut for cut in leader.unstruck):

@@ -52,6 +52,7 @@ class Turn(NamedTuple):
     stored: Sequence[Records] = ()
     timer_ms: int | None = None  # when its next timer expires, or -1; None if the board has stopped
     is_unnamed: bool = False  # the message has arrived by itself, while the step was taken
+    all_timers_ms: Sequence[int] | None = None  # when each of its timers expires, if the host can see that
 
 
 @dataclass(slots=True)
@@ -84,7 +85,7 @@ class BoardClock:
 
 
 class Leader:
-    """Leads the boards through a list of steps.
+    """Replays a list of steps on the boards.
 
     `taken` has the steps that could be carried out, each naming just the message that it has delivered.
     """
@@ -96,6 +97,7 @@ class Leader:
         self.skipped: list[Step] = []
         self.unstruck: list[Step] = []  # the power cuts that never came
         self.turns: list[Turn] = []  # those of the last step
+        self.under_way: list[Letter] = []  # after the last step: the messages that are still to arrive
         longest_wait_ms = max((step.wait_ms or 0.0 for step in plan.steps), default=0.0)
         self.patience_ms = max(MIN_PATIENCE_MS, 2 * longest_wait_ms)
         self.on_turn: Callable[[Turn], None] | None = None
@@ -163,6 +165,10 @@ class Leader:
             self._deliver(earlier, is_unnamed=True)
         return self._deliver(letter)
 
+    def keeps_order(self, letter: Letter) -> bool:
+        """Whether no later message of its link may overtake it."""
+        return self._unnamed is None or self._unnamed.keeps_order(letter)
+
     def _wait_for_letter(self, step: Step) -> Letter | None:
         """Lets time pass until the step's message is sent, since a timer of the code may have changed."""
         if step.sender in self._stopped:
@@ -175,7 +181,7 @@ class Leader:
         self.taken.append(replace(self._step, wait_ms=(self.now_ns - began_ns + 1) / NS_PER_MS))
         self._step, self._unnamed = step, usual_rule
         if (letter := self.post.find(step)) is None:
-            self.patience_ms = 0.0  # the boards have left the steps, so the later ones would wait in vain too
+            self.patience_ms = 0.0  # the boards have diverged from the steps, so the later ones would wait in vain too
             for earlier in earlier_letters:
                 earlier.is_overdue = True
         return letter
@@ -185,7 +191,7 @@ class Leader:
             letter.is_lost = True
             return False
         if not is_unnamed:
-            self._step = self.post.name(letter, self._step.label)
+            self._step = replace(self.post.name(letter, self._step.label), faulty_links=self._step.faulty_links)
         if self._unnamed is not None:
             self._unnamed.note_delivered(letter, is_unnamed=is_unnamed)
         letter.is_unclaimed = is_unnamed
@@ -217,10 +223,11 @@ class Leader:
                 else:
                     sent += self.post.add(board, address, message, self._step.label, self.now_ns)
         if self._unnamed is not None:
-            self._unnamed.note_sent(sent, self._stopped)
+            self._unnamed.note_sent(sent, self._stopped, self._step.faulty_links)
         stored, timer_ms = self._boards.take_stored(board), None if answer is None else answer.timer_ms
         is_unnamed = received is not None and received.is_unclaimed
-        self._note_turn(Turn(self._step, board, received, sent, stored, timer_ms, is_unnamed))
+        all_timers_ms = None if answer is None else answer.all_timers_ms
+        self._note_turn(Turn(self._step, board, received, sent, stored, timer_ms, is_unnamed, all_timers_ms))
 
     def _note_turn(self, turn: Turn) -> None:
         self.turns.append(turn)
@@ -319,7 +326,9 @@ class Leader:
         for board in self._clocks:
             self._step = Step(board=board, power=ON)
             self._switch_on(board)
-        if self._unnamed is None and not may_lose_messages:
+        if self._unnamed is not None:
+            self.under_way = self._unnamed.list_under_way()
+        elif not may_lose_messages:
             for letter in self.post.list_under_way():
                 self._deliver(letter)
 
@@ -327,8 +336,8 @@ class Leader:
         """Gives the messages that still have to arrive back to their senders, which send them after the release."""
         self.on_turn = None
         # A stored run brings its own firmware, which may lack that order.
-        if self._unnamed is not None and hasattr(follower, "RESEND"):
-            for letter in self._unnamed.list_under_way():
+        if hasattr(follower, "RESEND"):
+            for letter in self.under_way:
                 if letter.sender not in self._stopped:
                     self._order(letter.sender, follower.RESEND, self._numbers[letter.receiver], letter.data)
 

@@ -31,6 +31,7 @@ class Answer(NamedTuple):
     timer_ms: int  # the board's time at which its next timer expires; -1 if none is set
     last_event: int  # the number of the board's latest event
     messages: Sequence[tuple[int, bytes]]  # each with its address
+    all_timers_ms: Sequence[int] | None = None  # when each of its timers expires; only a simulated board shows that
 
 
 class Orders(Protocol):

@@ -12,7 +12,7 @@ from operator import indexOf
 from brownout_node.core import codec, schema
 from brownout_node.core.errors import MessageError
 
-from ...config.campaign.led_steps import Step
+from ...config.campaign.led_steps import Step, name_link
 from ...config.campaign.planner import Plan
 from ...protocols.programs.bodies import find_type_pattern
 from ...protocols.programs.protocol import PROGRAM_KIND
@@ -33,9 +33,15 @@ class Letter:
     index: int  # among all letters
     delivered_ns: int | None = None  # of its first delivery, since a copy is a fault of its own, and no delay
     has_come_out_of_order: bool = False
-    is_lost: bool = False  # a power cut or a boot keeps it from arriving by itself
+    is_lost: bool = False  # a power cut, a boot or a faulty link keeps it from arriving by itself
+    is_too_early: bool = False  # one of its boards has booted, but has not joined the network yet
+    due_ns: int | None = None  # when it arrives by itself, if a faulty link delays it
     is_unclaimed: bool = False  # it has arrived by itself, and no step has named it since
     is_overdue: bool = False  # the steps have waited in vain meanwhile, so it is too late for them
+
+    @property
+    def link(self) -> str:
+        return name_link(self.sender, self.receiver)
 
 
 class Post:
@@ -55,7 +61,7 @@ class Post:
 
     def add(self, sender: str, address: int, data: bytes, sent_in: int, sent_ns: int) -> list[Letter]:
         """Takes a message from a board. Returns a letter for each receiver."""
-        kind, content = self._read(data)
+        kind, content = self.read_message(data)
         letters = []
         for receiver in self._addressed.get(address, ()):
             if receiver != sender and (self._network is None or self._network.has_link(sender, receiver)):
@@ -76,7 +82,7 @@ class Post:
         if not letter.has_come_out_of_order:
             self._newest_arrivals[letter.sender, letter.receiver] = letter.index
 
-    def _read(self, data: bytes) -> tuple[str, object]:
+    def read_message(self, data: bytes) -> tuple[str, object]:
         """A message's type and its fields. A program says the type in the body, if at all."""
         try:
             *_header, kind, fields = codec.decode_message(data)

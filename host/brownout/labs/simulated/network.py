@@ -153,6 +153,8 @@ class SimNetwork:
         self.on_broker_change: Callable[[str, bool], None] | None = None
         # Called with (source, target, data, deliver) for each message that reaches the rules, whatever they do to it.
         self.arrival_listener: Callable[[str, str, bytes, Callable[[bytes], None]], None] | None = None
+        # Called with the (source, target) pairs that any rule covers, whenever those may have changed.
+        self.rules_listener: Callable[[frozenset[tuple[str, str]]], None] = lambda _pairs: None
         self.sent_count = 0
         self.lost_count = 0
         self.records_affected_messages = True  # False if `affected_messages` is not needed
@@ -369,10 +371,12 @@ class SimNetwork:
         self._release_held_packets(self.rules.clear([rule.id for rule in rules]))
         self.rules.apply(rules)
         self._pairs_with_rules = self.rules.covered_pairs()
+        self.rules_listener(self._pairs_with_rules)
 
     def clear_link_rules(self, ids: Iterable[str] | None = None) -> None:
         self._release_held_packets(self.rules.clear(None if ids is None else list(ids)))
         self._pairs_with_rules = self.rules.covered_pairs()
+        self.rules_listener(self._pairs_with_rules)
 
     def link_counts(self, ids: Collection[str] | None = None) -> list[LinkCount]:
         return [LinkCount(**entry) for entry in self.rules.counts(ids)]

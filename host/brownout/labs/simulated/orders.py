@@ -33,7 +33,9 @@ class DirectOrders:
         if led.generation != generation:
             return None
         messages, led.follower.outbox = led.follower.outbox, []
-        return Answer(led.follower.next_timer_ms(), led.telemetry.sequence, messages)
+        hooks = led.follower.node_hooks
+        all_timers_ms = [due_ms for due_ms, _name, _function in hooks.timers] if hooks else []
+        return Answer(led.follower.next_timer_ms(), led.telemetry.sequence, messages, all_timers_ms)
 
     def take_stored(self, board: str) -> list[Records]:
         led = self._boards[board]

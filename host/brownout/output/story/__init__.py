@@ -24,6 +24,7 @@ from ...history.verdict import FindingFields, VerdictDocument
 from .causes import add_path, describe_enough_faults, read_causes, tell_fault
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
+from .field_log import FieldLog
 from .shrunk import build_shrunk_steps
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
 from .words import ShortNames
@@ -68,6 +69,7 @@ class Story:
     is_shrunk: bool = False  # its steps, and their times, are those of a shorter run that breaks the same rule
     is_cut_short: bool = False  # the search for those steps has used up its time
     run_offence: Step | None = None  # then this is the offending step of the run itself
+    board_on_rig: str = ""  # what the rig calls `board`, if the story uses the names of the user's files
 
     @property
     def title(self) -> str:
@@ -130,7 +132,7 @@ def tell_story(verdict: VerdictDocument, history: History, folder: Path | None =
             story = replace(story, steps=add_path(story.steps, causes))
 
     return replace(
-        _prepare_for_reading(story, history),
+        FieldLog(history).retell(_prepare_for_reading(story, history)),
         later_checks=[other["name"] for other in failed if other is not check],
         losing_checks=[one["name"] for one in failed if FindingKind.LOST in one.get("kinds", [one.get("kind")])],
         rules_out_loss=any(other.get("rules_out_loss") for other in verdict["checks"]),
@@ -178,7 +180,7 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         heading = f"these steps alone break the same rule; {others}"
         if shrunk["board_count"] < len(history.board_names()):
             heading = f"on {shrunk['board_count']} boards, {heading}"
-    steps = build_shrunk_steps(shrunk, story.board, history.board_names())
+    steps = build_shrunk_steps(shrunk, story.board, history.board_names(), FieldLog(history).cite_origin)
     return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)
 
 

@@ -64,7 +64,7 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
         commands["smaller"] = ["shrink", str(folder), "--rig", "virtual"]
     elif plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
         commands["smaller"] = ["shrink", str(folder)]
-    if _has_recording(folder, story.board):
+    if _has_recording(folder, story.board_on_rig or story.board):
         commands["replay"] = ["replay", str(folder), *_select_replay_stop(story)]
     elif (folder / TRANSCRIPT_FILE).exists():
         commands["replay"] = ["replay", str(folder), "--lines"]
@@ -91,4 +91,4 @@ def _select_replay_stop(story: Story) -> list[str]:
     steps = filter(None, [story.run_offence]) if story.is_shrunk else story.steps
     at_s = next((step.last_s for step in steps if step.is_offence and step.at_s is not None), story.at_s)
     until = f"{math.ceil(round(at_s * 1000, 3)) / 1000:z.3f}".rstrip("0").rstrip(".")
-    return ["--board", story.board, "--until", f"{until}s"]
+    return ["--board", story.board_on_rig or story.board, "--until", f"{until}s"]

@@ -51,6 +51,7 @@ def shrink_to_steps(
     trials = StepTrials(
         rig, BrokenRule.of(check), is_out_of_time=lambda: oracle.is_out_of_time, on_trial=oracle.count_simulation
     )
+    trials.absences = recording.measure_absences()
     draft = shrink_steps(iter_drafts(recording, check), trials, on_smaller)
     if draft is None:
         return None
@@ -63,7 +64,7 @@ def shrink_to_steps(
 
 
 def _add_checksums(campaign: Campaign, trials: StepTrials) -> Campaign:
-    """Notes in each step what the boards do in it, so that a later run can say where changed code leaves the steps."""
+    """Notes in each step what the boards do in it, so that a later run can say where changed code diverges."""
     # A board that is still off restarts after the last step. As a step of its own, that gets a checksum too.
     last_powers = {step.board: step.power for step in campaign.steps if step.power is not None}
     restarts = [Step(board=board, power=ON) for board, power in last_powers.items() if power not in (ON, RESET)]

@@ -53,7 +53,7 @@ class ScriptShrinker(CampaignShrinker):
         minimal_failing_subset(long_indexes, accept_long_pauses, self._should_stop)
 
     def _restore_defaults(self) -> None:
-        """Short limits also make the run of mended code short, since that may wait in vain."""
+        """Short limits also make the run of fixed code short, since that may wait in vain."""
         if self.campaign.checks.progress_within_s <= CheckLimits.progress_within_s:
             workload = replace(self.campaign.workload, operation_timeout_s=WorkloadPlan.operation_timeout_s)
             self._accept_candidate_if_failing(replace(self.campaign, workload=workload))
