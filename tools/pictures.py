@@ -2,6 +2,7 @@
 
     python tools/pictures.py [--runs FOLDER]
     python tools/pictures.py --night RUN        only the charts of a night, from the folder of a finished run
+    python tools/pictures.py --story            only the story under "Catch a bug" in the README; needs no Chromium
 
 It needs Chromium and a quiet machine, and about ten minutes. With --runs, the runs are kept there and used again, which
 helps when only a page's style changes. It fails if a run does not end with the verdict that its picture is to show.
@@ -12,6 +13,8 @@ from __future__ import annotations
 import argparse
 import base64
 import json
+import os
+import pty
 import re
 import shlex
 import shutil
@@ -19,7 +22,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -44,6 +47,9 @@ MARGIN = 8
 OMITTED_PARTS = "p.about, #bug ~ .broken, #commands, #waits, #waits + figure, #lanes, .save"
 QUOTED_DEMO_LINE = re.compile(r"valid +(agreement|durability|faults) |spread |VALID ")
 DEMO_SECTION = re.compile(r"(<!-- demo: [^>]*>\n).*?(<!-- /demo -->)", re.DOTALL)
+STORY_SECTION = re.compile(r"(<!-- story: [^>]*>\n).*?(<!-- /story -->)", re.DOTALL)
+STORY_COLUMNS = 120
+TERMINAL_CODE = re.compile(r"\x1b\[[\d;?]*[A-Za-z]|\r")
 NEXT_FRAMES = "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))"
 
 # A log of numbers in one sector. Its bug: when the sector is full, it erases the only copy.
@@ -133,6 +139,37 @@ def write_demo_output_to_readme(run_folder: Path) -> None:
     readme.write_text(text, encoding="utf-8")
 
 
+def capture_terminal(*args: str, folder: Path) -> list[str]:
+    """The lines that a command prints for a person. Into a pipe, it would print others."""
+    reader, terminal = pty.openpty()
+    environment = {**os.environ, "COLUMNS": str(STORY_COLUMNS), "TERM": "xterm"}
+    output = b""
+    with subprocess.Popen([*BROWNOUT, *args], cwd=folder, env=environment, stdout=terminal, stderr=subprocess.DEVNULL):
+        os.close(terminal)
+        with suppress(OSError):  # that is how a terminal ends
+            while chunk := os.read(reader, 4096):
+                output += chunk
+    os.close(reader)
+    return TERMINAL_CODE.sub("", output.decode()).splitlines()
+
+
+def write_story_to_readme(folder: Path) -> None:
+    """Runs the README's own commands that plant a bug and catch it, and quotes the screen up to the verdict."""
+    readme = ROOT / "README.md"
+    text = readme.read_text("utf-8")
+    commands = text.partition("## Catch a bug")[2].partition("```sh minutes\n")[2].partition("```")[0]
+    *planting, catching = commands.splitlines()
+    shutil.rmtree(folder, ignore_errors=True)
+    shutil.copytree(ROOT / "firmware", folder / "firmware", ignore=shutil.ignore_patterns("__pycache__"))
+    subprocess.run(["sh", "-ec", "\n".join(planting)], cwd=folder, check=True)
+    lines = capture_terminal(*shlex.split(catching)[1:], folder=folder)
+    end = next((number for number, line in enumerate(lines, 1) if line.startswith("INVALID ")), None)
+    if end is None:
+        sys.exit(f"{catching}: it has not ended INVALID")
+    story = "".join(f"{line.rstrip()}\n" for line in lines[:end])
+    readme.write_text(STORY_SECTION.sub(lambda match: f"{match[1]}```text\n{story}```\n{match[2]}", text), "utf-8")
+
+
 def run_study_once(folder: Path, *args: str) -> dict[str, Any]:
     if not (folder / "study.json").exists():
         subprocess.run([*BROWNOUT, "sweep", *args, "--out", folder], check=True)
@@ -181,6 +218,7 @@ def take_picture_of_night(run_folder: Path, profile: Path) -> None:
 def take_pictures(runs_folder: Path, profile: Path) -> None:
     demo_report = run_once(runs_folder / "demo", 0, "demo")
     write_demo_output_to_readme(demo_report.parent)
+    write_story_to_readme(runs_folder / "story")
     raft_report = run_raft_with_bug(runs_folder / "raft")
     search_report = search_one_sector_program(runs_folder / "search")
     PICTURES_FOLDER.mkdir(exist_ok=True)
@@ -203,9 +241,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runs", type=Path, help="keep the runs in this folder, and use those that it has")
     parser.add_argument("--night", type=Path, help="take only the picture of a night, from this run's folder")
+    parser.add_argument("--story", action="store_true", help="write only the README's story")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        if options.night:
+        if options.story:
+            write_story_to_readme(Path(folder) / "story")
+        elif options.night:
             take_picture_of_night(options.night.resolve(), Path(folder) / "browser")
         else:
             take_pictures((options.runs or Path(folder)).resolve(), Path(folder) / "browser")
