@@ -301,7 +301,9 @@ class _BoardReader:
         for uptime, next_uptime in pairwise(uptimes):
             if any(mishap.overlaps(uptime.until_ns, next_uptime.from_ns) for mishap in breaks):
                 losses_ns.append(next_uptime.from_ns - 1)
-        if uptimes and uptimes[0].boot.trimmed.inherited:  # an earlier boot may have lost the event of a merge
+        # A boot that a long run no longer keeps may have lost the event of a merge, even if it has reported no other.
+        oldest = uptimes[0].boot if uptimes else None
+        if oldest and oldest.trimmed.last_sequence and oldest.number > 1 and not oldest.lost_journal:
             losses_ns.append(uptimes[0].from_ns + 1)
         losses_ns.sort(reverse=True)
         own_writes = sorted(own_writes, reverse=True)
