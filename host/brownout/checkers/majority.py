@@ -164,14 +164,18 @@ class ProgressChecker:
         return self._requests[bisect_left(times_ns, from_ns) : bisect_right(times_ns, until_ns)]
 
     def _find_stalls(self) -> Iterator[tuple[int, int]]:
-        """Yields each time (from, until) from a request to the next progress, or to the end of the campaign."""
+        """Yields each time (from, until) from a request of the campaign to the next progress.
+
+        If none ever comes, the time ends with the campaign, and liveness.py judges the rest.
+        """
         run = self._run
         end_ns = max(run.healed_ns, *(run.undone_ns(outage) for outage in run.outages), 0)
         if storm := run.manifest.storm:  # it may have ended the campaign before any heal was recorded
             end_ns = max(end_ns, min(storm["until_ns"], run.zero_ns + int(run.history.plan["duration_s"] * 1e9)))
         progress_ns = [at_ns for at_ns in self._progress_times_ns if run.zero_ns < at_ns < end_ns]
-        for from_ns, until_ns in pairwise([run.zero_ns, *progress_ns, end_ns]):
-            requests = self._requests_between(from_ns, until_ns)
+        last_ns = next((at_ns for at_ns in self._progress_times_ns if at_ns >= end_ns), end_ns)
+        for from_ns, until_ns in pairwise([run.zero_ns, *progress_ns, last_ns]):
+            requests = self._requests_between(from_ns, min(until_ns, end_ns))
             if first := next((request for request in requests if not self._was_decided(request, from_ns)), None):
                 yield first.at_ns, until_ns
 

@@ -30,6 +30,7 @@ class SilentBoards:
     def __init__(self, attempt_timeout_s: float) -> None:
         self._attempt_timeout_s = attempt_timeout_s
         self._silences: dict[str, BoardSilence] = {}
+        self._served_s: dict[str, float] = {}  # when each board last served a request for which its client waited
 
     def choose_boards(self, boards: list[str], now_s: float, may_copy: bool) -> tuple[list[str], str | None]:
         """Returns `boards` with the silent ones last, and the board to probe with a copy of the operation, if any.
@@ -46,6 +47,12 @@ class SilentBoards:
             return ordered, None
         silence.last_probe_s = now_s
         return (ordered, boards[0]) if may_copy else (boards, None)
+
+    def note_service(self, board: str, now_s: float) -> None:
+        self._served_s[board] = now_s
+
+    def has_served_since(self, board: str, since_s: float) -> bool:
+        return self._served_s.get(board, since_s) > since_s
 
     def mark_awaiting_reply(self, board: str, request: RequestId, now_s: float) -> None:
         """Counts the board as silent until it answers, after a try has timed out or a probe was sent."""

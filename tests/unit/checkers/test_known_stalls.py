@@ -91,6 +91,25 @@ def test_pause_of_the_only_board_is_a_downtime():
     assert 1990 <= row["during"]["outage"]["log"]["ms"] <= 2100
 
 
+@pytest.mark.rest
+@pytest.mark.parametrize("seed", range(3))
+def test_load_does_not_avoid_boards_that_have_served_since_their_stall(seed):
+    """Without probes, only the load can show that none of the boards serves."""
+    faults = "".join(format_fault("cut", at_s, 2.5) for at_s in (0.5, 4.5, 8.5))
+    stalls = [Stall(BOARDS, "ignore", at_s, 0.8) for at_s in (1.2, 5.2, 9.2)]
+    history = simulate_draw(Draw(3, 12, "operations_per_s = 20", faults, stalls), seed)
+    downtimes = [row["during"]["outage"]["log"] for row in check_history(history)["metrics"]["faults"]]
+    for downtime in downtimes:
+        assert_within_error(downtime, 800, max_error_ms=600)
+
+
+def test_ordinary_wait_after_the_next_fault_cuts_no_downtime_short():
+    faults = "".join(format_fault("isolate", 1 + 2 * index, 1.7) for index in range(12))
+    rows = check_history(simulate_draw(Draw(3, 26, "operations_per_s = 1", faults, [])))["metrics"]["faults"]
+    downtimes = [downtime for row in rows if (downtime := row["during"]["outage"]["log"])]
+    assert downtimes and not any("cut_short_after_ms" in downtime for downtime in downtimes)
+
+
 # Deadlines.
 
 
@@ -155,3 +174,10 @@ def test_board_that_nobody_asked_misses_no_deadline():
     kept = [one for one in history.operations if one.board != "b1" or not 1 < one.invoked_ns / 1e9 < 14]
     liveness = find_check(check_history(replace(history, operations=kept)), "liveness")
     assert liveness["verdict"] == "unknown" and "no client had asked b1" in liveness["detail"]
+
+
+@pytest.mark.parametrize("manner", MANNERS)
+@pytest.mark.parametrize(("for_s", "verdict"), [(14, "invalid"), (8.5, "valid")])
+def test_stall_across_the_end_of_the_campaign_counts_whole(manner, for_s, verdict):
+    draw = Draw(3, 10, "operations_per_s = 3", format_fault("isolate", 0.5, 1), [Stall(BOARDS, manner, 3.5, for_s)])
+    assert check_history(simulate_draw(draw))["verdict"] == verdict

@@ -185,6 +185,12 @@ class FaultFigures:
         if next_ns < until_ns:
             own_part = waits.longest_outage(from_ns, max(from_ns, next_ns)) or Duration(0.0)
             if own_part.ms < downtime.ms:
+                # If this fault was over and had shown no outage, the other has cut none short. The error covers the
+                # case that one was going on unseen.
+                is_waiting = waits.longest_outage(next_ns, next_ns) is not None
+                if next_ns >= self.end.at_ns and own_part.ms * 1e6 < NOTABLE_OUTAGE_NS and not is_waiting:
+                    own_downtime = downtime._replace(ms=own_part.ms, is_unfinished=False)
+                    return Case(own_downtime.with_bounds(0.0, downtime.ms + downtime.error_ms), MEASURED)
                 return Case(downtime, CUT_SHORT, own_part.ms)
         return Case(downtime, MEASURED)
 

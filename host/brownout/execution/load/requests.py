@@ -270,11 +270,19 @@ class RequestLoop:
             self._schedule_retry(pending, self.attempt_timeout_s, self._on_attempt_timeout)
             return
         operation = pending.operation
-        if not pending.has_ended and operation.tried and not pending.slot.is_gossip:
+        if not pending.has_ended and operation.tried and not pending.slot.is_gossip and not self._is_back(pending):
             self.silent_boards.mark_awaiting_reply(
                 operation.tried[-1], (operation.client, operation.request), self.task.now_s()
             )
         self._send_request(pending)
+
+    def _is_back(self, pending: PendingOperation) -> bool:
+        """Whether the only board that may get this request has served another since, and so has merely lost this one.
+
+        No copy can probe such a board. Clients would avoid it for long, even if all others were dead.
+        """
+        spec, board = self.operation_spec(pending.operation.operation), pending.operation.tried[-1]
+        return not self.wire.can_retry(spec) and self.silent_boards.has_served_since(board, pending.sent_s)
 
     # How an operation ends.
 
@@ -294,7 +302,10 @@ class RequestLoop:
         pending = self._pending_operations.get(reply[:2])
         # A board that is cut off from the others still accepts gossip writes, and still says that it is busy.
         if reply.board is not None and reply.status not in ("busy", "refused", "stale"):
-            self.silent_boards.record_reply(reply.board, reply[:2], pending is not None and not pending.slot.is_gossip)
+            is_awaited = pending is not None and not pending.slot.is_gossip
+            self.silent_boards.record_reply(reply.board, reply[:2], is_awaited)
+            if is_awaited:
+                self.silent_boards.note_service(reply.board, self.task.now_s())
         if pending is not None and pending.ignores_next_reply:
             pending.ignores_next_reply = False
             self.publish(pending.operation.board, pending.message)
