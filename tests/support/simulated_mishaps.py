@@ -196,6 +196,12 @@ def simulate_mishaps(run_plan, *mishaps):
     return record.history()
 
 
+def add_standstills(history, *spans_s):
+    """The same history, in which the host also read events late in these times (from, until)."""
+    late_ns = [[round(at_s * SECOND) for at_s in span_s] for span_s in spans_s]
+    return replace(history, manifest={**history.manifest, "host_lag": {"late_ns": late_ns}})
+
+
 def judge_mishaps(campaign_text, *mishaps, seed=1):
     """Returns the contents of verdict.json."""
     return checkers.check_history(simulate_mishaps(make_plan(campaign_text, seed), *mishaps))

@@ -2,8 +2,9 @@
 
     a group's stretch   |-- converge_within_s --|======= it must hold all this time =======|
 
-A client's write, or a late copy of a message, begins the limit again. On boards the time of each change has an error,
-and a value counts only while it is certain.
+A client's write, or a late copy of a message, begins the limit again. A mishap only stops its clock, unless the rule
+holds by then: the mishap may break it, and the boards then get a new limit. On boards the time of each change has an
+error, and a value counts only while it is certain.
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ class Stretch:
     """A time in which a group of boards was connected.
 
     calm: its parts in which the boards were left alone for long enough to be judged.
+    shared_calm: the calm times of which it has only a part, because mishaps divide them.
     complaints: the time of each call of the rule, with its complaint; empty if it held, and None if that is not known.
     """
 
@@ -60,6 +62,7 @@ class Stretch:
     from_ns: int
     until_ns: int
     calm: list[Span]
+    shared_calm: list[Span]
     complaints: list[tuple[int, str | None]] = field(default_factory=list)
 
     def list_spells(self) -> list[Spell]:
@@ -106,13 +109,13 @@ class EventualityJudge:
         # A rule that remembers anything also has to see the stretches that are too short to be judged.
         functions = [*self._rules.stepwise, *self._rules.late]
         may_remember = self._rules.may_share_variables([EVENTUALLY], functions)
-        calls = [self._iter_calls(stretch) for stretch in stretches if stretch.calm or may_remember]
+        calls = [self._iter_calls(one) for one in stretches if one.calm or one.shared_calm or may_remember]
         for at_ns, stretch, observations in heapq.merge(*calls, key=itemgetter(0)):
             self._replay.advance(at_ns)
             try:
                 stretch.complaints.append((at_ns, self._find_complaint(observations)))
             except Exception as error:
-                if stretch.calm:
+                if stretch.calm or stretch.shared_calm:
                     raise UsageError(self._rules.describe_error(error)) from error
         self._replay.advance()
         return stretches
@@ -130,14 +133,15 @@ class EventualityJudge:
                 failed_until_ns = max((spell.until_ns for spell in spells if spell.has_held is False), default=from_ns)
                 times_s.append(round((failed_until_ns - from_ns) / 1e9, 6))
                 is_unfinished |= not _has_held_in_the_end(spells)
+        divided_count = self._judge_across_mishaps(stretches, findings)
         if sentence := self._rules.unclear_results.get(EVENTUALLY):
             report_unclear_results(findings, [sentence])
         if not tested_count:
-            if not findings.unknown:
+            if not (findings.unknown or findings.invalid or divided_count):
                 detail = f"`eventually` was not tested: no boards were left alone for {run.converge_ns / 1e9:g} s"
                 findings.open(detail, remedy="let the faults end, and the run go on to its end")
                 return replace(findings.check(""), demands={"`eventually`": False})
-            return findings.check("")
+            return findings.check("`eventually` held, in times that mishaps divided")
         findings.measure(METRIC, max(times_s), "s")
         stretches_text = format_count(tested_count, "stretch", "stretches")
         summary = f"`eventually` held in {stretches_text}, after at most {max(times_s):.3f} s"
@@ -192,6 +196,29 @@ class EventualityJudge:
             )
         return False
 
+    def _judge_across_mishaps(self, stretches: Sequence[Stretch], findings: Findings) -> int:
+        """Judges each limit that a mishap has interrupted. Returns how many of them the boards met."""
+        run, met_count = self._run, 0
+        parts_by_calm: dict[tuple[Group, Span], list[Stretch]] = {}
+        for stretch in stretches:
+            for calm in stretch.shared_calm:
+                parts_by_calm.setdefault((stretch.group, calm), []).append(stretch)
+        for (_group, calm), parts in parts_by_calm.items():
+            spells = [spell for part in parts for spell in part.list_spells()]
+            for first in parts:
+                from_ns = max(first.from_ns, calm[0])
+                due_ns = run.timeline.find_deadline_ns(from_ns, run.converge_ns, ())
+                last = next((part for part in parts if part.from_ns <= due_ns < min(part.until_ns, calm[1])), first)
+                if last is first:
+                    continue
+                results = [one.has_held for one in spells if one.until_ns >= first.until_ns and one.from_ns <= due_ns]
+                met_count += results[-1] is True
+                if results[-1] is False and not any(results):
+                    is_only_late = _has_held_in_the_end(spells)
+                    self._report(last, from_ns, due_ns, findings, has_held=False, is_only_late=is_only_late)
+                    break
+        return met_count
+
     def _report(
         self, stretch: Stretch, from_ns: int, at_ns: int, findings: Findings, *, has_held: bool, is_only_late: bool
     ) -> None:
@@ -210,9 +237,11 @@ class EventualityJudge:
             for text, boards in sorted(boards_by_text.items(), key=lambda pair: len(pair[1]))
             for board in boards
         ]
-        missed = deadline(from_ns, self._run.converge_ns, "converge_within_s")
+        timeline, limit_ns = self._run.timeline, self._run.converge_ns
+        missed = deadline(timeline.find_deadline_ns(from_ns, limit_ns, ()) - limit_ns, limit_ns, "converge_within_s")
+        calm_s = timeline.unhindered_ns(from_ns, at_ns, ()) / 1e9
         findings.wrong(
-            f"{complaint}, after {abbreviate_boards(group)} had been left alone for {(at_ns - from_ns) / 1e9:.1f} s",
+            f"{complaint}, after {abbreviate_boards(group)} had been left alone for {calm_s:.1f} s",
             {"at_s": at_s, "note": "it had held, and stopped holding", OFFENCE_KEY: True} if has_held else missed,
             context=steps[:MAX_SHOWN_BOARDS],
             kind=FindingKind.CONTRADICTION if has_held else FindingKind.LATE,
@@ -227,12 +256,19 @@ def _has_held_in_the_end(spells: Sequence[Spell]) -> bool:
 def _iter_stretches(run: Run) -> Iterator[Stretch]:
     switchings, disturbances = _list_switchings(run), _list_disturbances(run)
     for group, spans in run.stretches.of_groups.items():
+        lasting = subtract_spans(run.stretches.across_standstills.of_groups.get(group, ()), disturbances)
+        deadlines = run.timeline.iter_deadlines(lasting, run.converge_ns)
+        divided = [
+            (start_ns, end_ns) for start_ns, _, end_ns in deadlines if run.timeline.list_standstills(start_ns, end_ns)
+        ]
         for from_ns, recorded_until_ns in spans:
             # Boards may notice the change that ends a stretch before the host has recorded it.
             early_ends_ns = (start_ns for start_ns, end_ns in switchings if start_ns < recorded_until_ns <= end_ns)
             until_ns = max(from_ns, min(early_ends_ns, default=recorded_until_ns))
             undisturbed = subtract_spans([(from_ns, until_ns)], disturbances)
-            yield Stretch(group, from_ns, until_ns, overlaps_of(undisturbed, from_ns, until_ns, run.converge_ns + 1))
+            calm = overlaps_of(undisturbed, from_ns, until_ns, run.converge_ns + 1)
+            shared_calm = [span for span in divided if overlaps_of([span], from_ns, until_ns)]
+            yield Stretch(group, from_ns, until_ns, calm, shared_calm)
 
 
 def _list_switchings(run: Run) -> list[Span]:

@@ -62,23 +62,25 @@ def _check_boards_listen(run: Run, findings: Findings, meter: SpreadMeter) -> No
         for pause, peer in product(
             [pause for pause in pauses if pause[1] - pause[0] >= limit_ns], run.neighbours(board)
         ):
-            for from_ns, _until_ns in overlaps_of(run.stretches.of_boards(board, peer), *pause, limit_ns):
-                updates = (
-                    meter.holdings.updates[index]
-                    for index in meter.updates_between(from_ns, from_ns + limit_ns - run.converge_ns // 2)
-                )
+            stretches = overlaps_of(run.stretches.across_standstills.of_boards(board, peer), *pause)
+            for from_ns, due_ns, _until_ns in run.timeline.iter_deadlines(stretches, limit_ns):
+                last_write_ns = run.timeline.find_limit_start_ns(due_ns, run.converge_ns // 2)
+                updates = (meter.holdings.updates[index] for index in meter.updates_between(from_ns, last_write_ns))
                 missed = [
                     update
                     for update in updates
                     if update.version[1] == run.ids[peer]
                     and meter.surely_lacks(board, update, update.at_ns, update.at_ns)
                 ]
-                is_known = run.piece.has(from_ns + limit_ns) and not meter.is_blind(from_ns, from_ns + limit_ns)
+                # The ends of the times between mishaps belong to the mishaps.
+                clear_spans = run.timeline.clear_stretches(from_ns, due_ns, ())
+                is_blind = any(meter.is_blind(start_ns + 1, end_ns - 1) for start_ns, end_ns in clear_spans)
+                is_known = run.piece.has(due_ns) and not is_blind
                 if len(missed) >= MIN_MISSED_UPDATES and is_known and not run.lost_journal_after(peer, 0):
                     findings.wrong(
                         f"{board} took no update from any board for {limit_ns / 1e9:g} s from {run.moment(from_ns)},"
                         f" although {peer} was within its reach, and wrote {len(missed)} that it lacked",
-                        deadline(from_ns, limit_ns),
+                        deadline(due_ns - limit_ns, limit_ns),
                         kind=FindingKind.REFUSAL,
                         board=board,
                         peers=[peer],

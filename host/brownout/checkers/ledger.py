@@ -71,7 +71,8 @@ def _may_be_revived(run: Run, read: Operation, wipes_ns: list[int]) -> bool:
     last_wipe_ns = max((at_ns for at_ns in wipes_ns if at_ns <= (read.finished_ns or 0) + LOSS_REPORT_NS), default=None)
     if last_wipe_ns is None:
         return False
-    return not overlaps_of(run.stretches.of_cluster, last_wipe_ns, read.invoked_ns, run.converge_ns)
+    stretches = overlaps_of(run.stretches.across_standstills.of_cluster, last_wipe_ns, read.invoked_ns)
+    return not any(run.timeline.iter_deadlines(stretches, run.converge_ns))
 
 
 def _update_ledger(run: Run) -> dict[str, KeyLedger]:

@@ -25,6 +25,7 @@ from .analysis.excuses import FAULTS, find_noise_end_ns
 from .analysis.run import Run
 from .analysis.run_index import POWER_OFF_KINDS
 from .analysis.totals import gather_durations
+from .analysis.unplanned import CLOCK_KINDS
 from .analysis.views import RESEND_NS
 from .evidence import Findings
 
@@ -44,7 +45,7 @@ def check(run: Run) -> Check:
         findings.metrics["outages_checked"] = 0
         if run.has_examination:  # stored runs of earlier releases keep their verdict
             _check_outages_detected(run, {}, findings)
-        if not findings.invalid and any(_find_required_detections(run, run.seen_ns)):
+        if not findings.invalid and any(_find_required_detections(run, run.fair_ns)):
             findings.open("boards were without power for long enough to be detected, but no board reported any change")
         if {event.board for event in run.of("digest") if event.fields["protocol"] == "membership"} >= set(run.boards):
             return findings.check("every board had its pings answered, and suspected no other")
@@ -172,14 +173,14 @@ def _is_suspicion_overlong(run: Run, suspicion: BoardEvent, death: BoardEvent) -
     if run.led_until_ns and since_ns < run.led_until_ns:
         return False  # the host has held the board's clock
     is_excused = run.stretches.is_excused(death.board, since_ns, death.received_ns)
-    return _is_judged_strictly(run, death, since_ns) and not is_excused
+    return _is_judged_strictly(run, death) and not (is_excused or run.was_late(since_ns, death.received_ns))
 
 
-def _is_judged_strictly(run: Run, event: BoardEvent, since_ns: int) -> bool:
-    """Whether all earlier changes of that boot are known, and nothing has delayed the boards since that time."""
+def _is_judged_strictly(run: Run, event: BoardEvent) -> bool:
+    """Whether all earlier changes of that boot are known, and no fault has changed a clock."""
     boot = run.life_of(event)
     is_recorded = boot.whole_until >= event.sequence and "member" not in boot.left_out.values()
-    return is_recorded and not run.is_time_unsure_between(since_ns, event.received_ns) and run.has_examination
+    return is_recorded and not run.stretches.is_excused(None, causes=CLOCK_KINDS) and run.has_examination
 
 
 def _check_views_in_every_stretch(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
@@ -317,19 +318,19 @@ def _is_observer_undisturbed(run: Run, outage: Outage, observer: str, absent_boa
 def _is_detection_late(run: Run, outage: Outage, death: BoardEvent) -> bool:
     """Counts from the fault's proof. News of the board's last incarnation may start the suspicion once more."""
     proofs_ns = (record.at_ns for record in run.fault_records[outage.fault] if record.stage is FaultStage.PROVEN)
-    due_ns = max([outage.from_ns, find_noise_end_ns(run), *proofs_ns]) + 2 * detection_bound_ns(run)
-    is_late = run.life_of(death).done_ns(death) > due_ns
-    return is_late and not run.has_lasting_noise and _is_judged_strictly(run, death, outage.from_ns)
+    since_ns = max([outage.from_ns, find_noise_end_ns(run), *proofs_ns])
+    is_late = run.life_of(death).done_ns(death) > run.timeline.find_deadline_ns(since_ns, 2 * detection_bound_ns(run))
+    return is_late and not run.has_lasting_noise and _is_judged_strictly(run, death)
 
 
 def _was_dead_when_due(run: Run, outage: Outage, view: list[tuple[int, BoardEvent]]) -> bool:
     """For a board that was declared dead earlier. It may be heard again before the end of the fault is recorded."""
-    due_ns = outage.from_ns + detection_bound_ns(run) - PROBE_SLACK_NS
+    due_ns = run.timeline.find_deadline_ns(outage.from_ns, detection_bound_ns(run) - PROBE_SLACK_NS)
     return [event.fields["state"] for occurred_ns, event in view if occurred_ns <= due_ns][-1:] == [schema.DEAD]
 
 
 def _check_outages_detected(run: Run, views: dict[tuple[str, str], list[BoardEvent]], findings: Findings) -> None:
-    detections = _find_required_detections(run, run.seen_ns)
+    detections = _find_required_detections(run, run.fair_ns)
     host_was_late = run.was_late(0, run.ended_ns)
     findings.count(
         "outages_unseen",

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from .analysis.interval_index import Span, subtract_spans
+from .analysis.interval_index import Span, find_end_excluding_ns, subtract_spans
 
 
 class Spell(NamedTuple):
@@ -38,12 +38,15 @@ class Ruling(NamedTuple):
     due_spells: Sequence[Spell] = ()
 
 
-def judge_spells(spells: Iterable[Spell], span: Span, limit_ns: int, *, may_relapse: bool) -> Ruling:
+def judge_spells(
+    spells: Iterable[Spell], span: Span, limit_ns: int, *, may_relapse: bool, standstills: Sequence[Span] = ()
+) -> Ruling:
     """Judges one undisturbed time. spells: they cover it, in order.
 
     may_relapse: each new failure gets the whole limit again. So does one that may have begun anew while unseen.
+    standstills: the times that do not count towards the limit.
     """
-    due_ns, until_ns = span[0] + limit_ns, span[1]
+    due_ns, until_ns = find_end_excluding_ns(span[0], limit_ns, standstills), span[1]
     if until_ns <= due_ns:
         return Ruling(Outcome.NOT_DUE, until_ns)
     due_spells = [
@@ -55,19 +58,19 @@ def judge_spells(spells: Iterable[Spell], span: Span, limit_ns: int, *, may_rela
         if spell.has_held is False:
             if spell.from_ns == due_ns or not may_relapse:
                 return Ruling(Outcome.FAILED, spell.from_ns, due_spells)
-            if spell.until_ns - spell.from_ns > limit_ns:
-                return Ruling(Outcome.FAILED, spell.from_ns + limit_ns, due_spells)
+            if (relapse_due_ns := find_end_excluding_ns(spell.from_ns, limit_ns, standstills)) < spell.until_ns:
+                return Ruling(Outcome.FAILED, relapse_due_ns, due_spells)
     # The rule passes only if it was seen to hold for at least as long as nothing was seen.
     is_known = measure_spells_ns(due_spells, has_held=True) >= measure_spells_ns(due_spells, has_held=None)
     return Ruling(Outcome.HELD if is_known else Outcome.UNSEEN, due_ns, due_spells)
 
 
-def judge_failure(span: Span, unseen_spans: Iterable[Span], limit_ns: int) -> Ruling:
+def judge_failure(span: Span, unseen_spans: Iterable[Span], limit_ns: int, standstills: Sequence[Span] = ()) -> Ruling:
     """For a rule that may relapse: judges one time in which the boards' last reports broke it."""
     seen_spans = subtract_spans([span], sorted(unseen_spans))
     spells = [Spell(from_ns, until_ns, False) for from_ns, until_ns in seen_spans]
     spells += [Spell(from_ns, until_ns, None) for from_ns, until_ns in subtract_spans([span], seen_spans)]
-    return judge_spells(sorted(spells), span, limit_ns, may_relapse=True)
+    return judge_spells(sorted(spells), span, limit_ns, may_relapse=True, standstills=standstills)
 
 
 def measure_spells_ns(spells: Iterable[Spell], *, has_held: bool | None) -> int:

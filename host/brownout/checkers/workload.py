@@ -78,11 +78,12 @@ def _check_every_stretch(run: Run, model: WorkloadModel, operations: Sequence[Op
     """
     assert model.check is not None
     limit_ns, read_name = run.converge_ns, model.operations[1].name
-    stretches = overlaps_of(run.stretches.of_cluster, run.zero_ns, run.healed_ns, limit_ns)
+    stretches = overlaps_of(run.stretches.across_standstills.of_cluster, run.zero_ns, run.healed_ns)
+    deadlines = list(run.timeline.iter_deadlines(stretches, limit_ns))
     earlier_reads = [
-        (replace(read, invoked_ns=read.invoked_ns - limit_ns), read)
+        (replace(read, invoked_ns=run.timeline.find_limit_start_ns(read.invoked_ns, limit_ns)), read)
         for read in ok_operations(operations, read_name)
-        if any(from_ns + limit_ns <= read.invoked_ns < until_ns for from_ns, until_ns in stretches)
+        if any(due_ns <= read.invoked_ns < until_ns for _, due_ns, until_ns in deadlines)
     ]
     if not earlier_reads:
         return

@@ -58,33 +58,44 @@ def _last_complete_ns(run: Run, uptime: Uptime) -> int:
     return min(last_event.received_ns, run.times.happened_ns(last_event))
 
 
-def _is_due_here(run: Run, observer: str, from_ns: int, limit_ns: int) -> bool:
+def _is_due_here(run: Run, observer: str, from_ns: int, due_ns: int) -> bool:
     """Whether this deadline falls into the piece, and the observer's views until then are known."""
-    due_ns = from_ns + limit_ns
     return run.piece.has(due_ns) and run.views is not None and not run.views.is_blind_to(observer, from_ns, due_ns)
 
 
 def report_live_boards_kept_dead(run: Run, views: ViewChanges, limit_ns: int, findings: Findings) -> None:
-    """Two boards that have a link see each other as alive within the limit."""
+    """Two boards that have a link see each other as alive within the limit.
+
+    The limit allows for a round of probes, and a mishap may have lost the probe that was due. So a view that outlasts
+    the limit only if the times around a mishap are added up leaves the check unknown.
+    """
+    lasting, doubts = run.stretches.across_standstills, []
     for (observer, subject), changes in sorted(views.items()):
         for belief in _iter_beliefs(run, observer, changes):
             if belief.state == schema.ALIVE or belief.until_ns - belief.from_ns < limit_ns:
                 continue
-            for from_ns, until_ns in overlaps_of(run.stretches.of_boards(observer, subject), *belief[:2], limit_ns):
-                links = [(observer, subject), (subject, observer)]
-                has_link = run.stretches.were_untouched((observer, subject), links, from_ns, from_ns + limit_ns)
-                if has_link and _is_due_here(run, observer, from_ns, limit_ns):
-                    view = "dead" if belief.state == schema.DEAD else "suspect"
-                    findings.wrong(
-                        f"{observer} considered {subject} {view} for {(until_ns - from_ns) / 1e9:.1f} s in which both"
-                        f" ran and had a link, from {run.moment(from_ns)}; the limit is {limit_ns / 1e9:.1f} s",
-                        belief.event,
-                        causes=[deadline(from_ns, limit_ns)],
-                        kind=FindingKind.LATE,
-                        board=observer,
-                        peers=[subject],
-                    )
-                    return
+            pair, view = (observer, subject), "dead" if belief.state == schema.DEAD else "suspect"
+            stretches = {
+                *overlaps_of(lasting.of_boards(*pair), *belief[:2]),
+                *overlaps_of(run.stretches.of_boards(*pair), *belief[:2], limit_ns),
+            }
+            for from_ns, due_ns, until_ns in run.timeline.iter_deadlines(sorted(stretches), limit_ns):
+                has_link = lasting.were_untouched(pair, [pair, pair[::-1]], from_ns, due_ns)
+                if not (has_link and _is_due_here(run, observer, from_ns, due_ns)):
+                    continue
+                duration_s = run.timeline.unhindered_ns(from_ns, until_ns, ()) / 1e9
+                detail = (
+                    f"{observer} considered {subject} {view} for {duration_s:.1f} s in which both ran and had a link,"
+                    f" from {run.moment(from_ns)}; the limit is {limit_ns / 1e9:.1f} s"
+                )
+                if due_ns > from_ns + limit_ns:
+                    doubts.append(f"{detail}, but a mishap in that time may have lost their probes")
+                    continue
+                causes, kind = [deadline(from_ns, limit_ns)], FindingKind.LATE
+                findings.wrong(detail, belief.event, causes=causes, kind=kind, board=observer, peers=[subject])
+                return
+    if doubts:
+        findings.open(doubts[0])
 
 
 def report_repeated_suspicions(run: Run, views: ViewChanges, settle_ns: int, findings: Findings) -> None:
@@ -148,20 +159,20 @@ def report_absent_boards_kept_alive(run: Run, views: ViewChanges, detection_ns: 
         for absence in iter_absences(run, subject, run.setting("suspicion_ms") * 1_000_000):
             for observer in (board for board in run.boards if board != subject):
                 beliefs = list(_iter_beliefs(run, observer, views.get((observer, subject), ())))
-                for from_ns, until_ns in overlaps_of(run.stretches.of_boards(observer), *absence):
+                for from_ns, until_ns in overlaps_of(run.stretches.across_standstills.of_boards(observer), *absence):
                     if revival := _find_groundless_revival(run, beliefs, from_ns, until_ns):
                         findings.wrong(
                             f"{observer} took {subject} for alive again while it was off", *revival, board=observer
                         )
                         return
-                    for start_ns, belief in _iter_long_doubts(beliefs, from_ns, until_ns, limit_ns):
-                        if _is_due_here(run, observer, start_ns, limit_ns):
+                    for start_ns, due_ns, belief in _iter_long_doubts(run, beliefs, from_ns, until_ns, limit_ns):
+                        if _is_due_here(run, observer, start_ns, due_ns):
                             findings.wrong(
                                 f"{observer} did not declare {subject} dead within {limit_ns / 1e9:.1f} s from"
                                 f" {run.moment(start_ns)}, although it was off",
                                 belief.event,
                                 *(outage.applied for outage in run.outages_in(start_ns, start_ns)),
-                                causes=[deadline(start_ns, limit_ns)],
+                                causes=[deadline(due_ns - limit_ns, limit_ns)],
                                 kind=FindingKind.LATE,
                                 board=observer,
                                 peers=[subject],
@@ -189,20 +200,21 @@ def _find_groundless_revival(
             continue
         is_within = from_ns <= run.times.happened_ns(revival) and revival.received_ns <= until_ns
         has_no_news = revival.fields["incarnation"] <= death.fields["incarnation"]
+        is_within = is_within and not run.was_late(run.times.happened_ns(revival), revival.received_ns)
         if is_within and has_no_news and run.piece.has(revival.received_ns):
             return death, revival
     return None
 
 
 def _iter_long_doubts(
-    beliefs: Sequence[Belief], from_ns: int, until_ns: int, limit_ns: int
-) -> Iterator[tuple[int, Belief]]:
-    """Yields (since when, the last belief) for each time in which the subject was not dead for the whole limit."""
+    run: Run, beliefs: Sequence[Belief], from_ns: int, until_ns: int, limit_ns: int
+) -> Iterator[tuple[int, int, Belief]]:
+    """Yields (since when, the deadline, the last belief) whenever the subject was not dead for the whole limit."""
     since_ns = None
     for belief in beliefs:
         if belief.state == schema.DEAD or belief.event is None:  # at a boot, all boards count as alive
             since_ns = None
         if belief.state != schema.DEAD:
             since_ns = max(belief.from_ns, from_ns) if since_ns is None else since_ns
-            if min(belief.until_ns, until_ns) - since_ns >= limit_ns:
-                yield since_ns, belief
+            if (due_ns := run.timeline.find_deadline_ns(since_ns, limit_ns, ())) <= min(belief.until_ns, until_ns):
+                yield since_ns, due_ns, belief

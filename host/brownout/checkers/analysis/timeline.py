@@ -367,6 +367,21 @@ class Timeline:
         hindrances = self._find_hindrances(boards).iter_overlapping(from_ns, NEVER_NS)
         return find_end_excluding_ns(from_ns, limit_ns, hindrances)
 
+    def iter_deadlines(self, stretches: Iterable[Span], limit_ns: int) -> Iterator[tuple[int, int, int]]:
+        """Yields (from, when the limit ends, until) for each stretch that gave the boards the whole limit."""
+        for from_ns, until_ns in stretches:
+            if (due_ns := self.find_deadline_ns(from_ns, limit_ns, ())) <= until_ns:
+                yield from_ns, due_ns, until_ns
+
+    def find_limit_start_ns(self, due_ns: int, limit_ns: int) -> int:
+        """When a time limit began that ends then: `find_deadline_ns` with the time reversed."""
+        hindrances = self._find_hindrances(()).iter_overlapping(-NEVER_NS, due_ns)
+        return -find_end_excluding_ns(-due_ns, limit_ns, ((-until_ns, -from_ns) for from_ns, until_ns in hindrances))
+
+    def list_standstills(self, from_ns: int, until_ns: int) -> list[Span]:
+        """The parts of that period in which the clock of every deadline stood still."""
+        return subtract_spans([(from_ns, until_ns)], self.clear_stretches(from_ns, until_ns, ()))
+
     def is_deadline_void(self, from_ns: int, until_ns: int, limit_ns: int) -> bool:
         """Whether mishaps left the boards less time in that period than the limit."""
         has_mishap = _overlaps_any(self.void_periods_ns, from_ns, until_ns)

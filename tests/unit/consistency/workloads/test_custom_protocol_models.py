@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 from brownout import UsageError, load_rig, plan, read_campaign, simulate
+from brownout.checkers import check_history
 from brownout.search.explore import explore_seeds
+from simulated_mishaps import add_standstills
 from thoroughness import quick_or_long
 
 RIG = load_rig("sim")
@@ -113,3 +115,8 @@ def test_board_that_is_deaf_for_longer_than_the_limit_is_invalid(tmp_path, deaf_
     (check,) = (check for check in run.checks if check["name"] == "counter")
     assert check["verdict"] == verdict
     assert ("no fault had touched any board for 3 s" in check["detail"]) == (verdict == "invalid")
+
+    # The limit goes on after a mishap, and does not count its time.
+    for spans_s, expected in (([(4, 4.3), (6.5, 6.8)], verdict), ([(3, 8.5)], "valid")):
+        checks = check_history(add_standstills(run.history, *spans_s))["checks"]
+        assert next(check for check in checks if check["name"] == "counter")["verdict"] == expected

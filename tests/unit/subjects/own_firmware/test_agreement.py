@@ -13,6 +13,7 @@ from brownout.history.types import MqttEventKind
 from brownout.output.report.incidents import headline_metrics
 from brownout.output.story import tell_story
 from cluster_script import COLOUR, LIMIT_S, ROLES, ClusterScript
+from simulated_mishaps import add_standstills
 
 
 def miss_a_change(**options):
@@ -37,6 +38,14 @@ def test_board_that_is_left_behind_is_told_as_a_story():
 @pytest.mark.parametrize(("caught_up_s", "status"), [(12.1, "valid"), (16.9, "valid"), (17.1, "invalid")])
 def test_limit_counts_from_the_heal(caught_up_s, status):
     assert miss_a_change().say(caught_up_s, "b3", "colour blue").judge()[0] == status
+
+
+@pytest.mark.parametrize("name", ["agreement", "one leader"])
+@pytest.mark.parametrize(("settled_s", "verdict"), [(18.9, "valid"), (19.1, "invalid")])
+def test_limit_goes_on_after_a_mishap(name, settled_s, verdict):
+    script = miss_a_change(**ROLES).say(0.5, "b3", "leading").say(6, "b1", "leading")
+    history = add_standstills(script.say(settled_s, "b3", "colour blue", "following").history(), (15, 17))
+    assert next(check for check in check_history(history)["checks"] if check["name"] == name)["verdict"] == verdict
 
 
 def test_report_and_live_page_headline_the_figures():

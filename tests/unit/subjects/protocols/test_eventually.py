@@ -10,6 +10,7 @@ from brownout.checkers.analysis.run import Run
 from brownout.history.observation_log import ObservationLog, iter_logged_observations
 from brownout.search.explore import explore_seeds
 from sim_runner import SIM_RIG, find_check, run_on_sim
+from simulated_mishaps import add_standstills
 
 PROTOCOL = """
 from . import schema
@@ -87,6 +88,20 @@ def test_rule_tells_a_bug_from_its_twin(tmp_path, rule, bug, fault):
 
 def test_only_a_late_result_suggests_a_higher_limit(tmp_path):
     assert "raise the limit" in judge(tmp_path, TRUE_VIEWS, limit_s=0.3)["earliest"]["remedy"]
+
+
+@pytest.mark.parametrize(
+    ("leaderless_ms", "standstill_s", "verdict"),
+    [
+        ("0 <= now < 2400", (1.2, 1.6), "invalid"),
+        ("0 <= now < 2400", (0.8, 2.2), "valid"),
+        ("1400 < now < 2800", (1.2, 1.6), "valid"),  # the mishap has broken the rule, so the limit begins after it
+    ],
+)
+def test_limit_goes_on_after_a_mishap(tmp_path, leaderless_ms, standstill_s, verdict):
+    bug = "== min(self.alive)", f"== min(self.alive) and not {leaderless_ms.replace('now', 'self.node.now_ms')}"
+    history = run_on_sim(write_campaign(tmp_path, ONE_LEADER, bug, fault="")).history
+    assert eventually.check(Run(add_standstills(history, standstill_s))).verdict.value == verdict
 
 
 def test_rule_must_stay_true(tmp_path):

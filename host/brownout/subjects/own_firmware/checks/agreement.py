@@ -24,7 +24,7 @@ from ....history.types import Check
 from ....util.plurals import format_count, join_names
 from .coincidences import iter_coincidences
 from .company import Company, describe_end
-from .differences import Difference, find_boot, find_shown, may_sample_one_counter
+from .differences import Difference, find_boot, find_differences, find_shown, may_sample_one_counter
 from .fault_effects import REPORT_DELAY_NS, FaultEffect
 from .lost_values import Restart, count_restarts_by_key, find_restarts
 from .remembers import MAX_SETTINGS
@@ -84,9 +84,12 @@ def _count_restarts(run: Run, states: ShownStates, restarts: Sequence[Restart], 
 
 
 def _report_differences(run: Run, states: ShownStates, company: Company, findings: Findings) -> None:
-    reporter = DifferenceReporter(run, states, company, findings)
+    lasting_company = Company(run, across_standstills=True)
+    reporter = DifferenceReporter(run, states, lasting_company, findings)
     differences = run.store.differences if isinstance(run.store, ShownStateMeter) else []
-    for difference in differences:
+    # The figures leave out mishaps, but a deadline goes on after one.
+    has_standstills = run.stretches.across_standstills is not run.stretches
+    for difference in find_differences(run, states, lasting_company) if has_standstills else differences:
         reporter.report(difference)
     if chance := next(iter_coincidences(run, states, company), None):
         findings.open(
@@ -217,10 +220,12 @@ class DifferenceReporter:
         run, limit_ns = self._run, self._run.converge_ns + self._states.error_ns
         span = difference.from_ns, difference.until_ns
         # A difference within the limit matters only if it fills the last stretch: they were then never seen to agree.
-        if span[1] - span[0] <= limit_ns and span != self._company.stretches(*difference.boards)[-1]:
+        is_within_limit = run.timeline.unhindered_ns(*span, ()) <= limit_ns
+        if is_within_limit and span != self._company.stretches(*difference.boards)[-1]:
             return
         unseen = {board: self._find_unseen_spans(board, difference.key) for board in difference.boards}
-        outcome, at_ns, _due = judge_failure(span, chain(*unseen.values()), limit_ns)
+        standstills = run.timeline.list_standstills(*span)
+        outcome, at_ns, _due = judge_failure(span, chain(*unseen.values()), limit_ns, standstills)
         hidden_boards = [board for board, spans in unseen.items() if any(one[0] <= at_ns <= one[1] for one in spans)]
         at_ns = self._skip_coincidence(difference, at_ns)
         shown = self._find_shown_values(difference, at_ns)

@@ -23,15 +23,18 @@ PARTITION_KINDS = ("split", "one_way")
 
 
 class Company:
-    def __init__(self, run: Run) -> None:
+    """across_standstills: a mishap ends no stretch. Deadlines take these, and do not count the mishap's time."""
+
+    def __init__(self, run: Run, *, across_standstills: bool = False) -> None:
         self._run, self._under_test = run, under_test_config(run)
+        self._replica_stretches = run.stretches.across_standstills if across_standstills else run.stretches
         self.list_absences = cache(lambda board: list(self._iter_absences(board)))
         self.stretches = cache(self._find_stretches)
 
     def _find_stretches(self, *boards: str) -> list[Span]:
         absences = [span for board in boards for span in self.list_absences(board)]
         absences += [(lack.from_ns, lack.until_ns) for board in boards for lack in find_lacks(self._run, board)]
-        return subtract_spans(self._run.stretches.of_boards(*boards), absences)
+        return subtract_spans(self._replica_stretches.of_boards(*boards), absences)
 
     def _iter_absences(self, board: str) -> Iterator[Span]:
         """Coming back has a limit of its own, `back_within_s`. The time to agree begins afterwards."""

@@ -64,7 +64,8 @@ def _has_met(fault: Excuse, term: Term) -> bool:
 
 class LeaderJudge:
     def __init__(self, run: Run, terms: Sequence[Term], findings: Findings) -> None:
-        self._run, self._terms, self._findings, self._company = run, terms, findings, Company(run)
+        self._run, self._terms, self._findings = run, terms, findings
+        self._company = Company(run, across_standstills=True)
         under_test = under_test_config(run)
         assert under_test.leads is not None
         self._sign = under_test.leads
@@ -99,7 +100,7 @@ class LeaderJudge:
         rivalries = sorted(self._iter_rivalries())
         while rivalries:
             span, terms = rivalries.pop(0)
-            due_ns = min(span[1], span[0] + self._run.converge_ns)
+            due_ns = min(span[1], self._run.timeline.find_deadline_ns(span[0], self._run.converge_ns, ()))
             for rivalry in [*rivalries]:
                 (from_ns, until_ns), other_terms = rivalry
                 if from_ns <= due_ns <= until_ns and not {*terms}.isdisjoint(other_terms):
@@ -118,7 +119,8 @@ class LeaderJudge:
             if one.board != other.board and until_ns > other.from_ns:
                 stretches = self._company.stretches(*sorted((one.board, other.board), key=self._boards.index))
                 for from_ns, end_ns in overlaps_of(stretches, other.from_ns, until_ns):
-                    if end_ns - from_ns > self._run.converge_ns or end_ns >= self._run.ended_ns:
+                    judged_ns = self._run.timeline.unhindered_ns(from_ns, end_ns, ())
+                    if judged_ns > self._run.converge_ns or end_ns >= self._run.ended_ns:
                         yield (from_ns, end_ns), [one, other]
 
     def report_groups_without_leader(self) -> None:
@@ -133,14 +135,15 @@ class LeaderJudge:
         """A group that has one leader only now and then never breaks the limit at a stretch, but has not settled."""
         run = self._run
         for group, (from_ns, until_ns) in self._groups if self._knows_stepping_down else ():
-            due = min(from_ns + run.converge_ns, until_ns), until_ns
+            due = min(run.timeline.find_deadline_ns(from_ns, run.converge_ns, ()), until_ns), until_ns
             spans = self._find_times_without_leader(group, due)
             for one, other in combinations((term for term in self._terms if term.board in group), 2):
                 pair = sorted({one.board, other.board}, key=self._boards.index)
                 start_ns, end_ns = max(due[0], other.from_ns), min(until_ns, one.until_ns, other.until_ns)
                 spans += overlaps_of(self._company.stretches(*pair), start_ns, end_ns) if start_ns < end_ns else []
             settled = subtract_spans([due], sorted(spans))
-            relapses = subtract_spans([due], settled)
+            # A mishap is reason enough for an election.
+            relapses = [span for span in subtract_spans([due], settled) if not run.timeline.was_hindered(*span, ())]
             unsettled_ns = sum(end_ns - start_ns for start_ns, end_ns in relapses)
             if len(relapses) >= MIN_RELAPSES and unsettled_ns > MAX_UNSETTLED_SHARE * (until_ns - due[0]):
                 self._findings.open(
@@ -201,7 +204,7 @@ class LeaderJudge:
     ) -> None:
         run, (from_ns, until_ns) = self._run, span
         unseen_spans = [unseen for board in boards for unseen in self._unseen_spans.get(board, ())]
-        outcome, at_ns, _due = judge_failure(span, unseen_spans, run.converge_ns)
+        outcome, at_ns, _due = judge_failure(span, unseen_spans, run.converge_ns, run.timeline.list_standstills(*span))
         if outcome is Outcome.NOT_DUE and until_ns < run.ended_ns:
             return
         fault = self._company.find_last_fault(boards, from_ns)
