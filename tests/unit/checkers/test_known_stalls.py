@@ -92,10 +92,12 @@ def test_pause_of_the_only_board_is_a_downtime():
 
 
 @pytest.mark.rest
+@pytest.mark.parametrize("cut_boards", [("b1", "b1", "b1"), ("b1", "b2", "b3")], ids=["one board", "each in turn"])
 @pytest.mark.parametrize("seed", range(3))
-def test_load_does_not_avoid_boards_that_have_served_since_their_stall(seed):
+def test_load_asks_every_board_during_an_outage(seed, cut_boards):
     """Without probes, only the load can show that none of the boards serves."""
-    faults = "".join(format_fault("cut", at_s, 2.5) for at_s in (0.5, 4.5, 8.5))
+    cuts = zip((0.5, 4.5, 8.5), cut_boards, strict=True)
+    faults = "".join(format_fault("cut", at_s, 2.5).replace("b1", board) for at_s, board in cuts)
     stalls = [Stall(BOARDS, "ignore", at_s, 0.8) for at_s in (1.2, 5.2, 9.2)]
     history = simulate_draw(Draw(3, 12, "operations_per_s = 20", faults, stalls), seed)
     downtimes = [row["during"]["outage"]["log"] for row in check_history(history)["metrics"]["faults"]]
