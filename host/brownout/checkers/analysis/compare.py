@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from ...contracts import Progress, quiet
-from .compare_nights import FAULTS, are_nights, compare_over_faults, count_faults
+from .compare_nights import FAULTS, MAY_BE_LONGER, are_nights, compare_over_faults, count_faults
 from .confidence import (
     CONFIDENCE,
     MIN_VALUES,
@@ -223,7 +223,8 @@ def _explain_unfinished(row: Mapping[str, Any]) -> str | None:
     # A tail is a lower bound as soon as one request times out, so only medians count.
     is_median = not re.search(r"^longest_|_(p90|p99|mean)_ms$", row["metric"])
     before, after = read_sides(row)
-    if is_median and before and after and after["more_than"] > before["more_than"]:
+    mark = MAY_BE_LONGER if FAULTS in row else "more_than"
+    if is_median and before and after and after[mark] > before[mark]:
         return f"{row['metric']} did not finish in {row['group']}, so it may have risen by more than is shown"
     return None
 

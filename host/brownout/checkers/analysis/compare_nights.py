@@ -5,17 +5,20 @@ A night is a run with many faults. Its figures are compared for each kind of fau
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from statistics import median
 from typing import Any
 
 from .confidence import CONFIDENCE, MIN_VALUES, round_significant
 from .dependence import estimate_shift
-from .distribution import Duration, Figure, duration_percentile
+from .distribution import Duration, Figure, does_error_matter, duration_percentile
 from .groups import Groups, Trial
 from .slow_cases import MAX_FAULTS_IN_ORDER
 
 FAULTS = "faults"  # the key of a row that is compared over faults
+MAY_BE_LONGER = "may_be_much_longer"  # the key of a median that unfinished cases could raise by much
 
 
 def are_nights(groups: Groups) -> bool:
@@ -76,9 +79,13 @@ def _summarise(samples: Sequence[Duration]) -> dict[str, Any] | None:
     middle = duration_percentile(samples, 50)
     if middle is None:
         return None
+
+    # One case that was cut short can make the median a lower bound, but it seldom leaves it much room to rise.
+    room_ms = median(math.inf if sample.is_unfinished else sample.ms for sample in samples) - middle.ms
     return {
         "median": round_significant(middle.ms),
         "count": len(samples),
         **Figure(*middle).marks,
+        MAY_BE_LONGER: room_ms == math.inf or does_error_matter(middle.ms, room_ms),
         "values": [round_significant(sample.ms) for sample in samples],
     }

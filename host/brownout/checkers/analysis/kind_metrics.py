@@ -76,7 +76,8 @@ def list_metric_samples(rows: Sequence[FaultRow], main_downtime: str) -> dict[st
 
 
 def list_fault_samples(rows: Sequence[FaultRow], main_downtime: str) -> FaultSamples:
-    counts, samples = {}, {}
+    counts = {}
+    samples: dict[str, list[Duration]] = {}
     for kind, kind_rows in group_by_kind(sorted(rows, key=lambda row: row["began_s"])).items():
         counts[kind] = sum(row["is_judged"] for row in kind_rows)
         kind_samples = list_metric_samples(kind_rows, main_downtime)

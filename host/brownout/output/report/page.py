@@ -276,7 +276,7 @@ def board_rows(database: RunDatabase) -> list[dict[str, Any]]:
                 else entry.get("implementation", "–"),
                 "version": boot_event.fields["version"] if boot_event else entry.get("version", "–"),
                 "firmware": (boot_event.fields["firmware"] if boot_event else entry.get("firmware")) or "–",
-                "files": _describe_file_match(reported_hashes, flashed_hashes_by_board.get(name, flashed_hashes)),
+                "files": _describe_file_match(reported_hashes, flashed_hashes_by_board.get(name) or flashed_hashes),
                 "boots": len(boots),
                 "next_height": next_heights.get((name, boots[-1].number), 0) if boots else 0,
                 "votes": vote_counts.get(name, (0, 0))[0],

@@ -88,6 +88,15 @@ def test_run_stays_the_unit_if_there_are_enough_or_if_they_have_few_faults():
         assert document["faults"] is None and all(row["chance"] for row in document["metrics"])
 
 
+@pytest.mark.parametrize(("count", "is_unknown"), [(2, False), (30, True)])
+def test_cases_that_were_cut_short_make_it_unknown_only_if_they_could_matter(count, is_unknown):
+    after = draw_night(2, 50)
+    for row in after[:count]:
+        row["states"]["log_downtime"] = "cut_short"
+        row["during"]["outage"]["log"]["cut_short_after_ms"] = 1
+    assert bool(explain_inconclusive(compare_nights([draw_night(1, 50)], [after]))) == is_unknown
+
+
 def test_boards_that_are_now_left_behind_never_pass():
     before = draw_night(1, 50)
     for row in before[2:]:
