@@ -213,6 +213,14 @@ def test_doctor_does_not_pass_a_board_that_it_cannot_ask(tmp_path, short_waits, 
     assert [(finding["what"], finding["tested"]) for finding in findings if not finding["ok"]] == [(row, False)]
 
 
+def test_doctor_does_not_say_ok_for_a_board_that_it_may_not_ask(tmp_path):
+    with fake_serial_device(lambda *_: b"") as port:
+        (tmp_path / "rig.toml").write_text(f'[rig]\nname = "desk"\n[[board]]\nname = "b1"\nport = "{port}"\n')
+        result = run_in_process("rig", "doctor", "rig.toml", "--json", folder=tmp_path)
+    (row,) = (finding for finding in json.loads(result.stdout) if finding["what"] == "board b1")
+    assert result.returncode == 0 and not row["tested"] and "is not asked" in row["detail"]
+
+
 def test_doctor_passes_a_board_that_answers(tmp_path):
     with fake_serial_device(FakeMicroPython((1, 22, 0))) as port:
         write_rig(tmp_path, port, 'mesh = "serial"')
