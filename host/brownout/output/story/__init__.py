@@ -132,7 +132,7 @@ def tell_story(verdict: VerdictDocument, history: History, folder: Path | None =
             story = replace(story, steps=add_path(story.steps, causes))
 
     return replace(
-        FieldLog(history).retell(_prepare_for_reading(story, history)),
+        _retell_in_own_names(_prepare_for_reading(story, history), FieldLog(history)),
         later_checks=[other["name"] for other in failed if other is not check],
         losing_checks=[one["name"] for one in failed if FindingKind.LOST in one.get("kinds", [one.get("kind")])],
         rules_out_loss=any(other.get("rules_out_loss") for other in verdict["checks"]),
@@ -167,6 +167,24 @@ def _tell_proof(check: Mapping[str, Any], summary: Mapping[str, Any], history: H
     )
 
 
+def _retell_in_own_names(story: Story, log: FieldLog) -> Story:
+    """Gives the boards their own names, and adds to each fault its line and its times in the user's file."""
+    if not (log.own_names or log.citations):
+        return story
+    boards = {story.board, *(board for step in story.steps for board in step.boards)}
+    legend = ", ".join(f"{own} is {name}" for name, own in log.own_names.items() if name in boards)
+    return replace(
+        story,
+        sentence=log.rename_in(story.sentence),
+        when=log.rename_in(story.when) + (log.cite_fault(story.fault) if story.when else ""),
+        heading="; ".join(filter(None, (story.heading, legend))),
+        board=log.own_names.get(story.board, story.board),
+        board_on_rig=story.board,
+        named_boards=log.rename(story.named_boards),
+        steps=[log.retell_step(step) for step in story.steps],
+    )
+
+
 def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> Story:
     """The sentence is that of the run, and the steps are the fewest that were found to break the same rule."""
     offence = next((step for step in story.steps if step.is_offence and step.at_s is not None), None)
@@ -176,7 +194,8 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         # Among many faults, the last one before the violation says little.
         has_few_faults = len(list_fault_spans(history)) <= MAX_SMALL_CAMPAIGN_FAULTS
         story = _add_faults(story, history, None) if has_few_faults else replace(story, when="")
-        others = "other messages change nothing" if shrunk.get("has_other_arrivals") else "no other message arrives"
+        others = "no other message arrives" + (" until the boards run freely" if shrunk["ending"] else "")
+        others = "other messages change nothing" if shrunk.get("has_other_arrivals") else others
         heading = f"these steps alone break the same rule; {others}"
         if shrunk["board_count"] < len(history.board_names()):
             heading = f"on {shrunk['board_count']} boards, {heading}"

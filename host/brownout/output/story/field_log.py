@@ -5,15 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from ...history.causes import Origin
 from ...history.types import History
 from .faults import FaultSpan, list_fault_spans
 from .steps import Role, Step
-
-if TYPE_CHECKING:
-    from . import Story
 
 SWITCHING_S = 0.05  # a fault may be recorded so much later than it has hit its first message
 # A text in quotes counts as one word, so that values stay as they are.
@@ -25,18 +21,18 @@ class FieldLog:
 
     def __init__(self, history: History) -> None:
         self._history = history
-        self._own_names: dict[str, str] = dict(history.plan.get("own_names", {}))
-        self._citations: dict[str, str] = dict(history.plan.get("citations", {}))
+        self.own_names: dict[str, str] = dict(history.plan.get("own_names", {}))
+        self.citations: dict[str, str] = dict(history.plan.get("citations", {}))
 
     def cite_fault(self, span: FaultSpan | None) -> str:
         """Such as ` [night.csv:3, 22:15:40 to 23:41:03]`. Empty for a fault that is not from such a file."""
-        return f" [{self._citations[span.id]}]" if span is not None and span.id in self._citations else ""
+        return f" [{self.citations[span.id]}]" if span is not None and span.id in self.citations else ""
 
     def cite_origin(self, origin: Origin) -> str:
         """The same for the fault that a shrunk step stands for."""
         spans = [
             span
-            for span in (list_fault_spans(self._history) if self._citations else ())
+            for span in (list_fault_spans(self._history) if self.citations else ())
             if span.restarts_boards == origin["is_power"] and span.from_s <= origin["at_s"] + SWITCHING_S
         ]
         if not origin["is_power"]:
@@ -47,43 +43,23 @@ class FieldLog:
     def _list_hit(self, span: FaultSpan) -> Sequence[str]:
         return self._history.planned_faults().get(span.id, {}).get("boards") or span.boards
 
-    def retell(self, story: Story) -> Story:
-        """Gives the boards their own names, and adds to each fault its line and its times in the file."""
-        if not (self._own_names or self._citations):
-            return story
-        legend = ", ".join(f"{own} is {name}" for name, own in self._own_names.items() if name in _list_boards(story))
-        return replace(
-            story,
-            sentence=self._rename_in(story.sentence),
-            when=self._rename_in(story.when) + (self.cite_fault(story.fault) if story.when else ""),
-            heading="; ".join(filter(None, (story.heading, legend))),
-            board=self._own_names.get(story.board, story.board),
-            board_on_rig=story.board,
-            named_boards=self._rename(story.named_boards),
-            steps=[self._retell_step(step) for step in story.steps],
-        )
-
-    def _retell_step(self, step: Step) -> Step:
+    def retell_step(self, step: Step) -> Step:
         fault, cause = step.fault, step.cause and step.cause.copy()
         if cause:
-            cause["board"], cause["source"] = self._rename((cause["board"], cause["source"]))
+            cause["board"], cause["source"] = self.rename((cause["board"], cause["source"]))
         if fault is not None:
-            fault = replace(fault, boards=self._rename(fault.boards), targets=self._rename_in(fault.targets))
+            fault = replace(fault, boards=self.rename(fault.boards), targets=self.rename_in(fault.targets))
         return replace(
             step,
-            boards=self._rename(step.boards),
-            text=self._rename_in(step.text) + (self.cite_fault(fault) if step.role is Role.FAULT_START else ""),
-            brief=self._rename_in(step.brief),
+            boards=self.rename(step.boards),
+            text=self.rename_in(step.text) + (self.cite_fault(fault) if step.role is Role.FAULT_START else ""),
+            brief=self.rename_in(step.brief),
             fault=fault,
             cause=cause,
         )
 
-    def _rename(self, boards: Iterable[str]) -> tuple[str, ...]:
-        return tuple(self._own_names.get(board, board) for board in boards)
+    def rename(self, boards: Iterable[str]) -> tuple[str, ...]:
+        return tuple(self.own_names.get(board, board) for board in boards)
 
-    def _rename_in(self, text: str) -> str:
-        return _WORD_PATTERN.sub(lambda match: self._own_names.get(match[0], match[0]), text)
-
-
-def _list_boards(story: Story) -> set[str]:
-    return {story.board, *(board for step in story.steps for board in step.boards)}
+    def rename_in(self, text: str) -> str:
+        return _WORD_PATTERN.sub(lambda match: self.own_names.get(match[0], match[0]), text)
