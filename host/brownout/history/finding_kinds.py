@@ -33,7 +33,7 @@ class Remedy(StrEnum):
     SUSPECT_FIRMWARE = (
         "suspect that board's firmware, and read its log in serial/; `unexplained_at_most` allows some of these"
     )
-    MEND_EQUIPMENT = "mend the equipment (`brownout rig doctor`), then run `brownout heal`"
+    MEND_EQUIPMENT = "repair the equipment (`brownout rig doctor`), then run `brownout heal`"
     CHECK_CABLE = "check that board's USB cable, or allow the loss with `lost_boards_at_most`"
     CHECK_LOST_BOARD = "check that board's supply and cable, or allow the loss with `lost_boards_at_most`"
     CHECK_SUPPLY = "check that board's supply and cable, then the rig with `brownout rig doctor`"
