@@ -36,6 +36,7 @@ def test_events_are_sent_after_a_long_absence_of_the_broker(run_micropython, day
     script = f"""
 board = boot({IDLE_SETTINGS}, wifi=None)
 run(board, 1000)
+started_ms = Link.now_ms - board.now()
 Link.silent = (1000, {round(days * DAY_MS)})
 board._mqtt.publish("waiting", b"", 1)
 run(board, 20000)
@@ -44,7 +45,7 @@ while Link.now_ms < Link.silent[1]:  # the loop goes on turning, but a test cann
     Link.held.clear()
     run(board, Link.now_ms + 1)
 run(board, Link.now_ms + 10000)
-report(count=[topic for topic, _ in Link.published].count(b"waiting"), lag_ms=Link.now_ms - board.now())
+report(count=[topic for topic, _ in Link.published].count(b"waiting"), lag_ms=Link.now_ms - started_ms - board.now())
 """
     assert run_board_script(run_micropython, "esp32", script)[1] == {"count": 1, "lag_ms": 0}
 

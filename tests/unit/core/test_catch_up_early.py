@@ -133,9 +133,9 @@ def test_catch_up_is_quick_after_each_fault(case):
     run = run_on_sim(make_campaign(case, 1, fault_count=2), traced=False, checked=False, examined=False)
     catch_ups = list(iter_catch_ups(run.history))
     assert {catch_up.part for catch_up in catch_ups} == {"store", "log"}
-    assert (
-        max(catch_up.took_ms for catch_up in catch_ups) < {"cut": 15, "isolate": 120, "split": 300}[case.fault["kind"]]
-    )
+    # What was missed takes its round trips and writes in any case.
+    longest_wait_ms = max(catch_up.took_ms - catch_up.least_ms(SimSettings()) for catch_up in catch_ups)
+    assert longest_wait_ms < {"cut": 10, "isolate": 115, "split": 295}[case.fault["kind"]]
 
 
 def test_limit_counts_a_round_trip_per_page():

@@ -292,6 +292,8 @@ class SimBoard(PoweredBoard, Replica):
             self._handle_crash(error)
             return
         self._note_boot_time(str(node.boot))
+        if not hasattr(node, "count_pending_bytes"):  # The core of an earlier release does not bound its steps.
+            setattr(node, "count_pending_bytes", lambda: 0)  # noqa: B010
         self.begin(node, self._unreadable_ms)
         if STEPS_OPTION in getattr(config, "options", ()):
             self.follower = follow(self)
