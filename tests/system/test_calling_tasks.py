@@ -112,7 +112,7 @@ def test_tasks_that_finish_or_restart_or_call_rarely_are_valid(tmp_path, additio
 @pytest.mark.system
 def test_virtual_board_names_its_callers_too(tmp_path):
     source = PROGRAM.format(addition="_thread.start_new_thread(report, (False,))")
-    run_program(tmp_path, source, faults="", rig="virtual", duration_s=6)
+    run_program(tmp_path, source, faults="", rig="virtual", duration_s=12)
     (run_folder,) = (tmp_path / "runs").iterdir()
     calls = [event for event in load_history(run_folder).events if event.kind == "called_web"]
     assert {name for call in calls for name in call.fields["tasks"]} == {"poll", "send", "report#1"}

@@ -245,7 +245,9 @@ def test_program_ignoring_ctrl_c_is_caught_at_boot(board: OwnerBoard, firmware: 
         progress=lambda message, done, total: messages.append(message),
     )
     assert result.kept == {"main.py": "main.py.before"}
-    assert "a program on b1 ignores Ctrl-C ('temperature 21.5'): restarting it" in " ".join(messages)
+    # Which of its two lines the program has printed last depends on the moment.
+    expected = [f"a program on b1 ignores Ctrl-C ('{line}'): restarting it" for line in ("temperature 21.5", "no exit")]
+    assert any(text in " ".join(messages) for text in expected)
 
 
 @pytest.mark.long

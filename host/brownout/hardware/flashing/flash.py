@@ -216,7 +216,9 @@ def _recover_for_retry(
     if isinstance(error, InterruptIgnoredError) and not (isinstance(error, BoardBusyError) and is_first_attempt):
         if rescue is None:
             return False
-        progress(f"{_describe_ignored_interrupt(target, error)}: restarting it, to interrupt it during boot", 1, 1)
+        quote = f" ('{error.output.lines[-1]}')" if error.output.lines else ""
+        problem = _describe_ignored_interrupt(target, error) + quote
+        progress(f"{problem}: restarting it, to interrupt it during boot", 1, 1)
         interrupt_during_boot(target.port, target.model.baud_rate, partial(rescue, target.board))
         return True
     if isinstance(error, NoPromptError) and rescue is None:
