@@ -7,7 +7,11 @@ import re
 from datetime import datetime
 
 import pytest
+from brownout.cli.benchmarks import etcd
+from brownout.cli.benchmarks.workbench import Workbench
+from brownout.contracts import quiet
 from brownout.history.folder import load_history
+from brownout.history.runs import list_run_folders
 from brownout.subjects.servers.scaffold import create_starter_server
 from counted_downtime import assert_downtimes_are_counted
 from server_runs import format_small_campaign, read_verdict, run_campaign
@@ -71,6 +75,24 @@ def test_etcd_is_valid_under_faults_at_its_leader_and_its_log_confirms_the_figur
         # Clients learn of a recovery only by their next request, which a busy machine delays.
         for figure_ms, logged_ms in ((row["unavailable_ms"], election_ms), (row["catch_up"]["store"]["ms"], back_ms)):
             assert -1000 <= figure_ms - logged_ms <= 1500 + row["dated_within_ms"]["fault"], row
+
+
+@pytest.mark.needs("etcd")
+def test_benchmark_has_every_figure_of_both_sides_and_spares_the_leader_of_etcd():
+    with Workbench(quiet) as workbench:
+        rows = etcd.measure(workbench, seeds=[1])
+        (folder,) = list_run_folders(workbench.folder / "etcd" / "default etcd")
+        history = load_history(folder)
+        logs = {board: (folder / "serial" / f"{board}.log").read_text() for board in history.manifest["addresses"]}
+    assert [row.name for row in rows if row.value is None] == []
+
+    # By etcd's own log, the first leader was cut, and the follower was not the one who took over.
+    leader_by_term = {
+        int(term): board for board, log in logs.items() for term in re.findall(r"became leader at term (\d+)", log)
+    }
+    first_leader, second_leader, *_ = (leader_by_term[term] for term in sorted(leader_by_term))
+    hit = {record.kind: record.boards for record in history.faults if str(record.stage) == "applied"}
+    assert hit["cut"] == (first_leader,) and hit["cycle"] != (second_leader,)
 
 
 @pytest.mark.parametrize(("wake_s", "exit_code"), [(3, 0), (500, 1)])

@@ -76,6 +76,9 @@ def compare(
     Two nights are compared over their faults instead: if a group has fewer than six runs, but each has a run with more
     than ten faults, the recovery, catch-up and downtime of each kind of fault get an interval.
 
+    Beside boards that keep a log, a server's catch-up counts as that of its log. The rows are then the figures that
+    both have: a calm write, and for each kind of fault the downtime, a write during it, and the catch-up.
+
     Without --by, the groups depend on what you name. Runs are normally grouped by the version of their firmware. A
     version is known by the name of the firmware's folder or, if all runs have the same name, by its files. Your own
     firmware, in a campaign's `[under_test]` table, is known only by the name of its `program`. If you name

@@ -94,8 +94,8 @@ def power_cuts(name: str, folder: Path | None) -> int:
 def server(name: str, folder: Path | None) -> int:
     """Create a campaign for an existing server.
 
-    Writes a start script, a client and a campaign for etcd. Adapt them to test another server. NAME is `etcd` by
-    default.
+    Writes a start script, a client and a campaign for etcd. Adapt them to test another server. A second campaign
+    sets a server beside the built-in firmware. NAME is `etcd` by default.
     """
     from ..subjects.servers.scaffold import create_starter_server
 

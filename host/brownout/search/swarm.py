@@ -300,7 +300,7 @@ class _RunGenerator:
         allowed_faults, wiped_count = [], 0
         for fault in faults:
             if fault.kind in kinds.JOURNAL_LOSS_KINDS:
-                size_by_selector = {"one": 1, "proposer": 1, "minority": minority_size, "learners": 0}
+                size_by_selector = {"one": 1, "proposer": 1, "follower": 1, "minority": minority_size, "learners": 0}
                 size = (
                     len(fault.select)
                     if isinstance(fault.select, tuple)
@@ -358,6 +358,8 @@ class _RunGenerator:
             return count.endswith("%") or int(count) <= len(self.board_names)
         if select == "learners":
             return self.learner_count > 0
+        if select == kinds.FOLLOWER:
+            return self.voter_count > 1
         if select.startswith(kinds.SITE_SELECTOR_PREFIX):
             sites = self.campaign.sites
             return sites is not None and bool(

@@ -20,6 +20,7 @@ class Request(NamedTuple):
     turned_down_ns: int | None = None  # when a refusal or an error came
     touched_by: tuple[str, ...] = ()  # as in Duration
     served_try_ns: int | None = None  # when the try was sent that was served
+    is_write: bool = False  # it carries a value
 
     @property
     def latency(self) -> Duration:

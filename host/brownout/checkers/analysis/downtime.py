@@ -143,6 +143,11 @@ class ServiceReach:
             if 2 * dark_from_ns < from_ns + until_ns:
                 yield Evidence(dark_from_ns, until_ns, 0)
 
+    def can_answer(self, at_ns: int, board: str) -> bool:
+        """Whether that board could have served a request then."""
+        reach = self._find_reach(self._timeline.period_at(at_ns))
+        return board in reach.useful_boards and not reach.is_dark
+
     def find_dark_end_ns(self, from_ns: int, until_ns: int) -> int | None:
         """When the last time in that period ended in which no board could have answered; None if there was none."""
         periods = self._timeline.periods_between(from_ns, until_ns)

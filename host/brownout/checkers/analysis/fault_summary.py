@@ -79,6 +79,12 @@ def list_samples(rows: Iterable[FaultRow], figure: str) -> list[Duration]:
     return [sample for sample in samples if sample is not None]
 
 
+def list_median_writes(rows: Iterable[FaultRow]) -> list[Duration]:
+    """The median write during each fault that was judged, and had any. The rows of earlier releases have none."""
+    writes = (row["during"].get("write") for row in rows if row.get("is_judged"))
+    return [Duration.from_json(write) for write in writes if write]
+
+
 def summarise_figure(rows: Sequence[FaultRow], figure: str) -> dict[str, Any]:
     """What `summarise_durations` gives for the samples, and under `states` how many faults have each state."""
     state_counts = Counter(read_state(row, figure) for row in rows)

@@ -109,6 +109,18 @@ class RunFigures:
                     latencies[request.name].append(request.latency)
         return dict(sorted(latencies.items()))
 
+    def list_write_latencies(self, from_ns: int, until_ns: int) -> list[Duration]:
+        """Those of the log's writes that were due in that period, and went to a board that could answer."""
+        return [write.latency for write in self.select_judged(self.run.waits[LOG].list_writes(from_ns, until_ns))]
+
+    def calm_writes(self) -> list[Duration]:
+        """The latencies of the writes that were due outside every fault and its aftermath."""
+        latencies, calm_from_ns = [], self.run.zero_ns
+        for from_ns, until_ns in sorted(map(self.run.span_ns, self.run.outages)):
+            latencies += self.list_write_latencies(calm_from_ns, from_ns)
+            calm_from_ns = max(calm_from_ns, until_ns + round(AFTERMATH_S * 1e9))
+        return latencies + self.list_write_latencies(calm_from_ns, self.run.ended_ns)
+
     def summarise_spreads(self, durations: Iterable[Duration]) -> dict[str, Any]:
         """Like `summarise_durations`; updates of which only the number is known count as uncertain."""
         holdings, piece = self.run.store.holdings if self.run.store else Holdings(), self.run.piece
@@ -225,6 +237,8 @@ class RunFigures:
         periods = {phase: self.measure_period(*periods_ns[phase]) for phase in phases}
         if "during" in periods:  # a downtime that outlasts its fault counts in full
             periods["during"]["outage"] = {name: cases[figure] for name, figure in DOWNTIMES.items()}
+            median_write = duration_percentile(self.list_write_latencies(from_ns, until_ns), 50)
+            periods["during"]["write"] = duration_to_json(median_write)
         unavailable = figures.cases[self.main_downtime].duration
         store = figures.cases["store catch-up"].duration or Duration(0.0, is_unfinished=True)
         is_known = not (store.is_unfinished or store.is_uncertain)
@@ -282,6 +296,8 @@ class RunFigures:
         run = self.run
         samples = {**self.samples, "fault_spread_ms": self.spreads_during_faults()}
         samples |= list_metric_samples(self.study_fault_rows, self.main_downtime)
+        if run.outages:  # without a fault, the latencies of the operations already say it
+            samples["calm_write_ms"] = self.calm_writes()
         if (own := run.own_store) is not None and own is not run.store and own.spreads:
             samples["own_spread_ms"] = [spread.all for spread in own.spreads if self._is_judged(spread)]
         return samples

@@ -15,6 +15,7 @@ from ...util.renamed_metrics import current_metric_name
 from ...util.toml_reader import spelling_hint
 from .distribution import Figure
 from .kind_metrics import FaultSamples, list_kind_metrics
+from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
 
 FOLDER = "folder"  # groups runs by the argument that named them
@@ -51,7 +52,7 @@ class StudiedRun(NamedTuple):
 class Groups(NamedTuple):
     """skipped: a run or a cell -> why it is left out. own_metrics: those of a user's check -> `unit` and `better`.
 
-    main_metrics: those that the studies show first.
+    main_metrics: those that the studies show first, or that a server and a log have in common.
     notes: what was done about runs that an earlier release has measured.
     """
 
@@ -122,6 +123,9 @@ def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress)
                 metrics = read_row_metrics(folder, row, own_metrics)
                 runs.append(StudiedRun(group, cell, row["seed"], row["verdict"], metrics))
     notes = align_definitions([run.metrics for run in runs], own_metrics)
+    if like_metrics := set_servers_beside_log([run.metrics for run in runs]):
+        main_metrics = list(dict.fromkeys([*like_metrics, *main_metrics]))
+        notes.append(SERVER_NOTE)
     trials = {group: _join_by_seed(run for run in runs if run.group == group) for group in cells_by_group}
     return Groups(key, trials, skipped, own_metrics, main_metrics, notes)
 
@@ -200,12 +204,14 @@ def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, 
         metrics_by_run[run] = read_run_metrics(run)
         own_metrics |= metrics_by_run[run].own_details
     notes = align_definitions(list(metrics_by_run.values()), own_metrics)
+    if like_metrics := set_servers_beside_log(list(metrics_by_run.values())):
+        notes.append(SERVER_NOTE)
     trials: dict[str, list[Trial]] = {}
     for run, group_name in group_by_run.items():
         figures = {("", name): figure for name, figure in metrics_by_run[run].figures.items()}
         trial = Trial(manifests[run].get("seed"), [read_stored_verdict(run)], figures, metrics_by_run[run].faults)
         trials.setdefault(group_name, []).append(trial)
-    return Groups(key, trials, skipped, own_metrics, notes=notes)
+    return Groups(key, trials, skipped, own_metrics, like_metrics, notes)
 
 
 def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:

@@ -11,19 +11,23 @@ from typing import NamedTuple
 
 from ...config.faults.kinds import KINDS
 from .distribution import Duration, Figure, duration_percentile
-from .fault_summary import FIGURES, FaultRow, group_by_kind, list_samples, name_key
+from .fault_summary import FIGURES, FaultRow, group_by_kind, list_median_writes, list_samples, name_key
 
 # The metric of all faults -> the name and the label of the same metric for one kind.
 KIND_METRICS = {
     "store_catch_up_ms": ("store_catch_up_after_{}_ms", "catch-up of the store after {}, ms"),
     "log_catch_up_ms": ("log_catch_up_after_{}_ms", "catch-up of the log after {}, ms"),
     "downtime_ms": ("downtime_during_{}_ms", "downtime during {}, ms"),
+    "fault_write_ms": ("write_during_{}_ms", "latency of a write during {}, ms"),
     "recovery_ms": ("recovery_after_{}_ms", "time until the boards agree after {}, ms"),
     "all_suspect_ms": ("all_suspect_during_{}_ms", "time until all boards suspect during {}, ms"),
     "all_cleared_ms": ("all_cleared_after_{}_ms", "time until all suspicions are cleared after {}, ms"),
 }
 # A user's check may have taken one of these names before Brownout had it, and then keeps it.
-LATER_METRICS = ("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_cleared_ms", "all_cleared_ms")
+LATER_METRICS = (
+    *("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_cleared_ms", "all_cleared_ms"),
+    *("calm_write_ms", "fault_write_ms"),
+)
 MAX_SHOWN_KINDS = 4
 # In a title, these names would say nothing to the reader of a paper.
 KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power cycle", "blackout": "a blackout"}
@@ -72,7 +76,8 @@ def list_metric_samples(rows: Sequence[FaultRow], main_downtime: str) -> dict[st
     figure_by_metric = {f"{name_key(figure)}_ms": figure for figure in FIGURES}
     del figure_by_metric["first_suspicion_ms"]  # it has a sample for each board, not for each fault
     figure_by_metric["downtime_ms"] = main_downtime
-    return {metric: list_samples(rows, figure) for metric, figure in figure_by_metric.items()}
+    samples = {metric: list_samples(rows, figure) for metric, figure in figure_by_metric.items()}
+    return {**samples, "fault_write_ms": list_median_writes(rows)}
 
 
 def list_fault_samples(rows: Sequence[FaultRow], main_downtime: str) -> FaultSamples:

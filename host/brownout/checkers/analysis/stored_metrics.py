@@ -19,6 +19,7 @@ from typing import Any
 
 from ...history.folder import MANIFEST, VERDICT, read_json_object
 from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
+from ...subject_table import find_subject
 from ...util.renamed_metrics import avoid_own_names, current_metric_name
 from .distribution import UNKNOWN_ERROR, Figure
 from .earlier_summaries import is_fault_summary, summarise_as_earlier
@@ -76,6 +77,7 @@ class StoredMetrics:
     earlier_summaries: Mapping[str, Figure] | None = None  # otherwise those summaries, if they are known
     own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
     faults: FaultSamples = field(default_factory=FaultSamples)  # empty unless they have today's definitions
+    catches_up_like_log: bool = False  # as in Subject
 
 
 def read_run_metrics(folder: Path) -> StoredMetrics:
@@ -98,10 +100,15 @@ def read_run_metrics(folder: Path) -> StoredMetrics:
     metrics.lower_medians = avoid_own_names(metrics.lower_medians, own_values)
     metrics.lower_medians |= list_own_lower_medians(own_values, own_details)
     metrics.own_details = own_details
+    metrics.catches_up_like_log = _catches_up_like_log(folder)
     for name, details in own_details.items():
         if "quantiles" in details and SAMPLE_COUNT not in details:
             metrics.earlier_names.add(name)
     return metrics
+
+
+def _catches_up_like_log(folder: Path) -> bool:
+    return (folder / MANIFEST).exists() and find_subject(read_json_object(folder, MANIFEST)).catches_up_like_log
 
 
 def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Container[str]) -> StoredMetrics:
@@ -119,7 +126,9 @@ def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Cont
     earlier_summaries = json.loads(row.get(EARLIER_SUMMARIES) or "null")
     if earlier_summaries is not None or not figures:
         earlier_figures = {name: Figure(*entry) for name, entry in (earlier_summaries or {}).items()}
-        return StoredMetrics(figures, lower_medians, earlier_summaries=earlier_figures)
+        metrics = StoredMetrics(figures, lower_medians, earlier_summaries=earlier_figures)
+        metrics.catches_up_like_log = bool(row.get("folder")) and _catches_up_like_log(study_folder / row["folder"])
+        return metrics
 
     # An earlier release wrote this row.
     if row["folder"] and (study_folder / row["folder"] / MANIFEST).exists():

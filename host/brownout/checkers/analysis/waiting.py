@@ -47,6 +47,7 @@ def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = F
     may_mismatch_alone = may_read_alone and run.plan.workload.consistency not in (None, STRONG)
     for operation in run.history.operations:
         request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), timeline)
+        request = request._replace(is_write=operation.value is not None)
         if operation.operation in read_names or (may_mismatch_alone and operation.status == "mismatch"):
             request = request._replace(shows_service=False)
         if not timeline.delays.is_empty:
@@ -156,6 +157,14 @@ class Waits:
 
     def planned_between(self, from_ns: int, until_ns: int) -> list[Request]:
         return self.requests[bisect_left(self._planned_ns, from_ns) : bisect_left(self._planned_ns, until_ns)]
+
+    def list_writes(self, from_ns: int, until_ns: int) -> list[Request]:
+        """The writes that were due in that period, and went to a board that could answer.
+
+        The wait at a dead board, or on the small side of a split, shows only how patient the client is.
+        """
+        writes = [request for request in self.planned_between(from_ns, until_ns) if request.is_write]
+        return [write for write in writes if self._reach is None or self._reach.can_answer(*write.tries[0])]
 
     def longest_outage(self, from_ns: int, until_ns: int) -> Duration | None:
         """The longest part of an outage in that period; None if it has none."""

@@ -20,6 +20,7 @@ from . import (
     chip,
     clocks,
     decision,
+    etcd,
     finding,
     flashing,
     fleet,
@@ -65,6 +66,7 @@ BENCHMARKS: BenchmarkTable = {
     "sweep": sweep.measure,
     "minority": minority.measure,
     "catch-up": catching_up.measure,
+    "etcd": etcd.measure,
     "chip": chip.measure,
     "power-cuts": power_cuts.measure,
 }

@@ -12,7 +12,7 @@ from random import Random
 from ...errors import UsageError
 from ...util.toml_keys import BOOLEAN, CAMPAIGN_FILE, PATH, TIME, Key, TableKeys, number_in, one_of, seconds_in
 from ...util.toml_reader import REQUIRED, TomlTable
-from ..faults.kinds import FOR_GOOD
+from ..faults.kinds import FOR_GOOD, RUN_TIME_SELECTORS
 from .fault_spec import AN_END, MIN_FAULT_S, SELECTOR, FaultSpec, Selector
 from .log_times import DATE_ORDERS
 from .network import abbreviate_boards
@@ -94,8 +94,8 @@ def _make_outage(place: str, kind: str, board: str, start_s: float, end_s: float
 def read_churn(table: TomlTable) -> Churn | None:
     for_good = CHURN_KEYS.get(table, FOR_GOOD)
     churn = Churn(**CHURN_KEYS.with_defaults(down_s=0.0 if for_good else REQUIRED).read(table))
-    if churn.select == "proposer":
-        raise table.make_error("select", "'proposer' changes during a run", "other selectors")
+    if churn.select in RUN_TIME_SELECTORS:
+        raise table.make_error("select", f"{churn.select!r} changes during a run", "other selectors")
     return churn if churn.up_s and (churn.down_s or for_good) else None
 
 

@@ -421,7 +421,8 @@ class FaultPlanner:
         if needs_hand_over and "hand_over" not in protocol_operations(self.campaign.protocols):
             allowed = "protocols with hand_over after vote or stake, in [campaign], or no `first`"
             raise self._fault_error(spec, "first", f"{kinds.HAND_OVER!r} needs a protocol that supports it", allowed)
-        if spec.select == PROPOSER and self._unknown_leader:
+        is_chosen_in_run = spec.select in kinds.RUN_TIME_SELECTORS
+        if is_chosen_in_run and self._unknown_leader:
             raise self._fault_error(spec, "select", *self._unknown_leader)
         if spec.when is not None and not filter_protocols(lambda protocol: protocol.decides, self.campaign.protocols):
             raise self._fault_error(
@@ -445,7 +446,9 @@ class FaultPlanner:
         if spec.kind == "split":
             boards, split_parameters = self._plan_partition(spec)
             parameters |= split_parameters
-        elif spec.select is not None and spec.select != PROPOSER:
+        elif spec.select == kinds.FOLLOWER:
+            parameters[kinds.CANDIDATES] = self._draw_follower_candidates(spec)
+        elif spec.select is not None and not is_chosen_in_run:
             boards = self._select_boards(spec, spec.select)
         if spec.kind == kinds.ROAMING:
             boards = self._boards_sharing_access_points(spec, boards)
@@ -463,7 +466,7 @@ class FaultPlanner:
             at_s=at_s,
             for_s=round(self.campaign.duration_s - at_s if kinds.FOR_GOOD in parameters else spec.for_s, 3),
             boards=boards,
-            select=PROPOSER if spec.select == PROPOSER else None,
+            select=str(spec.select) if is_chosen_in_run else None,
             when=spec.when,
             parameters=parameters,
         )
@@ -491,9 +494,9 @@ class FaultPlanner:
 
     def _validate_roaming_fault(self, spec: FaultSpec) -> None:
         """Refuses `roaming` (an access point goes down) for the proposer, or if boards would fall back to serial."""
-        if spec.select == PROPOSER:
+        if spec.select in kinds.RUN_TIME_SELECTORS:
             raise self._fault_error(
-                spec, "select", "'proposer' is known only when the run is under way", "other selectors"
+                spec, "select", f"{spec.select!r} is known only when the run is under way", "other selectors"
             )
         if self.campaign.sites is not None and self.campaign.sites.serial:
             problem = f"'roaming' would hit boards that fall back to serial ({', '.join(self.campaign.sites.serial)})"
@@ -578,6 +581,12 @@ class FaultPlanner:
                 f"{format_count(len(self.serial_boards), 'board')} on serial only",
             )
         return tuple(chosen)
+
+    def _draw_follower_candidates(self, spec: FaultSpec) -> list[str]:
+        """The fault hits the first of these, unless that is the proposer when it starts."""
+        if len(self.voters) < 2:
+            raise self._fault_error(spec, "select", "'follower' needs 2 voters", "other selectors, or more voters")
+        return self.random.sample(self.voters, 2)
 
     def _boards_at_site(self, spec: FaultSpec, site: str) -> list[str]:
         sites = self.campaign.sites

@@ -16,10 +16,13 @@ from ...util.toml_keys import Need
 
 TRIGGERS = ("proposal in flight",)  # values of `when`; execution/cluster_state.py waits for them
 SELECTOR_WORDS = (
-    *("one", "minority", "majority", "all", "proposer"),
+    *("one", "minority", "majority", "all", "proposer", "follower"),
     *("voters", "learners", "serial", "malicious", "beyond"),
 )
 SELECTOR_SYNONYMS = {"leader": "proposer"}
+FOLLOWER = "follower"
+RUN_TIME_SELECTORS = ("proposer", FOLLOWER)  # their board is known only when the fault starts
+CANDIDATES = "candidates"  # among the parameters of a fault on a `follower`: two voters, of which one is no proposer
 SITE_SELECTOR_PREFIX = "site:"  # prefix of the selector `site:NAME`, which selects that site's boards
 DAMAGED_FIRST = "damaged first"  # for the parameter `backup` of a restore
 FOR_GOOD = "for_good"  # among a fault's parameters: it is never healed

@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 from brownout_node.core import schema
 
 from ...config.campaign.network import Network
-from ...config.faults.kinds import FOR_GOOD
+from ...config.faults.kinds import CANDIDATES, FOLLOWER, FOR_GOOD, RUN_TIME_SELECTORS
 from ...config.faults.planned import PlannedFault
 from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
@@ -215,13 +215,18 @@ class ActiveFault:
     def wait_and_select_boards(self) -> None:
         """Waits for the fault's trigger, if it has one, then chooses its boards: only now is the proposer known."""
         evidence = self._wait_for_trigger()
-        if self.fault.select == "proposer":
-            self.boards = (self.testbed.cluster_state.proposer() or self.testbed.names[0],)
-        else:
-            self.boards = self.fault.boards
+        self.boards = self._select_boards()
         trigger_evidence = {"when": self.fault.when, "moment": evidence} if self.fault.when else {}
         self.record_stage(FaultStage.PLANNED, trigger_evidence | self._avoid_absent_boards())
         self.first_boots = self.testbed.cluster_state.boot_numbers(self.boards)
+
+    def _select_boards(self) -> tuple[str, ...]:
+        if self.fault.select not in RUN_TIME_SELECTORS:
+            return self.fault.boards
+        proposer = self.testbed.cluster_state.proposer() or self.testbed.names[0]
+        if self.fault.select == FOLLOWER:
+            return (next(board for board in self.fault.parameters[CANDIDATES] if board != proposer),)
+        return (proposer,)
 
     def _avoid_absent_boards(self) -> dict[str, Any]:
         """Gives the part of boards that have gone to others. Returns the evidence for that."""

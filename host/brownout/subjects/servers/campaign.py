@@ -61,7 +61,7 @@ class ServerTable:
         " called before any request, and again only if it raises an exception", None)
     leader: str | None = declare(TEXT,
         "the name of a function in the client that takes an address, and returns whether that board leads, or the"
-        ' name or address of its leader. Faults may then have `select = "leader"`', None)
+        ' name or address of its leader. Faults may then have `select = "leader"` or `"follower"`', None)
     # fmt: on
     has_cas: bool = False
     has_marker: bool = True  # the client has `put` and `get`, which one for a `model` need not

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from ...checkers.analysis.boots import Outage
 from ...checkers.analysis.run import Run
 from ...checkers.evidence import Findings
+from ...config.faults.kinds import FOLLOWER, RUN_TIME_SELECTORS
 from ...history.examination import all_operations
 from ...history.types import FaultStage, Operation
 from .manifest_keys import (
@@ -36,8 +37,10 @@ def report_void_faults(run: Run, findings: Findings) -> list[str]:
     for outage in run.outages_in_piece:
         problem = f"fault {outage.fault} ({outage.kind}) could not be proven"
         if _has_missed_leader(run, outage):
+            is_for_follower = run.planned_faults[outage.fault]["select"] == FOLLOWER
+            consequence = "may have hit it" if is_for_follower else "hit the first board"
             findings.open(
-                f"{problem}: the client named no leader, so the fault hit the first board",
+                f"{problem}: the client named no leader, so the fault {consequence}",
                 outage.applied,
                 remedy="look for errors of the `leader` function in clients.log, or let the fault begin later",
             )
@@ -85,7 +88,7 @@ def _explain_harmless_cut(run: Run, outage: Outage) -> str:
 
 
 def _has_missed_leader(run: Run, outage: Outage) -> bool:
-    if run.planned_faults.get(outage.fault, {}).get("select") != "proposer":
+    if run.planned_faults.get(outage.fault, {}).get("select") not in RUN_TIME_SELECTORS:
         return False
     chosen_ns = run.fault_records[outage.fault][0].at_ns
     return any(0 <= chosen_ns - at_ns <= RECORDING_NS for at_ns in run.history.manifest[NO_LEADER_KEY])

@@ -307,6 +307,7 @@ TESTED_ELSEWHERE = {
     r".*errors?_ms": "test_figure_errors.py",
     r"\w+\.faults\.(recovery|released_s|parameters|.*cut_short_after_ms)": "test_fault_summary.py",
     r"analysis\.metrics\.(downtime|store_catch_up|log_catch_up)_ms": "test_fault_summary.py",
+    r"\w+\.faults\.during\.write": "test_write_figures.py",
     r"analysis\.energy": "test_energy.py",
     r"analysis\.(detection\.expected_|rumours\.curve\.expected)": "test_theory.py",
     r"analysis\.divergence": "test_true_figures.py",

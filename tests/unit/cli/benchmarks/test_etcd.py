@@ -1,0 +1,46 @@
+"""The benchmark of the firmware beside etcd: its campaigns, and its rows for figures that are known."""
+
+import pytest
+from brownout import load_rig, plan
+from brownout.checkers.analysis.distribution import Figure
+from brownout.checkers.analysis.groups import Trial
+from brownout.cli.benchmarks import etcd
+from brownout.cli.benchmarks.workbench import Workbench
+from brownout.contracts import quiet
+from brownout.subjects.servers.scaffold import create_starter_server
+
+
+def test_missing_etcd_is_named_and_nothing_runs(monkeypatch):
+    monkeypatch.setattr(etcd.shutil, "which", lambda program: None if program == "etcd" else f"/usr/bin/{program}")
+    with Workbench(quiet) as workbench:
+        (row,) = etcd.measure(workbench)
+        assert not any(workbench.folder.iterdir())
+    assert row.value is None and not row.meets_target
+    assert "etcd is not installed" in row.note and "apt install etcd-server`" in row.note
+
+
+def test_all_sides_get_the_same_faults(tmp_path):
+    create_starter_server(tmp_path / "etcd")
+    plans = [plan(campaign, load_rig("virtual"), 1) for campaign in etcd.make_campaigns(tmp_path / "etcd").values()]
+    assert len(plans) == 3 and plans[0].faults == plans[1].faults == plans[2].faults
+    assert [fault.kind for fault in plans[0].faults] == list(etcd.FAULT_NAMES)
+    assert [fault.select for fault in plans[0].faults] == ["proposer", "follower", "proposer", None, None]
+
+
+def make_trials(values_ms, error_ms):
+    return [Trial(1, ["valid"], {("", "downtime_during_cut_ms"): Figure(ms, error_ms=error_ms)}) for ms in values_ms]
+
+
+@pytest.mark.parametrize(("our_ms", "is_reached"), [(470.0, True), (471.0, False)])
+def test_downtime_may_exceed_that_of_the_quicker_etcd_by_both_errors(our_ms, is_reached):
+    trials = {
+        "ours": make_trials([10.0, our_ms, 900.0], 20.0),
+        "default etcd": make_trials([300.0, 400.0, 2000.0], 50.0),
+        "quick etcd": make_trials([100.0, 600.0, 700.0], 500.0),
+    }
+    rows = {row.name: row for row in etcd.compare_sides(trials)}
+    row = rows["downtime during a cut of the leader"]
+    assert (row.value, row.compared_to, row.compared_value, row.samples) == (our_ms, "default etcd", 400.0, 3)
+    assert row.meets_target == is_reached and "quick etcd 600 ± 500 ms (100 to 700)" in row.note
+    assert rows["downtime during a split"].value is None, "what no run has measured stays empty"
+    assert all(text in rows["calm write"].note for text in ("9 valid", "propose_timeout_ms 400", "timeout of 1000 ms"))
