@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
 from typing import Any
 
@@ -53,7 +54,7 @@ for peer in range(2, 6):
     board.node.send(peer, shell.schema.DESCRIBE, (peer,))
 board._run_step()
 writes = len(Link.writes)
-run(board, 1300)
+run(board, Link.now_ms + 100)
 report(writes=writes, topics=[topic.decode() for topic, _ in Link.published])
 """
     _lines, results = run_board_script(run_micropython, "rp2", script)
@@ -401,3 +402,34 @@ def test_silent_esp32_needs_flow_control_for_memory(
     assert idle_free_bytes == pytest.approx(33316, abs=1000)
     needed_bytes = 7 * 1728 + 6400 + 8192  # a burst of packets, a piece for the heap, and the reserve
     assert (silent_free_bytes >= needed_bytes) == has_enough_memory, silent_free_bytes
+
+
+REJOIN_SCRIPT = """
+def connect(_socket, _address):
+    if UNROUTED_ERROR and not WLAN()._is_joined:
+        raise OSError(118)
+
+lwip.socket.connect = connect
+WLAN.password, Link.silent = None, (0, 10**9)
+board = boot(SETTINGS)
+run(board, AWAY_MS)
+WLAN.password = "secret"
+while not WLAN()._is_joined:
+    board.poll()
+joined_ms, Link.silent = Link.now_ms, (0, 0)
+while not board._mqtt.connected:
+    board.poll()
+report(took_ms=Link.now_ms - joined_ms)
+"""
+
+
+@pytest.mark.repeats(keep=4)
+@pytest.mark.parametrize("seed", range(24))
+def test_board_connects_as_soon_as_it_has_joined(run_micropython: ScriptRunner, seed: int) -> None:
+    """Without a network, an attempt either fails at once or hangs. Both happen, with one route or several."""
+    draw = random.Random(seed)
+    routes = ", routes=[['north'], ['south', '10.0.1.1', 1883]]" if seed % 4 == 3 else ""
+    script = REJOIN_SCRIPT.replace("SETTINGS", IDLE_SETTINGS + routes).replace("UNROUTED_ERROR", str(seed % 4 > 0))
+    script = script.replace("AWAY_MS", str(draw.randint(2000, 40_000)))
+    _lines, results = run_board_script(run_micropython, draw.choice(["esp32", "rp2"]), script)
+    assert results["took_ms"] <= 100 + 50 + 50  # to notice it, the jitter, and the handshake

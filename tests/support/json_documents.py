@@ -46,6 +46,9 @@ name = "late"
 boards = 3
 duration_s = 4
 
+[timing]
+notice_absence = 0
+
 [checks]
 progress_within_s = 0.1
 converge_within_s = 0.1

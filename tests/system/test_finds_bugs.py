@@ -18,38 +18,6 @@ from patched_firmware import copy_firmware_with_bug
 
 SEEDS = (1, 2, 3)
 BOARDS = {"b1", "b2", "b3", "b4", "b5"}
-# A bug that counts only living boards shows once the minority considers the others dead, which takes 2.5 to 3.5 s.
-# The shipped `split-brain` heals after 3 s, so whether one of its runs finds such a bug is a matter of luck.
-LONG_SPLIT = """
-[campaign]
-name = "long-split"
-description = "a split that lasts until each side considers the other dead"
-duration_s = 9.0
-voters = 5
-
-[workload]
-clients = 6
-operations_per_s = 25.0
-
-[[fault]]
-kind = "split"
-shape = "majority-minority"
-at_s = 1.0
-for_s = 7.0
-
-[checks]
-progress_within_s = 8.0
-converge_within_s = 8.0
-"""
-
-
-def choose_campaign(bug, folder):
-    """The shipped campaign that the bug names, unless the bug needs a longer split than that has."""
-    if bug.name != "quorum-of-the-living":
-        return bug.campaign
-    path = folder / "long-split.toml"
-    path.write_text(LONG_SPLIT, encoding="utf-8")
-    return str(path)
 
 
 @pytest.mark.long
@@ -62,7 +30,7 @@ def choose_campaign(bug, folder):
 def test_campaign_finds_bug_within_three_runs(name: str, tmp_path: Path) -> None:
     bug = read_mutant(name)
     firmware = copy_firmware_with_bug(tmp_path / "firmware", name)
-    campaign = file.load_campaign(choose_campaign(bug, tmp_path))
+    campaign = file.load_campaign(bug.campaign)
     violated_checks: list[dict[str, Any]] = []
     verdicts = []
     for seed in SEEDS:

@@ -132,7 +132,8 @@ class Membership:
             if not self._answered and self._states[self._target] != _DEAD:
                 self._ask_helpers()
             if self.node.config.catch_up_early:
-                self._ping_absent_peer(len(self._boards) // 2)  # only the smaller side of a split looks for the other
+                # The side of a split that has no majority looks for the other, and in an even split both do.
+                self._ping_absent_peer((len(self._boards) - self.node.config.notice_absence) // 2)
         self._due = min(self._helpers_due_ms, self._next_period_ms)
         for index in self._deadlines:
             self._due = min(self._due, self._deadlines[index])

@@ -16,12 +16,15 @@ One voter that reaches a majority is enough for progress, because it passes on w
 the proposal, to whoever asks; the outcome of the prevotes, by its precommit; and, while it waits for a proposal, the
 round and its oldest command. None of this is sent while all voters hear each other in time.
 
+`propose_timeout_ms` is only the longest wait for a proposal: attendance.py tells much sooner that a voter is absent.
+
 A client must not be answered before the decision is persisted, and a time-out must never decide a value.
 """
 
 from hashlib import sha256
 
 from . import codec, const, schema
+from .attendance import Attendance
 from .catchup import ENTRY, CatchUp, has_standing
 from .errors import MessageError
 from .register import Pool, Register
@@ -68,6 +71,7 @@ class Vote:
         self.voting = has_standing(node.config, stored, self.register.next_height)
         self.catchup = CatchUp(self, stored)
         self.pool = Pool(node, self.register)
+        self.attendance = Attendance(node)
         self.watch = None  # called when the log has grown; it may submit to the pool or send, and nothing else
         self.skips = None  # skips(round): whether that round's proposer has given up its turn; see hand_over.py
         self._early_votes = []
@@ -217,6 +221,8 @@ class Vote:
         height = fields[0]
         round = fields[1]
         next_height = self.register.next_height
+        if height != next_height:
+            self._note_attendance(source, kind, fields)
         if height < next_height:
             # A vote that arrives just after the decision is normal. A later one shows that its sender is behind.
             is_behind = height + 1 < next_height or self.node.now_ms - self._decided_ms >= self.node.config.resend_ms
@@ -243,8 +249,10 @@ class Vote:
             return
         if not self.active or round > self.round:
             self._enter_round(round)
+        self._note_attendance(source, kind, fields)  # only now, since the message may have begun the round
         if kind == ASK_PROPOSAL:
             self._send_proposal(source)
+            self.attendance.has_relayed = self.proposal is not None
             return
         value_id = fields[2]
         if kind == PROPOSAL:
@@ -254,6 +262,8 @@ class Vote:
                 self.proposal = (fields[2], value_id)
         elif value_id is not None and round == self.round and self.proposal is None:
             self.node.send(source, ASK_PROPOSAL, (height, round))  # it has a proposal that did not get here
+            if self.proposer(round) in self.attendance.debts:
+                self.attendance.distant.add(self.proposer(round))
         if kind != PREVOTE:
             self._tally_round = round
         votes = self.precommits if kind == PRECOMMIT else self.prevotes
@@ -263,6 +273,12 @@ class Vote:
             if votes is self.prevotes or value_id is None:
                 return
             votes = self.prevotes  # a precommit also counts as a prevote: its sender saw a quorum of those
+
+    # native
+    def _note_attendance(self, source, kind, fields):
+        if source in self.attendance.debts:
+            is_for_a_value = kind != ASK_PROPOSAL and fields[2] is not None
+            self.attendance.settle(source, fields[0], is_for_a_value)
 
     def _cache_value(self, value):
         value_id = sha256(value).digest()[:8]
@@ -322,6 +338,11 @@ class Vote:
         proposer = self.proposer(round)
         self._resend_ms = self.node.now_ms + config.resend_ms
         self._set_deadline(config.propose_timeout_ms)
+        if config.notice_absence:
+            self.attendance.expect(self.voters, self.register.next_height)
+            if self.attendance.distant or self.attendance.has_relayed:
+                self._resend_ms = 0  # in a partial partition, the proposer may learn of the round in no other way
+            self.attendance.has_relayed = False
         # Do not wait for a dead proposer: prevote nil at once, as after a time-out. Membership may be wrong about every
         # voter, so this ends once each has had a turn. Otherwise rounds would pass at the speed of the network.
         if round < len(self.voters) and self.is_dead(proposer):
@@ -340,7 +361,16 @@ class Vote:
             if self.quorum(voted_weight):
                 self._set_deadline(self.node.config.vote_timeout_ms)
             return False
-        return self.node.now_ms >= self._deadline_ms
+        return self.node.now_ms >= self._deadline_ms or self._lacks_only_absent_votes(voted_weight)
+
+    def _lacks_only_absent_votes(self, voted_weight):
+        absent_weight = 0
+        for board, weight in self.voters:
+            if self.attendance.is_silent(board) and self.attendance.is_overdue(board):
+                absent_weight += weight
+        if not absent_weight or self.round >= len(self.voters):
+            return False
+        return voted_weight + absent_weight >= self.total_weight
 
     def _on_proposing(self):
         if self.proposal is None:
@@ -356,10 +386,28 @@ class Vote:
             else:
                 self._cast_prevote(None, -1)
         elif self.node.now_ms >= self._deadline_ms:
+            self.attendance.distant.discard(self.proposer(self.round))
+            self._cast_prevote(None, -1)
+        elif self._is_proposer_absent():
+            self._pass_on_oldest_command()  # or a command that only a distant board holds could wait for ever
             self._cast_prevote(None, -1)
         else:
             return False
         return True
+
+    def _is_proposer_absent(self):
+        attendance = self.attendance
+        proposer = self.proposer(self.round)
+        # As with a dead proposer, this ends once each voter has had a turn.
+        if self.round >= len(self.voters) or not attendance.is_overdue(proposer):
+            return False
+        # Boards enter a later round at different times, so a late proposal means little there.
+        if self.round and not attendance.is_silent(proposer):
+            return False
+        # A board that hears no quorum may itself be the one that is out of reach, so it only follows others.
+        if (self.round, None) in self.prevotes.values():
+            return True
+        return self.quorum(sum([weight for board, weight in self.voters if not attendance.is_silent(board)]))
 
     # native
     def _on_prevoting(self):
@@ -468,15 +516,18 @@ class Vote:
         self._resend_ms = self.node.now_ms + self.node.config.resend_ms
         if self.step == _PROPOSING:  # the proposer may have heard neither of this round nor of any command
             self.node.send(VOTERS, ASK_PROPOSAL, (self.register.next_height, self.round))
-            for entry in self.pool.entries[:1]:
-                if entry[2] != schema.ADMIT:  # only the board itself may ask for its admission
-                    self.node.send(VOTERS, schema.REQUEST, entry[:6])
+            self._pass_on_oldest_command()
         elif self.proposer(self.round) == self.node.board:
             self._send_proposal(VOTERS)
         if self.prevote_round == self.round:
             self._send_vote(PREVOTE, self.prevoted)
         if self.precommit_round == self.round:
             self._send_vote(PRECOMMIT, self.precommitted)
+
+    def _pass_on_oldest_command(self):
+        for entry in self.pool.entries[:1]:
+            if entry[2] != schema.ADMIT:  # only the board itself may ask for its admission
+                self.node.send(VOTERS, schema.REQUEST, entry[:6])
 
     # Decisions.
 

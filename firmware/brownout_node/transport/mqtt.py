@@ -31,6 +31,7 @@ _RESEND_MS = const(3000)  # these are resent after this time, in case they were 
 _CONNECT_TIMEOUT_MS = const(5000)
 _MIN_DELAY_MS = const(100)  # reconnect delay; it grows up to _MAX_DELAY_MS, and its second half is random
 _MAX_DELAY_MS = const(2000)
+_JOIN_JITTER_MS = const(50)  # boards whose access point has returned spread their attempts over this time
 _STABLE_CONNECTION_MS = const(1000)  # a connection that lasted this long resets the reconnect delay
 _CHECK_INTERVAL_MS = const(250)  # interval for checking the keep-alive and the unacknowledged messages
 _PING = b"\xc0\0"
@@ -99,6 +100,7 @@ class MqttClient:
 
     max_segments = 8  # see ports/__init__.py
     backoff_divisor = 1  # after each attempt the reconnect delay grows by itself, divided by this
+    has_just_joined = False  # set by the caller, who then resumes keep(), when the board has joined its network
 
     def __init__(self, options, name, will, subscriptions, on_message, on_batch, on_connected, below):
         self._options = options
@@ -358,8 +360,18 @@ class MqttClient:
             yield from self._converse()
             if self._handshake_stage == 2 and _has_passed(_STABLE_CONNECTION_MS, start_ms):
                 delay_ms = _MIN_DELAY_MS
-            yield from pause(delay_ms // 2 + self._below(delay_ms // 2))
+            yield from self._pause_before_attempt(delay_ms // 2 + self._below(delay_ms // 2))
             delay_ms = min(delay_ms + delay_ms // self.backoff_divisor, _MAX_DELAY_MS)
+            if self.has_just_joined:
+                delay_ms = _MIN_DELAY_MS
+
+    def _pause_before_attempt(self, wait_ms):
+        # Attempts that failed for want of a network say nothing about the broker, so joining ends the pause.
+        for left_ms in pause(wait_ms):
+            if self.has_just_joined:
+                yield from pause(self._below(_JOIN_JITTER_MS))
+                return
+            yield left_ms
 
     def close(self):
         """Closes the socket without sending DISCONNECT, so the broker publishes the will."""
@@ -390,6 +402,8 @@ class MqttClient:
             yield wait_ms
             if [1 for ready in self._poll.ipoll(0) if ready[0] is tcp]:
                 break
+            if self.has_just_joined:  # the request went nowhere, and TCP would take seconds to repeat it
+                raise OSError("no connection")
         else:
             raise OSError("no connection")
         self._poll.modify(tcp, select.POLLIN)
@@ -405,6 +419,7 @@ class MqttClient:
     def _converse(self):
         # Runs one connection, from the attempt to its end.
         self.attempts += 1
+        self.has_just_joined = False
         self._reset()
         try:
             yield from self._connect()

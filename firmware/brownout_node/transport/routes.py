@@ -174,7 +174,7 @@ class RoutedClient(MqttClient):
                 probe_job.close()
             if not self._is_switching:
                 routes.failed(self._clock())
-            yield from pause(routes.pause_ms(self._below))
+            yield from self._pause_before_attempt(routes.pause_ms(self._below))
 
     def _use_cable(self):
         self._reset()

@@ -46,6 +46,8 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
     """The cheapest to shrink comes first."""
     history, run_plan = recording.run.history, recording.plan
     planned = make_planned_campaign(FailedRun(dict(history.plan), NetworkNoise(), history, ()), run_plan)
+    if not run_plan.steps:  # a campaign with steps has to ask for what is otherwise the default
+        planned = replace(planned, timing={"notice_absence": 1, **planned.timing})
     unread_names = set(list_unread_settings(planned)) - {"seed"}  # the search sets those too
     timing = {name: value for name, value in planned.timing.items() if name not in unread_names}
     if recording.has_listeners:

@@ -200,7 +200,8 @@ def test_locks_hold_in_disputes(voter_count: int, seed_count: int) -> None:
 
 @pytest.mark.parametrize(("seed", "voter_count", "height"), [(126, 3, 3), (221, 3, 6), (426, 5, 5)])
 def test_unsent_prevote_counts_when_its_step_ends_in_the_next_round(seed, voter_count, height):
-    cluster = run_storm(seed, voters=voter_count, has_disputes=True, catch_up_early=0)  # the seeds rely on that
+    timers_only = {"catch_up_early": 0, "notice_absence": 0}  # the seeds rely on that
+    cluster = run_storm(seed, voters=voter_count, has_disputes=True, **timers_only)
     prevotes = cluster.find_events("prevoted", height=height)
     unsent, following = [event for event in prevotes if event.board == 2][:2]
     assert unsent.time_ms == following.time_ms and following.fields["round"] == 1

@@ -37,7 +37,7 @@ class Measurement:
     name: str
     value: float | None  # None: it could not be measured; the note says why
     unit: str
-    target: float
+    target: float | None  # None: the figure is only reported
     samples: int
     p99: float | None = None
     compared_to: str = ""
@@ -55,7 +55,7 @@ class Measurement:
         name: str,
         measured: float | Sequence[float] | None,
         unit: str,
-        target: float,
+        target: float | None,
         baseline: tuple[str, float | Sequence[float] | None] | None = None,
         **overrides: Any,
     ) -> Measurement:
@@ -90,6 +90,8 @@ class Measurement:
         measured = self.ratio if self.measure == "ratio" else self.value
         if measured is None:
             return False
+        if self.target is None:
+            return True
         if self.exact:
             return measured == self.target
         if self.at_least:
@@ -98,6 +100,8 @@ class Measurement:
 
     @property
     def target_text(self) -> str:
+        if self.target is None:
+            return "none"
         operator = "=" if self.exact else "≥" if self.at_least else "<" if self.strict else "≤"
         return f"{operator} {self.target:g} {'×' if self.measure == 'ratio' else self.unit}"
 
@@ -166,6 +170,8 @@ def print_table(measurements: Sequence[Measurement], machine: str, console: Cons
             measurement.target_text,
         )
         status = Text("reached", "green") if measurement.meets_target else Text("missed", "red")
+        if measurement.target is None:
+            status = Text()
         table.add_row(*map(Text, cells), status, f"{measurement.samples:,}")
     console.print(table)
     for measurement in measurements:

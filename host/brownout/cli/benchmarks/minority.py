@@ -1,4 +1,4 @@
-"""Measures what clients lose while a minority of five voters is down and has been detected. Times are simulated."""
+"""Measures what clients lose while a minority of five voters is down. absence.py measures the first seconds of that."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from ...config.campaign.file import parse_campaign
 from ...errors import RigError
 from ...history.types import Operation, Outcome
 from ...util.toml_reader import TomlTable
+from .absence import ABSENCES, measure_absence
 from .measurements import Measurement
 from .workbench import Workbench
 
@@ -23,11 +24,12 @@ DOWN_BOARDS_BY_CASE = {"one": ("b2",), "two": ("b2", "b3")}
 
 def measure(workbench: Workbench) -> list[Measurement]:
     workbench.progress("simulated runs with a minority down", 0, 1)
-    return [
-        measurement
-        for name, boards in DOWN_BOARDS_BY_CASE.items()
-        for measurement in measure_minority_outage(name, boards, SEEDS)
-    ]
+    measurements = []
+    for absence in ABSENCES:
+        measurements += measure_absence(absence, SEEDS)
+    for name, boards in DOWN_BOARDS_BY_CASE.items():
+        measurements += measure_minority_outage(name, boards, SEEDS)
+    return measurements
 
 
 def measure_minority_outage(case_name: str, boards: Sequence[str], seeds: Iterable[int]) -> list[Measurement]:

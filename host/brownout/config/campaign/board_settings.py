@@ -43,8 +43,8 @@ TIMING_KEYS = TableKeys(CAMPAIGN_FILE, "[timing]", "The intervals and timeouts o
         "time until a peer that is suspected, because it missed a probe, is declared dead; with the protocol"
         " `lifeguard`, the shortest such time", None, stretch=TIME),
     "propose_timeout_ms": Key(integer_in(10, 60_000),
-        "how long a voter waits for a proposal; the protocol `byzantine` has its own options instead of this key and"
-        " the next two", None, stretch=TIME),
+        "the longest time that a voter waits for a proposal; the protocol `byzantine` has its own options"
+        " instead of this key and the next two", None, stretch=TIME),
     "vote_timeout_ms": Key(integer_in(10, 60_000),
         "how long a voter waits for more votes after a quorum (normally a majority of the voters) has voted",
         None, stretch=TIME),
@@ -61,6 +61,10 @@ TIMING_KEYS = TableKeys(CAMPAIGN_FILE, "[timing]", "The intervals and timeouts o
         "if 1, a board [asks for what it has missed](../concepts/convergence.md#how-boards-catch-up) as soon as it has"
         " a reason; if 0, it waits for its timers, and no protocol's `on_reachable` is called. In a campaign with"
         " `[[step]]` tables, the default is 0", None),
+    "notice_absence": Key(integer_in(0, 1),
+        "if 1, voters [do not wait for a voter that has fallen silent](../internals/algorithms.md#absent-voters), and"
+        " both halves of an even split look for each other; if 0, voters wait for each other until a timeout, or until"
+        " membership declares a death. In a campaign with `[[step]]` tables, the default is 0", None),
     "digest_period_ms": Key(integer_in(10, 600_000),
         "interval at which a board reports a hash of its state; most protocols skip the report if nothing has changed",
         None, stretch=TIME),

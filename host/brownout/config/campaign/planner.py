@@ -129,7 +129,9 @@ class Plan:
         timing = dict(self.timing)
         if self.steps:
             options[STEPS_OPTION] = {}
-            timing.setdefault("catch_up_early", 0)  # steps name messages, so they keep the behaviour that they had
+            # Steps name messages, so they keep the behaviour that they had.
+            timing.setdefault("catch_up_early", 0)
+            timing.setdefault("notice_absence", 0)
         return {**timing, **protocol_config_entries(self.protocols, options)}
 
     @property

@@ -41,13 +41,13 @@ SIZES = {
     "commit": 9307,
     "gossip": 9600,
     "hand_over": 3240,
-    "lifeguard": 5661,
-    "membership": 3555,
+    "lifeguard": 5688,
+    "membership": 3586,
     "mirror": 6597,
-    "recovery": 6685,
+    "recovery": 6695,
     "sampling": 3973,
-    "stake": 14128,
-    "vote": 11765,
+    "stake": 15826,
+    "vote": 13178,
     "work": 6221,
 }
 FACTORS = (1.42, 0.45)

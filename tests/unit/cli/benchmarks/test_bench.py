@@ -66,6 +66,11 @@ def test_target_comparison_follows_target_kind(options, value, meets_target, tar
     assert measurement.target_text == target_text
 
 
+def test_figure_without_target_misses_none():
+    measurement = Measurement.from_values("x", 5.0, "ms", None, ("y", 1.0))
+    assert measurement.meets_target and measurement.to_json()["target_value"] is None
+
+
 def test_ratio_without_baseline_misses_target():
     assert not Measurement("x", 1.0, "ms", 1.5, 3).meets_target
     assert not Measurement("x", 1.0, "ms", 1.5, 3, compared_value=0.0).meets_target
