@@ -45,10 +45,10 @@ FAULT_NAMES = {
 }
 LIMITS = (
     "Our clients and boards talk through a broker, and those of etcd directly. Our boards are MicroPython processes"
-    " with a file for their flash; etcd syncs to a disk. Only etcd gets further requests: its catch-up is found by"
-    f" reading every {MARKER_INTERVAL_S * 1000:.0f} ms, and includes its start, while ours begins after boot and"
-    " join. The seed draws the sides of the split, so it may spare etcd's leader. Reads, throughput, memory and radios"
-    " are left out"
+    " whose flash is a file that is never synced; etcd syncs to a disk. Only etcd gets further requests: its catch-up"
+    f" is found by reading every {MARKER_INTERVAL_S * 1000:.0f} ms, and includes its start, while ours begins after"
+    " boot and join. The seed draws the sides of the split, so it may spare etcd's leader. Reads, throughput, memory"
+    " and radios are left out"
 )
 
 Median = Mapping[str, Any]  # as `summarise_runs` returns it
@@ -141,4 +141,5 @@ def _describe_method(trials: Mapping[str, Sequence[Trial]]) -> str:
         f"{side} has heartbeats every {heartbeat_ms} ms, and an election timeout of {election_ms} ms"
         for side, (heartbeat_ms, election_ms) in ETCD_TIMERS_MS.items()
     )
-    return f". Runs: {verdicts_text}. Our timers are {our_timers}; {their_timers}. {LIMITS}"
+    timers = f"Our timers are {our_timers}, and voters give up sooner on an absent one; {their_timers}"
+    return f". Runs: {verdicts_text}. {timers}. {LIMITS}"
