@@ -96,18 +96,19 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
     if custom_protocols.custom_protocol_names(campaign):
         drawn = custom_protocols.restore_campaign_settings(original, drawn)
     else:
-        drawn = _vary_catch_up(drawn, Random(f"timers {campaign.name}:{seed}"))
+        drawn = _vary_reliance_on_timers(drawn, Random(f"timers {campaign.name}:{seed}"))
     drawn, excluded = endings.with_ending(original, drawn, run.faulty_s, seed), list_excluded_kinds(original)
     drawn = replace(drawn, faults=tuple(fault for fault in drawn.faults if fault.kind not in excluded))
     is_aged = seed % AGED_PERIOD == 0 and not custom_protocols.has_own_code(campaign)
     return replace(run, campaign=drawn, noise=replace(drop_excluded_noise(run.noise, excluded), aged=is_aged))
 
 
-def _vary_catch_up(campaign: Campaign, random: Random) -> Campaign:
-    """An early catch-up repairs what some bugs break, and does the work of timers that may be faulty."""
-    has_setting = hasattr(single_board_config({}), "catch_up_early")  # the firmware may be an earlier release's
-    if has_setting and random.random() < TIMERS_ONLY_PROBABILITY:
-        return replace(campaign, timing={"catch_up_early": 0, **campaign.timing})
+def _vary_reliance_on_timers(campaign: Campaign, random: Random) -> Campaign:
+    """An early catch-up or skip repairs what some bugs break, and does the work of timers that may be faulty."""
+    config = single_board_config({})  # the firmware may be an earlier release's
+    timers_only = {name: 0 for name in ("catch_up_early", "notice_absence") if hasattr(config, name)}
+    if timers_only and random.random() < TIMERS_ONLY_PROBABILITY:
+        return replace(campaign, timing={**timers_only, **campaign.timing})
     return campaign
 
 
