@@ -139,6 +139,8 @@ class StepShrinker:
             if len(self._steps) > FEW_STEPS:
                 # Requests and power cuts are few, and most other steps only follow from them.
                 self._remove_steps(lambda step: step.request is not None or step.power not in (None, ON))
+            if len(self._steps) > FEW_STEPS and list_faulty_links(self.campaign):
+                self._remove_deliveries_and_faults()
             self._remove_steps(lambda _step: True)
             self._join_waits()
             size = len(self._steps)
@@ -232,6 +234,18 @@ class StepShrinker:
                     self._try_steps(step for step in self._steps if step.label not in idle or step.gets != kind)
         self._join_waits()
         self._watched_count = len(self._steps)
+
+    def _remove_deliveries_and_faults(self) -> None:
+        """Shortens the list without moving anything in time.
+
+        Under faults of links, waits are half of the steps, and leaving one out moves each later timer against those
+        faults. So hardly any stretch of steps can go as a whole. Once the deliveries and the faults between them have
+        gone, the waits are joined without a trial.
+        """
+        self._remove_steps(lambda step: step.gets is not None)
+        self._join_waits()
+        self._heal_links()
+        self._move_waits()
 
     def _remove_steps(self, may_remove: Callable[[Step], bool]) -> None:
         def fails(labels: list[int]) -> bool:
