@@ -16,6 +16,7 @@ from brownout.labs.simulated.network import NetworkNoise
 from brownout.output.story.faults import list_fault_spans
 from brownout.search.failure_oracle import violated_checks
 from brownout.search.fault_lengths import has_longer_faults
+from brownout.search.reproduce.drafts import iter_drafts
 from brownout.search.shrink import shrink_run
 from brownout.shrinking.absences import list_off_spans
 from brownout.shrinking.explicit import FailedRun
@@ -187,6 +188,20 @@ def test_campaign_of_faults_is_not_stretched_beyond_its_run(tmp_path):
 def test_longer_faults_are_noticed(tmp_path, faults, is_longer):
     original = write_campaign(tmp_path, "guard", format_text("guard", [CUT, ONE_WAY], 3))
     assert has_longer_faults(write_campaign(tmp_path, "guard", format_text("guard", faults, 3)), original) == is_longer
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_script_for_slower_boards_stretches_no_fault_of_a_built_in_protocol(tmp_path, seed):
+    random, boards = Random(seed), ["b1", "b2", "b3"]
+    faults = [draw_fault(random, boards, at_s, random.uniform(0.1, 0.8), "proposal")[0] for at_s in (0.2, 1.2)]
+    text = f'fault = [{", ".join(faults)}]\ncampaign = {{ name = "c", duration_s = 2.5, voters = 3 }}'
+    original = write_campaign(tmp_path, "guard", text)
+    drafts = list(iter_drafts(original, [], seed))
+    assert any(draft.timing.get("tick_ms") for draft in drafts)
+    for draft in drafts:
+        # A slow clock silences nothing.
+        without_drift = replace(draft, faults=tuple(fault for fault in draft.faults if fault.kind != "drift"))
+        assert not has_longer_faults(without_drift, original)
 
 
 @pytest.mark.long

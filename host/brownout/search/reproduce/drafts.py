@@ -8,7 +8,6 @@ from dataclasses import replace
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.steps import stretch_campaign
 from ...config.faults.kinds import KINDS, POWER_FAULTS
-from ..custom_protocols import has_own_code
 from ..fault_lengths import keep_fault_lengths
 from .many_chances import iter_drafts_with_many_chances
 from .slower_boards import SEARCH_HASTE, slow_down_boards
@@ -27,9 +26,8 @@ def iter_drafts(campaign: Campaign, larger: Sequence[Campaign], seed: int) -> It
     """
     free = replace(campaign, chance={}, sim={}, timing={"seed": seed, **campaign.timing})
     drafts = [stretch_campaign(slow_down_boards(free, slowdown), slowdown) for slowdown in SLOWDOWNS]
-    # A built-in protocol's timeouts all grow with its faults. Those of a user's code may be constants.
-    if has_own_code(campaign):
-        drafts = [keep_fault_lengths(draft, free) for draft in drafts]
+    # Not every timeout grows with the boards' times, and shrinking may give the boards their own times back.
+    drafts = [keep_fault_lengths(draft, free) for draft in drafts]
     yield from (draft for draft in drafts if draft is drafts[0] or draft.duration_s <= MAX_DURATION_S)
     for stage in reversed(larger):
         if not stage.sim and stage != campaign and stage.duration_s <= MAX_DURATION_S:
