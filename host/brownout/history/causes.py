@@ -57,6 +57,7 @@ class ToldStep(FurtherToldStep):
 class FurtherShrunkSteps(TypedDict, total=False):
     has_other_arrivals: bool  # messages that the steps do not tell have arrived, without an effect
     later_steps: list[ToldStep]  # what changed the failing boards in the ending
+    lasting_kinds: list[str]  # of the run's faults that go on in the ending
 
 
 class ShrunkSteps(FurtherShrunkSteps):

@@ -8,6 +8,7 @@
     shrinker.py   leaves steps out for as long as they do; faulty_links.py heals links for it
     watch.py      sees what each step does to its board; watched_boards.py tells its inputs apart
     narration.py  tells the steps that are left, and what follows them; missed_messages.py adds what did not arrive
+    hidden_steps.py  picks the inputs that it tells although they change no value
     causes.py     does all that for the story of a run; search/reproduce/by_steps.py does it for `shrink --rig`
     explicit.py   turns a run into a campaign that names its faults and requests; breaks.py helps with a resumed one
 

@@ -111,22 +111,28 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
     proof = document.get("first", {}).get("proof", [])
     events = [entry for entry in proof if evidence_type(entry) is EvidenceType.EVENT]
     cited_events = {(one["board"], one.get("boot"), one.get("sequence")) for one in events}
-    steps = narrator.tell(failure.history, cited_events, run_times_s, has_ending=draft.needs_ending)
+    sentence = trials.rule.find_in(failure.check) or ""
+    violation_s = document.get("first", {}).get("at_s", math.inf) - failure.history.manifest["steps"]["held_s"]
+    steps = narrator.tell(
+        failure.history,
+        cited_events,
+        run_times_s,
+        boards=_list_failing_boards(failure, sentence, proof),
+        ending_until_s=violation_s if draft.needs_ending else None,
+    )
     # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
     is_only_silence = draft.needs_ending and failure.leader.now_ns > 0
     is_too_long = len(steps) > (MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS)
     if is_too_long or not (steps or is_only_silence):
         return None
-    sentence, later_steps = trials.rule.find_in(failure.check) or "", []
-    if draft.needs_ending:
-        violation_s = document.get("first", {}).get("at_s", math.inf) - failure.history.manifest["steps"]["held_s"]
-        later_steps = narrator.tell_ending(_list_failing_boards(failure, sentence, proof), violation_s)
+    later_steps = narrator.tell_ending()
     if later_steps:  # they tell the same changes as these entries, and more of each
         proof = [entry for entry in proof if not entry.get(CHANGE_KEY)]
     return ShrunkSteps(
         steps=steps,
         later_steps=later_steps,
         has_other_arrivals=any(line.turn.is_unnamed for line in narrator.lines),
+        lasting_kinds=sorted({fault.kind for fault in draft.campaign.faults}),
         board_count=draft.campaign.boards,
         ended_s=failure.leader.now_ns / 1e9,
         ending=_describe_ending(draft) if draft.needs_ending else "",

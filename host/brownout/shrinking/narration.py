@@ -19,6 +19,7 @@ from ..protocols.hooks import STARTED_EVENT
 from ..protocols.registry import MESSAGE_IDS, MESSAGES, PROTOCOLS
 from ..util.plurals import join_names
 from ..util.value_changes import describe_value_changes, format_value
+from .hidden_steps import IGNORED, remark_on_ignored_messages, remark_on_postponed_timers
 from .missed_messages import Gap, MissedMessages
 from .stored_words import describe_contents, describe_writes
 from .watch import InputWatch, Line
@@ -42,11 +43,13 @@ class Narrator(InputWatch):
         cited_events: set[tuple[str, int, int]],
         run_times_s: Mapping[int, float],
         *,
-        has_ending: bool,
+        boards: Collection[str],
+        ending_until_s: float | None,
     ) -> list[ToldStep]:
         """cited_events: those in the proof of the violation, each by its board, boot and number.
 
         run_times_s: by the label of a step, its time in the failed run.
+        boards: the failing ones. ending_until_s: the story's time of the violation, if that comes after the steps.
         """
         self._history, self._cited_events, self._run_times_s = history, cited_events, run_times_s
         # Built-in protocols say in their events what they do.
@@ -55,9 +58,12 @@ class Narrator(InputWatch):
         self._told_letters: set[Letter] = set()
         self._repeats: dict[int, list[Line]] = {}  # by the id of a line: the earlier ones that it stands for
         self._events = {(event.board, event.boot, event.sequence): event for event in history.events}
-        self._missed = MissedMessages(self.leader, self._campaign.leading, has_ending=has_ending)
-        selected_ids = set(map(id, self._fold_routine(self._select_lines())))
+        self._missed = MissedMessages(self.leader, self._campaign.leading, has_ending=ending_until_s is not None)
         gaps = {gap.letters[0]: gap for gap in self._missed.list_gaps()}
+        self._ending_lines = [] if ending_until_s is None else self._list_ending_lines(boards, ending_until_s)
+        remark_on_ignored_messages(self.lines + self._ending_lines, gaps.values(), boards, self._is_own)
+        remark_on_postponed_timers(self.lines + self._ending_lines, boards)
+        selected_ids = set(map(id, self._fold_routine(self._select_lines())))
 
         # A gap is told right after the turn in which its first message was sent.
         told: list[ToldStep] = []
@@ -70,13 +76,17 @@ class Narrator(InputWatch):
                 told.append(self._tell_gap(gap, len(told)))
         return _join_alike(told)
 
-    def tell_ending(self, boards: Collection[str], until_s: float) -> list[ToldStep]:
-        """Each change of these boards after the steps, up to that time of the story."""
+    def _list_ending_lines(self, boards: Collection[str], until_s: float) -> list[Line]:
+        """Also gives them the times of the story."""
         released_ns = self._injector.steps_record["released_ns"] or 0
         for line in self.later_lines:
             line.at_ns = self.leader.now_ns + max(0, line.at_ns - released_ns)
-        own_lines = (line for line in self.later_lines if line.turn.board in boards and self._has_effect(line))
-        lines = self._fold_routine([line for line in own_lines if line.at_ns <= until_s * 1e9 + NS_PER_MS])
+        own_lines = (line for line in self.later_lines if line.turn.board in boards)
+        return [line for line in own_lines if line.at_ns <= until_s * 1e9 + NS_PER_MS]
+
+    def tell_ending(self) -> list[ToldStep]:
+        """Each change of the failing boards after the steps, up to the violation."""
+        lines = self._fold_routine([line for line in self._ending_lines if self._has_effect(line)])
         told = _join_alike([self._tell_line(line, index, {}) for index, line in enumerate(lines)])
         for step in told:  # only the arrivals were watched
             step["sent_s"] = step["at_s"] if step["sources"] else None
@@ -132,7 +142,8 @@ class Narrator(InputWatch):
         """What lines must share to be folded. None if a step names this one, or it does more than change values."""
         turn = line.turn
         is_cited = any((turn.board, *event) in self._cited_events for event in line.events)
-        if line.stop or line.answered or is_cited or not (turn.is_unnamed or turn.step.wait_ms is not None):
+        is_named = not turn.is_unnamed and turn.step.wait_ms is None
+        if line.stop or line.answered or line.remarks or is_cited or is_named:
             return None
         message = turn.received and (turn.received.kind, turn.received.sender)
         names = tuple(name for name in line.changed_names if name in self._observed_names | self._state_names)
@@ -181,7 +192,9 @@ class Narrator(InputWatch):
     def _has_effect(self, line: Line) -> bool:
         is_cited = any((line.turn.board, *event) in self._cited_events for event in line.events)
         has_changed = not (self._observed_names | self._state_names).isdisjoint(line.changed_names)
-        return bool(line.stop or line.answered or is_cited or has_changed or self._describe_writes(line))
+        return bool(
+            line.stop or line.answered or line.remarks or is_cited or has_changed or self._describe_writes(line)
+        )
 
     def _describe_writes(self, line: Line) -> str:
         return describe_writes(line.turn.stored, is_program=self._campaign.program is not None)
@@ -221,8 +234,11 @@ class Narrator(InputWatch):
         return f" ({len(repeats) + 1} times since {repeats[0].at_ns / 1e9:.3f} s)" if repeats else ""
 
     def _describe_content(self, letter: Letter) -> str:
-        is_own = any(letter.kind in PROTOCOLS[name].handled_messages for name in self._own_protocols)
+        is_own = self._is_own(letter)
         return _describe_content(letter, self._history.board_names(), is_own=is_own) if letter.kind else ""
+
+    def _is_own(self, letter: Letter) -> bool:
+        return any(letter.kind in PROTOCOLS[name].handled_messages for name in self._own_protocols)
 
     def _iter_effects(self, line: Line) -> Iterator[str]:
         names = [name for name in line.changed_names if name in self._observed_names | self._state_names]
@@ -248,6 +264,7 @@ class Narrator(InputWatch):
             yield f"sends {join_names(list(dict.fromkeys(heard)))}"
         for entry in map(evidence.operation, line.answered):
             yield f"answers {entry['operation']} {entry['key']} with {words.describe_answer(entry)}"
+        yield from line.remarks
         if line.stop:
             yield line.stop
 
@@ -280,6 +297,8 @@ def _join_alike(steps: list[ToldStep]) -> list[ToldStep]:
             joined.append(step)
         elif (step["sources"], step["effects"]) == (last["sources"], last["effects"]) and _adds(last, step, "boards"):
             last["boards"] += step["boards"]
+        elif IGNORED in (last["effects"], step["effects"]):  # one line would not say whose message that was
+            joined.append(step)
         elif step["boards"] == last["boards"] and _adds(last, step, "sources"):
             last["sources"] += step["sources"]
             last["effects"] = "; ".join(filter(None, (last["effects"], step["effects"])))
@@ -297,7 +316,7 @@ def _is_repetition(last: Line, line: Line) -> bool:
     for one in (last, line):
         if one.turn.step.wait_ms is None or one.turn.received or one.turn.stored or one.answered or one.stop:
             return False
-        if any(letter.delivered_ns is not None for letter in one.turn.sent):
+        if one.remarks or any(letter.delivered_ns is not None for letter in one.turn.sent):
             return False
     return (last.timers, last.changed_names) == (line.timers, line.changed_names)
 

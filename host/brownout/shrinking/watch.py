@@ -38,6 +38,9 @@ class Line:
     old: Values
     new: Values
     timers: tuple[object, ...] = ()  # the names of those that have acted; only an InputWatch knows them
+    postponed_timers: tuple[object, ...] = ()  # the same for those that were running, and now expire later
+    has_changed_timers: bool = False
+    remarks: list[str] = field(default_factory=list)  # why it is told, even if it changes no value
     journal: dict[int, bytes | None] = field(default_factory=dict)  # after a restart: what users' code has stored
     stop: str = ""  # why the board did not finish the turn
     events: list[tuple[int, int]] = field(default_factory=list)  # their boots and numbers
@@ -146,7 +149,8 @@ class StepWatch:
 class InputWatch(StepWatch):
     """Also needs `make_testbed` in its trial. It then knows which timer has acted, and sees what follows the steps.
 
-    `later_lines` has each input of that time that has changed a value. Their times are those of the engine.
+    `later_lines` has each message of that time, and each other input that has changed a value or put off a timer.
+    Their times are those of the engine.
     """
 
     def __init__(self, campaign: Campaign) -> None:
@@ -155,19 +159,32 @@ class InputWatch(StepWatch):
         self.later_lines: list[Line] = []
         self._is_attached = False
         self._impacts: list[tuple[int, BoardInput]] = []  # of the timers and the tick in the present turn
+        self._postponed_timers: list[object] = []  # in the present turn
+        self._has_changed_timers = False
 
     def attach(self, injector: StepInjector) -> None:
         super().attach(injector)
         self._is_attached = True
 
     def _watch_input(self, board: SimBoard, board_input: BoardInput, handle: Callable[[], object]) -> None:
-        if self._is_attached and self.leader.on_turn is None:
+        if not self._is_attached:
             handle()
-            self._note_later_input(board, board_input)
-        elif self._is_attached and not (board_input.message or board_input.is_boot):
-            self._impacts.append((self._measure_impact(board, handle), board_input))
+            return
+        has_ended = self.leader.on_turn is None
+        old_timers = {} if board_input.is_boot else _read_timers(board)
+        if has_ended or board_input.message or board_input.is_boot:
+            handle()
         else:
-            handle()
+            self._impacts.append((self._measure_impact(board, handle), board_input))
+        new_timers = _read_timers(board)
+        self._has_changed_timers |= new_timers != old_timers
+        self._postponed_timers += [name for name, due_ms in old_timers.items() if new_timers.get(name, 0) > due_ms]
+        if has_ended:
+            self._note_later_input(board, board_input)
+
+    def _note_timers_in(self, line: Line) -> None:
+        line.postponed_timers, line.has_changed_timers = tuple(self._postponed_timers), self._has_changed_timers
+        self._postponed_timers, self._has_changed_timers = [], False
 
     def _measure_impact(self, board: SimBoard, handle: Callable[[], object]) -> int:
         node: Any = board.node
@@ -187,13 +204,15 @@ class InputWatch(StepWatch):
         most = max((impact for impact, _input in self._impacts), default=NO_IMPACT) if is_time_alone else CHANGES
         self.lines[-1].timers = tuple(name for impact, one in self._impacts if impact == most for name in one.timers)
         self._impacts = []
+        self._note_timers_in(self.lines[-1])
 
     def _note_later_input(self, board: SimBoard, board_input: BoardInput) -> None:
         old = self._values.get(board.name, {})
         new = self._values[board.name] = self._read_values(board, old)
-        if new == old or board.node is None:
-            return
         line = Line(self._make_turn(board, board_input), board.engine.now_ns, old, new, board_input.timers)
+        self._note_timers_in(line)
+        if board.node is None or (new == old and not (line.turn.received or line.postponed_timers)):
+            return
         if not board_input.is_boot:
             self._state_names.update(_list_changes_of_state(line, board.node.now_ms))
         elif board.journal is not None:
@@ -221,6 +240,11 @@ class InputWatch(StepWatch):
 def _list_changes_of_state(line: Line, now_ms: int) -> list[str]:
     """A number that is only ever set to the present time, or a later one, is a deadline or a time stamp."""
     return [name for name in line.changed_names if not _is_time(line.new[name], line.old[name], now_ms)]
+
+
+def _read_timers(board: SimBoard) -> dict[object, int]:
+    """By name, when each timer of the user's protocols expires."""
+    return {name: due_ms for due_ms, name, _function in board.hooks.timers} if board.hooks is not None else {}
 
 
 def _read_own_records(journal: Any) -> dict[int, bytes | None]:

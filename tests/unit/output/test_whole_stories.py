@@ -125,3 +125,44 @@ def test_shrink_takes_what_explore_has_just_found(tmp_path, monkeypatch, capsys)
     assert main(["run", "c.toml", "--rig", "sim"]) == 0
     assert main(["shrink"]) == 2
     assert "nothing to shrink" in capsys.readouterr().err
+
+
+GAP = """
+    step = [{ wait_ms = 150 }, { wait_ms = 400, faulty_links = ["b1>b3"] }%s]
+    leading = { arrive_within_ms = 2 }
+"""
+
+
+@pytest.mark.parametrize("later_steps", ["", ", { wait_ms = 1000 }"])
+def test_message_that_is_ignored_after_a_gap_is_told_once(tmp_path, later_steps):
+    """The board ignores it during the steps, or after them."""
+    remember = "        self.newest[source] = count\n"
+    ignore = f"        if count > newest + 1:\n            return\n{remember}"
+    _story, lines, _folder = tell(write_campaign(tmp_path, GAP % later_steps, (remember, ignore)), tmp_path)
+    (line,) = [line for line in lines if "nothing changes" in line]
+    assert line.startswith("0.60") and line.endswith("b3 gets guard_beat(count 6) from b1: nothing changes")
+
+
+def test_last_input_that_puts_off_a_timer_is_told_with_the_count(tmp_path):
+    """The beat at 100 ms starts the timer, and those at 200, 300 and 400 ms do nothing but set it again."""
+    steps = """
+        step = [{ wait_ms = 450 }, { wait_ms = 1000, faulty_links = ["b1>b3"] }]
+        leading = { arrive_within_ms = 2 }
+    """
+    _story, lines, _folder = tell(
+        write_campaign(tmp_path, steps, ("        self.newest[source] = count\n", "")), tmp_path
+    )
+    assert [line for line in lines if "puts off its timer 1" in line] == [
+        "0.402 b3 gets guard_beat(count 4) from b1: puts off its timer 1 (the last of 3 times)"
+    ]
+
+
+@pytest.mark.parametrize("bug", ["restart", "gap"])
+def test_headline_names_the_fault_that_the_steps_need(tmp_path, bug):
+    """A harmless fault comes later, and lasts through the violation."""
+    needed = {"restart": 'kind = "cut", select = ["b1"]', "gap": 'kind = "one_way", from = ["b1"], to = ["b3"]'}[bug]
+    harmless = 'kind = "delay", select = ["b3"], ms = 2, at_s = 1.0, for_s = 1.0'
+    faults = f"fault = [{{ {needed}, at_s = 0.3, for_s = 0.3 }}, {{ {harmless} }}]"
+    story, _lines, _folder = tell(write_campaign(tmp_path, faults, ('BUG = ""', f'BUG = "{bug}"')), tmp_path)
+    assert story.is_shrunk and story.fault.id == "f01"
+    assert "f01" in story.headline and "f02" not in story.headline

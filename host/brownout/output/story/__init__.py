@@ -193,7 +193,7 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
     else:
         # Among many faults, the last one before the violation says little.
         has_few_faults = len(list_fault_spans(history)) <= MAX_SMALL_CAMPAIGN_FAULTS
-        story = _add_faults(story, history, None) if has_few_faults else replace(story, when="")
+        story = _relate_to_needed_fault(story, history, shrunk) if has_few_faults else replace(story, when="")
         others = "no other message arrives" + (" until the boards run freely" if shrunk["ending"] else "")
         others = "other messages change nothing" if shrunk.get("has_other_arrivals") else others
         heading = f"these steps alone break the same rule; {others}"
@@ -201,6 +201,18 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
             heading = f"on {shrunk['board_count']} boards, {heading}"
     steps = build_shrunk_steps(shrunk, story.board, history.board_names(), FieldLog(history).cite_origin)
     return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)
+
+
+def _relate_to_needed_fault(story: Story, history: History, shrunk: ShrunkSteps) -> Story:
+    """The headline names only a fault of which the shrunk steps have kept something."""
+    spans = list_fault_spans(history)
+    if story.at_s is None or not spans:
+        return story
+    log = FieldLog(history)
+    origins = [log.find_fault(step["origin"]) for step in shrunk["steps"] if "origin" in step]
+    needed = [span for span in spans if span in origins or span.kind in shrunk.get("lasting_kinds", ())]
+    fault, when = _relate_to_fault(needed, story.steps, story.at_s, story.board, story.named_boards)
+    return replace(story, fault=fault, when="" if fault is None else when)
 
 
 def _add_faults(story: Story, history: History, causes: Causes | None) -> Story:

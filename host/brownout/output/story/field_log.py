@@ -30,15 +30,19 @@ class FieldLog:
 
     def cite_origin(self, origin: Origin) -> str:
         """The same for the fault that a shrunk step stands for."""
+        return self.cite_fault(self.find_fault(origin)) if self.citations else ""
+
+    def find_fault(self, origin: Origin) -> FaultSpan | None:
+        """The fault of the run that a shrunk step stands for."""
         spans = [
             span
-            for span in (list_fault_spans(self._history) if self.citations else ())
+            for span in list_fault_spans(self._history)
             if span.restarts_boards == origin["is_power"] and span.from_s <= origin["at_s"] + SWITCHING_S
         ]
         if not origin["is_power"]:
             spans = [span for span in spans if span.until_s is None or origin["at_s"] <= span.until_s]
         own_spans = (span for board in origin["boards"] for span in reversed(spans) if board in self._list_hit(span))
-        return self.cite_fault(next(own_spans, None))
+        return next(own_spans, None)
 
     def _list_hit(self, span: FaultSpan) -> Sequence[str]:
         return self._history.planned_faults().get(span.id, {}).get("boards") or span.boards
