@@ -106,6 +106,14 @@ def test_timed_out_command_is_killed_remotely(gateway: Gateway, tmp_path: Path) 
     wait_for_exit([int((tmp_path / "pid").read_text())])
 
 
+@pytest.mark.long
+def test_process_that_keeps_the_output_open_is_not_waited_for(sshd: Sshd) -> None:
+    with closing(SshGateway(sshd.spec)) as gateway:
+        with pytest.raises(RigError, match="no answer after"):
+            gateway.run(["sh", "-c", "sleep 12 &"], timeout_s=0.5)
+        assert gateway.run(["echo", "next"]).stdout == "next\n"
+
+
 def test_gateway_is_thread_safe(gateway: Gateway) -> None:
     with ThreadPoolExecutor(12) as pool:
         outputs = list(pool.map(lambda number: gateway.run(["echo", str(number)]).stdout, range(24)))
@@ -280,7 +288,7 @@ class SlowServer(paramiko.ServerInterface):
 
 @contextmanager
 def serve_one_connection(sshd: Sshd, server: SlowServer, greeting_s: float = 0.0) -> Iterator[GatewaySpec]:
-    """greeting_s: it leaves a first connection unanswered, and says nothing for so long on a second."""
+    """greeting_s: it says nothing for so long."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         known_hosts = sshd.directory / "slow_hosts"
@@ -288,10 +296,7 @@ def serve_one_connection(sshd: Sshd, server: SlowServer, greeting_s: float = 0.0
 
         def serve() -> None:
             connection = listener.accept()[0]
-            if greeting_s:
-                with connection:
-                    connection = listener.accept()[0]
-                time.sleep(greeting_s)
+            time.sleep(greeting_s)
             transport = paramiko.Transport(connection)
             transport.add_server_key(paramiko.PKey.from_path(sshd.directory / "host_key"))
             transport.start_server(server=server)
@@ -318,7 +323,7 @@ def test_failed_logins_leave_no_connection_open(sshd: Sshd, tmp_path: Path) -> N
 
 
 @pytest.mark.long
-def test_gateway_that_was_slow_to_greet_gets_more_time(sshd: Sshd) -> None:
+def test_login_that_was_given_up_goes_on(sshd: Sshd) -> None:
     with serve_one_connection(sshd, SlowServer(), CONNECT_TIMEOUT_S + 1) as spec, closing(SshGateway(spec)) as gateway:
         with pytest.raises(RigError, match="no connection"):
             gateway.run(["echo", "in"])

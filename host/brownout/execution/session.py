@@ -175,6 +175,7 @@ class RunSession(BaseSession):
         boot_limits_s = {board: self.rig.boots_within_s(board, measured_s) for board in self.testbed.names}
         self.watch.boot_limits_s = self.manifest[BOOT_LIMITS_KEY] = boot_limits_s
         self.watch.on_stall = self._campaign_clock.set_back  # so that the campaign gets all its time
+        self.workload.loop.should_pause = lambda: self.watch.is_gateway_away  # it needs its time to recover
         self.watch.on_absence_change = self.keep_to_survivors
         self.watch.note_missing_boards(self.testbed.lost_boards)
         self.watch.start(self.plan.duration_s, single_board_config(self.plan.timing).metrics_period_ms / 1e3)

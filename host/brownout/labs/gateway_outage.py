@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
 from typing import TypeVar
 
 from ..config.rig.file import Rig
 from ..config.rig.lock import BenchInUseError
+from ..contracts import Gateway
 from ..errors import RigError
 from ..hardware.gateway.connection import GatewayUnreachableError, LoginRefusedError, open_gateway
 from .shared_lock import require_unused
@@ -34,15 +35,21 @@ def retry_after_outage(
             deadline_s = deadline_s or time.monotonic() + PATIENCE_S
             if not rig.boards or (isinstance(error, BenchInUseError) and not waits_for_lock):
                 raise
-            if obstacle := _find_obstacle(rig):
-                report(f"waiting for up to {max(0, deadline_s - time.monotonic()) / 60:.0f} min: {obstacle}")
+            with ExitStack() as stack:
+                # The connections last for the whole wait, so that a slow login is not begun again and again.
+                specs = (spec for name, spec in rig.gateways.items() if name not in rig.computers)
+                gateways = [stack.enter_context(closing(open_gateway(spec))) for spec in specs]
+                obstacle = first_obstacle = _find_obstacle(rig, gateways)
+                if obstacle:
+                    report(f"waiting for up to {max(0, deadline_s - time.monotonic()) / 60:.0f} min: {obstacle}")
                 while obstacle:
                     if time.monotonic() > deadline_s:
                         raise
                     time.sleep(
                         REFUSED_RETRY_INTERVAL_S if isinstance(obstacle, LoginRefusedError) else RETRY_INTERVAL_S
                     )
-                    obstacle = _find_obstacle(rig)
+                    obstacle = _find_obstacle(rig, gateways)
+            if first_obstacle:
                 report("the bench is back; the run starts again")
             elif has_spare_try:
                 has_spare_try = False
@@ -51,12 +58,11 @@ def retry_after_outage(
                 raise
 
 
-def _find_obstacle(rig: Rig) -> RigError | None:
+def _find_obstacle(rig: Rig, gateways: Sequence[Gateway]) -> RigError | None:
     """What keeps a run from starting and may pass by itself; None if there is nothing of that kind."""
     try:
-        for name in rig.gateways.keys() - set(rig.computers):
-            with closing(open_gateway(rig.gateways[name])) as gateway:
-                gateway.run(["true"])
+        for gateway in gateways:
+            gateway.run(["true"])
         require_unused(rig)
     except (GatewayUnreachableError, LoginRefusedError, BenchInUseError) as error:  # logins fail during a boot
         return error

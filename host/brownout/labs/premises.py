@@ -285,8 +285,11 @@ def _ask_boards(
     rig: Rig, lab: Lab, boards: Sequence[BoardSpec], program_for: Callable[[BoardSpec], str]
 ) -> dict[str, _Answer]:
     """Runs a program on each of these boards, all at once."""
+    chips = [board.name for board in boards if not board.computer]
     with suppress(RigError):  # this waits for a gateway's ports; a busy one is named in its board's answer
-        lab.require_free_ports([board.name for board in boards if not board.computer])
+        lab.require_free_ports(chips)
+        if lab.ports_appear_late:  # a weak gateway opens them one after the other
+            lab.wait_for_ports(chips)
     with ThreadPoolExecutor(len(boards)) as pool:
         answers = pool.map(lambda board: _ask_board(rig, lab, board, program_for(board)), boards)
         return dict(zip([board.name for board in boards], answers, strict=True))

@@ -95,10 +95,11 @@ def _repeat_releases_once_reachable(active: ActiveFault) -> bool:
     """Returns False if the run is aborted while a gateway is away."""
     watch = active.shared.watch
     while True:
-        if not watch.is_gateway_away:
+        if was_reachable := not watch.is_gateway_away:
             _repeat_releases(active)
         watch.look()
-        if not (active.failed_releases and watch.is_gateway_away):
+        # A board is to blame only for an attempt that has failed while its gateway was there.
+        if not active.failed_releases or (was_reachable and not watch.is_gateway_away):
             return True
         if active.shared.stop.wait(GATEWAY_POLL_S):
             return False

@@ -188,7 +188,8 @@ class FaultClient:
         if now_s >= self._due_s - loop.lead_s:
             send_s = max(now_s, self._due_s)
             self._due_s = send_s + self._period_s
-            self._ask_boards(send_s)
+            if not loop.should_pause():
+                self._ask_boards(send_s)
         loop.task.call_at(self._due_s - loop.lead_s, self._ask_when_due)
 
     def _ask_boards(self, send_s: float) -> None:

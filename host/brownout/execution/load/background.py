@@ -57,6 +57,8 @@ class RumourClients(RequestSource):
         if self._loop.is_draining:
             return
         self._schedule_next_rumour(due_s)
+        if self._loop.should_pause():
+            return
         name = "delete" if self._rumour_random.random() < self._loop.plan.deletes else "write"
         key_count = self._load_pattern.choose_key_count(self._rumour_random, GOSSIP_KEY_COUNT)
         key = f"g{self._rumour_random.randrange(key_count)}"

@@ -76,7 +76,9 @@ class RandomClients(RequestSource):
         loop.task.call_at(schedule.due_s - loop.lead_s, partial(self._on_operation_due, schedule))
 
     def _on_operation_due(self, schedule: ClientSchedule) -> None:
-        if self._plan.spare_clients:
+        if self._loop.should_pause() and not self._loop.is_draining:
+            self._schedule_next_operation(schedule)
+        elif self._plan.spare_clients:
             self._overdue_schedules.append(schedule)
             self._try_overdue_operation(schedule)
         elif not self._loop.is_draining:

@@ -98,6 +98,7 @@ class RequestLoop:
         self.end_listeners: list[Callable[[PendingOperation], None]] = []
         self.defers_retries = False  # while it is true, a scripted request that names one board is not sent again
         self.is_draining = False  # the load is over, and sources start no more operations
+        self.should_pause: Callable[[], bool] = lambda: False  # while it is true, the random load skips its turns
         self.is_healed = False  # no further fault will come
         self.zero_s = 0.0  # the campaign's time zero, by the task's clock
         self._pending_operations: dict[tuple[int, int], PendingOperation] = {}

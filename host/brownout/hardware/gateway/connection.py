@@ -3,7 +3,8 @@
 LocalGateway runs commands on this machine through invoke's Context; SshGateway runs them remotely through Fabric's
 Connection. Both quote every argument, enforce the time limit on the gateway too (`timeout`), and record every command.
 By default Fabric accepts unknown hosts, uses any key that an agent offers, and leaves commands running after a timeout;
-this module does none of that. Must not know what the commands do.
+this module does none of that. How long it waits for another machine is the rule of patience.py. Must not know what the
+commands do.
 """
 
 from __future__ import annotations
@@ -16,10 +17,12 @@ import socket
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 import fabric
 import invoke
@@ -32,19 +35,22 @@ from paramiko.ssh_exception import IncompatiblePeer
 from ...config.rig.boards import GatewaySpec
 from ...contracts import CommandResult, Gateway
 from ...errors import GatewayToolError, RigError, UsageError
+from ...util.clock import Clock, WallClock
 from .debug_log import log_command
 from .login_errors import LOGIN_TIMEOUT_S, explain_login_error
 from .login_keys import LoginKeys, is_login_timeout
+from .patience import GatewayUnreachableError as GatewayUnreachableError
+from .patience import OverdueError, Patience, Places
 from .ssh_config import ADDRESS_FAMILIES, SshLogin, parse_destination, resolve_login
 from .ssh_keys import HostKeyMismatchError, KnownHostPolicy, RevokedHostKeyError, UnknownHostError
 
 CONNECT_TIMEOUT_S = 5.0
-MAX_HANDSHAKE_TIMEOUT_S = 20.0
-CLOSE_PATIENCE_S = 1.0  # how long closing waits for a login that is under way
+MAX_HANDSHAKE_TIMEOUT_S = 60.0  # for a login that goes on after its caller has given up
 CHANNEL_TIMEOUT_S = 5.0  # on a dead link a new command would otherwise wait for an hour
 KEEP_ALIVE_S = 5
 KILL_GRACE_S = 1  # between SIGTERM and SIGKILL, for a command that has timed out
 HOST_TIMEOUT_MARGIN_S = 3.0  # extra time before the host gives up; the gateway should have killed the command by then
+SIGN_OF_LIFE_TIMEOUT_S = 2.5  # the last part of that margin, in which sshd is asked whether it is still there
 MAX_SESSIONS = 8  # concurrent sessions per connection; sshd allows ten
 SESSION_RETRY_S = 0.02
 MAX_JUMP_HOSTS = 8
@@ -59,13 +65,11 @@ PATH_ASSIGNMENT = f'PATH="{GRANTS_FOLDER}:$PATH:/usr/local/sbin:/usr/sbin:/sbin"
 _READER_CHECK_INTERVAL_S = 0.5  # between checks whether a thread that reads the command's output has failed
 _POLL_S = 0.001  # by default, invoke polls for the end of a command every 10 ms
 RUN_OPTIONS = {"hide": True, "warn": True, "echo": False, "in_stream": False, "encoding": "utf-8"}  # how commands run
+Result = TypeVar("Result")
+_patience_by_machine: WeakValueDictionary[tuple[object, ...], Patience] = WeakValueDictionary()
 
 # The errors raised here repeat what paramiko logs. Without a handler, its tracebacks would be printed.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
-
-
-class GatewayUnreachableError(RigError):
-    """The gateway is not answering. If it was just powered on, it may answer later."""
 
 
 class UnknownNameError(GatewayUnreachableError):
@@ -102,10 +106,13 @@ def _close_when_silent(transport: paramiko.Transport, timeout_s: float) -> None:
 
 
 def _set_dead_peer_timeout(connection: socket.socket, timeout_s: float) -> None:
-    """Makes the kernel drop the connection once the peer has acknowledged nothing for `timeout_s`; see tcp(7)."""
+    """Makes the kernel drop the connection once the peer has acknowledged nothing for `timeout_s`; see tcp(7).
+
+    0 turns that off again.
+    """
     for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
         connection.setsockopt(socket.IPPROTO_TCP, option, 1)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, bool(timeout_s))
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_s * 1000))
 
 
@@ -126,7 +133,7 @@ def _start_command(channel: paramiko.Channel, line: str) -> None:
 
     paramiko would wait for ever: if sshd hangs, and also if the connection ends just before the request is sent.
     """
-    timer = threading.Timer(CHANNEL_TIMEOUT_S, channel.event.set)
+    timer = threading.Timer(channel.transport.channel_timeout, channel.event.set)
     timer.start()
     try:
         channel.exec_command(line)
@@ -137,17 +144,31 @@ def _start_command(channel: paramiko.Channel, line: str) -> None:
 class _FastRemoteRunner(Remote):
     """Waits on an event for the command to exit, instead of polling as Fabric does."""
 
+    _due_s, _has_timed_out = 0.0, False
+
     def send_start_message(self, command: str) -> None:
         _start_command(self.channel, command)
 
-    def kill(self) -> None:
-        """A timer's thread calls this, which would print a traceback if the connection has broken meanwhile."""
-        with contextlib.suppress(EOFError, OSError):
-            super().kill()
+    def start_timer(self, timeout: int) -> None:
+        """Starts none. Closing the session would not end the command, but only hide when it ends."""
+        self._due_s = time.monotonic() + timeout
+
+    @property
+    def timed_out(self) -> bool:
+        return self._has_timed_out
 
     def wait(self) -> None:
         while not self.channel.status_event.wait(_READER_CHECK_INTERVAL_S) and not self.has_dead_threads:
             continue
+
+        # The command has ended, but it may have left a process behind that keeps its output open.
+        deadline_s = max(self._due_s, time.monotonic() + HOST_TIMEOUT_MARGIN_S)
+        for reader in self.threads.values():
+            reader.join(max(0.0, deadline_s - time.monotonic()))
+        self._has_timed_out = any(reader.is_alive() for reader in self.threads.values())
+        if self._has_timed_out:
+            with contextlib.suppress(EOFError, OSError):  # the connection has broken meanwhile
+                self.kill()
 
 
 class _SingleOpenConnection(fabric.Connection):
@@ -159,6 +180,7 @@ class _SingleOpenConnection(fabric.Connection):
         self._set(was_opened=False)
         # Only one thread opens a session at a time, because paramiko stores the reason for a refusal in shared state.
         self._set(opening=threading.Lock())
+        self._set(peer_watchers=[], peer_lock=threading.Lock())
 
     def open(self) -> Any:
         if self.was_opened:
@@ -176,6 +198,40 @@ class _SingleOpenConnection(fabric.Connection):
             raise _SessionLimitError(str(error)) from error
         except (paramiko.SSHException, EOFError, OSError) as error:
             raise _CommandNotStartedError(str(error) or type(error).__name__) from error
+
+    def is_answering(self, timeout_s: float) -> bool:
+        """Asks sshd for a session in which nothing is started. A refusal is an answer too."""
+        try:
+            with self.opening:
+                self.transport.open_session(timeout=timeout_s).close()
+        except paramiko.ChannelException:
+            return True
+        except (paramiko.SSHException, EOFError, OSError):
+            return False
+        return True
+
+    @property
+    def has_exchanged_keys(self) -> bool:
+        transport = self.client.get_transport()
+        return transport is not None and bool(transport.initial_kex_done)
+
+    @contextlib.contextmanager
+    def watch_peer(self) -> Iterator[None]:
+        """Has the kernel end the connection if the machine goes meanwhile. Even a slow one acknowledges at once."""
+        peer = self.connect_kwargs.get("sock")
+
+        def set_timeout() -> None:
+            if isinstance(peer, socket.socket) and hasattr(socket, "TCP_USER_TIMEOUT"):
+                with self.peer_lock, contextlib.suppress(OSError):  # it has been closed
+                    _set_dead_peer_timeout(peer, CHANNEL_TIMEOUT_S if self.peer_watchers else 0.0)
+
+        self.peer_watchers.append(None)
+        set_timeout()
+        try:
+            yield
+        finally:
+            self.peer_watchers.pop()
+            set_timeout()
 
 
 def shell_line_with_timeout(argv: Sequence[str], timeout_s: float) -> str:
@@ -207,49 +263,64 @@ class _CommandRunner:
 
     transport = ""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, clock: Clock | None = None) -> None:
         self.name = name
+        self.clock = clock or WallClock()
         self.commands: list[CommandResult] = []
         self._lock = threading.Lock()
         self.guard: Callable[[], None] = lambda: None
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
         """Runs a command. Raises RigError if the gateway is unreachable, on timeout, or (with `check`) on failure."""
-        line = shell_line_with_timeout(argv, timeout_s)
-        command_text = shlex.join(
-            argument if len(argument) <= MAX_ARGUMENT_CHARACTERS else f"{argument[:MAX_ARGUMENT_CHARACTERS]}..."
-            for argument in argv
-        )
-        start_s = time.monotonic()
+        result = self._run_within(argv, timeout_s, timeout_s)
+        return self._check_result(result) if check else result
+
+    def _run_within(self, argv: Sequence[str], usual_limit_s: float, limit_s: float) -> CommandResult:
+        """Raises GatewayToolError only if the gateway has ended the command at its limit."""
+        line = shell_line_with_timeout(argv, limit_s)
+        start_ns = self.clock.now_ns()
+
+        def measure_s() -> float:
+            return (self.clock.now_ns() - start_ns) / 1e9
+
         try:
-            outcome = self._execute_shell_line(line, timeout_s + KILL_GRACE_S + HOST_TIMEOUT_MARGIN_S)
+            outcome = self._execute_shell_line(line, limit_s + KILL_GRACE_S + HOST_TIMEOUT_MARGIN_S)
         except RigError as error:
-            log_command(self.name, argv, f"failed after {time.monotonic() - start_s:.3f} s", str(error))
+            log_command(self.name, argv, f"failed after {measure_s():.3f} s", str(error))
             raise
-        except (CommandTimedOut, ThreadException) as error:
-            log_command(self.name, argv, f"no answer after {time.monotonic() - start_s:.3f} s")
+        except (CommandTimedOut, ThreadException, OverdueError) as error:
+            log_command(self.name, argv, f"no answer after {measure_s():.3f} s")
             raise RigError(
-                f"gateway {self.name}: {command_text}: no answer after {time.monotonic() - start_s:.1f} s "
+                f"{self._describe(argv)}: no answer after {measure_s():.1f} s "
                 f"({type(error).__name__}); is the gateway overloaded, or its link down?",
                 definite=False,
             ) from error
-        duration_s = time.monotonic() - start_s
+        duration_s = measure_s()
         log_command(self.name, argv, f"exit {outcome.exited} after {duration_s:.3f} s", outcome.stdout + outcome.stderr)
         result = CommandResult(
             tuple(argv), outcome.exited, outcome.stdout, outcome.stderr, duration_s * 1000, self.name
         )
         with self._lock:
             self.commands.append(result)
-        if result.exit_code in TIMEOUT_EXIT_CODES and duration_s >= timeout_s:
-            raise GatewayToolError(
-                f"gateway {self.name}: {command_text}: timed out after {timeout_s:g} s", result.stdout
-            )
-        if check and result.exit_code:
-            output = (result.stderr.strip() or result.stdout.strip() or "no output")[-500:]
-            raise GatewayToolError(
-                f"gateway {self.name}: {command_text}: exit code {result.exit_code}: {output}", result.stdout
-            )
+        if result.exit_code in TIMEOUT_EXIT_CODES and duration_s >= limit_s:
+            extension = f", and {limit_s - usual_limit_s:.1f} s more for a slow gateway" * (limit_s > usual_limit_s)
+            message = f"{self._describe(argv)}: timed out after {usual_limit_s:g} s{extension}"
+            raise GatewayToolError(message, result.stdout)
         return result
+
+    def _check_result(self, result: CommandResult) -> CommandResult:
+        if result.exit_code:
+            output = (result.stderr.strip() or result.stdout.strip() or "no output")[-500:]
+            message = f"{self._describe(result.argv)}: exit code {result.exit_code}: {output}"
+            raise GatewayToolError(message, result.stdout)
+        return result
+
+    def _describe(self, argv: Sequence[str]) -> str:
+        command_text = shlex.join(
+            argument if len(argument) <= MAX_ARGUMENT_CHARACTERS else f"{argument[:MAX_ARGUMENT_CHARACTERS]}..."
+            for argument in argv
+        )
+        return f"gateway {self.name}: {command_text}"
 
     def _execute_shell_line(self, line: str, host_timeout_s: float) -> Any:
         raise NotImplementedError
@@ -316,26 +387,98 @@ class SshGateway(_CommandRunner):
 
     transport = "ssh"
 
-    def __init__(self, spec: GatewaySpec, jump_hosts: Sequence[str] | None = None, depth: int = 0) -> None:
+    def __init__(
+        self, spec: GatewaySpec, jump_hosts: Sequence[str] | None = None, depth: int = 0, clock: Clock | None = None
+    ) -> None:
         """jump_hosts: instead of those in ~/.ssh/config. depth: how many hosts are reached through this one."""
-        super().__init__(spec.name)
+        super().__init__(spec.name, clock)
         self.spec = spec
         self.login = resolve_login(spec)
         if jump_hosts is not None:
             self.login = replace(self.login, jump_hosts=tuple(jump_hosts), proxy_command="")
         self._jump_host = _open_jump_host(spec.name, self.login, depth)
         self._address = f"{self.login.host}:{self.login.port}"
-        self._connect_lock = threading.Lock()
-        self._session_slots = threading.BoundedSemaphore(MAX_SESSIONS)
+        machine = (self._address, self.login.jump_hosts, self.login.proxy_command, clock)
+        self.patience = _patience_by_machine.setdefault(machine, Patience(self.clock))
+        self._connection_lock = threading.Lock()  # never held while waiting for the gateway
+        self._login_place, self._session_places = Places(self.clock), Places(self.clock, MAX_SESSIONS)
+        self._close_count = 0
         self._connection: _SingleOpenConnection | None = None
         self._refusal_reason = ""  # why the last login was refused
         self._backoff_s = MIN_BACKOFF_S
         self._retry_at_s = 0.0  # when to try to connect next
-        self._handshake_timeout_s = CONNECT_TIMEOUT_S
-        self._unfinished_login: _SingleOpenConnection | None = None
+        self._unfinished_login: tuple[_SingleOpenConnection, int] | None = None  # with the start of its handshake
+
+    def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
+        """timeout_s: the limit for a gateway at full speed. A slow gateway is never reported as a failed tool."""
+        _validate_argv(argv)
+        try:
+            self._prepare_command(argv)
+            result = self._run_within(argv, timeout_s, self.patience.stretch(timeout_s))
+        except GatewayToolError as error:
+            self.check_speed()
+            if self.patience.in_trouble_since_ns is None:
+                raise
+            raise GatewayUnreachableError(f"{error}; the gateway is overloaded", definite=False) from error
+        except RigError:
+            if self._connection is None:  # the run must know at once that no board is to blame for this
+                self.patience.note_trouble(self.clock.now_ns())
+            raise
+        return self._check_result(result) if check else result
+
+    def check_speed(self) -> None:
+        """Times the simplest command, which tells `patience` whether the gateway is in trouble. Raises RigError."""
+        self._prepare_command(["true"])
+        try:
+            result = self._run_within(["true"], CHANNEL_TIMEOUT_S, self.patience.stretch(CHANNEL_TIMEOUT_S))
+        except GatewayToolError as error:
+            self.patience.note_trouble(self.clock.now_ns())
+            raise GatewayUnreachableError(f"{error}; the gateway is overloaded") from error
+        self.patience.note_check(self.clock.now_ns() - round(result.duration_ms * 1e6))
+
+    def _prepare_command(self, argv: Sequence[str]) -> None:
+        """Comes before its limit is set, since the speed that is seen meanwhile counts for that."""
+        started_ns = self.clock.now_ns()
+        try:
+            self._prepare_start()
+        except RigError as error:
+            log_command(self.name, argv, f"failed after {(self.clock.now_ns() - started_ns) / 1e9:.3f} s", str(error))
+            raise
+
+    def _prepare_start(self) -> _SingleOpenConnection:
+        """Waits until a process may be started."""
+        self.patience.wait_for_turn(self.name)
+        return self._ensure_connection()
+
+    def wait_for_answer(self, what: str, work: Callable[[], Result], limit_s: float, *, starts_process: bool) -> Result:
+        """For `work` that waits on the open connection, by the rule of `Patience.attempt`. limit_s: is stretched.
+
+        The connection is closed if the attempt is given up, which ends the work.
+        """
+        connection = self._connection
+        if connection is None:  # another thread has closed it, so the work fails at once
+            return work()
+
+        def is_answering() -> bool:
+            return connection.is_answering(self.patience.stretch(SIGN_OF_LIFE_TIMEOUT_S))
+
+        try:
+            with self._stretch_limits(connection):
+                return self.patience.attempt(
+                    what, work, limit_s - SIGN_OF_LIFE_TIMEOUT_S, is_answering, starts_process=starts_process
+                )
+        except OverdueError:
+            self._discard_connection(connection)
+            raise
+
+    def _stretch_limits(self, connection: _SingleOpenConnection) -> contextlib.AbstractContextManager[None]:
+        """Gives a slow sshd more time. A machine that has gone is then noticed by the kernel, and no later."""
+        connection.transport.channel_timeout = self.patience.stretch(CHANNEL_TIMEOUT_S)
+        needs_watch = self.patience.slowness > 1 and not self.spec.gone_after_s
+        return connection.watch_peer() if needs_watch else contextlib.nullcontext()
 
     def _execute_shell_line(self, line: str, host_timeout_s: float) -> Any:
-        with self._session_slots:
+        with self._session_places:
             with contextlib.suppress(
                 _CommandNotStartedError
             ):  # the connection is dead, or another thread closed it: try a new one
@@ -347,10 +490,11 @@ class SshGateway(_CommandRunner):
                 raise GatewayUnreachableError(f"gateway {self.name}: {message}") from error
 
     def _execute_shell_line_once(self, line: str, host_timeout_s: float) -> Any:
-        connection = self._ensure_connection()
+        connection = self._prepare_start()
         self.guard()
+        work = partial(self._run_when_session_is_free, connection, line, host_timeout_s)
         try:
-            outcome = self._run_when_session_is_free(connection, line, host_timeout_s)
+            outcome = self.wait_for_answer("a command", work, host_timeout_s, starts_process=True)
         except (_CommandNotStartedError, CommandTimedOut, ThreadException):
             self._discard_connection(connection)
             raise
@@ -369,7 +513,8 @@ class SshGateway(_CommandRunner):
 
     def _run_when_session_is_free(self, connection: _SingleOpenConnection, line: str, host_timeout_s: float) -> Any:
         """Runs a command, retrying at sshd's session limit: a finished session counts until its process is reaped."""
-        deadline = time.monotonic() + CHANNEL_TIMEOUT_S
+        timeout_s = self.patience.stretch(CHANNEL_TIMEOUT_S)
+        deadline = time.monotonic() + timeout_s
         while True:
             try:
                 return connection.run(line, timeout=host_timeout_s, **RUN_OPTIONS)
@@ -377,19 +522,52 @@ class SshGateway(_CommandRunner):
                 if time.monotonic() > deadline:
                     raise RigError(
                         f"gateway {self.name}: {self._address} did not open a session ({error}) "
-                        f"within {CHANNEL_TIMEOUT_S:g} s; check MaxSessions in its sshd_config"
+                        f"within {timeout_s:.0f} s; check MaxSessions in its sshd_config"
                     ) from error
                 time.sleep(SESSION_RETRY_S)
 
+    def _find_live_connection(self) -> _SingleOpenConnection | None:
+        connection = self._connection
+        if connection is not None and not connection.is_connected:
+            self._discard_connection(connection)
+            return None
+        return connection
+
     def _ensure_connection(self) -> _SingleOpenConnection:
-        with self._connect_lock:
-            if self._connection is not None:
-                transport = self._connection.transport
-                if transport is not None and transport.is_active():
-                    return self._connection
-                self._close_connection()
-            self._connection = self._connect_with_backoff()
-            return self._connection
+        if (connection := self._find_live_connection()) is not None:
+            return connection
+        with self._login_place:
+            # A login that was given up goes on, and its connection serves whoever comes next.
+            self.patience.wait_for_turn(self.name)
+            return self._find_live_connection() or self._attempt_login()
+
+    def _attempt_login(self) -> _SingleOpenConnection:
+        limit_s, close_count = self.patience.stretch(self._connect_timeout_s), self._close_count
+
+        def log_in() -> _SingleOpenConnection:
+            connection = self._connect_with_backoff()
+            with self._connection_lock:
+                if close_count == self._close_count and self._connection is None:
+                    self._connection = connection
+                    return connection
+            connection.close()
+            raise GatewayUnreachableError(f"gateway {self.name}: its connection was closed during the login")
+
+        def is_at_work() -> bool:
+            """The steps before and after the handshake have limits of their own."""
+            if (login := self._unfinished_login) is None:
+                return True
+            return login[0].has_exchanged_keys or self.clock.now_ns() - login[1] < (limit_s - 1) * 1e9
+
+        try:
+            return self.patience.attempt("a login", log_in, limit_s, is_at_work)
+        except OverdueError as error:
+            raise GatewayUnreachableError(explain_login_error(self.spec, self.login, error)) from error
+
+    @property
+    def _connect_timeout_s(self) -> float:
+        configured_timeout = self.login.option("connecttimeout")
+        return max(CONNECT_TIMEOUT_S, int(configured_timeout) if configured_timeout.isdigit() else 0)
 
     def _connect_with_backoff(self) -> _SingleOpenConnection:
         """Logs in. For a while after a refusal, it raises the same error without contacting the gateway.
@@ -434,9 +612,14 @@ class SshGateway(_CommandRunner):
 
     def _log_in(self, keys: LoginKeys, host_policy: KnownHostPolicy) -> _SingleOpenConnection:
         login = self.login
-        configured_timeout = login.option("connecttimeout")
-        timeout_s = max(CONNECT_TIMEOUT_S, int(configured_timeout) if configured_timeout.isdigit() else 0)
-        handshake_timeout_s = max(timeout_s, self._handshake_timeout_s)
+        timeout_s = self._connect_timeout_s
+        handshake_timeout_s = max(timeout_s, MAX_HANDSHAKE_TIMEOUT_S)
+
+        def create_transport(*arguments: Any, **options: Any) -> paramiko.Transport:
+            transport = host_policy.create_transport(*arguments, **options)
+            transport.handshake_timeout = handshake_timeout_s
+            return transport
+
         connection = _SingleOpenConnection(
             login.host,
             user=login.user,
@@ -447,9 +630,9 @@ class SshGateway(_CommandRunner):
             ),
             connect_kwargs={
                 "auth_strategy": keys,
-                "transport_factory": host_policy.create_transport,
+                "transport_factory": create_transport,
                 "banner_timeout": handshake_timeout_s,
-                "auth_timeout": LOGIN_TIMEOUT_S,
+                "auth_timeout": self.patience.stretch(LOGIN_TIMEOUT_S),
                 "channel_timeout": CHANNEL_TIMEOUT_S,
             },
         )
@@ -462,7 +645,7 @@ class SshGateway(_CommandRunner):
                 connection.connect_kwargs["sock"] = paramiko.ProxyCommand(shlex.join(command))
             elif not login.is_indirect:
                 connection.connect_kwargs["sock"] = _open_socket(login, timeout_s)
-            self._shake_hands(connection, handshake_timeout_s)
+            self._shake_hands(connection)
         except Exception as error:
             # Fabric closes only connections that logged in. With ten failed ones left open, sshd refuses new ones.
             connection.client.close()
@@ -473,33 +656,24 @@ class SshGateway(_CommandRunner):
             raise (error_class if is_refusal else absence_class)(message) from error
         return connection
 
-    def _shake_hands(self, connection: _SingleOpenConnection, timeout_s: float) -> None:
-        """A gateway that accepts the connection, but is too slow to go on, gets twice as long at the next attempt.
-
-        Each login that is given up still costs it time. With a fixed limit, the attempts of a run's connections can
-        keep a gateway that has just booted too busy for any of them to succeed.
-        """
-        started_s = time.monotonic()
-        self._unfinished_login = connection
+    def _shake_hands(self, connection: _SingleOpenConnection) -> None:
+        self._unfinished_login = connection, self.clock.now_ns()
         try:
-            connection.open()
-        except Exception:
-            if time.monotonic() - started_s >= timeout_s:
-                self._handshake_timeout_s = min(2 * timeout_s, MAX_HANDSHAKE_TIMEOUT_S)
-            raise
+            with connection.watch_peer():
+                connection.open()
         finally:
             self._unfinished_login = None
-        self._handshake_timeout_s = CONNECT_TIMEOUT_S
 
     def open_stream(self, argv: Sequence[str]) -> CommandStream:
         """Starts a long-running interactive command, in a separate session on the same connection."""
         line = interactive_shell_line(argv)
-        connection = self._ensure_connection()
+        connection = self._prepare_start()
         self.guard()
         log_command(self.name, argv, "starts a stream")
         try:
-            channel = connection.transport.open_session(timeout=CHANNEL_TIMEOUT_S)
-            _start_command(channel, line)
+            with self._stretch_limits(connection):
+                channel = connection.transport.open_session()
+                _start_command(channel, line)
         except (paramiko.SSHException, EOFError, OSError) as error:
             if not isinstance(error, paramiko.ChannelException):
                 self._discard_connection(connection)
@@ -511,10 +685,8 @@ class SshGateway(_CommandRunner):
         """Connects from this gateway to a TCP port. The result can be used like a socket."""
         connection = self._ensure_connection()
         try:
-            with connection.opening:
-                return connection.transport.open_channel(
-                    "direct-tcpip", (host, port), ("127.0.0.1", 0), timeout=CONNECT_TIMEOUT_S
-                )
+            with connection.opening, self._stretch_limits(connection):
+                return connection.transport.open_channel("direct-tcpip", (host, port), ("127.0.0.1", 0))
         except (paramiko.SSHException, EOFError, OSError) as error:
             if not isinstance(error, paramiko.ChannelException):
                 self._discard_connection(connection)
@@ -525,24 +697,19 @@ class SshGateway(_CommandRunner):
 
     def _discard_connection(self, connection: _SingleOpenConnection) -> None:
         """Closes a broken connection, unless another thread has replaced it already."""
-        with self._connect_lock:
-            if connection is self._connection:
-                self._close_connection()
-
-    def _close_connection(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
+        with self._connection_lock:
+            if connection is not self._connection:
+                return
             self._connection = None
+        connection.close()
 
     def close(self) -> None:
-        # A login holds the lock until its timeout if the gateway hangs, and other threads may be waiting to try theirs.
-        while not self._connect_lock.acquire(timeout=CLOSE_PATIENCE_S):
-            if (login := self._unfinished_login) is not None:
-                login.client.close()
-        try:
-            self._close_connection()
-        finally:
-            self._connect_lock.release()
+        with self._connection_lock:
+            self._close_count += 1
+        if (login := self._unfinished_login) is not None:
+            login[0].client.close()
+        if (connection := self._connection) is not None:
+            self._discard_connection(connection)
         if self._jump_host is not None:
             self._jump_host.close()
 

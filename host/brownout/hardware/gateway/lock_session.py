@@ -6,13 +6,25 @@ import json
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 from ...errors import RigError
 from .connection import PATH_ASSIGNMENT, CommandStream, GatewayUnreachableError, SshGateway
+from .patience import OverdueError, Places
 from .setup import ON_GATEWAY_FOLDER
 
 ANSWER_TIMEOUT_S = 10.0
+
+
+def _ask_keeper(stream: CommandStream, request: dict[str, Any]) -> dict[str, Any]:
+    """Raises OSError or ValueError if the session ends first."""
+    stream.send(json.dumps(request).encode() + b"\n")
+    line = b""
+    while not line.endswith(b"}\n") and (data := stream.receive()):
+        line += data
+    answer: dict[str, Any] = json.loads(line.rstrip().rpartition(b"\n")[2])  # a shell may greet first
+    return answer
 
 
 class LockSession:
@@ -21,23 +33,22 @@ class LockSession:
     def __init__(self, gateway: SshGateway, path: str) -> None:
         self._gateway, self._path = gateway, path
         self._stream: CommandStream | None = None
-        self._lock = threading.Lock()
+        self._place = Places(gateway.clock)
 
     def request(self, verb: str, **fields: Any) -> dict[str, Any]:
-        with self._lock:
+        """A keeper that is slow to answer is waited for, since a new one would only add to the gateway's load."""
+        with self._place:
+            is_new = self._stream is None
             if self._stream is None:
                 program = (ON_GATEWAY_FOLDER / "lock_agent.py").read_text(encoding="utf-8")
                 script = f'{PATH_ASSIGNMENT} exec python3 -IS -c "$@"'
                 self._stream = self._gateway.open_stream(["sh", "-c", script, "sh", program, self._path])
-                self._stream.set_timeout(ANSWER_TIMEOUT_S)
-            line, problem = b"", "the session ended"
+            work = partial(_ask_keeper, self._stream, {"do": verb, **fields})
+            limit_s = self._gateway.patience.stretch(ANSWER_TIMEOUT_S)
             try:
-                self._stream.send(json.dumps({"do": verb, **fields}).encode() + b"\n")
-                while not line.endswith(b"}\n") and (data := self._stream.receive()):
-                    line += data
-                answer: dict[str, Any] = json.loads(line.rstrip().rpartition(b"\n")[2])  # a shell may greet first
-            except (OSError, ValueError) as error:
-                problem = "no answer" if isinstance(error, TimeoutError) else problem
+                answer = self._gateway.wait_for_answer("the lock's keeper", work, limit_s, starts_process=is_new)
+            except (OSError, ValueError, OverdueError) as error:
+                problem = "no answer" if isinstance(error, OverdueError) else "the session ended"
             else:
                 return answer
             error_output = self._stream.read_stderr().strip().rpartition("\n")[2]

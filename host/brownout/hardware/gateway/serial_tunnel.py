@@ -185,7 +185,7 @@ class SerialTunnel:
 
     def wait_for_first_report(self) -> None:
         """Waits until the gateway has said which ports are there. It says nothing if none is."""
-        if self._has_reported.wait(FIRST_REPORT_TIMEOUT_S):
+        if self._has_reported.wait(self._gateway.patience.stretch(FIRST_REPORT_TIMEOUT_S)):
             wait_until_s = time.monotonic() + FIRST_REPORT_SPREAD_S
             while time.monotonic() < wait_until_s and not all(
                 port.is_present or port.refusal for port in self._local_ports
@@ -196,7 +196,9 @@ class SerialTunnel:
         refusal = self.refusals().get(board, "")
         if self._holder in refusal:  # an earlier tunnel of this process broke, which the gateway has yet to notice
             return SILENCE_S + PORT_TIMEOUT_S
-        return REFUSED_PORT_TIMEOUT_S if refusal else self._unreachable_timeout_s or PORT_TIMEOUT_S
+        if refusal:
+            return self._gateway.patience.stretch(REFUSED_PORT_TIMEOUT_S)
+        return self._unreachable_timeout_s or self._gateway.patience.stretch(PORT_TIMEOUT_S)
 
     def refusals(self) -> dict[str, str]:
         """Board -> why the gateway cannot open its port, although it is there: such as "busy, held by ..."."""
