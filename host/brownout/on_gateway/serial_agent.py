@@ -20,6 +20,7 @@ bytes.
 import contextlib
 import errno
 import fcntl
+import functools
 import hashlib
 import os
 import re
@@ -35,7 +36,8 @@ FRAME_DATA, PORT_OPENED, PORT_GONE, PORT_REFUSED = 0, 1, 2, 3
 FRAME_CONTROL_LINES, FRAME_BREAK, FRAME_ALIVE, FRAME_BAUD_RATE = 1, 2, 3, 4
 SILENCE_S = 30.0  # sshd would keep the session of a host that has vanished for hours
 HOLDER_VARIABLE = "BROWNOUT_HOLDER"
-POLL_INTERVAL_S = 0.04
+POLL_INTERVAL_S, MAX_POLL_INTERVAL_S = 0.04, 0.3
+POLLING_SHARE = 0.03  # of the processor; a weak gateway looks for its ports less often
 CHUNK_BYTES = 32768
 MAX_PENDING_BYTES = 2 * 1024 * 1024  # bytes buffered for a board that is not reading; the oldest are dropped
 TERMIOS_SPEED, BAUD = termios.B115200, 115200
@@ -107,6 +109,20 @@ def read_usb_identity(terminal_folder):
     return ((*values, interface.rpartition(":")[2]), usb_socket) if values[0] else None
 
 
+@functools.lru_cache(maxsize=256)
+def recall_usb_identity(terminal_folder, _inode, _changed_ns):
+    return read_usb_identity(terminal_folder)
+
+
+def find_usb_identity(terminal_folder):
+    """Reading sysfs is dear on a small gateway, so it is done once for each time that a device is plugged in."""
+    try:
+        about = os.stat(os.path.join(terminal_folder, "device"))
+    except OSError:
+        return None
+    return recall_usb_identity(terminal_folder, about.st_ino, about.st_ctime_ns) or read_usb_identity(terminal_folder)
+
+
 class GatewayPort:
     """One serial port; `descriptor` is None while it is not open. refusal: why not, if it is there."""
 
@@ -161,7 +177,9 @@ class GatewayPort:
         return PORT_OPENED
 
     def identify(self, path):
-        return self.list_usb_terminals().get(os.path.basename(os.path.realpath(path)), (None, None))
+        name = os.path.basename(os.path.realpath(path))
+        identity = USB_TERMINAL.match(name) and find_usb_identity(os.path.join(self.sysfs_tty_folder, name))
+        return identity or (None, None)
 
     def is_path_taken(self):
         """Whether another USB device has got this port's name, as when two boards come back in the other order.
@@ -177,7 +195,7 @@ class GatewayPort:
         """Name -> (what the USB device says that it is, the socket that it is plugged into)."""
         names = os.listdir(self.sysfs_tty_folder) if os.path.isdir(self.sysfs_tty_folder) else ()
         folders = {name: os.path.join(self.sysfs_tty_folder, name) for name in names if USB_TERMINAL.match(name)}
-        return {name: identity for name in folders if (identity := read_usb_identity(folders[name]))}
+        return {name: identity for name in folders if (identity := find_usb_identity(folders[name]))}
 
     def choose_identity(self):
         """A serial number of its own identifies a board in any socket. Without one, its socket has to do."""
@@ -193,7 +211,7 @@ class GatewayPort:
 
     def find_renamed_device(self):
         """The device that has this port's identity, once udev has had the time to give it its old name back."""
-        # Reading sysfs is dear on a small gateway, and a board that is off is missing for a long time.
+        # A board that is off is missing for a long time.
         if self.renamed_since_s is None and time.monotonic() < self.next_search_s:
             return None
         self.next_search_s = time.monotonic() + self.udev_wait_s / 2
@@ -580,10 +598,12 @@ class PortMultiplexer:
         os.set_blocking(1, False)
         next_poll_s = 0.0
         while not self.has_ended and time.monotonic() < self.host_gone_at_s:
-            now = time.monotonic()
-            if now >= next_poll_s:
+            if time.monotonic() >= next_poll_s:
+                used_s = time.process_time()
                 self.poll_ports()
-                next_poll_s = now + POLL_INTERVAL_S
+                # The pause begins only now. Otherwise a slow poll would leave no time for the boards' bytes.
+                pause_s = (time.process_time() - used_s) / POLLING_SHARE
+                next_poll_s = time.monotonic() + min(MAX_POLL_INTERVAL_S, max(POLL_INTERVAL_S, pause_s))
             port_numbers = {
                 port.descriptor: port_number
                 for port_number, port in enumerate(self.ports)
@@ -596,7 +616,7 @@ class PortMultiplexer:
                 if reset_listener.listener is not None
             }
             readable, writable, _ = select.select(
-                [0, *port_numbers, *listeners], writers, [], max(0.0, next_poll_s - now)
+                [0, *port_numbers, *listeners], writers, [], max(0.0, next_poll_s - time.monotonic())
             )
             for descriptor in writable:
                 self.ports[port_numbers[descriptor]].flush()

@@ -7,8 +7,10 @@ import os
 import select
 import termios
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from brownout.on_gateway import serial_agent
 from brownout.on_gateway.serial_agent import (
     COM_PORT,
     DO,
@@ -193,3 +195,32 @@ def test_renamed_port_is_found_by_its_usb_identity(
     port.close()
     os.close(board_fd)
     os.close(terminal_fd)
+
+
+def test_search_for_a_missing_port_reads_each_device_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    read_folders = []
+    monkeypatch.setattr(serial_agent, "read_usb_identity", lambda folder: read_folders.append(folder) or ((), folder))
+    for number in range(4):
+        (tmp_path / f"ttyUSB{number}" / "device").mkdir(parents=True)
+    port = GatewayPort(str(tmp_path / "missing"))
+    port.sysfs_tty_folder, port.udev_wait_s, port.identity = str(tmp_path), 0.0, (("10c4",), "1-1")
+    assert [port.poll() for _ in range(10)] == [None] * 10
+    assert len(read_folders) == 4
+
+
+@pytest.mark.parametrize(("poll_s", "pause_s"), [(0.0001, 0.04), (0.003, 0.1), (0.5, 0.3)])
+def test_slow_poll_leaves_time_for_the_boards(poll_s: float, pause_s: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    multiplexer, pauses_s = serial_agent.PortMultiplexer([]), []
+    clock = SimpleNamespace(now_s=0.0, monotonic=lambda: clock.now_s, process_time=lambda: clock.now_s)
+
+    def wait_for_bytes(_readers: object, _writers: object, _others: object, timeout_s: float) -> tuple[list, ...]:
+        pauses_s.append(timeout_s)
+        multiplexer.has_ended = True
+        return [], [], []
+
+    monkeypatch.setattr(multiplexer, "poll_ports", lambda: setattr(clock, "now_s", clock.now_s + poll_s))
+    monkeypatch.setattr(serial_agent, "time", clock)
+    monkeypatch.setattr(serial_agent, "select", SimpleNamespace(select=wait_for_bytes))
+    monkeypatch.setattr(serial_agent, "os", SimpleNamespace(set_blocking=lambda *_arguments: None))
+    multiplexer.run()
+    assert pauses_s == [pytest.approx(pause_s)]
