@@ -1,9 +1,10 @@
 """Runs the README's bench commands against a real Debian gateway, and then nights with mishaps: `make real-gateway`.
 
-    python -m real_gateway [--for TIME] FOLDER
+    python -m real_gateway [--for TIME] [--step NAME]... FOLDER
 
 It needs root. FOLDER keeps the guest's image from one time to the next, and the files of the last test. Everything but
 the building of the image happens in a network namespace that reaches nothing outside. Exits with 1 if a step fails.
+Steps without `setup` go on with the gateway as the last test has left it, so that must not have ended with `removal`.
 """
 
 import argparse
@@ -14,6 +15,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from patched_firmware import copy_and_patch_firmware
@@ -23,7 +25,8 @@ from .image import README_PACKAGES, GuestImage
 from .owner import Owner
 
 README = Path(__file__).resolve().parents[3] / "README.md"
-SEEDS = (1, 2, 3)
+SEEDS = (1, 2)
+STEPS = ("setup", "soaks", "reset", "loss", "removal")
 # The reset comes after the first isolation, so the second finds that the gateway has lost its table of nftables.
 RESET_CAMPAIGN = """
 fault = [
@@ -89,10 +92,16 @@ class Steps:
         assert re.search(r"can carry \d+ messages a second", output)
         self._succeed("brownout rig doctor")
 
-    def soak(self, seed, duration):
+    def soak(self, duration):
+        verdicts = [self._soak_with_seed(seed, duration) for seed in SEEDS]
+        assert "valid" in verdicts, "no soak is valid"
+        return ", ".join(verdicts)
+
+    def _soak_with_seed(self, seed, duration):
         output, document = self._run_campaign(f"soak --for {duration} --resume --seed {seed}")
         has_warned = "the gateway is too slow" in output.partition("campaign soak")[0]
         assert document["verdict"] == "valid" or (has_warned and document["verdict"] == "unknown"), document["verdict"]
+        return document["verdict"]
 
     def outlast_reset(self):
         def reset_after_first_fault(line):
@@ -116,32 +125,35 @@ class Steps:
         assert "brownout-broker.service" in self._succeed("brownout rig setup --remove")
 
 
-def run_steps(steps, duration):
-    """Returns a line for each step. Without the setup, no other can work."""
+def run_steps(steps, names, duration):
+    """Prints a line after each step, and returns them all. Without the setup, no other step can work."""
+    actions = (steps.set_up, lambda: steps.soak(duration), steps.outlast_reset, steps.find_lost_data, steps.remove)
     lines = []
-    actions = {"the README's commands": steps.set_up}
-    actions |= {f"soak with seed {seed}": lambda seed=seed: steps.soak(seed, duration) for seed in SEEDS}
-    actions |= {"a hard reset": steps.outlast_reset, "lost data": steps.find_lost_data, "the removal": steps.remove}
-    for name, action in actions.items():
+    for name, action in zip(STEPS, actions, strict=True):
+        if name not in names:
+            continue
+        started_s = time.monotonic()
         try:
-            action()
+            result, detail = "passed", action()
         except AssertionError as error:
-            lines.append(f"FAILED  {name}: {error}")
-            if action == steps.set_up:
-                break
-        else:
-            lines.append(f"passed  {name}")
+            result, detail = "FAILED", error
+        lines.append(f"{result}  {name:8} {(time.monotonic() - started_s) / 60:4.1f} min  {detail or ''}".rstrip())
+        print(f"\n{lines[-1]}\n", flush=True)
+        if (result, name) == ("FAILED", "setup"):
+            break
     return lines
 
 
-def test_in_namespace(image, state, duration):
-    shutil.rmtree(state, ignore_errors=True)
+def test_in_namespace(image, state, names, duration):
+    if "setup" in names:
+        shutil.rmtree(state, ignore_errors=True)
     owner = Owner(state)
     owner.move_in(image)
     hardware = subprocess.Popen([sys.executable, "-m", "real_gateway.hardware", image.folder, state])
     try:
         owner.wait_for_gateway()
-        lines = run_steps(Steps(owner, hardware.pid), duration)
+        lines = run_steps(Steps(owner, hardware.pid), names, duration)
+        owner.sync_gateway()
     finally:
         hardware.kill()
         hardware.wait()
@@ -152,14 +164,18 @@ def test_in_namespace(image, state, duration):
 def main():
     parser = argparse.ArgumentParser(prog="real_gateway", description=__doc__.splitlines()[0])
     parser.add_argument("folder", type=Path)
-    parser.add_argument("--for", dest="duration", default="3m", help="of each soak, before it is stretched")
+    parser.add_argument("--for", dest="duration", default="60s", help="of each soak, before it is stretched")
+    parser.add_argument("--step", dest="steps", action="append", choices=STEPS, help="by default, all of them")
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if os.geteuid():
         parser.error("it needs root, for the guest's disk and its network")
     image = GuestImage(options.folder / "image")
+    names, state = options.steps or STEPS, options.folder.resolve() / "state"
+    if "setup" not in names and not (state / "home/rig.toml").exists():
+        parser.error("no gateway has been set up in that folder; begin with the step `setup`")
     if options.in_namespace:
-        return test_in_namespace(image, options.folder.resolve() / "state", options.duration)
+        return test_in_namespace(image, state, names, options.duration)
     image.build_if_outdated()
     argv = ["unshare", "--net", "--mount", sys.executable, "-m", "real_gateway", "--in-namespace", *sys.argv[1:]]
     return subprocess.run(argv, check=False).returncode

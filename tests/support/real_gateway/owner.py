@@ -86,7 +86,11 @@ class Owner:
         deadline_s = time.monotonic() + BOOT_LIMIT_S
         while self.type(f"ssh {options} root@{HOST_NAME} 'systemctl is-system-running --wait; true'").exit_code:
             assert time.monotonic() < deadline_s, f"the guest did not boot; see {self.state / 'console.log'}"
-            time.sleep(10)
+            time.sleep(5)
+
+    def sync_gateway(self):
+        """The guest is killed at the end, and a later step needs what is on its disk."""
+        self.type(f"ssh -n -q -o ConnectTimeout=60 root@{HOST_NAME} sync")
 
 
 def read_terminal(terminal):
