@@ -29,7 +29,6 @@ from .rig_setup import setup, setup_gateway
 
 if TYPE_CHECKING:
     from ..config.rig.ledger import WearLedger
-    from ..labs.lab import Lab
 
 DOCTOR_DETAIL_COLUMN = 25  # after a row's mark and name
 
@@ -154,79 +153,25 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
     with code 4 if not. A campaign is refused if its faults may use a switch that failed its latest test, unless you run
     it with --trust-switches. Boards that are set aside, and Raspberry Pis without an outlet, are skipped.
-    It also measures how long switches and boots take, and how many messages the gateway can carry, so that campaigns
-    can be fitted to them.
+    It also measures how long switches and boots take, and how many messages the gateway can carry during a power cut,
+    so that campaigns can be fitted to them. Run it when the boards have the firmware that they will be tested with.
+    A boot lasts until the board answers on its console, which may be before that firmware has loaded.
 
     A switch is reported as `untried` if the board's serial port remains while the switch is off, and the board's output
     does not show whether it restarted. Campaigns may still use such a switch.
     """
     from dataclasses import asdict
 
-    from ..config.rig.ledger import read_set_aside_boards
-    from ..labs.bench.plan_validation import describe_uncuttable_computer
-    from ..labs.bench.power import BenchPower
-    from ..labs.bench.qualify import (
-        USABLE_VERDICTS,
-        PromptRebootDetector,
-        qualify_outlets,
-        run_hub_load_test,
-        write_qualification,
-    )
+    from ..labs.bench.qualify import USABLE_VERDICTS, qualify_rig, write_qualification
     from ..labs.kinds import lab_kind_for
-    from ..labs.speed import benchmark_boards
 
     loaded_rig = load_hardware_rig(rig_name).forced(force)
     if loaded_rig.safety is None or not any(board.outlet for board in loaded_rig.boards):
         raise UsageError(f"{loaded_rig.source}: {NO_POWER_SWITCH_MESSAGE}")
     with lab_kind_for(loaded_rig).open_lab("rig qualify") as lab, LiveProgress() as progress:
-        power = lab.open_switches().power
-        assert isinstance(power, BenchPower)
-        set_aside_boards = read_set_aside_boards(loaded_rig.source)
-        names = [board.name for board in loaded_rig.boards if board.name not in set_aside_boards and board.outlet]
-        names = [
-            name
-            for name in names
-            if name not in loaded_rig.computers or not describe_uncuttable_computer(loaded_rig, name)
-        ]
-        lab.require_free_ports(names)
-        power.self_powered_ports.clear()
-        power.switch_on(names)
-        if halted_boards := lab.wait_for_ports(names):
-            power.on(halted_boards)
-            lab.wait_for_ports(halted_boards)
-        outlets = {board.name: board.outlet for board in loaded_rig.boards if board.name in names}
-        # A boot that is slower than the model's usual limit is measured too, so that runs can allow for it.
-        boot_timeouts_s = {
-            name: loaded_rig.boots_within_s(name, measured_s=loaded_rig.boots_within_s(name))
-            for name in loaded_rig.computers
-            if name in names
-        }
-        try:
-            boot_detector = PromptRebootDetector(
-                lab.serial_port, {board.name: board.console_baud_rate for board in loaded_rig.boards if not board.model}
-            )
-            findings = qualify_outlets(outlets, power, power.is_enumerated, progress, boot_timeouts_s, boot_detector)
-            run_hub_load_test(
-                findings,
-                power,
-                power.is_enumerated,
-                lab.serial_port,
-                progress,
-                computer_boot_timeouts_s=boot_timeouts_s,
-            )
-            work_times_us = benchmark_boards(
-                loaded_rig,
-                [name for name in names if name not in boot_detector.foreign_baud_rates],
-                lab.serial_port,
-                restart=True,
-            )
-            for finding in findings:
-                finding.work_us = work_times_us.get(finding.board, 0.0)
-        except BaseException:  # even on Ctrl-C, leave no board under test switched off
-            power.switch_on(names)
-            raise
-        capacity, capacity_line = _measure_gateway(lab)
-    path = write_qualification(loaded_rig.source, findings, capacity)
+        qualification = qualify_rig(loaded_rig, lab, progress)
+    findings = qualification.findings
+    path = write_qualification(loaded_rig.source, findings, qualification.messages_per_s)
     lines, outlet_width = [], max((len(finding.outlet) for finding in findings), default=0)
     for finding in findings:
         times_text = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
@@ -238,26 +183,13 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     print_result(
         as_json,
         [asdict(finding) for finding in findings],
-        [*lines, *filter(None, [capacity_line]), f"written to {path}"],
+        [*lines, *qualification.notes, f"written to {path}"],
     )
     unusable_boards = [finding.board for finding in findings if finding.verdict not in USABLE_VERDICTS]
     if unusable_boards:
         raise RigError(
             f"rig {rig_name}: no campaign may cut the power of {', '.join(unusable_boards)} with these outlets"
         )
-
-
-def _measure_gateway(lab: Lab) -> tuple[float | None, str]:
-    """The messages that a bench's gateway can carry in a second, if that can be measured, and a line about it."""
-    from ..labs.bench.lab import SETUP_ADVICE, BenchLab
-
-    if not isinstance(lab, BenchLab) or lab.spec.only_servers:
-        return None, ""
-    try:
-        capacity = lab.measure_capacity()
-    except RigError as error:
-        return None, f"the gateway's speed was not measured ({error}); {SETUP_ADVICE}"
-    return capacity, f"gateway {lab.spec.links.gateway} can carry {capacity:.0f} messages a second"
 
 
 @rig.command()

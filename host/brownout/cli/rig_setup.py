@@ -157,7 +157,12 @@ def _install(loaded_rig: Rig, rig_name: str, secrets_folder: Path) -> None:
     for line in premises.describe_failures(list(premises.list_checks(loaded_rig))):
         echo_line(f"warning   {line}", err=True)
     campaign = "etcd/etcd.toml" if runs_only_servers(loaded_rig) else "split-brain"
-    next_command = ("rig", "qualify") if any(board.outlet for board in loaded_rig.boards) else ("run", campaign)
+    has_outlets = any(board.outlet for board in loaded_rig.boards)
+    if has_outlets and not runs_only_servers(
+        loaded_rig
+    ):  # the hub and the gateway are tested under the firmware's load
+        echo_line(f"next      {format_shell_command('flash', '--rig', rig_name)}   # unless you test your own firmware")
+    next_command = ("rig", "qualify") if has_outlets else ("run", campaign)
     echo_line(f"next      {format_shell_command(*next_command, '--rig', rig_name)}")
 
 

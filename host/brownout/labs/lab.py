@@ -150,6 +150,10 @@ class Lab:
     def start_probes(self, slow_from_ms: float) -> None:
         """Begins to measure how long gateways keep messages waiting. slow_from_ms: what is too long for the boards."""
 
+    def measure_capacity(self, meanwhile: Callable[[float], None]) -> float:
+        """How many messages a second the gateway with the link proxy can carry. Raises RigError."""
+        raise NotImplementedError
+
     def flush_gateways(self) -> None:
         """Waits, for a limited time, until the gateways have passed on all events and messages that they hold now."""
 

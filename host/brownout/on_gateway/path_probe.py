@@ -13,8 +13,8 @@ and works on gateways that earlier releases have set up. It ends with its input.
 A call is a byte of input. It is served once a probe that was sent after it has come back from every part, so that
 nothing from before the call can still be waiting there.
 
-With `capacity_s` among the settings, it instead sends as many messages as it can for that long, and prints how many
-went into the proxy and out of it in a second, as `messages_per_s`.
+With `capacity_s` among the settings, it instead sends as many messages as it can for that long. It prints one line
+when it begins, and one with how many went into the proxy and out of it in a second, as `messages_per_s`.
 
 The times are taken on the gateway, so neither the host nor its network has a part in them. A probe that is overdue
 counts from when it was due, so a gateway that stands still as a whole is slow too. Needs only Python 3.9. Must not
@@ -269,6 +269,7 @@ def measure_capacity(settings: dict[str, str]) -> float:
         packets[connection] = build_packet(PUBLISH, topic + bytes(MESSAGE_BYTES))
 
     message_count, started_s = -read_message_count(), time.monotonic()
+    print(json.dumps({"now_s": started_s}), flush=True)
     for connection, packet in packets.items():
         connection.sendall(packet)
     while time.monotonic() - started_s < float(settings["capacity_s"]):

@@ -8,7 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import fit_campaign_to_rig, sets_all_times
-from ..config.campaign.message_rate import describe_gateway_speed, estimate_needed_capacity, find_gateway_factor
+from ..config.campaign.message_rate import (
+    LESS_LOAD_ADVICE,
+    describe_gateway_speed,
+    estimate_needed_capacity,
+    find_gateway_factor,
+)
 from ..config.campaign.plan_part import PlanPart
 from ..config.campaign.planner import Plan
 from ..config.campaign.planner import plan as make_plan
@@ -104,7 +109,7 @@ def _adapt_to_speed(planned: PlannedRun) -> PlannedRun:
     kind = lab_kind_for(rig)
     gateway = kind.read_gateway_capacity()
     if not sets_all_times(request.campaign):
-        if rig.pace[1] == 1:  # otherwise the rig file has settled the boards' pace
+        if rig.pace[1] == 1 or rig.pace == rig.place.pace:  # otherwise a model has settled the boards' pace
             rig = kind.rig_with_measured_speed([board.name for board in plan.boards])
         if gateway is not None:
             rig = _slow_down_for_gateway(planned, rig, *gateway)
@@ -113,7 +118,7 @@ def _adapt_to_speed(planned: PlannedRun) -> PlannedRun:
         request.progress(planned.manifest["pace"], 1, 1)
     if gateway is not None and estimate_needed_capacity(planned.campaign) > gateway[1]:
         reason = describe_gateway_speed(planned.campaign, *gateway)
-        request.progress(f"warning: {TOO_SLOW}: {reason}; use fewer boards, less load or a quicker gateway", 1, 1)
+        request.progress(f"warning: {TOO_SLOW}: {reason}; {LESS_LOAD_ADVICE}", 1, 1)
     return replace(planned, rig=rig)
 
 

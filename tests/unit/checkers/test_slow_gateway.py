@@ -1,6 +1,7 @@
 """A slow gateway is never charged to the boards, and excuses nothing but their lateness while it lasts."""
 
 import os
+import re
 import subprocess
 import sys
 from dataclasses import asdict, replace
@@ -12,7 +13,13 @@ import slow_gateway
 from brownout.checkers import check_history, overall_verdict, run_checks
 from brownout.checkers.analysis.delays import GATEWAY, Delay, Delays
 from brownout.checkers.analysis.distribution import Duration, summarise_durations
+from brownout.checkers.analysis.run import Run
+from brownout.checkers.streaming.gateway_warning import warn_of_slow_gateway
+from brownout.checkers.streaming.mishap_news import MishapNews
 from brownout.checkers.streaming.stored import judge_in_pieces
+from brownout.config.campaign.fit import slow_down_campaign
+from brownout.config.campaign.message_rate import LESS_LOAD_ADVICE
+from brownout.config.campaign.planner import plan
 from brownout.execution.session import RunSession
 from brownout.history.finding_kinds import Remedy
 from brownout.history.folder import RunFolder, load_history
@@ -20,7 +27,7 @@ from brownout.history.path_delays import PATH_DELAYS_KEY, PathDelay
 from brownout.on_gateway.path_probe import PROXY_AND_BROKER, SERIAL_AGENT
 from long_campaigns import cut_at_random
 from patched_firmware import copy_firmware_with_bug
-from sim_runner import SIM_RIG
+from sim_runner import SIM_RIG, parse_campaign_text
 from simulated_mishaps import generate_night_text, make_plan
 from slow_gateway import MS, SECOND, Slowness, SlowTestbed, draw_slowness, simulate_slow_gateway, without_probes
 from thoroughness import quick_or_long
@@ -94,6 +101,48 @@ def test_slow_gateway_makes_no_failing_run_valid(from_s, until_s, verdict):
     period = PathDelay("east", PROXY_AND_BROKER, int(from_s * SECOND), int(until_s * SECOND), 9, 500, 900, True, 9.0)
     history = replace(history, manifest={**history.manifest, PATH_DELAYS_KEY: [asdict(period)]})
     assert overall_verdict(run_checks(history)) == verdict
+
+
+def make_first_minutes(slow_periods, until_s=100, **entries):
+    """slow_periods: (from_s, until_s, delay_ms). The run's record is drawn out until that time."""
+    history = record(QUICK)
+    zero_ns = history.manifest["began_ns"]
+    periods = [
+        PathDelay("east", SERIAL_AGENT, zero_ns + from_s * SECOND, zero_ns + to_s * SECOND, 9, ms, ms, True, 3.0)
+        for from_s, to_s, ms in slow_periods
+    ]
+    entries |= {PATH_DELAYS_KEY: list(map(asdict, periods)), "ended_ns": zero_ns + until_s * SECOND}
+    return Run(replace(history, manifest={**history.manifest, **entries}))
+
+
+@pytest.mark.parametrize(
+    ("slow_periods", "entries", "ending"),
+    [
+        ([(10, 50, 180)], {}, "40% of the time; set `slower = 6` in [links] of the rig file, and start a new run"),
+        ([(10, 50, 180)], {"slowdown": 8.0}, LESS_LOAD_ADVICE),
+        ([(10, 13, 2500), (40, 43, 2500)], {}, "6% of the time; set `slower = 8` in [links] of the rig file, and"),
+        ([(10, 13, 2500)], {}, None),
+        ([(10, 30, 180)], {}, None),
+        ([(10, 90, 60)], {}, None),
+        ([(10, 30, 180)], {"until_s": 40}, None),
+    ],
+)
+def test_run_warns_once_of_a_gateway_that_is_slower_than_planned(slow_periods, entries, ending):
+    run, news = make_first_minutes(slow_periods, **entries), MishapNews()
+    texts = [entry["text"] for _ in range(2) for entry in news.report(run, [], is_final=False)]
+    warnings = [text for text in texts if text.startswith("the run will probably end UNKNOWN: gateway east")]
+    assert [ending in warning for warning in warnings] == ([True] if ending else [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_stretch_that_the_warning_names_will_do(seed):
+    slowness = Slowness(PROXY_AND_BROKER, Random(seed).randint(150, 235))
+    campaign = parse_campaign_text(CAMPAIGN.format(duration_s=60))
+    warning = warn_of_slow_gateway(Run(simulate_slow_gateway(plan(campaign, SIM_RIG, seed), slowness)))
+    stretched = slow_down_campaign(campaign, float(re.search(r"slower = ([\d.]+)", warning)[1]))
+    document = check_history(simulate_slow_gateway(plan(stretched, SIM_RIG, seed), slowness))
+    assert (document["verdict"], document["mishaps"]) == ("valid", [])
 
 
 def test_last_events_are_awaited_from_a_slow_serial_agent():

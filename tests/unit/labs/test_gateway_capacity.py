@@ -1,6 +1,8 @@
 """A campaign is stretched until its gateway can carry it, and the run says so before it begins."""
 
 from dataclasses import replace
+from itertools import count
+from unittest.mock import Mock, call
 
 import pytest
 from bench_files import FULL_BENCH_RIG
@@ -8,7 +10,9 @@ from brownout.config.campaign.fit import slow_down_campaign
 from brownout.config.campaign.message_rate import MAX_FACTOR, estimate_messages_per_s, estimate_needed_capacity
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import read_rig
+from brownout.errors import RigError
 from brownout.execution.session import RunSession
+from brownout.labs.bench import qualify
 from brownout.labs.bench.qualify import OutletFinding, write_qualification
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
@@ -18,7 +22,7 @@ from sim_runner import SIM_RIG, parse_campaign_text
 CALM = "[campaign]\nname = 'calm'\nduration_s = 8\nvoters = {}\n[workload]\noperations_per_s = {}\nrumours_per_s = {}\n"
 
 
-def plan_on_bench(folder, campaign, capacity, work_us=0.0):
+def plan_on_bench(folder, campaign, capacity, work_us=0.0, links=""):
     """Returns the planned run, and what it has said."""
     boards = "".join(
         FULL_BENCH_RIG[FULL_BENCH_RIG.index("[[board]]") :]
@@ -29,7 +33,9 @@ def plan_on_bench(folder, campaign, capacity, work_us=0.0):
         for number in range(1, 6)
     )
     path = folder / "rig.toml"
-    path.write_text(FULL_BENCH_RIG[: FULL_BENCH_RIG.index("[[board]]")] + boards)
+    path.write_text(
+        FULL_BENCH_RIG[: FULL_BENCH_RIG.index("[[board]]")].replace("[links]", f"[links]\n{links}") + boards
+    )
     rig, lines = read_rig(path), []
     write_qualification(rig.source, [OutletFinding("b1", "hub/1", work_us=work_us)], capacity)
     switches = dict.fromkeys(("trust_switches", "force", "drawn", "resume"), False)
@@ -58,6 +64,26 @@ def test_campaign_gets_the_smallest_stretch_that_fits(tmp_path, capacity):
 def test_slower_of_boards_and_gateway_sets_the_stretch(tmp_path):
     planned, (line,) = plan_on_bench(tmp_path, parse_campaign_text(CALM.format(5, 1, 1)), 400, work_us=5 * 18_800)
     assert planned.plan.duration_s == 40 and "b1 takes" in line
+
+
+@pytest.mark.parametrize(
+    ("capacity", "board_factor", "factor"), [(None, 1, 4), (5000, 1, 4), (400, 1, 4), (150, 1, 7.5), (5000, 5, 5)]
+)
+def test_rig_file_sets_the_least_stretch(tmp_path, capacity, board_factor, factor):
+    campaign = parse_campaign_text(CALM.format(5, 1, 1))
+    planned, _lines = plan_on_bench(tmp_path, campaign, capacity, board_factor * 18_800, "slower = 4")
+    assert planned.plan.duration_s == 8 * factor == 8 * planned.manifest["slowdown"]
+
+
+@pytest.mark.parametrize("has_budget", [True, False])
+def test_gateway_is_timed_with_the_commands_of_faults(monkeypatch, has_budget):
+    switches = Mock()
+    switches.power.off.side_effect = None if has_budget else RigError("no cuts are left")
+    monkeypatch.setattr(qualify, "time", Mock(monotonic=count().__next__))
+    qualify.rehearse_faults(switches, ["b1"], until_s=4)
+    readings = [call.power.state(["b1"]), call.link.counts()]
+    assert switches.mock_calls == [call.power.off(["b1"]), call.power.on(["b1"]), *readings, *readings]
+    assert qualify.time.sleep.mock_calls == [call(3), call(1)]
 
 
 @pytest.mark.parametrize("own_factor", [None, 1.5])

@@ -12,6 +12,7 @@ from ..analysis.board_lives import NEVER_NS
 from ..analysis.mishaps import ABSENCE_KINDS, STALL_KINDS, Mishap, MishapKind
 from ..analysis.run import Run
 from ..judged_share import describe_shortfall, explain_if_never_allowed, list_unexplained, mishap_to_json
+from .gateway_warning import warn_of_slow_gateway
 
 ONGOING_NS = 1_000_000_000  # a stall that reaches this near to the end of the record has not ended
 ALARM_AFTER_NS = 60_000_000_000  # a stall that has lasted this long will hardly end without a person
@@ -24,6 +25,7 @@ class MishapNews:
         self._stages: dict[tuple[str, str, int], str] = {}  # mishap -> what was last told of it
         self._lasting_reason: str | None = None  # why the run cannot end valid, whatever happens next
         self._told_reason: str | None = None
+        self._has_warned = False  # of a slow gateway
 
     def report(self, run: Run, checks: Sequence[Check], *, is_final: bool) -> Iterator[dict[str, Any]]:
         """is_final: these checks' piece will not be looked at again."""
@@ -42,11 +44,14 @@ class MishapNews:
                 yield _describe_mishap(run, mishap, stage, is_first=key not in self._stages)
                 self._stages[key] = stage
         reason = self._find_reason(run, checks, is_final)
+        outlook = {"type": "outlook", "at_s": round(run.since_s(run.ended_ns), 3), "can_be_valid": not reason}
+        if not self._has_warned and (warning := warn_of_slow_gateway(run)):
+            self._has_warned = True
+            yield {**outlook, "text": warning, "needs_person": True}
         if bool(reason) != bool(self._told_reason):
             self._told_reason = reason
             text = f"the run can no longer end valid: {reason}" if reason else "the run can end valid again"
-            at_s = round(run.since_s(run.ended_ns), 3)
-            yield {"type": "outlook", "at_s": at_s, "can_be_valid": not reason, "text": text}
+            yield {**outlook, "text": text}
 
     def _find_reason(self, run: Run, checks: Sequence[Check], is_final: bool) -> str | None:
         reasons = [explain_if_never_allowed(run, mishap) for mishap in run.timeline.mishaps]

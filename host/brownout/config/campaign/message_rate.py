@@ -14,9 +14,10 @@ IDLE_MESSAGES_PER_BOARD_S = 14  # probes, comparisons of stores and polls of the
 MESSAGES_PER_RUMOUR_AND_BOARD = 8
 MESSAGES_PER_REQUEST, MESSAGES_PER_REQUEST_AND_BOARD = 4, 1  # the request and its answer; passing it on
 MAX_DECISIONS_PER_S = 10  # at a higher load, requests share their decisions
-# The rest of the gateway's time is for its network, its serial ports, the commands of faults, and the rush after one.
+# The rest of the gateway's time is for its network, the boards' reports, and the rush after a fault.
 USABLE_SHARE = 0.25
 FACTOR_STEP, MAX_FACTOR = 0.5, 8.0
+LESS_LOAD_ADVICE = "use fewer boards, less load or a quicker gateway"  # if no stretch will do
 
 
 def estimate_messages_per_s(campaign: Campaign, factor: float = 1.0) -> float:

@@ -201,8 +201,8 @@ class Rig:
         """(reason, factor) by which campaigns are slowed down for these boards, relative to Picos, or their gateway."""
         if not self.place.stretches_campaigns:
             return "", 1.0
-        stated = slowest_model_slowdown(self.board_models) or self.place.pace
-        return max(filter(None, (stated, self.measured)), key=lambda pace: pace[1], default=("", 1.0))
+        paces = (slowest_model_slowdown(self.board_models), self.place.pace, self.measured)
+        return max(filter(None, paces), key=lambda pace: pace[1], default=("", 1.0))
 
     @property
     def board_models(self) -> list[BoardModel]:

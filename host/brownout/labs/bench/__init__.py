@@ -18,6 +18,7 @@ from ...util.toml_reader import TomlTable
 ISOLATION_METHODS = ("proxy", "nftables", "nftables-port", "hostapd")
 TC_FAULT_KINDS = ("bandwidth", "delay", "loss")  # keys of [links] that take "proxy" or "tc"
 BOARD_KEY_BY_METHOD = {"nftables": "address", "hostapd": "access_point", "tc": "device"}  # what each needs
+SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
 _UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
 LINK_KEYS = TableKeys(RIG_FILE, "[links]",
     "How a bench causes network faults. Its boards reach the broker through the *link proxy*, a program that "
@@ -38,6 +39,9 @@ LINK_KEYS = TableKeys(RIG_FILE, "[links]",
     "lease_s": Key(number_in(2, 3600),
         "while a network fault lasts, your computer keeps renewing it at the gateway. After this long without a"
         " renewal, as when your computer has crashed, the gateway undoes the fault", 15.0),
+    "slower": Key(number_in(1, 100),
+        "the least factor by which a campaign's times are stretched, for [a gateway](../guides/bench.md#a-slow-gateway)"
+        " that is slower than `rig qualify` has found", 1.0),
     "listen": Key(text_up_to(255), "the address that the proxy listens on; by default the broker's `host`", None),
     "plain_port": Key(TCP_PORT,
         "the TCP port on the gateway's loopback interface at which the proxy connects to mosquitto, without TLS."
@@ -67,7 +71,7 @@ class LinksSpec:
     """The link proxy, on the broker's gateway. lease_s: a gateway ends a fault that is not renewed for this long.
 
     by_tc: the faults of TC_FAULT_KINDS that the boards' own gateways apply. listen: the proxy's address for boards, if
-    it differs from the broker's. plain_port: the broker's port on loopback.
+    it differs from the broker's. plain_port: the broker's port on loopback. slower: the least stretch of campaigns.
     """
 
     gateway: str
@@ -77,6 +81,7 @@ class LinksSpec:
     by_tc: tuple[str, ...] = ()
     listen: str = ""
     plain_port: int = 1883
+    slower: float = 1.0
 
 
 @dataclass(frozen=True)
@@ -99,6 +104,10 @@ class BenchSpec(WiredLabConfig):
     access_points: Mapping[str, AccessPointSpec] = field(default_factory=dict)
     fits_campaigns: bool = False
     only_servers: bool = False  # it has neither a broker nor a link proxy
+
+    @property
+    def pace(self) -> tuple[str, float] | None:
+        return ("`slower` of [links]", self.links.slower) if self.links.slower > 1 else None
 
     @classmethod
     def is_selected_by(cls, document: TomlTable) -> bool:
@@ -166,6 +175,17 @@ def require_gateway(rig: Rig, board: str) -> None:
             f"{rig.source}: {board} has no `gateway`; on a bench, each [[board]] names the gateway that it is plugged "
             f"into: {', '.join(name for name in rig.gateways if name not in rig.computers)}"
         )
+
+
+def describe_uncuttable_computer(rig: Rig, board: str) -> str:
+    """Why this computer's power must not or cannot be cut; empty if it can."""
+    if not rig.board(board).outlet:
+        return "which has no `outlet` in the rig file"
+    login = rig.gateways[board]
+    for name, gateway in rig.gateways.items():
+        if name not in rig.computers and (gateway.host, gateway.port) == (login.host, login.port):
+            return f"which is also the gateway {name}"
+    return ""
 
 
 def _read_access_point(table: TomlTable, gateways: Sequence[str]) -> AccessPointSpec:

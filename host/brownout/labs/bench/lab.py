@@ -41,7 +41,7 @@ from ...on_gateway.links.server import DEVICES, REPLICAS
 from ..lab import Lab, wait_until
 from ..processor_time import read_mock_bench_starvation
 from ..virtual.switches import LabControlClient
-from . import BenchSpec, require_gateway
+from . import SETUP_ADVICE, BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
 from .broker import BenchBroker, find_broker_unit, guard_file, revival_commands
 from .devices import DeviceBroker, DeviceEvents, is_device_login_refused
@@ -57,7 +57,6 @@ from .qualify import boards_with_self_powered_ports
 from .supply import AdjustablePower
 from .traffic_shaping import TrafficShaper
 
-SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
 UNKNOWN_COMMAND = 2  # linkctl's exit code
 PROXY_STATE_LIFE_NS = 3_000_000_000  # the probe brings a new one every second
 CA_ON_BOARD = "brownout_node.der"  # not in a folder brownout_node, which would hide an image's frozen modules
@@ -475,10 +474,10 @@ class BenchLab(Lab):
                 watch = PathWatch(spec, settings, ProbeReports(name, slow_from_ms, self._proxy_log.add_state))
                 self._path_watches.append(self._exit_stack.enter_context(closing(watch)))
 
-    def measure_capacity(self) -> float:
-        """How many messages a second the gateway with the proxy can carry. Raises RigError."""
+    def measure_capacity(self, meanwhile: Callable[[float], None] = lambda _until_s: None) -> float:
+        """How many messages a second the gateway with the proxy can carry, as `path_watch.measure_capacity` says."""
         name = self.spec.links.gateway
-        return measure_capacity(self.rig.gateways[name], self._choose_probe_settings(name))
+        return measure_capacity(self.rig.gateways[name], self._choose_probe_settings(name), meanwhile)
 
     def flush_gateways(self) -> None:
         for watch in self._path_watches:

@@ -29,7 +29,7 @@ from .outages import PROXY_LABEL
 COMMAND = ["python3", "-IS", "-c", "import json; exec(json.loads(input()))"]
 RETRY_S = 2.0
 FLUSH_TIMEOUT_S = 10.0
-CAPACITY_S = 3.0
+CAPACITY_S = 8.0  # long enough for a power cut with its commands
 CLOCK_REPORTS = 60  # the two clocks drift apart, so only the latest reports relate them
 BROKER_BACKLOG_NS = 1_000_000_000  # after a planned stall, the broker first has to deliver what has piled up
 # A broker that stands still is noticed by the host, which has to do that on rigs without gateways too.
@@ -174,12 +174,18 @@ class PathWatch:
             self._stream.close()
 
 
-def measure_capacity(spec: GatewaySpec, settings: Mapping[str, str]) -> float:
-    """How many messages a second the gateway's proxy and broker can carry. Raises RigError."""
-    report = {"error": "python3 does not run there"}
+def measure_capacity(spec: GatewaySpec, settings: Mapping[str, str], meanwhile: Callable[[float], None]) -> float:
+    """How many messages a second the gateway's proxy and broker can carry. Raises RigError.
+
+    meanwhile: gives the gateway other work until the time that it gets, by the monotonic clock.
+    """
+    report: dict[str, Any] = {"error": "python3 does not run there"}
     with closing(_open_own_connection(spec)) as gateway, closing(gateway.open_stream(COMMAND)) as stream:
         try:
-            report = next(_iter_reports(stream, {**settings, "capacity_s": str(CAPACITY_S)}), report)
+            reports = _iter_reports(stream, {**settings, "capacity_s": str(CAPACITY_S)})
+            if "error" not in (report := next(reports, report)):
+                meanwhile(time.monotonic() + CAPACITY_S)
+                report = next(reports, {"error": "the session ended"})
         except OSError as error:
             report = {"error": str(error)}
     if "error" in report:

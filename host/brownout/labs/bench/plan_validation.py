@@ -15,6 +15,7 @@ from ...config.rig.wired import PROMPT_KINDS, find_board_voltage_supply, needs_o
 from ...contracts import Adjustable
 from ...errors import UsageError
 from ...hardware.gateway.setup import SERIAL_TOOL
+from . import describe_uncuttable_computer
 from .budgets import require_cut_budget
 from .qualify import require_proven_outlets
 
@@ -48,17 +49,6 @@ def require_wiring(plan: Plan, rig: Rig) -> None:
                     f"fault {fault.id} ({fault.kind}) may cut the power of {board}, {obstacle}. To run without it, let"
                     f' the campaign select other boards, or pass --where "not {COMPUTER_MODEL}"'
                 )
-
-
-def describe_uncuttable_computer(rig: Rig, board: str) -> str:
-    """Why this computer's power must not or cannot be cut; empty if it can."""
-    if not rig.board(board).outlet:
-        return "which has no `outlet` in the rig file"
-    login = rig.gateways[board]
-    for name, gateway in rig.gateways.items():
-        if name not in rig.computers and (gateway.host, gateway.port) == (login.host, login.port):
-            return f"which is also the gateway {name}"
-    return ""
 
 
 def require_safe_voltages(plan: Plan, rig: Rig) -> None:

@@ -8,7 +8,10 @@ is proven too.
 
 Then all boards of each switch are switched on together, as in a campaign. If one drops off the bus again, or reports a
 brown-out on its console, the hub is too weak. Outlets that could not be proven are listed, and a bench must not use
-them. Writes only the result, beside the rig file. Boards lose power, so nothing else may run on the bench.
+them.
+
+Last, the gateway carries as many messages as it can while it does all else that a night asks of it. Writes only the
+result, beside the rig file. Boards lose power, so nothing else may run on the bench.
 """
 
 from __future__ import annotations
@@ -19,7 +22,9 @@ import re
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, NamedTuple, Self
@@ -28,11 +33,15 @@ from ...config.campaign.planner import Plan
 from ...config.campaign.slow_boots import SwitchTime
 from ...config.faults.kinds import KINDS, POWERS_OFF
 from ...config.rig.file import Rig
+from ...config.rig.ledger import read_set_aside_boards
 from ...config.rig.lock import path_beside
-from ...contracts import Progress
+from ...contracts import Progress, Switches
 from ...errors import RigError, join_with_cleanup_error
+from ...execution.faults.monitor import MAX_POLLING_SHARE
 from ...util.atomic_write import write_text
-from ..lab import wait_until
+from ..lab import Lab, wait_until
+from ..speed import benchmark_boards
+from . import SETUP_ADVICE, BenchSpec, describe_uncuttable_computer
 from .power import MAX_PORT_DELAY_NS, BenchPower
 from .reboot_detection import PromptRebootDetector as PromptRebootDetector
 from .reboot_detection import RebootDetector
@@ -68,6 +77,100 @@ class OutletFinding:
     switch_ms: float | None = None  # how long its switch takes to turn it off or on
     boot_ms: float | None = None  # from then until the board answers
     late_ms: float | None = None  # the part of `switch_ms` that comes after the switch has answered
+
+
+class Qualification(NamedTuple):
+    """messages_per_s: what the gateway can carry, if that was measured. notes: further lines for people."""
+
+    findings: list[OutletFinding]
+    messages_per_s: float | None
+    notes: list[str]
+
+
+def qualify_rig(rig: Rig, lab: Lab, progress: Progress) -> Qualification:
+    """Tests the outlets and the hubs, and times the boards and the gateway. Leaves all boards on."""
+    switches = lab.open_switches()
+    power = switches.power
+    assert isinstance(power, BenchPower)
+    names = _list_boards_to_test(rig)
+    lab.require_free_ports(names)
+    power.self_powered_ports.clear()
+    power.switch_on(names)
+    if halted_boards := lab.wait_for_ports(names):
+        power.on(halted_boards)
+        lab.wait_for_ports(halted_boards)
+    try:
+        findings = _test_boards(rig, lab, power, names, progress)
+        return Qualification(findings, *_measure_gateway(rig, lab, switches, findings))
+    except BaseException:  # even on Ctrl-C, leave no board under test switched off
+        power.switch_on(names)
+        raise
+
+
+def _list_boards_to_test(rig: Rig) -> list[str]:
+    set_aside_boards = read_set_aside_boards(rig.source)
+    names = [board.name for board in rig.boards if board.name not in set_aside_boards and board.outlet]
+    return [name for name in names if name not in rig.computers or not describe_uncuttable_computer(rig, name)]
+
+
+def _test_boards(
+    rig: Rig, lab: Lab, power: BenchPower, names: Sequence[str], progress: Progress
+) -> list[OutletFinding]:
+    outlets = {name: rig.board(name).outlet for name in names}
+    # A boot that is slower than the model's usual limit is measured too, so that runs can allow for it.
+    boot_timeouts_s = {
+        name: rig.boots_within_s(name, measured_s=rig.boots_within_s(name)) for name in rig.computers if name in names
+    }
+    boot_detector = PromptRebootDetector(
+        lab.serial_port, {board.name: board.console_baud_rate for board in rig.boards if not board.model}
+    )
+    findings = qualify_outlets(outlets, power, power.is_enumerated, progress, boot_timeouts_s, boot_detector)
+    run_hub_load_test(
+        findings, power, power.is_enumerated, lab.serial_port, progress, computer_boot_timeouts_s=boot_timeouts_s
+    )
+    boards_with_prompts = [name for name in names if name not in boot_detector.foreign_baud_rates]
+    work_times_us = benchmark_boards(rig, boards_with_prompts, lab.serial_port, restart=True)
+    for finding in findings:
+        finding.work_us = work_times_us.get(finding.board, 0.0)
+    return findings
+
+
+def _measure_gateway(
+    rig: Rig, lab: Lab, switches: Switches, findings: Sequence[OutletFinding]
+) -> tuple[float | None, list[str]]:
+    """The messages that a bench's gateway can carry in a second, if that can be measured, and a line about it."""
+    if not isinstance(rig.place, BenchSpec) or rig.place.only_servers:
+        return None, []
+    gateway = rig.place.links.gateway
+    # A computer is spared a further cut, for the sake of its SD card.
+    boards = [
+        finding.board
+        for finding in findings
+        if finding.verdict == "proven" and finding.board not in rig.computers
+        if gateway in lab.gateways_for_board(finding.board)
+    ]
+    try:
+        capacity = lab.measure_capacity(partial(rehearse_faults, switches, boards[:1]))
+    except RigError as error:
+        switches.power.on(boards[:1])
+        return None, [f"the gateway's speed was not measured ({error}); {SETUP_ADVICE}"]
+    finally:
+        lab.wait_for_ports(boards[:1])
+    return capacity, [f"gateway {gateway} can carry {capacity:.0f} messages a second"]
+
+
+def rehearse_faults(switches: Switches, boards: Sequence[str], until_s: float) -> None:
+    """Gives the gateway the commands of faults until then: a power cut of these boards, and readings of the proof."""
+    if boards:
+        with suppress(RigError):  # such as a budget of cuts that is used up; the readings are a load without it
+            switches.power.off(boards)
+        switches.power.on(boards)
+    while (started_s := time.monotonic()) < until_s:
+        switches.power.state(boards)
+        switches.link.counts()
+        # A fault leaves the gateway alone between its readings.
+        now_s = time.monotonic()
+        time.sleep(max(0.0, min(until_s, started_s + (now_s - started_s) / MAX_POLLING_SHARE) - now_s))
 
 
 def qualify_outlets(
