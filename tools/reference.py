@@ -732,7 +732,8 @@ def metrics_page() -> str:
         "The `write` metrics cover the requests to the log that carry a value, and whose first try went to a board\n"
         "that could answer: not to a dead one, or to the small side of a split. A fault's sample is the median of\n"
         "those that were due while it lasted. A write is calm if it was due before the first fault, or at least 5 s\n"
-        "after all earlier ones had ended. A run without faults has neither metric.\n\n"
+        "after all earlier ones had ended. A run without faults has neither metric. A fault has no sample if no\n"
+        "board could answer for most of it, as in a blackout.\n\n"
         "For the vote, `failover` metrics need a campaign that cuts the proposer's power, with a `cut` or\n"
         '`cycle` fault that has `select = "proposer"`. When the dead board\'s turn to propose comes, the others\n'
         "need a further round of voting to replace it. So `failover_takeover_ms` ends at the first decision that\n"

@@ -148,6 +148,13 @@ class ServiceReach:
         reach = self._find_reach(self._timeline.period_at(at_ns))
         return board in reach.useful_boards and not reach.is_dark
 
+    def is_mostly_dark(self, from_ns: int, until_ns: int) -> bool:
+        """Whether no board could have answered for more than half of that period."""
+        periods = self._timeline.periods_between(from_ns, until_ns)
+        dark_periods = (period for period in periods if self._find_reach(period).is_dark)
+        dark_ns = sum(min(until_ns, period.until_ns) - max(from_ns, period.from_ns) for period in dark_periods)
+        return 2 * dark_ns > until_ns - from_ns
+
     def find_dark_end_ns(self, from_ns: int, until_ns: int) -> int | None:
         """When the last time in that period ended in which no board could have answered; None if there was none."""
         periods = self._timeline.periods_between(from_ns, until_ns)

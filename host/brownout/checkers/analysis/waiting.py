@@ -161,8 +161,11 @@ class Waits:
     def list_writes(self, from_ns: int, until_ns: int) -> list[Request]:
         """The writes that were due in that period, and went to a board that could answer.
 
-        The wait at a dead board, or on the small side of a split, shows only how patient the client is.
+        The wait at a dead board, or on the small side of a split, shows only how patient the client is. And a
+        period such as a blackout has none, since the few writes at its edges would not stand for it.
         """
+        if self._reach is not None and self._reach.is_mostly_dark(from_ns, until_ns):
+            return []
         writes = [request for request in self.planned_between(from_ns, until_ns) if request.is_write]
         return [write for write in writes if self._reach is None or self._reach.can_answer(*write.tries[0])]
 

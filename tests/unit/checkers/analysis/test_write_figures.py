@@ -14,18 +14,19 @@ CAMPAIGN = """
 fault = [
     { kind = "cut", select = ["b1"], at_s = 1, for_s = 1.5 },
     { kind = "split", groups = [["b1", "b2"], ["b3"]], at_s = 3, for_s = 1.5 },
-    { kind = "blackout", at_s = 5, for_s = 0.5 },
+    { kind = "delay", ms = 1, at_s = 4.6, for_s = 1.8 },  # the blackout takes most of it, so it gets no figure
+    { kind = "blackout", at_s = 5.2, for_s = 1.2 },
 ]
 [campaign]
 name = "writes"
-duration_s = 12
+duration_s = 13
 voters = 3
 [workload]
 operations_per_s = 12
 rumours_per_s = 1
 mix = { put = 2, get = 1 }
 """
-ANSWERING_BOARDS = {"cut": ("b2", "b3"), "split": ("b1", "b2"), "blackout": ()}
+ANSWERING_BOARDS = {"cut": ("b2", "b3"), "split": ("b1", "b2"), "delay": ("b1", "b2", "b3"), "blackout": ()}
 AFTERMATH_NS = 5 * 10**9
 
 
@@ -49,6 +50,7 @@ def test_write_figures_are_the_medians_of_the_planted_latencies(seed):
             if from_ns <= due_ns < until_ns and operation.tried[0] in ANSWERING_BOARDS[kind]:
                 planted_ms[kind].append(latency_ms)
 
+    assert planted_ms["delay"]
     metrics = summarise_run(measure_run(replace(history, operations=operations)), None)
     cut_ms, split_ms = median(planted_ms["cut"]), median(planted_ms["split"])
     expected = {
