@@ -48,7 +48,7 @@ TIMING_GROUPS = (
     ("gossip_period_ms", "sync_period_ms"),
     ("probe_period_ms", "probe_timeout_ms", "suspicion_ms"),
 )
-TIMERS_ONLY_PROBABILITY = 0.5  # the fraction of runs in which boards do not catch up early
+TIMERS_ONLY_PROBABILITY = 0.5  # the fraction of runs in which boards neither catch up early nor skip absent voters
 AGED_PERIOD = 11  # one seed in so many has old boards; it is prime, so that they meet every theme
 LOSSLESS_NOISE = NetworkNoise(duplicate_percent=10.0, late_percent=10.0, late_ms=300.0)
 

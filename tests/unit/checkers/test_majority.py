@@ -134,7 +134,7 @@ def test_generated_partition_is_judged_as_brute_force_does(seed: int) -> None:
 
 # Real stalls: these voters wait a minute for a proposer that is out of reach.
 
-PATIENT = "[timing]\npropose_timeout_ms = 60000\n[checks]\nprogress_within_s = 4.0\n"
+PATIENT = "[timing]\npropose_timeout_ms = 60000\nnotice_absence = 0\n[checks]\nprogress_within_s = 4.0\n"
 SPAN = {"at_s": 1.0, "for_s": 7.0}
 
 

@@ -166,7 +166,7 @@ def test_verdict_names_the_faults_that_a_shorter_run_leaves_out():
     campaign = load_campaign("split-brain")
     run = run_on_sim(with_duration(campaign, 2))
     check = find_check(run, "faults")
-    assert "left out of the campaign: split at 1.5 s (the run ends at 2 s)" in check["detail"]
+    assert "left out of the campaign: split at 1 s (the run ends at 2 s)" in check["detail"]
     assert len(check["metrics"]["left_out"]) == len(campaign.faults)
     assert len(read_plan(dict(run.history.plan)).left_out) == len(campaign.faults)
     assert with_duration(campaign, 1.5 * campaign.duration_s).left_out == ()

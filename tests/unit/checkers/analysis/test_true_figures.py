@@ -544,6 +544,7 @@ def test_blackout_lasts_as_long_as_planned(board_count):
 
 def test_takeover_that_the_proposers_return_ends_is_a_lower_bound():
     text = '[campaign]\nname = "c"\nduration_s = 3\nprotocols = ["vote"]\n[timing]\npropose_timeout_ms = 3000\n'
+    text += "notice_absence = 0\n"
     text += '[workload]\noperations_per_s = 20\n[[fault]]\nkind = "cut"\nselect = "proposer"\nat_s = 0.5\nfor_s = 1.5'
     observation = observe_run(parse_campaign_text(text), 1)
     (takeover,), (true_takeover,) = (
