@@ -5,8 +5,8 @@ that height or a later one. The *patience* is somewhat more than the longest tim
 It is short on quick boards, and grows on slow or jittery ones. A voter that has owed a message for longer than that is
 *overdue*, and one that has let a whole round pass without a message is *silent*.
 
-In a partial partition, a voter can be at work although this board never hears it. It is known to be *distant* when
-another board votes for its proposal, and is never overdue until one of its turns has passed without a proposal.
+In a partial partition, a voter can be at work although this board never hears it. A silent voter is *distant* once
+another board votes for its proposal, and is then not overdue until one of its turns has passed without a proposal.
 
 All of this may be wrong. It only ever shortens a wait, and must not be used for anything that safety rests on.
 """
@@ -25,7 +25,6 @@ class Attendance:
         self._node = node
         self.debts = {}
         self.distant = set()
-        self.has_relayed = False  # in this round, a voter that missed the proposal got it from this board
         self._newest_debt = None  # that of the current round
         self._longest_ms = 0  # the longest delay in this window
         self._earlier_ms = node.config.propose_timeout_ms  # the longest one in the window before

@@ -75,6 +75,8 @@ class Vote:
         self.watch = None  # called when the log has grown; it may submit to the pool or send, and nothing else
         self.skips = None  # skips(round): whether that round's proposer has given up its turn; see hand_over.py
         self._early_votes = []
+        self._relay_count = 0  # how often this round's proposal has been passed on
+        self._left_out = None  # the oldest entry of the pool after the last decision
         self._slots = [None] * _SLOTS
         self._resend_ms = 0
         self._decided_ms = 0
@@ -252,7 +254,8 @@ class Vote:
         self._note_attendance(source, kind, fields)  # only now, since the message may have begun the round
         if kind == ASK_PROPOSAL:
             self._send_proposal(source)
-            self.attendance.has_relayed = self.proposal is not None
+            if self.proposal is not None:
+                self._relay_count += 1
             return
         value_id = fields[2]
         if kind == PROPOSAL:
@@ -262,7 +265,7 @@ class Vote:
                 self.proposal = (fields[2], value_id)
         elif value_id is not None and round == self.round and self.proposal is None:
             self.node.send(source, ASK_PROPOSAL, (height, round))  # it has a proposal that did not get here
-            if self.proposer(round) in self.attendance.debts:
+            if self.attendance.is_silent(self.proposer(round)):
                 self.attendance.distant.add(self.proposer(round))
         if kind != PREVOTE:
             self._tally_round = round
@@ -340,9 +343,11 @@ class Vote:
         self._set_deadline(config.propose_timeout_ms)
         if config.notice_absence:
             self.attendance.expect(self.voters, self.register.next_height)
-            if self.attendance.distant or self.attendance.has_relayed:
-                self._resend_ms = 0  # in a partial partition, the proposer may learn of the round in no other way
-            self.attendance.has_relayed = False
+            # In a partial partition, the proposer may learn of the round only by a resend. Such a partition shows in
+            # distant proposers, or in the many voters that needed the last proposal passed on.
+            if self.attendance.distant or 2 * self._relay_count > len(self.voters):
+                self._resend_ms = 0
+        self._relay_count = 0
         # Do not wait for a dead proposer: prevote nil at once, as after a time-out. Membership may be wrong about every
         # voter, so this ends once each has had a turn. Otherwise rounds would pass at the speed of the network.
         if round < len(self.voters) and self.is_dead(proposer):
@@ -389,7 +394,9 @@ class Vote:
             self.attendance.distant.discard(self.proposer(self.round))
             self._cast_prevote(None, -1)
         elif self._is_proposer_absent():
-            self._pass_on_oldest_command()  # or a command that only a distant board holds could wait for ever
+            # A command that the last decision left out may be known only to boards that the majority does not hear.
+            if self._left_out in self.pool.entries:
+                self._pass_on_oldest_command()
             self._cast_prevote(None, -1)
         else:
             return False
@@ -580,6 +587,7 @@ class Vote:
         self._reset()
         self._decided_ms = self.node.now_ms
         self.pool.settle()
+        self._left_out = self.pool.entries[0] if self.pool.entries else None
         early_votes = self._early_votes
         self._early_votes = []
         for source, kind, fields in early_votes:
