@@ -32,7 +32,7 @@ class ReferenceBoard:
         roster = [[member, f"b{member}", 1] for member in range(1, board_count + 1)]
         config_values = {"cluster": CLUSTER_ID, "board": number, "bed": "small", "seed": 1, "roster": roster}
         self.number = number
-        self.config = Config({**config_values, "protocols": ["vote"], **timings})
+        self.config = Config({**config_values, "protocols": ["vote"], "notice_absence": 0, **timings})
         self.messages = messages
         self.journal = WipeableJournal(number, CLUSTER_ID)
         self.sent_message_ids: set[int] = set()
