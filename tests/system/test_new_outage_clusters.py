@@ -428,6 +428,7 @@ def test_placeholder_for_a_peers_name_is_found_by_its_use(new_outage):
     assert "placeholder at main.py:9" in new_outage(SERVE + "time.sleep(9999)", client).stderr
 
 
+@pytest.mark.long
 def test_rare_use_of_the_internet_is_noticed(tmp_path, new_outage):
     hub = """import requests
 while radio.recv(-1):
@@ -439,6 +440,7 @@ while radio.recv(-1):
     assert ("crashes" in faulty, sound) == (True, "valid")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pause", ["machine.deepsleep(200_000)", "time.sleep(100)"])
 def test_partition_outlasts_the_pause_of_a_slow_sensor(tmp_path, new_outage, pause):
     new_outage(RADIO + f"while True: radio.send(PEER, 'x'), {pause}", RADIO + "while True: radio.recv(-1)")
@@ -446,6 +448,7 @@ def test_partition_outlasts_the_pause_of_a_slow_sensor(tmp_path, new_outage, pau
     assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
 
 
+@pytest.mark.long
 def test_board_that_gives_up_on_its_peer_is_told_so(tmp_path, new_outage):
     display = "while radio.recv(10_000)[0]: print('got')\ntime.sleep(9999)"
     new_outage(RADIO + display, RADIO + "while True: radio.send(PEER, 'x'), time.sleep(1)")
@@ -453,6 +456,7 @@ def test_board_that_gives_up_on_its_peer_is_told_so(tmp_path, new_outage):
     assert "b2, which it needs, was off too" in run_in_process(*run, folder=tmp_path).stdout
 
 
+@pytest.mark.long
 def test_outage_that_leaves_no_difference_does_not_spoil_the_run(tmp_path, new_outage):
     ask_time = UDP + 'link.sendto("time?", ("10.0.0.1", 123))\n'
     (tmp_path / "sound").touch()
@@ -464,6 +468,7 @@ def test_outage_that_leaves_no_difference_does_not_spoil_the_run(tmp_path, new_o
     assert (checks["comes back"]["tested"], checks["telemetry"]["verdict"]) == (True, "valid")
 
 
+@pytest.mark.long
 def test_name_of_a_board_that_is_off_does_not_lead_to_the_broker(tmp_path, new_outage):
     hub = """network.hostname("hub"), wlan.connect("home", "example")
 server = socket.socket()
@@ -497,6 +502,7 @@ while link := server.accept()[0]: link.recv(999), link.write("<p>Hello"), link.c
     assert run_brownout_json(tmp_path, *run)["verdict"] == "valid"
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("kind", ["split", "power cut"])
 def test_board_may_restart_to_find_its_peer_again(tmp_path, new_outage, kind):
     sensor = "while not time.sleep(2) and radio.send(PEER, 'x'): pass\nmachine.reset()"

@@ -57,6 +57,7 @@ def run_client(folder, fault=FAULTS[0], at_s=4, keys="", rig="sim", **program):
     return document["verdict"], next(check["detail"] for check in document["checks"] if check["name"] == "reconnects")
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("fault", FAULTS)
 def test_uploads_must_resume_although_the_campaign_does_not_mention_them(tmp_path, fault):
     assert run_client(tmp_path, fault)[0] == "valid"

@@ -26,6 +26,7 @@ for_s = 2
 """
 
 
+@pytest.mark.long
 @pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("seed", [1, 2])
 def test_retried_operation_is_no_success_in_a_stored_run(tmp_path, seed):

@@ -38,6 +38,7 @@ def find_median_latency_ms(result):
     return latencies_ns[len(latencies_ns) // 2] / 1e6
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("sync_ms", [30, 300])
 def test_figures_are_those_of_a_quick_disk_or_are_marked(tmp_path, sync_ms):

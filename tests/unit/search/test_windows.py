@@ -115,7 +115,7 @@ def as_if_on_a_bench(failed_run, **plan_changes):
     return replace(failed_run, plan_json=plan_json | {"duration_s": 320.0} | plan_changes, history=history)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_faults_of_a_bench_keep_their_real_times_and_get_simulated_boards(late_run: Path) -> None:
     failed_run = as_if_on_a_bench(read_failed_run(late_run))
     campaign = make_explicit_campaign(failed_run, read_plan(failed_run.plan_json))

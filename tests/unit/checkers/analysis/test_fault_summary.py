@@ -58,6 +58,7 @@ def summarise_catch_ups(history):
 HALVES = [('kind = "split", shape = "halves"', at_s, 1) for at_s in (0.5, 3, 5.5)]
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_faults_that_leave_nobody_behind_change_no_catch_up(seed):
@@ -101,6 +102,7 @@ def test_faults_that_are_not_judged_change_no_summary(cause, seed):
         assert added_splits[figure] == plain_splits[figure]
 
 
+@pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", [1, 2])
 def test_length_of_a_break_changes_no_share(tmp_path, seed):

@@ -218,7 +218,7 @@ def test_figures_match_the_boards_real_state(seeds):
     assert outcomes["right"] > least_share * outcomes.total(), "too few figures were held to the truth"
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize("is_early", [0, 1])
 def test_board_that_degrades_at_once_is_not_dated_before_its_fault(is_early):
     campaign = generate_campaign(520, draw_kinds(520))
