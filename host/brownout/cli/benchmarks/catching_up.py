@@ -1,5 +1,6 @@
-"""Measures how long boards take to catch up after a fault, with and without `catch_up_early`. Times are simulated.
+"""Measures how long boards take to catch up after a fault, by default and with timers alone. Times are simulated.
 
+With timers alone, `catch_up_early` and `notice_absence` are 0.
 The runs have the load of the campaign `soak`. A fault counts only if it left a board behind.
 """
 
@@ -93,7 +94,7 @@ def make_campaign(case: Case, is_early: int, fault_count: int = FAULTS_PER_RUN) 
     soak = load_campaign("soak")
     document = {
         "campaign": {"name": "catch-up", "duration_s": 2.0 + fault_count * FAULT_PERIOD_S, "voters": soak.voters},
-        "timing": {"catch_up_early": is_early},
+        "timing": {"catch_up_early": is_early, "notice_absence": is_early},
         "sim": dict(case.sim),
         "fault": faults,
     }
