@@ -53,7 +53,6 @@ class Subject(SubjectPart):
     counts_messages_of_load = False  # messages per operation are a figure, so those of the examination are kept apart
     runs_in_this_process = False  # the simulator calls its code, which is therefore deterministic and can be measured
     stores_by_itself = False  # no journal of Brownout's puts its writes before its messages, so a restart may lose them
-    catches_up_like_log = False  # its one catch-up is stored as the store's, but `compare` sets it beside the log's
     firmware_name = ""  # what lists and comparisons of runs call its boards' software, if that is not Brownout's
     why_judged_at_end = ""  # if set, no violation is found during a run, and --stop-at-violation says so
     why_not_simulated = ""  # if set, `shrink` refuses its runs with this reason, and reports do not suggest it

@@ -77,7 +77,7 @@ class StoredMetrics:
     earlier_summaries: Mapping[str, Figure] | None = None  # otherwise those summaries, if they are known
     own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
     faults: FaultSamples = field(default_factory=FaultSamples)  # empty unless they have today's definitions
-    catches_up_like_log: bool = False  # as in Subject
+    catches_up_like_log: bool = False  # its one catch-up is stored as the store's, but belongs beside the log's
 
 
 def read_run_metrics(folder: Path) -> StoredMetrics:
@@ -108,7 +108,11 @@ def read_run_metrics(folder: Path) -> StoredMetrics:
 
 
 def _catches_up_like_log(folder: Path) -> bool:
-    return (folder / MANIFEST).exists() and find_subject(read_json_object(folder, MANIFEST)).catches_up_like_log
+    """That is so if only the clients' reads show what the boards hold, as with a server."""
+    if not (folder / MANIFEST).exists():
+        return False
+    subject = find_subject(read_json_object(folder, MANIFEST))
+    return subject.has_clients and not subject.reports_state
 
 
 def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Container[str]) -> StoredMetrics:

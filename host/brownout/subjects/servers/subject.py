@@ -36,7 +36,6 @@ def _has_tried_writers(facts: RunFacts) -> bool:
 class Servers(Subject, CampaignPart, PlanPart, ChecksPart):
     keys = SERVER_KEYS
     may_serve_reads_alone = True
-    catches_up_like_log = True
     firmware_name = "server"
     stores_by_itself = True
     why_not_simulated = "its boards ran servers, which run only in real time"
