@@ -398,6 +398,23 @@ def test_unresponsive_broker_is_not_host_lag():
     assert (failure.what, failure.from_ns, failure.until_ns) == ("broker", SECOND_NS, 2 * SECOND_NS)
 
 
+@pytest.mark.parametrize(("host_stall_s", "blamed"), [(0, {"broker"}), (3, {"broker", "host"})])
+def test_wait_for_a_silent_broker_is_no_standstill_of_the_host(host_stall_s, blamed):
+    now_ns = [0]
+
+    def wait_in_vain():
+        now_ns[0] += int(0.52 * SECOND_NS) + host_stall_s * SECOND_NS
+        return False
+
+    lag = HostLagMonitor(lambda _data: True, lambda: now_ns[0])
+    lag.is_broker_responsive = wait_in_vain
+    for _ in range(40):
+        now_ns[0] += SECOND_NS // 4
+        lag.poll_clocks()
+        lag.send_probe()
+    assert {failure.what for failure in lag.infrastructure_failures()} == blamed
+
+
 def test_brokerless_host_records_only_its_stalls():
     now_ns = [0]
     lag = HostLagMonitor(None, lambda: now_ns[0])

@@ -18,6 +18,7 @@ from ...history.host_lag import FLOOD_MESSAGES_PER_S
 from ...history.types import InfrastructureFailure
 
 PROBE_INTERVAL_S = 0.25
+BROKER_PROBE_TIMEOUT_S = 0.5  # how long `is_broker_responsive` waits for a silent broker
 MIN_OUTAGE_S = 0.5  # a shorter outage may be just a reconnection
 MAX_LAG_S = 2.0  # with more delay, an event's arrival time says little about when it happened
 MIN_STANDSTILL_S = 0.75  # between two wake-ups, which are PROBE_INTERVAL_S apart on a computer that keeps up
@@ -147,6 +148,16 @@ class HostLagMonitor:
                 since_ns = self._failures.pop().from_ns
             self._failures.append(InfrastructureFailure("broker", BROKER_STALLED, since_ns, self._clock()))
 
+    def _ask_broker(self) -> bool:
+        """The wait for a silent broker delays the next wake-up, and must not be taken for a standstill of the host."""
+        asked_ns = self._clock()
+        is_responsive = self.is_broker_responsive()
+        if self._last_wakeup is not None:
+            waited_ns = min(self._clock() - asked_ns, int(BROKER_PROBE_TIMEOUT_S * 1e9))
+            woke_ns, suspended_ns = self._last_wakeup
+            self._last_wakeup = woke_ns + waited_ns, suspended_ns
+        return is_responsive
+
     def _monitor_loop(self) -> None:
         self.poll_clocks()
         while not self._stop.wait(PROBE_INTERVAL_S):
@@ -205,7 +216,7 @@ class HostLagMonitor:
             if len(self._sent_ns_by_probe) > MAX_PROBES_IN_FLIGHT:
                 del self._sent_ns_by_probe[next(iter(self._sent_ns_by_probe))]
             oldest_wait_ns = sent_ns - min(self._sent_ns_by_probe.values())
-        if oldest_wait_ns > self.bound_ns // 2 and not self.is_broker_responsive():
+        if oldest_wait_ns > self.bound_ns // 2 and not self._ask_broker():
             self._record_broker_stall(sent_ns - oldest_wait_ns)
         is_connected = self._publish_probe(data)
         if not is_connected:
