@@ -53,7 +53,8 @@ def failed_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.rest
 def test_own_check_gets_story_and_picture(failed_run: Path) -> None:
     output = run_brownout("check", folder=failed_run, code=1).stdout
-    story = r"right after the power of b2 returned \(f01 cut\)\n(.*\n)*.* b2 .*decided A (.*\n)+> .* b2 "
+    # This check also fails without the cut, so the line that states the rule blames no fault.
+    story = r"https://x.test\nthese steps alone .*\n(.*\n)*.* b2 .*decided A (.*\n)+> .* b2 "
     assert re.search(story, output), output
     (page,) = failed_run.glob("runs/*/report.html")
     picture = re.search(r'<svg class="picture".*?</svg>', page.read_text())[0]
