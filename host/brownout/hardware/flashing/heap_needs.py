@@ -19,38 +19,38 @@ RECORDER_KIB = 4  # the part of each row that records the board's inputs, which 
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.
 NEEDS = {
-    "membership gossip vote": (100, 43),
-    "membership vote breaker": (92, 40),
-    "adversary byzantine": (129, 66),
-    "membership commit": (81, 34),
-    "vote commit": (99, 43),
-    "membership gossip vote recovery": (100, 42),
-    "gossip": (78, 34),
-    "membership vote hand_over": (92, 39),
-    "lifeguard gossip vote": (101, 42),
-    "membership mirror": (88, 42),
-    "membership sampling": (90, 46),
-    "membership stake": (93, 40),
-    "membership work": (82, 36),
+    "membership gossip vote": (102, 39),
+    "membership vote breaker": (95, 38),
+    "adversary byzantine": (129, 64),
+    "membership commit": (84, 34),
+    "vote commit": (101, 41),
+    "membership gossip vote recovery": (105, 40),
+    "gossip": (81, 33),
+    "membership vote hand_over": (93, 35),
+    "lifeguard gossip vote": (106, 40),
+    "membership mirror": (89, 40),
+    "membership sampling": (93, 45),
+    "membership stake": (95, 39),
+    "membership work": (83, 34),
 }
 # Protocol -> bytes of compiled files that it brings, and bytes of heap for each, as files and frozen.
 SIZES = {
-    "adversary": 3334,
-    "breaker": 2953,
-    "byzantine": 21125,
-    "commit": 9307,
-    "gossip": 9600,
-    "hand_over": 3240,
+    "adversary": 3347,
+    "breaker": 2962,
+    "byzantine": 21049,
+    "commit": 9572,
+    "gossip": 9636,
+    "hand_over": 3349,
     "lifeguard": 5688,
     "membership": 3586,
-    "mirror": 6597,
+    "mirror": 6614,
     "recovery": 6695,
-    "sampling": 3973,
-    "stake": 15826,
-    "vote": 13178,
-    "work": 6221,
+    "sampling": 3951,
+    "stake": 15879,
+    "vote": 13244,
+    "work": 6220,
 }
-FACTORS = (1.42, 0.45)
+FACTORS = (1.40, 0.39)
 # The roster that was measured with, and KiB for each further board.
 ROSTER = 5
 BOARD_KIB = 0.16

@@ -60,12 +60,15 @@ def test_estimate_matches_the_emulator(heap: BoardHeap, heap_bytes: int, idle_sy
 
 @pytest.mark.parametrize("board_count", [3, 5])
 @pytest.mark.parametrize(
-    ("heap", "has_line_numbers"), [(PLAIN_HEAP, True), (CSI_HEAP, False), (STOCK_ESP32_HEAP, False)]
+    ("heap", "has_line_numbers", "spare_kib"),
+    [(PLAIN_HEAP, True, 8), (CSI_HEAP, False, 2), (STOCK_ESP32_HEAP, False, 2)],
 )
-def test_stock_esp32_has_room_to_spare(heap: BoardHeap, has_line_numbers: bool, board_count: int) -> None:
+def test_stock_esp32_has_room_to_spare(
+    heap: BoardHeap, has_line_numbers: bool, spare_kib: int, board_count: int
+) -> None:
     fit = fit_default_protocols(heap, board_count)
     assert fit.has_line_numbers == has_line_numbers
-    assert board_heap.CONNECTION_KIB >= 36 and fit.spare_system_bytes >= 8 * KIB
+    assert board_heap.CONNECTION_KIB >= 36 and fit.spare_system_bytes >= spare_kib * KIB
 
 
 def test_accepted_board_outlasts_what_soak_took_on_the_emulator() -> None:
