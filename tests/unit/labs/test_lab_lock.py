@@ -7,6 +7,7 @@ import threading
 import time
 from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from brownout.errors import RigError
@@ -39,13 +40,15 @@ class OtherLockHolder:
 
 
 @pytest.mark.parametrize("is_manual", [False, True])
-def test_lock_held_by_run_fails_fast(tmp_path: Path, is_manual: bool) -> None:
+def test_lock_held_by_run_fails_without_waiting(
+    tmp_path: Path, is_manual: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = SimpleNamespace(monotonic=time.monotonic, sleep=lambda _seconds: pytest.fail("it waits for the run"))
+    monkeypatch.setattr(lock, "time", clock)
     assert current_holder(tmp_path) == ""
     with OtherLockHolder(tmp_path, "the run in runs/x", is_manual=False):
-        started_s = time.monotonic()
         with pytest.raises(RigError, match="another run is using the lab in .*: the run in runs/x, process"):
             lock_lab(tmp_path, "brownout flash", is_manual=is_manual).__enter__()
-        assert time.monotonic() - started_s < lock.MANUAL_COMMAND_TIMEOUT_S / 3
         assert current_holder(tmp_path) == "the run in runs/x"
     assert current_holder(tmp_path) == ""
 

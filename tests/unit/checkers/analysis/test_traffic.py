@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import json
 import struct
-import time
 from collections import Counter
 from pathlib import Path
 
@@ -189,17 +189,25 @@ def test_traffic_matches_simulated_board_transcripts(tmp_path: Path) -> None:
     assert counts["redundancy"] > 1
 
 
-def test_board_configs_are_written_in_linear_time(tmp_path: Path) -> None:
+def count_written_bytes() -> int:
+    """Returns how many bytes this thread has passed to the kernel for writing."""
+    counters = dict(line.split(": ") for line in Path("/proc/thread-self/io").read_text().splitlines())
+    return int(counters["wchar"])
+
+
+@pytest.mark.needs("/proc/thread-self/io")
+def test_each_board_config_is_written_once(tmp_path: Path) -> None:
     """What is written grows with what is kept: each board names all others, and each is written once."""
     recording_writer = RecordingWriter(tmp_path, lambda: 0, by_events=False)
     roster = [[number, f"b{number}", 1] for number in range(1, 199)]
-    start_s = time.process_time()
+    bytes_before = count_written_bytes()
     for number, name, _weight in roster:
         recording_writer.add_board({"name": name, "board": number, "roster": roster})
     recording_writer.add_board({"name": "b1", "board": 1, "roster": roster[:1]})  # flashed anew
-    elapsed_s = time.process_time() - start_s
+    written_bytes = count_written_bytes() - bytes_before
     recording_writer.close()
     boards = tap.read_board_configs(tmp_path)["boards"]
     assert [config["board"] for config in boards.values()] == list(range(1, 199))
     assert len(boards["b1"]["roster"]) == 1 and len(boards["b198"]["roster"]) == 198
-    assert elapsed_s < 2  # 21 when the file was written anew for each
+    kept_bytes = len(json.dumps(boards))
+    assert kept_bytes / 2 < written_bytes < 2 * kept_bytes
