@@ -135,6 +135,7 @@ class MockTruth:
         """Boot, join and catch-up of each fault that cut the power. Returns (figure, recorded ms, true ms) for each."""
         comparisons = []
         outages = {outage.fault: outage for outage in self.figures.run.outages}
+        wifi_boards = {board["name"] for board in self.figures.run.plan.boards if board["mesh"] != "serial"}
         for row in (row for row in self.figures.fault_rows(()) if row["boot"]):
             returns = [c for c in outages[row["fault"]].changes if c.resource == "power" and not c.is_taken]
             boots_ms, starts = [], []
@@ -146,13 +147,19 @@ class MockTruth:
                 boots_ms.append((starts[-1]["loaded_ns"] - powered_ns) / 1e6)
             # The mock knows when its own delays ended. The rest of the loading, and the connection, come after them.
             bound_ms = row["dated_within_ms"]["boot"] + CLOCK_SLACK_MS
-            join_ms = max((start["joined_ns"] - start["loaded_ns"]) / 1e6 for start in starts)
             assert max(boots_ms) - bound_ms <= row["boot"]["ms"] <= max(boots_ms) + AFTER_DELAY_MS, (row, boots_ms)
-            assert abs(row["join"]["ms"] - join_ms) <= AFTER_DELAY_MS, (row, join_ms)
-            comparisons += [("boot", row["boot"]["ms"], max(boots_ms)), ("join", row["join"]["ms"], join_ms)]
+            comparisons.append(("boot", row["boot"]["ms"], max(boots_ms)))
+            # A board that has only a cable joins no network, and has its link as soon as it has loaded.
+            wifi_starts = [start for start in starts if start["board"] in wifi_boards]
+            if wifi_starts:
+                join_ms = max((start["joined_ns"] - start["loaded_ns"]) / 1e6 for start in wifi_starts)
+                assert abs(row["join"]["ms"] - join_ms) <= AFTER_DELAY_MS, (row, join_ms)
+                comparisons.append(("join", row["join"]["ms"], join_ms))
+            else:
+                assert row["join"] is None, row
             # The mock knows when the catch-up began: when the last of these boards had its network.
             if (catch_up := row["catch_up"]["log"]) and catch_up["ms"]:
-                joined_ns = max(start["joined_ns"] for start in starts)
+                joined_ns = max(start["joined_ns" if start in wifi_starts else "loaded_ns"] for start in starts)
                 end_ns = self.figures.run.timeline.recovered_ns(outages[row["fault"]]) + catch_up["ms"] * 1e6
                 assert abs(catch_up["ms"] - (end_ns - joined_ns) / 1e6) <= AFTER_DELAY_MS, row
                 comparisons.append(("catch-up", catch_up["ms"], (end_ns - joined_ns) / 1e6))
