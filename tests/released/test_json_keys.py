@@ -18,6 +18,16 @@ def mask_drawn_kinds(paths):
     return {re.sub(r"^\.acted\.\w+$", ".acted.*", path) for path in paths if path}
 
 
+def drop_counts_of_uncertain_samples(paths):
+    """In every release, a summary of samples has `uncertain` only if it has such a sample."""
+    summaries = {path.removesuffix(".p50") for path in paths if path.endswith(".p50")}
+    return paths - {f"{summary}.uncertain" for summary in summaries}
+
+
+def list_promised_keys(recorded_paths):
+    return drop_counts_of_uncertain_samples(mask_drawn_kinds(recorded_paths.split("|")))
+
+
 @pytest.mark.parametrize(
     "group",
     [
@@ -34,7 +44,7 @@ def test_documents_keep_released_keys(group, tmp_path):
         f"{release}, {document}: {path}"
         for release, groups in RELEASED_KEYS.items()
         for document, paths in groups.get(group, {}).items()
-        for path in sorted(mask_drawn_kinds(paths.split("|")) - mask_drawn_kinds(keys.get(document, ())))
+        for path in sorted(list_promised_keys(paths) - mask_drawn_kinds(keys.get(document, ())))
     ]
     assert len(RELEASED_KEYS) >= 2 and not missing, "\n".join(missing)
 

@@ -228,6 +228,7 @@ class Truth:
                         "causes": observation.causes[fault_id],
                         "stops": fault_id in observation.stopping,
                         "is_healed": is_healed,
+                        "is_proven": "proven" in stages and "unproven" not in stages,
                         "boots": boots,
                         "slow_joins": [boot["cut_off_until"] for boot in boots if "cut_off_until" in boot],
                         "switched_on": {
@@ -635,6 +636,8 @@ class Truth:
     def first_suspicions(self):
         times = []
         for fault in self.faults if "membership" in self.protocols else ():
+            if not fault["is_proven"]:  # it is not judged, and so gives no sample
+                continue
             cases = self.wrong_views(fault, False)
             times += [
                 pick([time for name, time in cases if name == subject], 0) for subject in {name for name, _ in cases}

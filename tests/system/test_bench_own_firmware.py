@@ -17,7 +17,7 @@ pytestmark = pytest.mark.system
 # The bug -> the check that finds it, and what that says.
 FINDINGS = {
     "keep-alive-0": ("comes back", "dead connection"),
-    "gives-up-at-boot": ("comes back", "whose port refused it"),
+    "gives-up-at-boot": ("comes back", "it booted before its broker"),
     "subscribes-once": ("still listens", "without a subscription"),
 }
 CAMPAIGN = """
