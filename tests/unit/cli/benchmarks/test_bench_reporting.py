@@ -23,4 +23,6 @@ def test_tripled_run_has_triple_counts(tmp_path: Path, run_folder: Callable[[str
     assert len(after["faults"]) == 3 * len(before["faults"])
     for name in ("precommit_to_decision_ms", "operation_put_ms", "spread_ms"):
         assert after["metrics"][name]["count"] == 3 * before["metrics"][name]["count"]
-        assert after["metrics"][name]["median"] == pytest.approx(before["metrics"][name]["median"])
+        # A time between two boards depends on the estimate of their clocks, which takes all of a run into account.
+        error_ms = before["metrics"][name].get("error_ms", 0.001)
+        assert after["metrics"][name]["median"] == pytest.approx(before["metrics"][name]["median"], abs=error_ms)
