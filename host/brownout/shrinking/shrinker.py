@@ -147,6 +147,9 @@ class StepShrinker:
             self._remove_boards()
             self._heal_links()
             self._move_waits()
+        # The list may still have thousands of steps, and even to prepare a trial for each of them would take long.
+        if self._trials.is_exhausted:
+            return
         self._shorten_waits()
         self._simplify_steps()
         self._heal_idle_links()
@@ -218,7 +221,7 @@ class StepShrinker:
         )
         for find_sort in sorters:
             for sort, _count in Counter(filter(None, map(find_sort, self._steps))).most_common():
-                if len(self._steps) > FEW_STEPS:
+                if len(self._steps) > FEW_STEPS and not self._trials.is_exhausted:
                     self._try_steps(step for step in self._steps if find_sort(step) != sort)
                     self._join_waits()
         self._remove_idle_steps()
@@ -340,7 +343,7 @@ class StepShrinker:
     def _move_waits(self) -> None:
         """The time of a wait may be needed, but just as well as a part of the wait before it, or after it."""
         index = 0
-        while len(pair := self._list_waits()[index : index + 2]) == 2:
+        while not self._trials.is_exhausted and len(pair := self._list_waits()[index : index + 2]) == 2:
             for kept, moved in (pair, pair[::-1]):
                 longer = _add_waits(kept, moved)
                 if self._try_steps(longer if step is kept else step for step in self._steps if step is not moved):
