@@ -274,7 +274,7 @@ MISPLACED_LABELS = """(() => {
     ("bug", "labels"),
     [
         ("lock-not-persisted", ("precommitted A", "cut: b2", "booted with no lock")),
-        ("quorum-of-the-living", ("split: b1 b5 / b2 b3 b4", "prevoted A", "prevote for A")),
+        ("quorum-of-the-living", ("split: b1 b5 / b2 b3 b4", "decided A at height")),
         ("stale-read", ("clients", "put k0", "get k0", "no value")),
         (
             "idle-voter-never-polls",

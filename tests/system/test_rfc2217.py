@@ -67,7 +67,7 @@ def test_network_port_flashes_talks_and_reconnects(bench: NamespaceBench, rig: R
         console_result = run_brownout("console", "b1", "--exec", program, "--rig", rig.source)
         assert console_result.stdout.split()[1:] == ["42"], console_result
         doctor_result = run_brownout("rig", "doctor", "--rig", rig.source)
-        assert f"skipped board b1         {URL} on east; the port is there" in doctor_result.stdout, doctor_result
+        assert f"ok      board b1         {URL} on east" in doctor_result.stdout, doctor_result
         lab = BenchLab(rig)
         try:
             assert lab.wait_for_ports(["b1", "b2"]) == []
