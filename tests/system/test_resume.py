@@ -150,6 +150,8 @@ def test_million_events_are_resumed_in_flat_memory(bench, tmp_path):
                 file.writelines(islice(cycle(lines), added_count))
             figures.append(measure_resume(night))
         run_brownout("heal", str(night.folder), code=0)
+    # It is the bench's last run, and unfinished, so the next test's --resume would go on with it.
+    shutil.rmtree(night.folder)
     print(figures)
     assert figures[1][2] < 1.3 * figures[0][2]
 
