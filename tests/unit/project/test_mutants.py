@@ -163,7 +163,10 @@ def test_hung_mutant_search_is_reported_as_error() -> None:
 )
 def test_minority_down_exposes_liveness_bug(name: str, check: str, tmp_path: Path) -> None:
     firmware = mutants.copy_firmware_with_mutant(mutants.read_mutant(name), tmp_path / "firmware")
-    command = [sys.executable, "-m", "brownout", "run", "minority-down", "--rig", "sim", "--seed", "1", "--json"]
+    # Voters that notice an absent proposer seldom need their timeout, and only a search finds that it is missing.
+    campaign = tmp_path / "minority-down.toml"
+    campaign.write_text(resources.bundled_campaigns()["minority-down"].read_text() + "[timing]\nnotice_absence = 0\n")
+    command = [sys.executable, "-m", "brownout", "run", str(campaign), "--rig", "sim", "--seed", "1", "--json"]
     command += ["--firmware", str(firmware), "--out", str(tmp_path / "runs")]
     verdict = json.loads(subprocess.run(command, capture_output=True, text=True, timeout=300, check=False).stdout)
     assert check in [row["name"] for row in verdict["checks"] if row["verdict"] == "invalid"]
