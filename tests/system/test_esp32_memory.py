@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from brownout.cli import main
 from brownout.hardware.flashing.build import build_firmware
-from brownout.hardware.flashing.heap_needs import required_heap_kib
+from brownout.hardware.flashing.heap_needs import NEEDS, required_heap_kib
 from brownout.history.consoles.tracebacks import TracebackFinder
 from brownout.history.folder import load_history
 from brownout.util import resources
@@ -174,6 +174,21 @@ def rig_file(tmp_path: Path) -> Path:
 def run_campaign(campaign: str, rig_file: Path, *extra_args: str) -> int:
     runs_dir = str(rig_file.parent / "runs")
     return main(["run", campaign, "--rig", str(rig_file), "--seed", "1", "--out", runs_dir, "--json", *extra_args])
+
+
+def test_board_that_an_earlier_release_accepted_runs_with_a_warning(
+    rig_file: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The firmware is said to have grown by so much that the board, which has not changed, is now too small for it.
+    files_kib, frozen_kib = NEEDS["membership gossip vote"]
+    monkeypatch.setitem(NEEDS, "membership gossip vote", (files_kib + 20, frozen_kib))
+    campaign_file = rig_file.with_name("campaign.toml")
+    campaign_file.write_text('[campaign]\nname = "short"\nduration_s = 2.0\nvoters = 3\nboards = 3\n')
+    runs_dir = str(rig_file.parent / "runs")
+    main(["run", str(campaign_file), "--rig", str(rig_file), "--seed", "1", "--out", runs_dir])
+    output = capsys.readouterr()
+    assert "b1, b2, b3: may run out of memory under load" in output.out + output.err
+    assert list(Path(runs_dir).glob("*/verdict.json"))
 
 
 @pytest.mark.long

@@ -153,6 +153,9 @@ class OpenRig:
         if tight_boards := [result.board for result in results if not result.line_numbers]:
             note = f"{', '.join(tight_boards)}: short of memory, so the firmware's tracebacks have no line numbers"
             options.get("progress", quiet)(note, 1, 1)
+        if short_boards := [result.board for result in results if result.may_run_out_of_memory]:
+            note = f"{', '.join(short_boards)}: may run out of memory under load; fewer protocols would need less"
+            options.get("progress", quiet)(note, 1, 1)
         raise_if_flash_failed(results)
         return results
 

@@ -105,11 +105,13 @@ class HeapFit:
     """How the firmware fits a board.
 
     has_line_numbers: False if the board is so tight that its modules should be built without them.
-    spare_system_bytes: what an ESP32 on Wi-Fi keeps beyond the needs of its connection; None for other boards.
+    spare_system_bytes: what an ESP32 on Wi-Fi keeps beyond the needs of its connection, if it keeps that much.
+    may_run_out: the board has too little memory, and is accepted only because earlier releases accepted it.
     """
 
     has_line_numbers: bool
     spare_system_bytes: int | None
+    may_run_out: bool = False
 
 
 # ESP32_GENERIC with its radio on. It is MicroPython 1.27 with Wi-Fi CSI, which stock images have from 1.29 on.
@@ -143,12 +145,14 @@ def require_enough_heap(
     mqtt_settings: Mapping[str, Any] | None = None,
     *,
     has_recorder: bool = True,
+    tolerated_kib: int = 0,
 ) -> HeapFit:
     """Returns how the firmware fits. Raises RigError, with the numbers and what to try, if the board would run out.
 
     releases: (the release frozen into the board's image or "", the release to run).
     mqtt_settings: the board's settings for its connection to the broker.
     has_recorder: whether the board records its inputs for a replay.
+    tolerated_kib: the heap that a board with the firmware in files may lack without being refused.
     """
     frozen_release, target_release = releases
     frozen = bool(frozen_release) and frozen_release == target_release
@@ -169,17 +173,19 @@ def require_enough_heap(
             kib = files_kib - round(LINE_NUMBERS_FRACTION * max(0, files_kib - frozen_kib))
         return heap.scale_to_word_size(kib + (0 if shares_system_memory else tls_kib))
 
-    def free_system_bytes(frozen: bool, has_line_numbers: bool = False) -> int:
+    def free_system_bytes(frozen: bool, has_line_numbers: bool = False, waived_kib: int = 0) -> int:
         # The heap grows only for what the board holds under load, which is less than the estimate with its margin.
         unused_kib = SPARE_KIB - LOAD_KIB + (0 if has_recorder else RECORDER_KIB)
-        held_kib = required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(unused_kib)
+        held_kib = required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(unused_kib + waived_kib)
         return heap.free_system_bytes(held_kib * 1024, is_divided=not tls_kib)
 
-    def has_enough_memory(frozen: bool, has_line_numbers: bool = False, spare_kib: int = 0) -> bool:
-        if required_kib(frozen, has_line_numbers) > heap.size_kib:
+    def has_enough_memory(
+        frozen: bool, has_line_numbers: bool = False, spare_kib: int = 0, waived_kib: int = 0
+    ) -> bool:
+        if required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(waived_kib) > heap.size_kib:
             return False
         demand_kib = reserved_kib + heap.scale_to_word_size(spare_kib)
-        return not shares_system_memory or free_system_bytes(frozen, has_line_numbers) >= demand_kib * 1024
+        return not shares_system_memory or free_system_bytes(frozen, has_line_numbers, waived_kib) >= demand_kib * 1024
 
     if has_enough_memory(frozen):
         is_comfortable = has_enough_memory(frozen, has_line_numbers=True, spare_kib=COMFORTABLE_SPARE_KIB)
@@ -188,6 +194,8 @@ def require_enough_heap(
         if not shares_system_memory:
             return HeapFit(has_line_numbers, None)
         return HeapFit(has_line_numbers, free_system_bytes(frozen, has_line_numbers) - reserved_kib * 1024)
+    if not frozen and has_enough_memory(frozen, waived_kib=tolerated_kib):
+        return HeapFit(has_line_numbers=heap.uses_romfs, spare_system_bytes=None, may_run_out=True)
     remedies = ["fewer protocols", "another board"]
     if shares_system_memory:
         remedies.insert(1, 'its cable instead of Wi-Fi (mesh = "serial")')

@@ -41,6 +41,7 @@ from .flash_program import (
     REMOVE_JOURNAL_CODE,
     WRITE_FILES_CODE,
 )
+from .heap_needs import heap_growth_kib
 from .ownership import (
     CONFIG_FILE,
     LEGACY_CA_FILE,
@@ -104,6 +105,7 @@ class FlashResult:
     duration_s: float = 0.0
     error: str | None = None
     line_numbers: bool = True  # False if they were left out of the modules, because the board is short of memory
+    may_run_out_of_memory: bool = False  # it has a little less than its protocols need, and was flashed all the same
 
 
 def build_config_file(config: Mapping[str, Any]) -> FirmwareFile:
@@ -321,16 +323,18 @@ class FlashSession:
     def _fit_firmware_to_heap(self, estimate_heap_kib: HeapEstimator, reset: bool) -> None:
         """Refuses a board with too little memory, and leaves the line numbers out for one that has only just enough."""
         config = self.target.config
+        protocols = config.get("protocols", DEFAULT_PROTOCOLS)
         try:
             fit = require_enough_heap(
                 self.target.board,
                 self.heap,
                 estimate_heap_kib,
-                config.get("protocols", DEFAULT_PROTOCOLS),
+                protocols,
                 len(config["roster"]),
                 (self.result.frozen, self.target.firmware.release),
                 config.get("mqtt"),
                 has_recorder=bool(config.get("flight")),
+                tolerated_kib=heap_growth_kib(protocols),
             )
         except RigError as error:
             if self.heap.system_regions and not self.target.is_freshly_reset:
@@ -339,6 +343,7 @@ class FlashSession:
                 raise HeapHeldError(str(error)) from error
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise
+        self.result.may_run_out_of_memory = fit.may_run_out
         if not fit.has_line_numbers:
             self.target = replace(self.target, firmware=self.target.firmware.without_line_numbers())
             self.result.line_numbers = False
