@@ -717,8 +717,9 @@ def metrics_page() -> str:
         + markdown_table(("metric", "what is measured, and its unit"), rows)
         + "\nSpread, catch-up and divergence count only running boards, and `residue` only those that run at the end.\n"
         "A board that had an update but has lost it by then counts as never reached.\n"
-        "`first_suspicion_ms` has a sample for each board that a fault puts out of another's reach: the time until\n"
-        "that board is first suspected. So it also includes an isolated board's suspicions of the others.\n"
+        "`first_suspicion_ms` has a sample for each board that a judged fault puts out of another's reach:\n"
+        "the time until that board is first suspected. So it also includes an isolated board's suspicions of the\n"
+        "others.\n"
         "The `stale` shares do not count real reads: they are the share of running boards that still lack a\n"
         "write. `bytes_per_decision` counts a message once for each board that receives it.\n\n"
         "Messages and bytes are those between boards, headers included, from the first boot until the closing\n"
