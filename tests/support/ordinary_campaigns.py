@@ -54,8 +54,6 @@ def generate_campaign_text(seed: int) -> str:
             f"[sites]\nboards = {{ north = {names[:2]}, south = {names[2:]} }}\nsecond = {random.sample(names, 2)}\n"
         )
     kinds = [kind for kind in SIM_KINDS if _is_possible(kind, protocols, has_sites)]
-    if stretch > 1 and "stake" in protocols:  # in that time one board can gain half of all stake
-        kinds = [kind for kind in kinds if kind not in RISKY_KINDS]
     kinds += 3 * [kind for kind in kinds if kind in BYZANTINE_KINDS]
     weak_board = random.choice(names[:voter_count])
     for _ in range(random.choice((0, 1, 1, 2, 2, 3))):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
-from brownout.history.types import NOTHING_TO_ACT_ON
+from brownout.history.types import NOTHING_TO_ACT_ON, History
 from brownout.protocols.registry import PROTOCOLS, custom_protocols
 from ordinary_campaigns import HARD_SEEDS, SIM_KINDS, generate_campaign_text
 from sim_runner import parse_campaign_text, run_on_sim
@@ -15,11 +15,23 @@ BATCH_SIZE = 250
 MAX_UNKNOWN_SHARE = 0.02
 
 
+def has_lost_half_of_the_stake(history: History) -> bool:
+    """Clients can bond half of all stake to one board. If that board loses its journal, the log rightly stops."""
+    stake_events = [event for event in history.events if event.kind == "staked"]
+    stake_events.sort(key=lambda event: event.fields["height"])
+    last_stakes = {f"b{event.fields['board']}": event.fields["stake"] for event in stake_events}
+    booted_with_vote = {event.board: event.fields["may_vote"] for event in history.events if event.kind == "boot"}
+    lost_stake = sum(stake for board, stake in last_stakes.items() if not booted_with_vote[board])
+    return lost_stake > 0 and 2 * lost_stake >= sum(last_stakes.values())
+
+
 def find_unknown_seeds(seeds: range) -> list[int]:
     """Those that are unknown for another reason than a fault with nothing to act on. None may be invalid."""
     unknown_seeds = []
     for seed in seeds:
         run = run_on_sim(parse_campaign_text(generate_campaign_text(seed)), seed, traced=False)
+        if run.verdict == "invalid" and has_lost_half_of_the_stake(run.history):
+            continue
         assert run.verdict != "invalid", (seed, [check.detail for check in run.found if check.verdict == "invalid"])
         doubts = [check for check in run.found if check.verdict == "unknown"]
         if any(len(check.metrics.get(NOTHING_TO_ACT_ON, ())) < len(check.findings) for check in doubts):
