@@ -12,7 +12,7 @@ from ..config.faults.kinds import DAMAGED_FIRST
 from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check, Operation
 from ..protocols.operations import LOG_OPERATIONS
-from ..util.plurals import format_count
+from ..util.plurals import format_count, inflect
 from .analysis.boots import Boot
 from .analysis.run import VOTE_KINDS, Run
 from .evidence import Findings, operation
@@ -131,10 +131,11 @@ def _report_lost_majority(run: Run, findings: Findings) -> None:
     lost_writes = writes_lost_from_height(run.acknowledged(LOG_OPERATIONS), height)
     findings.metrics |= {"recoverable_below_height": height, "operations_lost": len(lost_writes)}
     log_holders = sorted(board for board in run.boots if run.next_height(board) == height)
+    journals = inflect(len(ineligible_boards), "its journal", "their journals")
+    know = inflect(len(log_holders), "knows", "know")
     summary = (
-        f"{', '.join(sorted(ineligible_boards))} lost their journals, and the rest lack a majority:"
-        " nothing can be decided any"
-        f" more; {', '.join(log_holders)} still know the log below height {height}"
+        f"{', '.join(sorted(ineligible_boards))} lost {journals}, and the rest lack a majority:"
+        f" nothing can be decided any more; {', '.join(log_holders)} still {know} the log below height {height}"
     )
     if lost_writes:
         first_lost_text = (

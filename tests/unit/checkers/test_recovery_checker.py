@@ -118,7 +118,7 @@ def test_majority_loss_lists_lost_operations() -> None:
     check = recovery_result(builder)
     assert check.verdict == Verdict.INVALID
     assert "b1, b2 lost their journals" in check.detail
-    assert "b3 still know the log below height 3" in check.detail
+    assert "b3 still knows the log below height 3" in check.detail
     assert "1 acknowledged operation is lost, put other = 'c' at height 3 first" in check.detail
     assert [(entry["key"], entry["value"], entry["note"]) for entry in check.evidence] == [("other", "c", "lost")]
     assert check.metrics["operations_lost"] == 1
@@ -132,6 +132,12 @@ def test_majority_loss_is_invalid_without_data_loss() -> None:
     check = recovery_result(builder)
     assert check.verdict == Verdict.INVALID
     assert "which is everything that was acknowledged" in check.detail
+
+
+def test_one_lost_journal_is_named_in_the_singular() -> None:
+    builder = build_run_with_one_put(voter_count=2)
+    builder.cut_power("f01", "b1", journal=1, kind="wipe")
+    assert "b1 lost its journal, and the rest lack a majority" in recovery_result(builder).detail
 
 
 def test_minority_loss_is_valid() -> None:
