@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 from brownout.checkers import check_history
+from brownout.checkers.analysis.anomalies import RUNAWAY_CLOCK
 from brownout.checkers.analysis.fault_summary import pick_headline_figures
 from brownout.checkers.streaming import judge, stored
 from brownout.checkers.streaming.stored import judge_in_pieces
@@ -49,10 +50,19 @@ for_s = 2
 
 def list_differences(whole, pieced):
     has_losses = "lost with every journal" in json.dumps(whole["checks"])
+    # Two events prove that a clock runs away. A piece takes the earlier of them from what it still holds.
+    clock_proofs = tuple(
+        f".metrics.anomalies.found.{index}.{part}"
+        for index, anomaly in enumerate(whole["metrics"]["anomalies"]["found"])
+        if anomaly["kind"] == RUNAWAY_CLOCK
+        for part in ("detail", "evidence.0.")
+    )
     return [
         difference
         for difference in iter_differences(whole, pieced)
-        if not DEPENDS_ON_CUTS.search(difference[0]) and not (has_losses and "durability.detail" in difference[0])
+        if not DEPENDS_ON_CUTS.search(difference[0])
+        and not (has_losses and "durability.detail" in difference[0])
+        and not difference[0].startswith(clock_proofs)
     ]
 
 
