@@ -3,7 +3,9 @@
 This is part of the check `answers`. One request may be lost on any real network. So the rule is broken only by a
 silence that goes on: for `progress_within_s`, at least half of the requests that were owed an answer got none. Requests
 are counted for each board, for each kind of operation, and for each kind at each board, so that reads cannot hide lost
-writes, nor sound boards a silent one. The reasons for refusals are for the protocols' models to judge.
+writes, nor sound boards a silent one. Where boards pass requests on, each kind is also counted for the board that it is
+passed on to, which may be deaf to its peers and yet serve its own clients. The reasons for refusals are for the
+protocols' models to judge.
 
 The simulator loses nothing without a fault, so there a board must not drop requests even now and then.
 """
@@ -39,7 +41,27 @@ MIN_WAIT_NS = 1_000_000_000  # a client that gives up sooner has not shown that 
 PROMPT_ANSWER_NS = 300_000_000  # a board that answers a second try so soon had dropped the first, and was not slow
 DROPS_WINDOW_NS = 60_000_000_000
 MAX_REQUESTS_PER_S = 50  # of all clients; a chip may drop some of a higher load
-Group = tuple[str, str, str]  # model, board, kind of operation; the last two are empty for "any"
+
+
+class Group(NamedTuple):
+    """Requests that are counted together. An empty field stands for "any"."""
+
+    model: str
+    board: str = ""  # the first that the client asked
+    operation: str = ""
+    peer: str = ""  # another board, which that one needs for its answer
+
+
+def _list_groups(model: ProtocolModel, operation: Operation) -> list[Group]:
+    board, kind = _first_board(operation), operation.operation
+    groups = [Group(model.name, board, kind), Group(model.name, operation=kind), Group(model.name, board)]
+    if model.passes_requests_on and (needs := model.find_needs(operation)):
+        groups += [Group(model.name, operation=kind, peer=peer) for peer in sorted(set(needs.boards) - {board})]
+    return groups
+
+
+def _first_board(operation: Operation) -> str:
+    return operation.tried[0] if operation.tried else operation.board
 
 
 @dataclass(frozen=True)
@@ -110,12 +132,7 @@ class _SilenceWatch:
         self._is_lossless = run.manifest.rung == "sim" and not has_own_links
 
     def follow(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
-        board = operation.tried[0] if operation.tried else operation.board
-        groups = [
-            (model.name, board, operation.operation),
-            (model.name, "", operation.operation),
-            (model.name, board, ""),
-        ]
+        board, groups = _first_board(operation), _list_groups(model, operation)
         is_from_first_board = answerer(operation) == board and not model.passes_requests_on
         if model.is_served(operation) and model.is_queued(operation):
             self._served_ns[model.name] = ended_ns
@@ -129,7 +146,7 @@ class _SilenceWatch:
             is_silent = self._is_unanswered(model, operation, board, ended_ns)
         if is_silent and self._was_owed(model, operation, board, ended_ns):
             for group in groups:
-                self._note_silence(group, operation, ended_ns)
+                self._note_silence(model, group, operation, ended_ns)
 
     def follow_probes(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
         """Clients avoid a board that was silent, and send it a copy of a request now and then, until it serves one.
@@ -142,7 +159,7 @@ class _SilenceWatch:
         for _at_ns, board in operation.repeated:
             is_owed = self._was_owed(model, operation, board, ended_ns, ATTEMPT_NS)
             if is_owed and not self._was_slow_lately(model, operation, board, self._timeout_ns):
-                self._note_silence((model.name, board, ""), operation, ended_ns)
+                self._note_silence(model, Group(model.name, board), operation, ended_ns)
 
     def look_for_drop(self, model: ProtocolModel, operation: Operation, ended_ns: int) -> None:
         """In the closing examination, where all is calm, one dropped request is too many. Under load, a few are."""
@@ -163,7 +180,8 @@ class _SilenceWatch:
             return
         recent = [drop for drop in self._drops.get(model.name, ()) if ended_ns - drop.invoked_ns < DROPS_WINDOW_NS]
         # A stall may lose many requests. They count as one, unless the board has served another in between.
-        if recent and not (is_closing or self._has_served(board, "", recent[-1].invoked_ns, operation.invoked_ns)):
+        group = Group(model.name, board)
+        if recent and not (is_closing or self._has_served(model, group, recent[-1].invoked_ns, operation.invoked_ns)):
             return
         drops = self._drops[model.name] = (*recent[1 - MIN_UNANSWERED :], operation)
         if is_closing or (len(drops) >= MIN_UNANSWERED and not self._is_load_high(calm_from_ns, ended_ns)):
@@ -207,32 +225,37 @@ class _SilenceWatch:
         needs = model.find_needs(operation)
         return needs is not None and bool(needs.share or needs.boards) and operation.invoked_ns - any_ns <= wait_ns
 
-    def _note_silence(self, group: Group, operation: Operation, ended_ns: int) -> None:
+    def _note_silence(self, model: ProtocolModel, group: Group, operation: Operation, ended_ns: int) -> None:
         silence = self._silences[group] = self._silences.get(group, Silence(())).after_silence(operation)
         examples, limit_ns = silence.examples, self._run.progress_ns
         from_ns = examples[0].invoked_ns
         if silence.unanswered_count < MIN_UNANSWERED or self._has_reported:
             return
-        _, board, name = group
+        _, board, name, peer = group
         end_ns = self._run.timeline.find_deadline_ns(from_ns, limit_ns, ())
         if operation.invoked_ns < end_ns - ATTEMPT_NS or self._is_load_high(from_ns, ended_ns):
             return
-        if self._has_served(board, name, operation.invoked_ns, end_ns):  # it has worked again just in time
+        if self._has_served(model, group, operation.invoked_ns, end_ns):  # it has worked again just in time
             return
         self._has_reported = True
+        requests = f"{name} requests".strip() + (f" that needed {peer}" if peer else "")
         self._findings.wrong(
             f"{board or 'the boards'} did not serve {silence.unanswered_count} of {silence.request_count}"
-            f" {name + ' ' if name else ''}requests from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)},"
+            f" {requests} from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)},"
             f" although no fault kept {'it' if board else 'them'} from that; the limit is {limit_ns / 1e9:g} s",
             *examples,
             causes=[deadline(end_ns - limit_ns, limit_ns)],
             kind=FindingKind.REFUSAL,
         )
 
-    def _has_served(self, board: str, name: str, from_ns: int, until_ns: int) -> bool:
-        """Whether that board served that kind of request in that period. Either is empty for any."""
+    def _has_served(self, model: ProtocolModel, group: Group, from_ns: int, until_ns: int) -> bool:
+        """Whether a request of that group was served in that period."""
         first, last = (bisect_right(self._served, at_ns, key=end_time_ns) for at_ns in (from_ns, until_ns))
-        return any(board in ("", one.answered) and name in ("", one.operation) for one in self._served[first:last])
+        served = [one for one in self._served[first:last] if group.operation in ("", one.operation)]
+        if group.peer:
+            # A client whose first try failed may have gone to the peer itself, so only first tries count.
+            return any(len(one.tried) <= 1 and group in _list_groups(model, one) for one in served)
+        return any(group.board in ("", one.answered) for one in served)
 
     @cached_property
     def _served(self) -> list[Operation]:

@@ -27,7 +27,7 @@ INDISTINGUISHABLE = {
     "commit-transfer-refusal-other-down": "a coordinator's slots may all wait for the board that is down",
     "work-post-silence-.*": "a post takes seconds, in which its client asks the other boards too",
     "work-post-refusal-(rebooted|long-run)": "enough posts were waiting to fill half a queue",
-    "work-deafness-(rebooted|long-run)": "blocks are found by luck, and a client waits longer than the harm lasts",
+    "sampling-choose-silence-other-down": "one key is decided, and the board tells it to no client until late",
     "sampling-deafness-other-down": "a poll among four boards needs them all, so sound ones decide nothing either",
     "sampling-deafness-long-run": "all keys were decided before the harm began, so the board has nothing left to hear",
 }
@@ -45,6 +45,7 @@ QUICK_CASES = (
     "mirror-assign-lost-write-between",
     "vote-put-refusal-other-down",
     "commit-balance-refusal-other-down",
+    "commit-deafness-between",
 )
 CUT_CASES = [name for name in CASES if re.fullmatch(r"(membership|gossip|vote)-.*long-run", name)]
 QUICK_CUT_CASES = ("membership-keeps-dead-long-run", "gossip-read-stale-answer-long-run", "gossip-deafness-long-run")
