@@ -171,7 +171,10 @@ def test_no_list_of_steps_convicts_sound_code(tmp_path, name, seed):
     random = Random(seed)
     for _ in range(20 if name == "lease" else 4):
         run = run_on_sim(replace(campaign, steps=draw_sublist(campaign.steps, random)))
-        assert [(check.name, check.detail) for check in run.found if check.verdict != "valid"] == []
+        for check in run.found:
+            # A list may keep a power cut and lose the steps that made it possible. That is rightly a doubt.
+            has_idle_cut = check.name == "order" and "never struck" in check.detail
+            assert check.verdict == ("unknown" if has_idle_cut else "valid"), (check.name, check.detail)
 
 
 @pytest.mark.parametrize("off_ms", [0, 300])
