@@ -220,6 +220,7 @@ def test_planned_restart_is_cheaper_than_crash(tmp_path: Path) -> None:
     table = restart_campaign(None, "hand over")
     for fault in table.values["fault"]:
         fault |= {"select": "proposer", "when": "proposal in flight"}
+    table.values["timing"] = {"notice_absence": 0}  # so that a crash always costs the proposer's timeout
     simulated = run_on_sim(parse_campaign(table), 3)
     assert simulated.verdict == "valid", simulated.document["checks"]
     crash, planned = measure_failovers(simulated.history)
