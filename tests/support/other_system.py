@@ -14,6 +14,7 @@ import mmap
 import multiprocessing.context
 import os
 import select
+import shutil
 import signal
 import socket
 import subprocess
@@ -73,6 +74,9 @@ def imitate_system(system: str) -> None:
     if system == "win32":
         sys.modules.update(dict.fromkeys(MODULES_NOT_ON_WINDOWS))
         del multiprocessing.context._concrete_contexts["fork"]
+        # When shutil is imported, it chooses how to remove folders. From Python 3.13 on, Linux's way needs O_NONBLOCK.
+        os.supports_dir_fd.clear()
+        importlib.reload(shutil)
 
 
 if __name__ == "__main__":
