@@ -187,7 +187,6 @@ def test_cache_build_adds_flash_wait_time(program_image: bytes, tmp_path: Path) 
     assert uncached == uncached_repeat != cached
 
 
-@pytest.mark.long
 @pytest.mark.needs(COMPILER)
 def test_traceback_on_chip_makes_run_invalid(tmp_path: Path) -> None:
     """Here without MicroPython: the program says what that says of an error, and nothing of a boot."""

@@ -313,7 +313,6 @@ class TestComparisonWithUncutBoots:
 
     pytestmark = pytest.mark.needs(COMPILER)
 
-    @pytest.mark.repeats(keep=1)
     @pytest.mark.parametrize("behaviour", [*KEEPER_BEHAVIOURS, "DEFAULTS"])
     @pytest.mark.parametrize(
         ("store", "depth"), [("TWO", 1), *(pytest.param(store, 2, marks=pytest.mark.long) for store in ("TWO", "LOG"))]

@@ -41,7 +41,6 @@ class BareBench:
         }
 
 
-@pytest.mark.long
 def test_setup_is_taken_back_after_a_failure_and_by_removal(tmp_path, monkeypatch):
     with NamespaceBench(tmp_path, {"east": ["b1", "b2"]}, bare=True, computers=["b2"]) as bench:
         bare = BareBench(bench)
@@ -68,7 +67,6 @@ def test_setup_is_taken_back_after_a_failure_and_by_removal(tmp_path, monkeypatc
         assert not (tmp_path / "gateways/b2/bin/micropython").exists()
 
 
-@pytest.mark.long
 def test_boards_get_an_address_outside_the_vpn(tmp_path):
     with NamespaceBench(tmp_path, {"east": ["b1"]}, bare=True) as bench:
         bare = BareBench(bench)

@@ -84,7 +84,6 @@ def test_default_campaign_tells_sound_from_faulty(tmp_path, monkeypatch, bug):
         assert any(reason in finding["detail"] for finding in checks[check_name]["findings"]), failures
 
 
-@pytest.mark.long
 def test_split_of_boards_that_use_no_broker_is_refused(tmp_path):
     (tmp_path / "main.py").write_text("import time\nwhile True:\n    print('alive')\n    time.sleep(0.2)\n")
     (tmp_path / "split.toml").write_text(

@@ -337,7 +337,6 @@ def test_crash_at_a_peers_power_cut_is_not_blamed_on_files(tmp_path):
     assert "catch it and connect again" in row["detail"]
 
 
-@pytest.mark.long
 def test_no_test_message_goes_to_a_topic_on_which_another_board_reports(tmp_path, monkeypatch):
     (tmp_path / "remote.py").write_text(LOG_IN + r"while True: link.write(b'\x30\x06\0\3set7'), time.sleep(1)")
     assert accept_defaults(tmp_path, monkeypatch, LOG_IN + SWITCH, "--program", "remote.py").returncode == 0
@@ -444,7 +443,6 @@ def test_portal_is_followed_to_its_own_name(tmp_path, monkeypatch, redirect):
     assert "`files` has wifi.txt" in result.stderr
 
 
-@pytest.mark.long
 def test_crash_of_a_single_board_that_never_prints_is_found(tmp_path, monkeypatch):
     source = "import machine, time\nhand = machine.Pin(2, machine.Pin.OUT)\n"
     source += "while True: hand(not hand()), time.sleep(1), 1 / (time.ticks_ms() < 10**8)"

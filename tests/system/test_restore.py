@@ -50,7 +50,6 @@ def request_until_answered(
     return answers[0][1], answers[0][2]
 
 
-@pytest.mark.long
 def test_restore_recovers_backup_and_discards_later_writes(shell: CliSession) -> None:
     shell.run("flash")
     writer = make_command_client(shell, 1)

@@ -72,7 +72,6 @@ def test_search_finds_the_loss_in_an_erase(tmp_path: Path) -> None:
     assert "power cuts" in run_brownout("check", str(run_folder), folder=tmp_path, code=1).stdout
 
 
-@pytest.mark.long
 def test_sound_program_is_searched_with_a_broker(tmp_path: Path) -> None:
     check, _ = run_campaign(tmp_path, "sound {host} {port}")
     assert (check["verdict"], check["tested"]) == ("valid", True)

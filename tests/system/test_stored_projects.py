@@ -32,7 +32,6 @@ def write_files(folder, files):
         (folder / name).write_text(text, encoding="utf-8")
 
 
-@pytest.mark.long
 def test_bundle_can_be_shrunk_without_the_project(tmp_path):
     here, there = tmp_path / "here", tmp_path / "there"
     files = {"app/main.py": BOOTS_ONCE, "app/secrets.py": "KEY = 1", "app/env/pyvenv.cfg": "", "app/env/lib/a.py": ""}

@@ -288,7 +288,8 @@ def test_night_has_same_mishaps_whole_and_in_pieces(checks, verdict, tmp_path):
         assert pieces[key] == whole[key]
 
 
-@pytest.mark.long
+@pytest.mark.rest
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("checks", ["", LENIENT], ids=["strict", "lenient"])
 def test_news_name_each_mishap_at_once(checks, tmp_path):
 

@@ -102,7 +102,7 @@ def test_every_command_that_takes_a_run_is_tried_and_documented():
     assert named == {*EXECUTING, "heal", "--firmware RUN"}
 
 
-@pytest.mark.repeats(keep=1)
+@pytest.mark.repeats(keep=3)
 @pytest.mark.rest
 @pytest.mark.parametrize("state", ["judged", "unjudged", "long", "long and unjudged", "names its campaign"])
 def test_showing_a_run_executes_nothing(state, foreign_run, tmp_path, monkeypatch):

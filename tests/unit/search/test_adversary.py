@@ -156,7 +156,6 @@ def test_find_shrinks_to_a_campaign_that_tells_the_bug_from_its_twin(tmp_path, n
     assert mended.returncode == 0, mended.stdout
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("rounds", "violated"), [(1, ()), (10**9, ("liveness",))])
 def test_storm_of_messages_ends_the_run_as_a_finding(tmp_path, rounds, violated):
     (tmp_path / "echo.py").write_text(ECHO_SOURCE.replace("ROUNDS", str(rounds)), encoding="utf-8")

@@ -115,7 +115,6 @@ def search_totals(search: ExplorationResult) -> tuple[int, int, list[int], list[
     return search.tried, search.calls, violations, sorted(seed_result.seed for seed_result in search.unknown)
 
 
-@pytest.mark.long
 def test_parallel_and_dask_searches_match_serial(tmp_path: Path) -> None:
     from distributed import LocalCluster  # as long to import as all the rest, and all workers import this file
 

@@ -204,7 +204,6 @@ def test_script_for_slower_boards_stretches_no_fault_of_a_built_in_protocol(tmp_
         assert not has_longer_faults(without_drift, original)
 
 
-@pytest.mark.long
 def test_failure_that_steps_cannot_show_stays_a_campaign_of_faults(tmp_path):
     pause = '{ kind = "pause", select = ["b1"], at_s = 0.3, for_s = 0.5 }'
     result = shrink(run_on_sim(write_campaign(tmp_path, "guard", format_text("guard", [pause], 2), BUG="suspicion")))

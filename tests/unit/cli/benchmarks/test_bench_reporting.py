@@ -11,7 +11,7 @@ from brownout.checkers.analysis.run_metrics import analyse_run
 from brownout.cli.benchmarks.reporting import write_repeated_run
 
 
-@pytest.mark.long
+@pytest.mark.rest
 def test_tripled_run_has_triple_counts(tmp_path: Path, run_folder: Callable[[str, Path], Path]) -> None:
     original = run_folder("chips", tmp_path)
     with RunDatabase(original) as database:

@@ -52,7 +52,7 @@ def small_averaging():
     return replace(read_campaign(EXAMPLES["averaging"] / "averaging.toml"), learners=0)
 
 
-@pytest.mark.long
+@pytest.mark.rest
 def test_run_without_clients_calibrates_the_simulator(tmp_path):
     slow_rig = replace(SIM_RIG, place=replace(SIM_RIG.place, latency="uniform", latency_ms=(6.0, 10.0)))
     folder = run(small_averaging(), slow_rig, 1, tmp_path).folder
