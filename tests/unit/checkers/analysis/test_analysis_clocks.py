@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import time
 from collections.abc import Iterable
 from itertools import combinations
 from pathlib import Path
@@ -22,6 +21,7 @@ from brownout.history.types import BOOT_TIMES_KEY, BoardEvent, History, Operatio
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
 from eventful_runs import write_run_folder
+from executed_lines import count_executed_lines
 from hypothesis import given
 from hypothesis import strategies as st
 from thoroughness import quick_or_long
@@ -171,10 +171,10 @@ def test_difference_p_value_matches_permutation_test(before: list[int], after: l
 def test_large_group_difference_is_fast_and_consistent() -> None:
     rng = random.Random(7)
     before, after = ([rng.gauss(mean, 1) for _ in range(50)] for mean in (0.0, 0.4))
-    start_s = time.process_time()
-    exact = compare_medians(before, after)
+    with count_executed_lines() as line_counts:
+        exact = compare_medians(before, after)
+    assert line_counts.total() < 100_000  # to draw permutations would take millions
     approximate = compare_medians(before * 20, after * 20)
-    assert time.process_time() - start_s < 2  # drawing took as long for each metric
     assert exact is not None and exact.is_exact and approximate is not None and not approximate.is_exact
     assert approximate.chance < exact.chance < 0.2
     assert exact.low < approximate.low < approximate.shift < approximate.high < exact.high

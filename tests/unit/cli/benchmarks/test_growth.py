@@ -6,12 +6,9 @@ Counted are the lines of Python that run, which no busy machine changes.
 from __future__ import annotations
 
 import json
-import sys
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from types import CodeType, FrameType
+from types import CodeType
 from typing import Any
 
 import pytest
@@ -27,6 +24,7 @@ from brownout.consistency.workloads import MODELS
 from brownout.history.folder import load_history
 from brownout.history.types import Operation, Outcome
 from brownout.runner import run
+from executed_lines import count_executed_lines
 
 SCALE_FACTOR = 3
 MAX_TOTAL_GROWTH = 3.2  # of all lines
@@ -49,24 +47,6 @@ select = "proposer"
 at_s = 1.0
 for_s = 0.5
 """
-
-
-@contextmanager
-def count_executed_lines() -> Iterator[Counter[CodeType]]:
-    """How many lines of each function run meanwhile."""
-    line_counts: Counter[CodeType] = Counter()
-
-    def trace_line(frame: FrameType, event: str, _argument: Any) -> Callable[..., Any]:
-        if event == "line":
-            line_counts[frame.f_code] += 1
-        return trace_line
-
-    previous_tracer = sys.gettrace()
-    sys.settrace(lambda *_: trace_line)
-    try:
-        yield line_counts
-    finally:
-        sys.settrace(previous_tracer)
 
 
 def assert_linear_growth(small_counts: Counter[CodeType], large_counts: Counter[CodeType]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from decimal import Decimal
 from fractions import Fraction
 from typing import Any
@@ -11,6 +10,7 @@ import edn_format
 import pytest
 from brownout.consistency.linearizability import edn
 from brownout.consistency.linearizability.edn import EdnAtom, EdnError, parse_values
+from executed_lines import count_executed_lines
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 from thoroughness import quick_or_long
@@ -143,7 +143,6 @@ def test_syntax_error_reports_position(text: str, position: int, message: str) -
     "text", ["[" * 5_000_000, '"' + "a" * 20_000_000 + '"', "#a " * 5_000_000, '"' + "\\" * 9_999_999]
 )
 def test_oversized_input_is_rejected_quickly(text: str) -> None:
-    started = time.process_time()
-    with pytest.raises(EdnError):
+    with pytest.raises(EdnError), count_executed_lines() as line_counts:
         list(parse_values(text))
-    assert time.process_time() - started < 1
+    assert line_counts.total() < 10_000  # far fewer than the text has tokens or escapes

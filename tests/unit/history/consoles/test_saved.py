@@ -6,7 +6,6 @@ import bz2
 import gzip
 import json
 import lzma
-import time
 import zlib
 from collections.abc import Callable
 from pathlib import Path
@@ -168,11 +167,10 @@ def test_log_may_mix_timestamped_and_plain_lines(tmp_path: Path) -> None:
 @pytest.mark.rest
 @pytest.mark.parametrize("repeated", [" ", "\t", "1", "assert", "fault ", "last "])
 def test_long_lines_take_linear_time(repeated: str, tmp_path: Path) -> None:
+    """This takes about a second. In quadratic time, each block of lines would take minutes, and the test time out."""
     line = repeated * (40_000 // len(repeated))
-    (tmp_path / "mill.log").write_text(f"{line}x\nreset reason: {line}{{\nassert failed: {line}x\n")
-    started_s = time.process_time()
-    assert analyse_console_log(tmp_path / "mill.log").line_count == 3
-    assert time.process_time() - started_s < 3  # quadratic time would be minutes
+    (tmp_path / "mill.log").write_text(f"{line}x\nreset reason: {line}{{\nassert failed: {line}x\n" * 20)
+    assert analyse_console_log(tmp_path / "mill.log").line_count == 60
 
 
 def unchanged_bytes(data: bytes) -> bytes:
