@@ -116,3 +116,30 @@ def test_virtual_board_names_its_callers_too(tmp_path):
     (run_folder,) = (tmp_path / "runs").iterdir()
     calls = [event for event in load_history(run_folder).events if event.kind == "called_web"]
     assert {name for call in calls for name in call.fields["tasks"]} == {"poll", "send", "report#1"}
+
+
+# Each thread asks for the station's state, the way to the internet and the date, which all come from the lab's files.
+THREADS_PROGRAM = """import _thread, network, socket, time
+wlan = network.WLAN(network.STA_IF)
+wlan.active(True)
+wlan.connect("home", "example")
+while not wlan.isconnected():
+    time.sleep(0.1)
+def ask():
+    while wlan.isconnected() and socket.getaddrinfo("collector.example", 80) and time.time() < 1000:
+        pass
+    print("wrong answer")
+for _ in range(3):
+    _thread.start_new_thread(ask, ())
+while True:
+    print("tick")
+    time.sleep(0.5)
+"""
+
+
+@pytest.mark.system
+def test_threads_of_a_virtual_board_may_use_the_network_at_once(tmp_path):
+    run_program(tmp_path, THREADS_PROGRAM, faults="", rig="virtual", duration_s=3)
+    (log_file,) = tmp_path.glob("runs/*/serial/b1.log")
+    log = log_file.read_text()
+    assert "tick" in log and "Error" not in log and "wrong answer" not in log, log

@@ -10,7 +10,7 @@ from micropython import const
 from utime import sleep_us, ticks_cpu  # noqa: F401
 from wrapping_ticks import ticks_add, ticks_us, to_ticks_ms  # noqa: F401
 
-from . import chip, host_files, host_time, keep, require_int, rest, settings, stepped, timers
+from . import chip, host_files, host_time, keep, read_lab_file, require_int, rest, settings, stepped, timers
 from .old_stamps import ticks_diff  # noqa: F401
 from .stack import check_stack
 
@@ -22,11 +22,8 @@ _steps_file = host_files.open(settings["clock_file"], "rb")
 
 def _read_stepped_time_ns():
     """The host's time, with all the steps that faults have given this board."""
-    data = b""
-    while not data:  # another thread may read in between
-        _steps_file.seek(0)
-        data = _steps_file.read(8)
-    return host_time.time_ns() + 1000000 * struct.unpack("<q", data)[0]
+    (steps_ms,) = struct.unpack("<q", read_lab_file(_steps_file))
+    return host_time.time_ns() + 1000000 * steps_ms
 
 
 def set_time(seconds):

@@ -11,7 +11,7 @@ import struct
 
 import brownout_rom
 
-from . import chip, host_files, host_time, keep, rest, settings, surroundings, timers, world
+from . import chip, host_files, host_time, keep, read_lab_file, rest, settings, surroundings, timers, world
 
 IDLE, JOINING, JOINED, GAVE_UP = range(4)
 JOIN_MS = 800  # with DHCP
@@ -27,14 +27,12 @@ _access_point = host_files.open(settings["wifi_file"], "rb")
 
 def read_last_outage():
     """When the access point last went, and when it came back (0: it has not), in the interpreter's ticks."""
-    _access_point.seek(0)
-    return struct.unpack("<QQ", _access_point.read(16))
+    return struct.unpack_from("<QQ", read_lab_file(_access_point))
 
 
 def has_uplink():
     """Whether the router is there, and reaches the internet. Only for a call that needs it, since the lab is told."""
-    _access_point.seek(16)
-    is_offline = _access_point.read(1) == b"\1"
+    is_offline = read_lab_file(_access_point)[16] == 1
     if is_offline:
         brownout_rom.power.write("misses uplink\n")
     return not (is_offline or is_access_point_gone())
