@@ -29,6 +29,16 @@ def count_gaps_ms(history, requests, statuses, from_ns, until_ns):
     return max(end_ns - start_ns for start_ns, end_ns in gaps_ns) / 1e6, max(0, *waits_ns) / 1e6
 
 
+def count_aftermath_gap_ms(history, requests, statuses, healed_ns):
+    """Returns the longest time without an answer in the five seconds after a fault, or until the next one."""
+    fault_starts_ns = [record.at_ns for record in history.faults if str(record.stage) == "planned"]
+    load_end_ns = max(request.finished_ns or request.invoked_ns for request in requests)
+    until_ns = min(healed_ns + 5 * 10**9, load_end_ns, *(at_ns for at_ns in fault_starts_ns if at_ns > healed_ns))
+    answers_ns = sorted(request.finished_ns for request in requests if request.status in statuses)
+    moments_ns = [healed_ns, *(at_ns for at_ns in answers_ns if healed_ns < at_ns < until_ns), until_ns]
+    return max(later_ns - earlier_ns for earlier_ns, later_ns in pairwise(moments_ns)) / 1e6
+
+
 def assert_downtimes_are_counted(history, names=WRITES):
     """names: the operations that show service. Returns (figure, at least, at most) for each fault, in ms."""
     requests = [operation for operation in history.operations if operation.operation in names]
@@ -39,6 +49,7 @@ def assert_downtimes_are_counted(history, names=WRITES):
         at_ns = {str(record.stage): record.at_ns for record in history.faults if record.id == row["fault"]}
         # The fault began between its first two records, and had ended by its last.
         at_most_ms, _ = count_gaps_ms(history, requests, statuses, at_ns["planned"], at_ns["healed"])
+        at_most_ms = max(at_most_ms, count_aftermath_gap_ms(history, requests, statuses, at_ns["healed"]))
         _, at_least_ms = count_gaps_ms(history, requests, statuses, at_ns["applied"], at_ns["applied"])
         figure = row["during"]["outage"]["log"] or {"ms": 0}
         # A request may have waited at a board that could not answer, which only the error has to cover.

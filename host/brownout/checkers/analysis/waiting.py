@@ -209,7 +209,21 @@ class Waits:
         latest_end_ns = max(beginning.latest_ns, end.latest_ns)
         sure_return_ns = self._find_first_answer_ns(latest_end_ns) or self.find_return_ns(latest_end_ns)
         longest_ms = self._measure_longest_gap_ms(beginning.earliest_ns, max(sure_return_ns, aftermath_end_ns))
+
+        # A load may end with requests to boards that never serve, such as followers. If service had returned before,
+        # that does not show that it has gone again, and so gives no lower bound.
+        has_returned = self._find_first_answer_ns(latest_end_ns) is not None
+        if downtime.is_unfinished and has_returned and self._is_last_outage_in_doubt():
+            downtime = downtime._replace(is_unfinished=False)
         return downtime.with_bounds(shortest_ms, longest_ms)
+
+    def _is_last_outage_in_doubt(self) -> bool:
+        """Whether a board might have served during all of the last outage."""
+        if self._reach is None:
+            return False
+        start_ns, end_ns = self._whole_outages_ns[-1]
+        evidence = self._evidence[bisect_left(self._evidence, start_ns, key=itemgetter(0)) :]
+        return self._reach.find_sure_part(evidence, self._find_usual_latency_ns(start_ns, end_ns)) is None
 
     def iter_notable_outages(self, from_ns: int, until_ns: int) -> Iterator[tuple[int, Duration]]:
         """(its beginning, its length) for each outage that began in that period, and surely was no ordinary wait.

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from random import Random
 from statistics import median
+from types import SimpleNamespace
 
 import pytest
 from brownout import load_campaign
+from brownout.checkers.analysis.downtime import ServiceReach
 from brownout.checkers.analysis.figures import measure_run
+from brownout.checkers.analysis.timeline import Period
 from brownout.checkers.analysis.waiting import Request, Waits
 from brownout.config.campaign.fit import with_duration
+from brownout.history.fault_dates import Dated
 from counted_downtime import assert_downtimes_are_counted
 from register_nodes import write_node_campaign
 from sim_runner import parse_campaign_text, run_on_sim
@@ -65,6 +70,31 @@ def test_request_long_after_a_fault_is_not_its_downtime(asked_s, downtime_ms):
     request = Request(asked_s * 10**9, (asked_s + 5) * 10**9, True, False, "put")
     downtime = Waits([request]).measure_downtime(10**9, 2 * 10**9)
     assert (downtime and downtime.ms) == downtime_ms
+
+
+@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("has_leader_failed", [False, True])
+def test_service_that_has_returned_is_not_lost_again_by_asking_only_followers(has_leader_failed, seed):
+    """Only b1 ever serves. After the fault it does so for a while, and the load ends with refusals."""
+    random = Random(seed)
+    last_boards = ["b2", "b3", *random.choices(["b2", "b3"], k=random.randint(4, 12))]
+    if has_leader_failed:
+        last_boards.insert(random.randrange(len(last_boards)), "b1")
+    served_count = random.randint(15, 30)
+    requests = []
+    for index, board in enumerate(["b1"] * served_count + last_boards):
+        sent_ns, is_served = index * 10**8, index < served_count
+        answered_ns = sent_ns + 10**7
+        request = Request(sent_ns, answered_ns, is_served, not is_served, "put", tries=((sent_ns, board),))
+        requests.append(request._replace(served_try_ns=sent_ns if is_served else None))
+    end_ns = requests[-1].until_ns
+    all_running = Period(0, end_ns, frozenset(("b1", "b2", "b3")), ())
+    timeline = SimpleNamespace(periods_between=lambda *_span: [all_running])
+    waits = Waits(requests, reach=ServiceReach(timeline, end_ns))
+
+    downtime = waits.measure_fault_downtime(Dated.exactly(5 * 10**8), Dated.exactly(10**9), end_ns)
+    assert downtime.is_unfinished == has_leader_failed
+    assert has_leader_failed or downtime.ms - downtime.error_ms <= 0, "there may have been no downtime at all"
 
 
 def repeat_fault(fault, rate, seed):
