@@ -75,6 +75,7 @@ class Patience:
         self._overdue: list[_Attempt] = []
         self._quickest_s: float | None = None
         self._slow_check_count = 0
+        self._last_well_ns = 0  # when it last ran a command quickly, with no attempt overdue
 
     def stretch(self, limit_s: float) -> float:
         """limit_s: the limit for a gateway at full speed."""
@@ -164,7 +165,8 @@ class Patience:
     def _note_overdue(self, attempt: _Attempt, usual_s: float) -> None:
         if attempt not in self._overdue:
             self._overdue.append(attempt)
-        self._begin_trouble(attempt.started_ns)
+        # An attempt may have hung on a dead connection for minutes, while the gateway served others on a new one.
+        self._begin_trouble(max(attempt.started_ns, self._last_well_ns))
         self._note_speed(self._measure_s(attempt), usual_s, starts_process=False)
 
     def _note_speed(self, duration_s: float, usual_s: float, *, starts_process: bool) -> None:
@@ -173,6 +175,7 @@ class Patience:
             self.slowness = min(self.slowness, duration_s / QUICK_S)
             if self._is_quick(duration_s) and not self._overdue:
                 self.in_trouble_since_ns, self._slow_check_count = None, 0
+                self._last_well_ns = self.clock.now_ns()
             self._quickest_s = min(duration_s, self._quickest_s or duration_s)
         self.slowness = min(MAX_SLOWNESS, max(1.0, self.slowness, duration_s / usual_s))
 

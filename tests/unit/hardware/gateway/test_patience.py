@@ -1,6 +1,7 @@
 """Brownout waits for a weak gateway instead of adding to its load, and still names one that is gone."""
 
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 import pytest
@@ -165,3 +166,26 @@ def test_gateway_that_stays_slow_is_used_again(machine, gateway):
         gateway.check_speed()
         troubles.append(gateway.patience.in_trouble_since_ns is not None)
     assert troubles == [True] * (patience.MAX_SLOW_CHECKS - 1) + [False] * 2
+
+
+@on_machine
+def test_trouble_begins_no_earlier_than_the_last_quick_answer(machine, gateway):
+    """An attempt hangs on a connection that has died, while others are answered on a new one."""
+    clock = machine.clock
+
+    def hang(limit_s):
+        with suppress(patience.OverdueError):
+            gateway.patience.attempt("a lost command", lambda: clock.sleep(limit_s + 2), limit_s, lambda: False)
+
+    for seed in range(10):
+        random = Random(seed)
+        limit_s, started_ns = random.uniform(10, 90), clock.now_ns()
+        clock.start(partial(hang, limit_s), "hangs")
+        clock.sleep(random.uniform(0, limit_s - 5))
+        gateway.run(["true"])
+        answered_ns = clock.now_ns()
+        clock.sleep(limit_s + 1 - (answered_ns - started_ns) / 1e9)
+        assert gateway.patience.in_trouble_since_ns == answered_ns, seed
+        clock.sleep(2)
+        gateway.check_speed()
+        assert gateway.patience.in_trouble_since_ns is None, seed
