@@ -22,7 +22,7 @@ def demo(tmp_path_factory):
     """A recorded run on virtual boards, whose second fault is a split."""
     folder = tmp_path_factory.mktemp("demo")
     with tarfile.open(Path(__file__).parents[3] / "released/data/5567d7b/run-demo-1.tar.gz") as tar:
-        tar.extractall(folder)
+        tar.extractall(folder, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
     return load_history(next(folder.iterdir()))
 
 
