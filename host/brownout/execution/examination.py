@@ -161,7 +161,9 @@ class ClosingExamination:
             return False
         self._watch.survey_lab()
         calm_since_ns = self._watch.calm_since_ns()
-        return self._watch.error is not None or self._workload.now_ns() - calm_since_ns >= limit_s * 1e9
+        if self._watch.error is not None or self._watch.is_calm_overdue(from_ns + round(limit_s * 1e9)):
+            return True
+        return self._workload.now_ns() - calm_since_ns >= limit_s * 1e9
 
     def _wait_for_voters(self) -> None:
         from_ns, limit_s = self._workload.now_ns(), max(self._progress_s, self._converge_s)

@@ -134,6 +134,11 @@ class MishapWatch:
         self.look()
         return max(self._last_stall_ns, self._boards.last_change_ns) if self.is_calm else self._testbed.now_ns()
 
+    def is_calm_overdue(self, due_ns: int) -> bool:
+        """Whether mishaps have put off a deadline for too long. Each may be short, and yet they may never end."""
+        # One mishap may use up the patience, and the run may then go on without that gateway. So this waits twice.
+        return self._task is not None and self._has_waited_enough(due_ns + self._patience_ns)
+
     def last_stall_ns(self) -> int:
         """When Brownout was last unable to hear the boards; now, if it still is."""
         self.look()

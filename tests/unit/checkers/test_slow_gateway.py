@@ -20,10 +20,14 @@ from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.config.campaign.fit import slow_down_campaign
 from brownout.config.campaign.message_rate import LESS_LOAD_ADVICE
 from brownout.config.campaign.planner import plan
+from brownout.execution.mishap_watch import MIN_PATIENCE_S
 from brownout.execution.session import RunSession
 from brownout.history.finding_kinds import Remedy
 from brownout.history.folder import RunFolder, load_history
 from brownout.history.path_delays import PATH_DELAYS_KEY, PathDelay
+from brownout.history.types import InfrastructureFailure
+from brownout.labs.bench.outages import PROXY_LABEL
+from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.on_gateway.path_probe import PROXY_AND_BROKER, SERIAL_AGENT
 from long_campaigns import cut_at_random
 from patched_firmware import copy_firmware_with_bug
@@ -208,3 +212,31 @@ def test_figure_is_marked_with_the_causes_that_matter(from_s, ms, causes):
     assert (duration.touched_by, duration.is_uncertain) == (causes, bool(causes))
     assert Duration.from_json(duration.to_json()) == duration
     assert summarise_durations([duration, Duration(1)]).get("touched_by", {}) == dict.fromkeys(causes, 1)
+
+
+class StutteringTestbed(SlowTestbed):
+    """Its proxy is also known to stand still for one second in every `period_ns`, from the start of the slowness."""
+
+    period_ns = SECOND
+
+    def describe_surroundings(self):
+        facts = super().describe_surroundings()
+        starts_ns = range(int(self._slowness.at_s * SECOND), self.now_ns() - SECOND, self.period_ns)
+        standstills = [InfrastructureFailure(PROXY_LABEL, "at a standstill", at, at + SECOND) for at in starts_ns]
+        assert self.now_ns() < 3600 * SECOND, "the run does not end"
+        return {**facts, "surroundings": [*facts.get("surroundings", ()), *map(asdict, standstills)]}
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("seed", range(quick_or_long(2, 10)))
+def test_run_ends_although_its_proxy_keeps_standing_still(seed):
+    """No message arrives any more, and no pause between two standstills is as long as a deadline."""
+    random = Random(seed)
+    run_plan = make_plan(CAMPAIGN.format(duration_s=6), seed)
+    testbed = StutteringTestbed(run_plan, Slowness(PROXY_AND_BROKER, 10**7, at_s=random.uniform(1, 6)))
+    testbed.period_ns = round(random.uniform(1.02, 1.9) * SECOND)
+    recorder = InMemoryRunRecorder(run_plan)
+    RunSession(run_plan, SIM_RIG, recorder, testbed).run()
+    history = recorder.history()
+    assert history.manifest["examination"]["failures"] and overall_verdict(run_checks(history)) == "unknown"
+    assert 2 * MIN_PATIENCE_S < testbed.now_ns() / SECOND < 3 * MIN_PATIENCE_S
