@@ -136,6 +136,7 @@ class ClosingExamination:
         )
         self._idle_slots: list[ClientSlot] = []
         self._failures: list[Failure] = []
+        self._put_off_ns = self._put_off_until_ns = 0  # for how long and until when mishaps have put off deadlines
         self._leader_only: list[str] = []  # operations that one board serves for all
         self.is_brief, self.seed = workload.plan.is_brief, plan.seed
         self.wiped_boards = roles.wiped_boards.difference(cluster.lost_boards)
@@ -160,10 +161,14 @@ class ClosingExamination:
         if self._workload.now_ns() - from_ns < limit_s * 1e9:
             return False
         self._watch.survey_lab()
-        calm_since_ns = self._watch.calm_since_ns()
-        if self._watch.error is not None or self._watch.is_calm_overdue(from_ns + round(limit_s * 1e9)):
+        calm_since_ns, now_ns = self._watch.calm_since_ns(), self._workload.now_ns()
+        if self._watch.error is not None or now_ns - calm_since_ns >= limit_s * 1e9:
             return True
-        return self._workload.now_ns() - calm_since_ns >= limit_s * 1e9
+
+        # The run's patience is for all steps together. Time in which several of them wait counts once.
+        self._put_off_ns += now_ns - max(from_ns + round(limit_s * 1e9), self._put_off_until_ns)
+        self._put_off_until_ns = now_ns
+        return self._watch.is_calm_overdue(now_ns - self._put_off_ns)
 
     def _wait_for_voters(self) -> None:
         from_ns, limit_s = self._workload.now_ns(), max(self._progress_s, self._converge_s)

@@ -240,3 +240,17 @@ def test_run_ends_although_its_proxy_keeps_standing_still(seed):
     history = recorder.history()
     assert history.manifest["examination"]["failures"] and overall_verdict(run_checks(history)) == "unknown"
     assert 2 * MIN_PATIENCE_S < testbed.now_ns() / SECOND < 3 * MIN_PATIENCE_S
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("seed", range(quick_or_long(2, 10)))
+def test_examination_has_its_patience_once_and_not_for_each_step(seed):
+    """Messages pass for a moment now and then, so the steps succeed one by one."""
+    random = Random(seed)
+    run_plan = make_plan(CAMPAIGN.format(duration_s=6), seed)
+    slowness = Slowness(PROXY_AND_BROKER, random.randint(20_000, 40_000), at_s=5, awake_ms=200)
+    testbed = StutteringTestbed(run_plan, slowness)
+    recorder = InMemoryRunRecorder(run_plan)
+    RunSession(run_plan, SIM_RIG, recorder, testbed).run()
+    assert overall_verdict(run_checks(recorder.history())) == "unknown"
+    assert testbed.now_ns() / SECOND < 4 * MIN_PATIENCE_S
