@@ -140,7 +140,9 @@ def test_sound_firmware_is_never_invalid(tmp_path, program, pause_s, for_s):
         run.wait_for_phase("campaign night")
         with throttled(find_program(own_bench, program), pause_s, for_s):
             completed = run.wait_for_exit(900)
-    assert completed.returncode in (0, 3), completed.stdout + completed.stderr
+    # A broker that stands still for seconds, again and again, may be as good as gone. That is a rig failure.
+    may_be_gone = (program, pause_s, for_s) == ("broker", 3.0, 1000)
+    assert completed.returncode in ((3, 4) if may_be_gone else (0, 3)), completed.stdout + completed.stderr
     document = json.loads((run.run_folder / "verdict.json").read_text())
     assert max(row["worst_ms"] for row in document["metrics"]["bench_delay"]) > 500 * pause_s
     assert pause_s < 0.7 or any("gateway east" in mishap["text"] for mishap in document["mishaps"])

@@ -73,6 +73,7 @@ class MishapWatch:
         self._gateway_outages: list[InfrastructureFailure] = []  # those that are over
         self._gateways_away_ns: dict[str, int] = {}  # gateway -> since when
         self._gateway_seen_away_ns = 0
+        self._broker_away_since_ns: int | None = None
         self._lab_failure: dict[str, Any] = {}
         # What the faults' records have shown.
         self._active_faults: dict[str, FaultRecord] = {}
@@ -273,7 +274,11 @@ class MishapWatch:
         outage = next((failure for failure in reversed(failures) if failure.what == "broker"), None)
         now_ns = self._testbed.now_ns()
         if outage is None or now_ns - outage.until_ns >= BROKER_SLACK_NS:
+            self._broker_away_since_ns = None
             return ""
+        # An outage that begins before the boards have had time to reconnect continues the one before.
+        if self._broker_away_since_ns is None:
+            self._broker_away_since_ns = outage.from_ns
         self._note_stall(outage.from_ns, now_ns)
         brokers = self._testbed.groups.brokers
         if brokers and outage.until_ns - outage.from_ns >= BROKER_RESTART_AFTER_NS and not self._gateways_away_ns:
@@ -284,7 +289,7 @@ class MishapWatch:
                 if not self.has_real_boards and not any(map(self._testbed.has_port, self._testbed.names)):
                     problem = "the broker and all boards ended in mid-run; is the rig still up?"
                     self.error = RigError(problem, definite=False)
-        self._give_up_if_too_long("the broker does not answer", outage.from_ns)
+        self._give_up_if_too_long("the broker does not answer", self._broker_away_since_ns)
         return "the broker does not answer"
 
     def _note_failures(self, failures: Iterable[InfrastructureFailure]) -> list[InfrastructureFailure]:

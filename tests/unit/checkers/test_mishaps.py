@@ -28,6 +28,7 @@ from simulated_mishaps import (
     BOARD_AWAY,
     BOARD_DIES,
     BROKER_RESTART,
+    BROKER_STALL,
     GATEWAY_AWAY,
     HOST_STALL,
     KINDS,
@@ -194,6 +195,17 @@ def test_fault_is_undone_when_its_gateway_returns():
     assert (document["verdict"], document["judged"]["unjudged_faults"]) == ("valid", ["f01"])
     assert [str(record.stage) for record in history.fault_records()["f01"]][-2:] == ["unproven", "healed"]
     assert history.fault_records()["f02"][0].at_ns > 9 * SECOND, "it has waited for the gateway"
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("seed", range(3))
+def test_broker_that_answers_only_for_moments_ends_the_run(seed):
+    random, stalls, at_s = Random(seed), [], 1.0
+    while at_s < 300:
+        stalls.append(Mishap(BROKER_STALL, at_s, random.uniform(3, 20)))
+        at_s += stalls[-1].for_s + random.uniform(0.02, 1)
+    with pytest.raises(RigError, match="the broker does not answer, and the run has waited for 2 min"):
+        simulate_mishaps(make_plan(write_campaign(duration_s=5, voters=1)), *stalls)
 
 
 def test_gateway_that_stays_away_ends_the_run():
