@@ -33,6 +33,7 @@ BACKUP_STATES = {  # a release's folder -> the cluster, height and digest of all
     "5567d7b": (7, 317, "6ddfe1cb6e45f067"),
     "3b08c69": (7, 379, "98f75b653ab14f18"),
     "1f8463e": (7, 373, "688fc559af0f8f85"),
+    "672187d": (7, 384, "33af6bebf9545038"),
 }
 FLASH_STATES = BACKUP_STATES | {"2bcbe19": (10, 336, "980d67110fea7568")}  # its flash images are of another run
 LabCommand = Callable[..., Any]

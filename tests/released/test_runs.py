@@ -20,7 +20,7 @@ pytestmark = pytest.mark.rest
 DATA_FOLDER = Path(__file__).parent / "data"
 RELEASES = (
     *("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d"),
-    *("2bcbe19", "8a2835c", "bdf45a4", "5b28c86", "5567d7b", "3b08c69", "1f8463e"),
+    *("2bcbe19", "8a2835c", "bdf45a4", "5b28c86", "5567d7b", "3b08c69", "1f8463e", "672187d"),
 )
 INVALID_RUNS = ("run-invariant-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
 RESUMED_RUN, UNFINISHED_RUN = "run-resumed-1.tar.gz", "run-unfinished-1.tar.gz"  # both are unknown
@@ -103,6 +103,7 @@ def test_released_protocol_template_passes_its_tests(folder: Path, tmp_path: Pat
         ("5567d7b", "174.6 +3.076"),
         ("3b08c69", "175.6 +3.076"),
         ("1f8463e", "156.7 +3.264"),
+        ("672187d", "156.7 +3.264"),
     ],
 )
 def test_stored_study_is_compared(
