@@ -187,7 +187,8 @@ EVENTS = (
         METRICS,
         "metrics",
         "heap_used:u heap_free:u ticks:u late_1ms:u late_5ms:u late_20ms:u late_100ms:u late_more:u late_worst_ms:u"
-        " received:u sent:u persists:u programs:u erases:u system_least:u system_free:u dropped:u",
+        " received:u sent:u persists:u programs:u erases:u system_least:u system_free:u dropped:u"
+        " journal_bytes:u",  # the last field that fits: the codec writes arrays of up to 23 items
     ),
     (TRAPPED, "trapped", "point:u count:u action:u"),
     (SAFE_MODE, "safe_mode", "reason:t"),
@@ -301,7 +302,8 @@ MAX_SESSIONS = 32
 #   reports only a limited number of these in each boot.
 # event metrics: Periodic figures: memory in bytes, and counts of late timer ticks, messages and flash operations.
 #   `late_1ms` to `late_more` are a histogram of how late the ticks were. `system_free` is the memory that an ESP32 has
-#   left for Wi-Fi, and `system_least` a lower bound on its lowest value since the boot.
+#   left for Wi-Fi, and `system_least` a lower bound on its lowest value since the boot. `journal_bytes` is the
+#   size of the journal's live records.
 # event trapped: The board has reached the point that a `trap` message set.
 # event safe_mode: The firmware has crashed three times in a row, and stays at the MicroPython prompt. `reason` is
 #   the last error.

@@ -31,11 +31,13 @@ from .analysis.waiting import LOG, REFUSALS, find_last_failure_ns
 from .evidence import Findings, deadline
 from .lagging import report_lagging_voters
 from .liveness import SINGLE_BOARD_OPERATIONS, select_writes
+from .missing_votes import report_missing_votes
 from .quorums import QuorumTimeline
 
 WRONG = (
     "although enough voters (usually a majority) were up and connected, waiting requests made no progress for "
-    "`progress_within_s`, or one of these voters did not fetch the log entries that it had missed"
+    "`progress_within_s`, or one of these voters did not fetch the log entries that it had missed, or"
+    " cast hardly any vote for that long"
 )
 EMPTY_BATCH_ID = sha256(codec.pack(schema.BATCH, ([],))).digest()[:8].hex()
 MIN_REPORTED_STALL_NS = 1_000_000_000
@@ -89,6 +91,8 @@ class ProgressChecker:
         )
         if run.has_log:
             report_lagging_voters(run, self._lasting_quorums, findings)
+        if run.has_log and run.has_examination:
+            report_missing_votes(run, self._quorums, findings)
         tested_count, unseen_fault_count = self._count_tested_faults()
         tested_count = findings.count("outages_of_a_minority_checked", tested_count)
         downtime_ns = run.add_up_longest_downtime_ns(LOG)

@@ -281,6 +281,8 @@ class _SilenceWatch:
         # Boards that depend on each other get some time to recover from what came before the request.
         recovery_ns = run.progress_ns // 2 if needs.share else MIN_WAIT_NS
         from_ns = max(run.zero_ns, operation.invoked_ns - age_ns - recovery_ns)
+        if needs.share and not age_ns:
+            from_ns = max(from_ns, self._find_last_service_ns(model, board, operation.invoked_ns - MIN_WAIT_NS))
         if not run.stretches.were_untouched([board], [(HOST, board), (board, HOST)], from_ns, ended_ns):
             return False
         voters = self._find_voters(needs.share, from_ns, ended_ns) if needs.share else frozenset[str]()
@@ -290,6 +292,22 @@ class _SilenceWatch:
         links = set(permutations(boards, 2))
         has_links = not any(map(run.stretches.is_link_poor, links))
         return has_links and run.stretches.were_untouched(boards, links, from_ns, ended_ns)
+
+    def _find_last_service_ns(self, model: ProtocolModel, board: str, by_ns: int) -> int:
+        """When the latest request was sent that this board, with its peers, has served by then at the first try.
+
+        Such an answer shows that the board has recovered, so it needs no more time for that.
+        """
+        for index in reversed(range(bisect_right(self._served, by_ns, key=end_time_ns))):
+            earlier = self._served[index]
+            if end_time_ns(earlier) < by_ns - self._run.progress_ns:
+                break
+            is_first_try = earlier.answered == board and len(earlier.tried) <= 1
+            if is_first_try and earlier.operation in model.operations:
+                needs = model.find_needs(earlier)
+                if needs is not None and needs.share:
+                    return earlier.invoked_ns
+        return -NEVER_NS
 
     def _find_voters(self, share: float, from_ns: int, until_ns: int) -> frozenset[str]:
         """The voters that were connected, if they had more than that share of the weight, or all of it."""

@@ -202,6 +202,7 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
 
 
 def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool) -> list[Line]:
+    from ..output.report.cost_text import describe_spending, list_decay_remarks
     from ..output.report.mishaps import describe_judged_share
     from ..output.story.commands import suggest_remedy
 
@@ -215,6 +216,10 @@ def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool
         if left := check.get("metrics", {}).get(LEFT_STEPS_KEY):
             lines += layout.label("steps", left["detail"], "yellow")
             lines += layout.label("to do", left["remedy"]) if verdict == "valid" else []
+    if costs := document.get("metrics", {}).get("costs"):
+        for remark in list_decay_remarks(costs["decays"]):
+            lines += layout.label("remark", remark, "yellow")
+        lines += layout.label("spent", spent_text) if (spent_text := describe_spending(costs)) else []
     if judged_text := describe_judged_share(document):
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:

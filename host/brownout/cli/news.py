@@ -10,6 +10,7 @@ from typing import Any
 from ..config.campaign.file import Campaign
 from ..output.live.state import describe_waiting_checks
 from ..output.report.convergence import describe_headline_figures
+from ..output.report.cost_text import list_decay_remarks
 from . import series
 
 LABEL_WIDTH = 30
@@ -52,6 +53,8 @@ class NewsPrinter:
                 status if news["is_proven"] else "unproven",
             )
             text = "   ".join(filter(None, parts))
+        elif news["type"] == "decay":
+            text = " ".join(["remark:", *list_decay_remarks(news["decays"])])
         elif news["type"] == "resume":
             text = news["text"]
             self._notify(news, run, "unknown", text)

@@ -30,6 +30,7 @@ from .load.slots import ClientSlot
 from .mishap_watch import MishapWatch
 
 MIN_CLIENTS = 6  # how many boards are examined at a time; in a large cluster, a third of them
+MIN_NIGHT_S = 90.0
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.05, 0.5  # between two requests for the same step
 SETTINGS = ("store_keys", "sessions", "pool", "resend_ms")
 FIXED_BOUNDS = {"store_keys": 64, "sessions": 32, "pool": 64}  # of the first release, which had no settings for them
@@ -139,6 +140,7 @@ class ClosingExamination:
         self._put_off_ns = self._put_off_until_ns = 0  # for how long and until when mishaps have put off deadlines
         self._leader_only: list[str] = []  # operations that one board serves for all
         self.is_brief, self.seed = workload.plan.is_brief, plan.seed
+        self.is_night = plan.duration_s >= MIN_NIGHT_S
         self.wiped_boards = roles.wiped_boards.difference(cluster.lost_boards)
         self.has_converged = False
         lap_s = (len(plan.boards) - 1) * single_board_config(plan.timing).sync_period_ms / 1e3

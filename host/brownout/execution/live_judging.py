@@ -124,7 +124,7 @@ class LiveJudging:
     def _pass_on(self, news: Mapping[str, Any]) -> None:
         if news["type"] == "judged":
             self._judged_s = news["at_s"]
-        elif news["type"] in ("fault", "mishap", "outlook"):
+        elif news["type"] in ("fault", "mishap", "decay", "outlook"):
             if news["at_s"] > self._told_until_s or news["type"] == "outlook":
                 self._on_news(news)
         elif news["check"] not in self._violated_checks:

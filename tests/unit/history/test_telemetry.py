@@ -451,10 +451,10 @@ def test_spare_board_events_are_not_malformed():
     assert telemetry.malformed_summary()["malformed"]["count"] == 1
 
 
-@pytest.mark.parametrize("field_count", [14, 15, 17])
+@pytest.mark.parametrize("field_count", [14, 15, 17, 18])
 def test_metrics_of_earlier_releases_are_padded(field_count: int) -> None:
     ((*_header, fields),) = decode_events(cbor2.dumps([1, 2, 0, 0, schema.METRICS, *[7] * field_count]))
-    assert list(fields.values()) == [7] * field_count + [0] * (17 - field_count)
+    assert list(fields.values()) == [7] * field_count + [0] * (18 - field_count)
     with pytest.raises(EventError, match="with 13 fields"):
         decode_events(cbor2.dumps([1, 2, 0, 0, schema.METRICS, *[7] * 13]))
 

@@ -12,6 +12,7 @@ from ...history.types import FaultStage, History
 from ...protocols.registry import vote_steps_by_event
 from ...protocols.votes import DECISION, HEIGHT_SUBJECT
 from .anomalies import anomaly_metrics
+from .costs import measure_costs
 from .delays import summarise_path_delays
 from .distribution import Duration, summarise_durations
 from .failover import failover_metrics
@@ -75,6 +76,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         "failover": failover_metrics(history, piece.add_up("failovers", failovers)),
         "anomalies": anomaly_metrics(history, run),
         **({"trend": trend} if (trend := measure_trend(figures)) else {}),
+        **({"costs": costs} if (costs := measure_costs(run)) else {}),
         **({"reroutes": reroute_metrics(history)} if StoredPlan.of(history).sites else {}),
         **({"bench_delay": summarise_path_delays(run.path_delays)} if run.path_delays else {}),
         **node_metrics(history),

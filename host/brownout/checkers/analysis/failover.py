@@ -22,7 +22,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from ...config.faults.kinds import kinds_where
+from ...config.faults.kinds import SPARED, kinds_where
 from ...history.manifest import Manifest
 from ...history.stored_plan import StoredPlan
 from ...history.types import BoardEvent, FaultRecord, FaultStage, History, Operation, observed_changes
@@ -78,6 +78,7 @@ def measure_failovers(history: History) -> list[FailOver]:
     if not any(history.received("decided")) and not any(history.received("proposed")):
         return []  # other protocols decide without these events, which must not be taken for a stall
     proposer_fault_ids = {fault["id"] for fault in StoredPlan.of(history).faults if fault.get("select") == "proposer"}
+    proposer_fault_ids -= {record.id for record in history.faults if SPARED in record.evidence}  # these hit another
     answers_ns = log_answer_times_ns(history)
     heights = _HeightIndex(history)
     waits = ClientWaitIndex(history.operations, history.received("submitted"))

@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from ...config.campaign.workload import AFTERMATH_S
-from ...config.faults.kinds import CANDIDATES
+from ...config.faults.kinds import CANDIDATES, SPARED
 from ...history.fault_dates import Dated
 from .board_lives import CONNECTED_KINDS, NEVER_NS
 from .boots import Outage
@@ -42,7 +42,7 @@ from .waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
 DOWNTIMES = {LOG: "log downtime", GOSSIP: "gossip downtime"}
 CATCH_UPS = ("store catch-up", "log catch-up", "own catch-up")
 # These are drawn from the others, or are too long for a table.
-INNER_PARAMETERS = frozenset(("cuts", "draw", "which", CANDIDATES))
+INNER_PARAMETERS = frozenset(("cuts", "draw", "which", CANDIDATES, SPARED))
 
 
 class Case(NamedTuple):

@@ -27,6 +27,8 @@ KIND_METRICS = {
 LATER_METRICS = (
     *("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_cleared_ms", "all_cleared_ms"),
     *("calm_write_ms", "fault_write_ms"),
+    *("calm_messages_per_s", "erases_per_hour", "flash_life_days", "journal_bytes", "journal_fill_share"),
+    *("memory_bytes", "least_free_memory_bytes"),
 )
 MAX_SHOWN_KINDS = 4
 # In a title, these names would say nothing to the reader of a paper.

@@ -13,6 +13,7 @@ from typing import Any
 from ...config.campaign.record_size import fits_in_memory
 from ...history.folder import count_events
 from ...history.integrity import VERDICT, read_verdict
+from .costs import summarise_costs
 from .distribution import Figure, pick_statistic
 from .kind_metrics import summarise_faults
 from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
@@ -39,6 +40,7 @@ def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
         figures[f"failover_{name}_ms"] = _pick_statistic(metrics.get("failover", {}).get(f"{name}_ms", {}), "p50")
 
     figures |= summarise_faults(metrics["faults"], name_main_downtime(metrics))
+    figures |= summarise_costs(metrics.get("costs"))
     return {name: round_figure(figure) for name, figure in figures.items() if figure}
 
 

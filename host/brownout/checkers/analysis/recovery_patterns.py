@@ -8,25 +8,21 @@ unlikely to be chance among all that were looked for. So a plain night shows non
 from __future__ import annotations
 
 import math
-from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from itertools import pairwise
-from statistics import NormalDist, correlation, linear_regression, median
+from statistics import NormalDist, median
 from typing import NamedTuple
 
 from .distribution import UNKNOWN_ERROR, Duration, duration_percentile
 from .fault_series import Case, Series, list_series, merge_kinds
 from .fault_summary import FaultRow
+from .rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
 
 BOARD, DRIFT, STRETCH, LENGTH = "board", "drift", "stretch", "length"  # what a figure can depend on
-MIN_RATIO, MIN_DIFFERENCE_MS = 1.3, 100.0
+MIN_DIFFERENCE_MS = 100.0
 MIN_STRETCH_RATIO = 2.0  # for a part of the night; the figures of any night rise and fall a little
-MIN_GROUP_SIZE = 4
-MAX_CHANCE = 0.02  # that a plain night shows any pattern
 STRETCH_SHARES = (1 / 3, 1 / 4, 1 / 6, 1 / 8)  # of a night's faults
 # A figure may grow or fall with the time and with the length. Stretches overlap so much that several count as one.
 TESTS_PER_CANDIDATE = {BOARD: 1, DRIFT: 2, LENGTH: 2, STRETCH: 1 / 4}
-SPEARMAN_VARIANCE = 1.06  # of a rank correlation after Fisher's transformation, times the count (Fieller, 1957)
 MIN_OUTLIER_RATIO, MAX_OUTLIER_CHANCE = 3.0, 0.01
 MIN_USUAL_CASES, FEW_CASES, FEW_SHARE = 9, 3, 0.1
 
@@ -183,25 +179,9 @@ def _lies_above(longer: Duration, shorter: Duration) -> bool:
 
 
 def _score(candidate: _Candidate) -> float:
-    """By how many standard deviations the figure follows the positions (Spearman's test)."""
     pattern = candidate.pattern
-    positions, ranks = _rank(candidate.positions), _rank([case.duration.ms for case in pattern.series.cases])
-    strength = min(0.999, abs(correlation(positions, ranks)))
-    score = math.atanh(strength) * math.sqrt((len(ranks) - 3) / SPEARMAN_VARIANCE)
-    if pattern.factor not in (DRIFT, STRETCH):
-        return score
-
-    # Neighbouring faults that resemble each other can look like a pattern in time. What the pattern leaves unexplained
-    # shows how much they do, and so how many independent faults they are worth.
-    slope, intercept = linear_regression(positions, ranks)
-    residuals = [rank - slope * position - intercept for position, rank in zip(positions, ranks, strict=True)]
-    resemblance = sum(first * second for first, second in pairwise(residuals)) / (math.hypot(*residuals) ** 2 or 1.0)
-    return score * math.sqrt(min(1.0, (1 - resemblance) / (1 + resemblance)))
-
-
-def _rank(values: Sequence[float]) -> list[float]:
-    ordered = sorted(values)
-    return [(bisect_left(ordered, value) + bisect_right(ordered, value)) / 2 for value in values]
+    times_ms = [case.duration.ms for case in pattern.series.cases]
+    return score_association(candidate.positions, times_ms, are_in_order=pattern.factor in (DRIFT, STRETCH))
 
 
 # A few slow cases.

@@ -15,6 +15,7 @@ from typing import Any
 from ...history.study_folder import FIXED_COLUMNS
 from ...util.renamed_metrics import current_metric_name, former_metric_name
 from .confidence import mean_interval, median_interval, round_significant
+from .costs import measure_costs, summarise_costs
 from .distribution import Duration, Figure, bound_percentile_errors, duration_percentile
 from .earlier_summaries import list_earlier_samples
 from .figures import STALENESS_DELAYS_MS, RunFigures
@@ -75,6 +76,13 @@ METRIC_LABELS = {
     "copies_per_board": "copies of an update received, per board",
     "redundancy": "copies of updates received, per copy that was new",
     "bytes_per_decision": "traffic of the log, bytes per decision",
+    "calm_messages_per_s": "messages sent by the busiest board between faults, per second",
+    "erases_per_hour": "flash erases of the busiest board, per hour",
+    "flash_life_days": "life of a new flash at that rate of erases, days",
+    "journal_bytes": "most data in any board's journal, bytes",
+    "journal_fill_share": "share of its journal that this data takes",
+    "memory_bytes": "most memory in use on any board, bytes",
+    "least_free_memory_bytes": "least free memory on any board, bytes",
     "proposal_to_prevote_ms": "from a proposal to a board's first vote (prevote), ms",
     "prevote_to_precommit_ms": "from a board's first vote to its second (precommit), ms",
     "precommit_to_decision_ms": "from a board's second vote to its decision, ms",
@@ -124,6 +132,7 @@ def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dic
     times["longest_spread_ms"] = duration_percentile(samples["spread_ms"], 100, missing_update_count)
     metrics = {name: Figure(*time) for name, time in times.items() if time} | _summarise_whole_run(figures)
     metrics |= summarise_faults(figures.study_fault_rows, figures.main_downtime)
+    metrics |= summarise_costs(measure_costs(figures.run))
     if traffic:
         is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
         metrics |= {name: _mark(traffic[name], traffic["unknown"]) for name in (*COST_METRICS, *SENT_METRICS)}

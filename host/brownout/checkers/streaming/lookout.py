@@ -31,6 +31,7 @@ from ..analysis.mishaps import STALL_KINDS
 from ..analysis.run import Run
 from ..convergence import last_heard_ns
 from ..second_opinion import run_excusing_surroundings
+from .decay_news import DecayNews
 from .judge import MAX_RESEND_NS, SLACK_NS, PieceCutter
 from .mishap_news import MishapNews
 
@@ -52,6 +53,7 @@ class Lookout(PieceCutter):
         self._reported_checks: set[str] = set()
         self._reported_faults: set[str] = set()
         self._mishap_news = MishapNews()
+        self._decay_news = DecayNews()
 
     @property
     def may_forget(self) -> bool:
@@ -72,7 +74,7 @@ class Lookout(PieceCutter):
         return [row.name for row in self._rows if is_waiting(row) and row.name not in RUN_HEALTH_CHECKS]
 
     def look(self, now_ns: int, knows_surroundings: bool = True) -> list[dict[str, Any]]:
-        """Returns the news: each check's first violation, mishaps, and the figures of each fault that is over.
+        """Returns the news: each check's first violation, mishaps, decays, and the figures of each fault that is over.
 
         knows_surroundings: the manifest lists all delays of host and lab until now, which may excuse the boards.
         """
@@ -108,6 +110,7 @@ class Lookout(PieceCutter):
         news += self._describe_faults(run, is_overdue) if is_complete or is_overdue else ()
         news += self._mishap_news.report(run, checks, is_final=is_settled or is_overdue)
         if is_settled or is_overdue:
+            news += self._decay_news.report(run)
             self._totals |= {name: total for name, total in run.piece.totals.items() if name.startswith(STATE_PREFIX)}
             self.judged_until_ns = until_ns
             self._forget_before(full_run, until_ns)

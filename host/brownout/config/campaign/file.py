@@ -110,6 +110,9 @@ class NemesisSpec:
         "the range of the time from the start of one fault to the start of the next", stretch=TIME)
     for_s: tuple[float, float] = declare(interval_in(0.05, MAX_DURATION_S),
         "the range of each fault's duration, for the kinds that take one", stretch=TIME)
+    spares_one_board: bool = declare(BOOLEAN,
+        "if true, the seed chooses one board that these faults never restart, so that it grows old and its leaks show."
+        " Another board takes its place. A fault that restarts all boards, such as `blackout`, still hits it", False)
     # fmt: on
 
 

@@ -46,6 +46,7 @@ from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
 from .fit import fit_campaign_to_rig
 from .led_steps import STEPS_OPTION, Leading, Step, list_fault_kinds
 from .network import Network, abbreviate_boards
+from .old_board import spare_old_board
 from .plan_part import PlanPart
 from .topology_support import connect_boards, map_own_board_names
 from .under_test import UnderTest
@@ -213,6 +214,10 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     if campaign.sites is not None:
         validate_site_boards(campaign.sites, planner.board_names, campaign.source)
     drafts, nemesis_drafts = draw_faults(planner, seed)
+    if campaign.nemesis is not None and campaign.nemesis.spares_one_board:
+        replacements = {id(draft): spare_old_board(draft, planner.voters, seed) for draft in nemesis_drafts}
+        drafts = [replacements.get(id(draft), draft) for draft in drafts]
+        nemesis_drafts = list(replacements.values())
     drafts.sort(key=lambda draft: draft.at_s)
     nemesis_identities = set(map(id, nemesis_drafts))
     faults = tuple(

@@ -23,6 +23,7 @@ SELECTOR_SYNONYMS = {"leader": "proposer"}
 FOLLOWER = "follower"
 RUN_TIME_SELECTORS = ("proposer", FOLLOWER)  # their board is known only when the fault starts
 CANDIDATES = "candidates"  # among the parameters of a fault on a `follower`: two voters, of which one is no proposer
+SPARED = "spared"  # among those of a fault on the `proposer`: a board that it must not hit, and the one to hit instead
 SITE_SELECTOR_PREFIX = "site:"  # prefix of the selector `site:NAME`, which selects that site's boards
 DAMAGED_FIRST = "damaged first"  # for the parameter `backup` of a restore
 FOR_GOOD = "for_good"  # among a fault's parameters: it is never healed

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import replace
 
 from ...history.types import Operation, Outcome
@@ -25,20 +26,31 @@ from .steps import (
 from .values import EventualRegister
 
 TOMBSTONE_LAPS = 6  # one to spread it, one to hear that all have it, and lost messages; each lap has another order
+QUIET_SPELLS = 3  # of two laps each, in which every board has its turn at least once
 
 
 class StoreRooms:
-    """Which keys may take room in a board's store. A deleted key does, until all boards have heard of its deletion."""
+    """Which keys may take room in a board's store. A deleted key does, until all boards have heard of its deletion.
+
+    That takes TOMBSTONE_LAPS in which nothing disturbs the boards. Under a night's faults no quiet time is that long,
+    so shorter ones add up. Each must be long enough for every board to hear from every other.
+    """
 
     def __init__(self, cluster: Cluster) -> None:
         lap_ms = max(1, len(cluster.weights) - 1) * cluster.settings.get("sync_period_ms", 0)
         self._forget_ns = TOMBSTONE_LAPS * lap_ms * 1_000_000  # 0 if it is unknown whether boards ever forget one
+        self._spell_ns = self._forget_ns // QUIET_SPELLS
+        self._spell_starts_ns: deque[int] = deque(maxlen=QUIET_SPELLS)  # of the latest quiet spells
+        self._settled_ns = -1  # all boards have heard of what was written by then
         self._writers: dict[str, dict[str, int]] = {}  # key -> board -> when it was last asked to write it
         self._deleted_ns: dict[str, int] = {}  # key -> since when its deletion has been spreading; the oldest first
         self._doubtful_keys: set[str] = set()  # a write without an answer may take effect at any time
 
     def begin_write(self, write: Operation) -> None:
-        self._writers.setdefault(write.key, {})[write.board] = write.invoked_ns
+        # A write wins against those that every board has heard of, so their writers no longer matter.
+        writers = self._writers.get(write.key, {})
+        rivals = {board: at_ns for board, at_ns in writers.items() if at_ns > self._settled_ns - self._spell_ns}
+        self._writers[write.key] = rivals | {write.board: write.invoked_ns}
         self._deleted_ns.pop(write.key, None)
 
     def end_write(self, write: Operation, now_ns: int) -> None:
@@ -51,14 +63,26 @@ class StoreRooms:
             self._deleted_ns[write.key] = now_ns
 
     def free_forgotten_keys(self, circumstances: Circumstances, at_ns: int) -> None:
+        if not self._forget_ns:
+            return
+        self._note_quiet_time(circumstances, at_ns)
         for key, deleted_ns in list(self._deleted_ns.items()):
-            if deleted_ns + self._forget_ns > at_ns:
+            if deleted_ns > self._settled_ns:
                 break
-            del self._deleted_ns[key]
-            if circumstances.was_quiet_since(at_ns - self._forget_ns, at_ns):
-                del self._writers[key]
-            else:
-                self._deleted_ns[key] = at_ns
+            del self._deleted_ns[key], self._writers[key]
+
+    def _note_quiet_time(self, circumstances: Circumstances, at_ns: int) -> None:
+        starts_ns, from_ns = self._spell_starts_ns, at_ns - self._spell_ns
+        is_new_spell = from_ns >= (starts_ns[-1] + self._spell_ns if starts_ns else 0)
+        if is_new_spell and circumstances.was_quiet_since(from_ns, at_ns):
+            starts_ns.append(from_ns)
+            if len(starts_ns) == QUIET_SPELLS:
+                self._settled_ns = max(self._settled_ns, starts_ns[0])
+
+        # One long quiet time counts from its very beginning, wherever the spells in it happen to lie.
+        is_due = next(iter(self._deleted_ns.values()), at_ns) <= at_ns - self._forget_ns
+        if is_due and circumstances.was_quiet_since(at_ns - self._forget_ns, at_ns):
+            self._settled_ns = at_ns - self._forget_ns
 
     def count_other_keys(self, key: str) -> int:
         return len(self._writers) - (key in self._writers)
@@ -138,7 +162,7 @@ class GossipModel(ProtocolModel):
         if not self._may_be_full(len(keys) + len(self.cluster.boards) + len(LONGEST_KEYS)):
             examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
         is_small = self.cluster.settings["store_keys"] <= MAX_CHEAP_KEYS
-        if is_small and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
+        if (is_small or examiner.is_night) and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
             examiner.run([self._reuse_room(boards[examiner.seed % len(boards)], examiner.sync_lap_s)])
         for board in pick_filling_board(examiner, self.cluster.boards, is_costly=not is_small):
             self._overfill_store(examiner, board, len(keys) + len(boards) + len(LONGEST_KEYS))

@@ -69,12 +69,14 @@ Script = Generator[Step, Operation, None]  # one client's steps; it is sent each
 
 class Examiner(Protocol):
     """is_brief: a search runs thousands of examinations, so each does only a part, which depends on `seed`.
+    is_night: the run was so long that a costly examination hardly adds to it.
     wiped_boards: those that have lost a journal in this run.
     has_converged: the boards' own reports say that they hold the same.
     sync_lap_s: the time in which each board syncs its gossip store with every other; None if it need not.
     """
 
     is_brief: bool
+    is_night: bool
     seed: int
     wiped_boards: frozenset[str]
     has_converged: bool

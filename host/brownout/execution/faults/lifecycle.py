@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 from brownout_node.core import schema
 
 from ...config.campaign.network import Network
-from ...config.faults.kinds import CANDIDATES, FOLLOWER, FOR_GOOD, RUN_TIME_SELECTORS
+from ...config.faults.kinds import CANDIDATES, FOLLOWER, FOR_GOOD, RUN_TIME_SELECTORS, SPARED
 from ...config.faults.planned import PlannedFault
 from ...contracts import Conditions, PowerState, Supply, Support
 from ...errors import RigError
@@ -217,7 +217,7 @@ class ActiveFault:
         evidence = self._wait_for_trigger()
         self.boards = self._select_boards()
         trigger_evidence = {"when": self.fault.when, "moment": evidence} if self.fault.when else {}
-        self.record_stage(FaultStage.PLANNED, trigger_evidence | self._avoid_absent_boards())
+        self.record_stage(FaultStage.PLANNED, trigger_evidence | self._avoid_old_board() | self._avoid_absent_boards())
         self.first_boots = self.testbed.cluster_state.boot_numbers(self.boards)
 
     def _select_boards(self) -> tuple[str, ...]:
@@ -227,6 +227,14 @@ class ActiveFault:
         if self.fault.select == FOLLOWER:
             return (next(board for board in self.fault.parameters[CANDIDATES] if board != proposer),)
         return (proposer,)
+
+    def _avoid_old_board(self) -> dict[str, Any]:
+        """Gives the part of a board that the campaign spares to its substitute. Returns the evidence for that."""
+        old_board, substitute = self.fault.parameters.get(SPARED, ("", ""))
+        if self.boards != (old_board,):
+            return {}
+        self.boards = (substitute,)
+        return {SPARED: old_board}
 
     def _avoid_absent_boards(self) -> dict[str, Any]:
         """Gives the part of boards that have gone to others. Returns the evidence for that."""

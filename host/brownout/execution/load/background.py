@@ -63,6 +63,7 @@ class RumourClients(RequestSource):
         key_count = self._load_pattern.choose_key_count(self._rumour_random, GOSSIP_KEY_COUNT)
         key = f"g{self._rumour_random.randrange(key_count)}"
         board = self._rumour_random.choice(self._loop.boards)
+        board = self._loop.ignored_requests.choose_board(name, self._loop.elapsed_s()) or board
         if self._idle_gossip_slots:
             slot = self._idle_gossip_slots.pop(0)
         else:

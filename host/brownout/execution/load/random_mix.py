@@ -159,6 +159,8 @@ class RandomClients(RequestSource):
         can_ask_others = self._loop.wire.can_retry(spec) and spec.elsewhere
         fanout = edge_cases.FAN_OUT_BOARD_COUNT if edge_case == edge_cases.FAN_OUT and can_ask_others else 1
         boards, probed_board = self._loop.silent_boards.choose_boards(boards, self._loop.task.now_s(), can_ask_others)
+        if can_ask_others and (ignoring_board := self._loop.ignored_requests.choose_board(name, elapsed_s)):
+            boards, probed_board = sorted(boards, key=lambda board: board != ignoring_board), None
         boards = sorted(boards, key=self._refusing_boards.get(name, set()).__contains__)
         pending = self._loop.start_operation(
             slot,

@@ -21,6 +21,7 @@ from ...protocols.operations import LOG_OPERATIONS
 from ...util.clock import Clock
 from ..request_gate import RequestGate
 from ..silent_boards import SilentBoards
+from .ignored_requests import IgnoredRequests
 from .slots import ClientPool, ClientSlot
 from .task import ClientTask
 from .wire import ClientReply, RequestFields, WireFormat
@@ -89,6 +90,7 @@ class RequestLoop:
         self.attempt_timeout_s = attempt_timeout_s
         self.task = ClientTask(clock, self._signal_if_drained)
         self.silent_boards = SilentBoards(attempt_timeout_s)
+        self.ignored_requests = IgnoredRequests()
         self.operation_spec = cache(lambda name: operation_definition(plan.model, name, self.protocols))
         self.connection: BrokerConnection | None = None
         self.operations: list[Operation] = []  # in order of invocation; owned by the task until `drain` returns
@@ -357,6 +359,7 @@ class RequestLoop:
             slot.last_values.update(spec.learns(operation))
         if self.on_complete is not None:
             self.on_complete(operation)
+        self.ignored_requests.note_end(operation)
         for listener in self.end_listeners:
             listener(pending)
         if outcome is Outcome.INFO:

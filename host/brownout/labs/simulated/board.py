@@ -119,6 +119,7 @@ class SimBoard(PoweredBoard, Replica):
     _timer_call_ns: int | None = None  # when the earliest call of `_on_timer` is scheduled
 
     has_addressed_peer = False  # in any of its boots
+    sent_count = 0  # its messages in all of its boots
 
     def __init__(
         self,
@@ -358,6 +359,11 @@ class SimBoard(PoweredBoard, Replica):
         drifted_ns = (self.engine.now_ns - self._drift_updated_ns) * self.drift_ppm // 1_000_000
         return (self.engine.now_ns - self._clock_origin_ns + drifted_ns) // 1_000_000 + self.ahead_ms
 
+    @property
+    def uptime_ns(self) -> int:
+        """The true time since its boot, whatever faults have done to its clock."""
+        return self.engine.now_ns - self._clock_origin_ns
+
     def adjust_clock(self, ppm: int, ms: int) -> None:
         """Makes the clock run `ppm` faster from now on, and jump ahead by `ms`."""
         if self.is_clock_running:
@@ -583,6 +589,7 @@ class SimBoard(PoweredBoard, Replica):
                 self._after(schema.AFTER_PERSIST)
             return
         self._has_sent = True
+        self.sent_count += 1
         if self._effects_left >= 0:
             self._count_effect()
         if self.allocations_left is not None:

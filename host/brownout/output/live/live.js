@@ -170,6 +170,7 @@ const drawers = {
       else if (run.why_not_valid) { seen("state").className = "verdict unknown"; seen("verdict").textContent = "unknown so far"; }
       seen("summary").textContent = [lines.join("\n") || run.why_not_valid || `valid so far${run.waiting_note}`, ...run.mishaps].join("\n");
     }
+    seen("summary").textContent = [seen("summary").textContent, ...run.remarks].join("\n");
     seen("judged").textContent = run.verdict || run.judged_s === null ? "" : `Judged until ${Math.max(0, run.judged_s).toFixed(0)} s, ${run.behind_s} s behind the run.`;
     seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on a ${run.rung || "–"} rig`;
     document.title = `${run.verdict || run.state}: ${run.campaign || "run"}, seed ${run.seed ?? ""}`;

@@ -31,6 +31,7 @@ from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...protocols.votes import VoteStep
 from ...subject_table import find_subject
 from ..report.convergence import describe_headline_figures
+from ..report.cost_text import list_decay_remarks
 from ..report_part import LiveSection, ReportPart
 from ..story.words import ShortNames
 from .site_links import site_fault_rules
@@ -46,6 +47,7 @@ NEWS_KINDS = (
     "figures",
     "violation",
     "mishap",
+    "remark",
     "outlook",
     "degraded",
 )
@@ -83,6 +85,7 @@ class LiveState:
         self.run["report"] = False
         self.run["violations"] = []  # the first of each check, found while the run goes on
         self.run["waiting_note"] = ""  # names the checks that wait for the end
+        self.run["remarks"] = []  # on costs that decay
         self.run["mishaps"], self.run["why_not_valid"] = [], None  # the latest, and why the run cannot end valid
         self.run["judged_s"] = self.run["behind_s"] = None  # how far the judging has got, and how long ago that was
         self.last_fault_figures: Mapping[str, Any] = {}
@@ -187,6 +190,8 @@ class LiveState:
         self.update_findings(verdict.get("checks", ()))
         if (first := verdict.get("first")) and first["at_s"] is not None and self.firmware is None:
             self.on_news({**first, "type": "violation"})  # a short run, or one that is over, has left no news
+        if costs := verdict.get("metrics", {}).get("costs"):
+            self.run["remarks"] = list_decay_remarks(costs["decays"])
         self._conflicts.clear()
         for check in verdict.get("checks", ()):
             if check["verdict"] == "invalid":
@@ -208,6 +213,10 @@ class LiveState:
                 -MAX_MISHAPS:
             ]
             self._add_log_line(at_ns, news["subject"], "mishap", self.run["mishaps"][-1])
+        elif news["type"] == "decay":
+            for remark in list_decay_remarks(news["decays"]):
+                self.run["remarks"] = [*self.run["remarks"], remark]
+                self._add_log_line(at_ns, "", "remark", remark)
         elif news["type"] == "outlook":
             self.run["why_not_valid"] = None if news["can_be_valid"] else news["text"]
             self._add_log_line(at_ns, "", "outlook", news["text"])

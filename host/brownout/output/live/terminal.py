@@ -109,6 +109,8 @@ def _render_heading(live_state: LiveState) -> Text:
             text.append("\n{check} at {at_s:.1f} s, {when}: {detail}".format_map(violation), style="red")
         for line in filter(None, (*run["mishaps"], run["why_not_valid"])):
             text.append(f"\n{line}", style="yellow")
+    for remark in run["remarks"]:
+        text.append(f"\n{remark}", style="yellow")
     for check in run["checks"]:
         if check["verdict"] != "valid":
             text.append(f"\n{check['name']}: {check['detail']}", style=VERDICT_COLOURS[check["verdict"]])

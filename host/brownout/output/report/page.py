@@ -27,6 +27,7 @@ from ..story.commands import advise_on_violation, list_next_commands, suggest_re
 from ..story.steps import select_steps
 from . import convergence, evidence, outage_text, picture, templates, timelines
 from .consoles import console_excerpts
+from .cost_text import describe_spending, list_decay_remarks
 from .mishaps import describe_judged_share, mishap_table
 from .narrative import describe_run
 from .time_format import format_timestamp
@@ -76,6 +77,7 @@ def render_run_page(
         "brief": format_value_briefly,
         "statistic": convergence.format_statistic,
     }
+    costs = verdict.get("metrics", {}).get("costs")
     return environment.get_template(template.name).render(
         folder=shlex.quote(str(folder.absolute())),  # absolute, since the reader's working directory is unknown
         again=rerun_command.command_for_run(folder),
@@ -83,6 +85,8 @@ def render_run_page(
         verdict=verdict,
         checks=checks,
         outage_sentences=outage_text.list_outage_sentences(verdict.get("metrics", {})),
+        decay_remarks=list_decay_remarks(costs and costs["decays"]),
+        spending=describe_spending(costs),
         summary=describe_verdict(verdict, run.manifest.expects),
         story=describe_run(run, faults, decided_height_count, verdict.get("coverage", {})),
         consoles=console_excerpts(run, failed_check_evidence(checks), folder),

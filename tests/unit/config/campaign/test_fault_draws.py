@@ -70,7 +70,9 @@ def test_shorter_run_begins_the_longer_one(name, tmp_path) -> None:
 def test_campaign_as_written_keeps_the_plan_of_its_release() -> None:
     """These are the faults that commit 8a2835cd planned."""
     rig = load_rig("sim")
-    planned = [plan(replace(load_campaign("soak"), duration_s=75.0), rig, seed).faults for seed in (1, 3)]
+    soak = load_campaign("soak")
+    campaign = replace(soak, duration_s=75.0, nemesis=replace(soak.nemesis, spares_one_board=False))
+    planned = [plan(campaign, rig, seed).faults for seed in (1, 3)]
     assert [[(fault.kind, fault.at_s, *fault.boards) for fault in faults] for faults in planned] == [
         [
             ("loss", 15.421, "b1", "b2", "b3", "b4", "b5"),

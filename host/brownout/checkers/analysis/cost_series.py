@@ -1,0 +1,141 @@
+"""Turns the bins of a table of costs into series of values: a median time, a rate at the usual load, or a mean size.
+
+Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from itertools import accumulate, groupby
+from typing import NamedTuple
+
+from .cost_table import (
+    BYTES,
+    COUNT,
+    ERASES,
+    ITEMS,
+    JOURNAL,
+    LATENCY,
+    MEMORY,
+    MESSAGES,
+    READINGS,
+    REQUESTS,
+    SECONDS,
+    SPREAD,
+    Bin,
+    CostTable,
+    SeriesKey,
+    join_bins,
+)
+
+TIMES, RATES, SIZES = (LATENCY, SPREAD), (MESSAGES, ERASES), (JOURNAL, MEMORY)
+SECONDS_PER_UNIT = {MESSAGES: 1, ERASES: 3600}  # messages are given per second, and erases per hour
+MIN_EXPECTED_COUNT = 3  # a bin in which fewer erases are due is joined with the next
+
+
+class Point(NamedTuple):
+    """One bin of a series. at_s: its middle, on the series' axis."""
+
+    at_s: float
+    contents: Bin
+
+
+class LoadModel(NamedTuple):
+    """How many messages or erases a board spends in a second without requests, and how many more for each request."""
+
+    per_second: float = 0.0
+    per_request: float = 0.0
+
+    def expect(self, contents: Bin) -> float:
+        return self.per_second * contents[SECONDS] + self.per_request * contents[REQUESTS]
+
+
+class CostSeries:
+    """The values of one figure along one axis."""
+
+    def __init__(self, key: SeriesKey, axis: str, points: Sequence[Point]) -> None:
+        self.key, self.axis, self.points = key, axis, points
+        self._whole = join_bins(point.contents for point in points)
+        if key.figure in RATES:
+            self._load = _fit_load([point.contents for point in points])
+            self.points = self._join_sparse_points()
+
+    def measure(self, points: Iterable[Point]) -> float:
+        """The figure over these points together."""
+        contents = join_bins(point.contents for point in points)
+        if self.key.figure in TIMES:
+            return _find_median(contents)
+        if self.key.figure in SIZES:
+            return contents[BYTES] / contents[READINGS]
+
+        # Clients ask more often around faults. So a rate is given as it would be at the night's mean load.
+        mean_rate = self._whole[COUNT] / self._whole[SECONDS] * SECONDS_PER_UNIT[self.key.figure]
+        expected_count = self._load.expect(contents)
+        return mean_rate * contents[COUNT] / expected_count if expected_count else 0.0
+
+    def list_stretch_values(self, stretch_s: float) -> list[float]:
+        """The figure in each stretch of that length that has one."""
+        stretches = groupby(self.points, lambda point: point.at_s // stretch_s)
+        return [self.measure(points) for _index, points in stretches]
+
+    def _join_sparse_points(self) -> list[Point]:
+        groups: list[list[Point]] = [[]]
+        for point in self.points:
+            if sum(self._load.expect(earlier.contents) for earlier in groups[-1]) >= MIN_EXPECTED_COUNT:
+                groups.append([])
+            groups[-1].append(point)
+        return [
+            Point((group[0].at_s + group[-1].at_s) / 2, join_bins(point.contents for point in group))
+            for group in groups
+        ]
+
+
+def count_items(points: Iterable[Point]) -> float:
+    """How many keys, clients and log entries the run had used when these sizes were read, on average."""
+    contents = join_bins(point.contents for point in points)
+    return contents[ITEMS] / contents[READINGS]
+
+
+def list_cost_series(table: CostTable) -> list[CostSeries]:
+    """Each board's series on both axes, and for times and rates also those of all boards together."""
+    bins: dict[tuple[SeriesKey, str], dict[int, list[Bin]]] = defaultdict(lambda: defaultdict(list))
+    for (key, axis, index), contents in table.bins.items():
+        bins[key, axis][index].append(contents)
+        if key.board and key.figure not in SIZES:
+            bins[key._replace(board=""), axis][index].append(contents)
+
+    edges_s = [*table.edges_s, table.edges_s[-1]]  # the last bin has no end
+    all_series = []
+    for (key, axis), bins_by_index in sorted(bins.items()):
+        points = [
+            Point((edges_s[index] + edges_s[index + 1]) / 2, join_bins(contents))
+            for index, contents in sorted(bins_by_index.items())
+        ]
+        all_series.append(CostSeries(key, axis, points))
+    return all_series
+
+
+def _find_median(counts_by_value: Bin) -> float:
+    values = sorted(counts_by_value)
+    totals = list(accumulate(counts_by_value[value] for value in values))
+    lower = next(value for value, total in zip(values, totals, strict=True) if 2 * total >= totals[-1])
+    upper = next(value for value, total in zip(values, totals, strict=True) if 2 * total > totals[-1])
+    return float(lower + upper) / 2
+
+
+def _fit_load(bins: Sequence[Bin]) -> LoadModel:
+    """Fits the counts by least squares, with each bin weighted by its length. Neither part may be negative."""
+    whole = join_bins(bins)
+    mean_load, mean_rate = whole[REQUESTS] / whole[SECONDS], whole[COUNT] / whole[SECONDS]
+    variance = covariance = 0.0
+    for contents in bins:
+        load_offset = contents[REQUESTS] / contents[SECONDS] - mean_load
+        variance += contents[SECONDS] * load_offset**2
+        covariance += load_offset * (contents[COUNT] - mean_rate * contents[SECONDS])
+    if variance < 1e-9:
+        return LoadModel(mean_rate)
+
+    # Some part is always left to the time, so that a bin without requests still has something to be held against.
+    per_request = min(max(0.0, covariance / variance), 0.9 * mean_rate / mean_load)
+    return LoadModel(mean_rate - per_request * mean_load, per_request)

@@ -1,0 +1,270 @@
+"""Gathers what each board costs between the faults, by the time of night and by the board's uptime.
+
+Each figure of each board is kept in at most about a hundred bins on either axis, so a night's table does not grow with
+its length. A long run adds one piece after another. cost_series.py reads the table. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import cache
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+from brownout_node.storage.journal import Journal
+
+from ...hardware.flashing.board_image import BLOCK_BYTES, JOURNAL_BLOCKS
+from ...history.cost_readings import CostReading, iter_simulated_readings, read_metrics_event
+from ...history.piece import STATE_PREFIX
+from .distribution import Duration
+from .interval_index import Span, subtract_spans
+from .run import Run
+from .waiting import GOSSIP, LOG
+
+LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY = "latency", "spread", "messages", "erases", "journal", "memory"
+TIME, UPTIME = "time", "uptime"
+WRITTEN, RECEIVED = "written", "received"  # the updates that a board wrote, and those that it got from others
+COUNT, SECONDS, REQUESTS = "count", "seconds", "requests"  # the sums in a bin of messages or of erases
+BYTES, READINGS, ITEMS = "bytes", "readings", "items"  # those in a bin of the journal or of memory
+STATE_KEY = f"{STATE_PREFIX}costs"
+
+MAX_EVEN_BINS, MIN_BIN_S, BIN_GROWTH = 96, 2.0, 1 / 6
+SETTLING_NS = 1_000_000_000  # after a fault, the boards are still catching up
+MIN_UPTIME_MS = 10_000  # until then, a board is still filling its buffers
+MAX_RECEIVERS = 20  # in a larger cluster, an update is followed only until all boards have it
+# An item is a log entry, a client or a key. A new one rightly takes room, until the boards keep so many of its kind.
+KEPT_ENTRIES, MAX_ITEMS = 64, {"client": 64, "key": 512}
+
+
+class SeriesKey(NamedTuple):
+    """Names the values of one figure.
+
+    detail: LOG, GOSSIP or an operation for a latency, and WRITTEN or RECEIVED for a spread. No board means all.
+    """
+
+    figure: str
+    board: str = ""
+    detail: str = ""
+
+
+class Spending(NamedTuple):
+    """What one board has spent in the campaign. A size of 0 is unknown."""
+
+    latest: CostReading
+    first_ns: int
+    request_count: int  # how many requests the run had made by its latest reading
+    erases: int = 0
+    most_journal_bytes: int = 0
+    most_memory_bytes: int = 0
+    least_free_bytes: int = 0
+
+
+Item = tuple[str, str]  # its kind and its name
+Bin = dict[Any, float]  # three sums; for a time, how often each rounded value occurred
+BinKey = tuple[SeriesKey, str, int]  # the series, the axis, and the bin's index
+
+
+@dataclass(frozen=True)
+class CostTable:
+    """The costs of a run so far. edges_s: where each bin begins, on either axis."""
+
+    edges_s: list[float]
+    bins: Mapping[BinKey, Bin] = field(default_factory=dict)
+    spending: Mapping[str, Spending] = field(default_factory=dict)
+    used_items: frozenset[Item] = frozenset()
+    request_count: int = 0
+
+
+def list_bin_edges_s(duration_s: float) -> list[float]:
+    """The first bins are narrow, so that even a night shows the seconds before its first fault, or after a boot."""
+    widest_s = max(MIN_BIN_S, duration_s / MAX_EVEN_BINS)
+    edges_s = [0.0]
+    while edges_s[-1] < 2 * duration_s:  # on a bench, a campaign lasts longer than its plan
+        edges_s.append(edges_s[-1] + min(widest_s, max(MIN_BIN_S, BIN_GROWTH * edges_s[-1])))
+    return edges_s
+
+
+def join_bins(bins: Iterable[Bin]) -> Bin:
+    joined: Bin = {}
+    for one_bin in bins:
+        for name, count in one_bin.items():
+            joined[name] = joined.get(name, 0) + count
+    return joined
+
+
+def gather_costs(run: Run) -> CostTable:
+    """The table of the run until the end of its piece."""
+    earlier = run.piece.earlier_totals.get(STATE_KEY) or CostTable(list_bin_edges_s(run.plan.duration_s))
+    table = _PieceGatherer(run, earlier).gather()
+    return run.piece.add_up(STATE_KEY, table, lambda _earlier, later: later)
+
+
+def count_journal_blocks(run: Run) -> int:
+    return min(JOURNAL_BLOCKS, run.manifest.timing.get("journal_blocks", JOURNAL_BLOCKS))
+
+
+@cache
+def _find_journal_capacity(block_count: int) -> int:
+    """The bytes of live records that a journal of so many blocks holds. The firmware's own class works that out."""
+    geometry = SimpleNamespace(readblocks=None, ioctl=lambda request, _block: {4: block_count, 5: BLOCK_BYTES}[request])
+    return int(Journal(geometry)._capacity)
+
+
+def _list_calm_spans(run: Run) -> list[Span]:
+    """The times of the campaign in which no fault, mishap or lack of processor time touched any board."""
+    spans = [(from_ns + SETTLING_NS, min(until_ns, run.healed_ns)) for from_ns, until_ns in run.stretches.of_cluster]
+    spans = [(from_ns, until_ns) for from_ns, until_ns in spans if from_ns < until_ns]
+    return run.judged_time.restrict(subtract_spans(spans, [*run.timeline.starved_ns, *run.timeline.slow_ns]))
+
+
+class _PieceGatherer:
+    def __init__(self, run: Run, earlier: CostTable) -> None:
+        self._run, self._earlier = run, earlier
+        self._calm_spans = _list_calm_spans(run)
+        self._bins: dict[BinKey, Bin] = defaultdict(dict)
+        self._new_items = _find_new_items(run, earlier.used_items)
+        self._new_item_times_ns = sorted(self._new_items.values())
+        self._spending = dict(earlier.spending)
+
+        # These requests cause work on all boards. One board alone answers a read of the gossip store.
+        costly = [*run.waits[LOG].requests, *(request for request in run.waits[GOSSIP].requests if request.is_write)]
+        self._request_times_ns = sorted(request.planned_ns for request in costly)
+
+    def gather(self) -> CostTable:
+        self._add_latencies()
+        self._add_spreads()
+        for reading in self._list_readings():
+            self._add_reading(reading)
+
+        # The earlier table must stay as it is, since a piece may be judged twice.
+        bins = dict(self._earlier.bins)
+        for key, own_bin in self._bins.items():
+            bins[key] = join_bins([own_bin, bins.get(key, {})])
+        request_count = self._count_requests_until(self._run.piece.until_ns)
+        used_items = self._earlier.used_items.union(self._new_items)
+        return CostTable(self._earlier.edges_s, bins, self._spending, used_items, request_count)
+
+    def _is_calm(self, from_ns: int, until_ns: int) -> bool:
+        index = bisect_right(self._calm_spans, from_ns, key=lambda span: span[0]) - 1
+        return index >= 0 and until_ns <= self._calm_spans[index][1]
+
+    def _count_requests_until(self, at_ns: int) -> int:
+        times_ns = self._request_times_ns
+        return (
+            self._earlier.request_count + bisect_left(times_ns, at_ns) - bisect_left(times_ns, self._run.piece.from_ns)
+        )
+
+    def _add(self, series: SeriesKey, at_ns: int, uptime_s: float | None, counts: Mapping[Any, float]) -> None:
+        for axis, place_s in ((TIME, self._run.since_s(at_ns)), (UPTIME, uptime_s)):
+            if place_s is not None:
+                own_bin = self._bins[series, axis, bisect_right(self._earlier.edges_s, max(0.0, place_s)) - 1]
+                for name, count in counts.items():
+                    own_bin[name] = own_bin.get(name, 0) + count
+
+    # Times.
+
+    def _add_latencies(self) -> None:
+        for class_name, waits in self._run.waits.items():
+            for request in waits.planned_between(self._run.piece.from_ns, self._run.piece.until_ns):
+                if request.tries and self._is_calm(request.planned_ns, request.planned_ns):
+                    asked = SeriesKey(LATENCY, request.tries[0][1], class_name)
+                    self._add_time(
+                        [asked, SeriesKey(LATENCY, detail=request.name)], request.planned_ns, request.latency
+                    )
+
+    def _add_spreads(self) -> None:
+        run, store = self._run, self._run.store
+        if store is None:
+            return
+        receivers = run.boards if len(run.boards) <= MAX_RECEIVERS and not store.holdings.is_inferred else ()
+        for index in store.updates_between(run.piece.from_ns, run.piece.until_ns):
+            update, spread = store.spreads[index].update, store.spreads[index].all
+            if spread.is_unfinished or not self._is_calm(update.at_ns, update.at_ns):
+                continue
+            arrivals_ns = {board: store.latest_arrival_ns(board, update, update.at_ns) for board in receivers}
+            writer = min(arrivals_ns, key=arrivals_ns.__getitem__, default="")
+            self._add_time([SeriesKey(SPREAD, writer, WRITTEN)], update.at_ns, spread)
+            for board in arrivals_ns.keys() - {writer}:
+                arrival_ms = min(spread.ms, (arrivals_ns[board] - update.at_ns) / 1e6)
+                self._add_time([SeriesKey(SPREAD, board, RECEIVED)], update.at_ns, spread._replace(ms=arrival_ms))
+
+    def _add_time(self, keys: Iterable[SeriesKey], at_ns: int, time: Duration) -> None:
+        """A time that reaches into a fault, or that the bench's own delays may have made, says nothing of a board."""
+        if time.is_uncertain or not self._is_calm(at_ns, at_ns + round(time.ms * 1e6)):
+            return
+        for key in keys:
+            self._add(key, at_ns, self._find_uptime_s(key.board, at_ns), {float(f"{time.ms:.2g}"): 1})
+
+    def _find_uptime_s(self, board: str, at_ns: int) -> float | None:
+        starts_ns = (boot.began_ns for boot in reversed(self._run.boots.get(board, ())))
+        return next(((at_ns - began_ns) / 1e9 for began_ns in starts_ns if began_ns <= at_ns), None)
+
+    # The boards' own counters.
+
+    def _list_readings(self) -> list[CostReading]:
+        run, piece = self._run, self._run.piece
+        capacity = _find_journal_capacity(count_journal_blocks(run))
+        events = piece.select(run.of("metrics"))
+        readings = [read_metrics_event(event, run.times.happened_ns(event), capacity) for event in events]
+        readings += iter_simulated_readings(run.history.manifest, piece.from_ns, piece.until_ns)
+        return sorted((reading for reading in readings if reading.at_ns <= run.healed_ns), key=lambda one: one.at_ns)
+
+    def _add_reading(self, reading: CostReading) -> None:
+        request_count = self._count_requests_until(reading.at_ns)
+        before = self._spending.get(reading.board)
+        if before is None or reading.at_ns <= self._run.zero_ns:  # the campaign counts from here
+            before = Spending(reading, reading.at_ns, request_count)
+        elif reading.at_ns <= before.latest.at_ns:  # a later report has overtaken it
+            return
+        elif reading.boot == before.latest.boot:
+            self._add_rates(before.latest, reading, request_count - before.request_count)
+        self._add_sizes(reading)
+
+        # A board's counters begin at zero with each boot.
+        earlier_erases = before.latest.erases if reading.counted_since == before.latest.counted_since else 0
+        self._spending[reading.board] = Spending(
+            reading,
+            before.first_ns,
+            request_count,
+            erases=before.erases + max(0, reading.erases - earlier_erases),
+            most_journal_bytes=max(before.most_journal_bytes, reading.journal_bytes),
+            most_memory_bytes=max(before.most_memory_bytes, reading.memory_bytes),
+            least_free_bytes=min(filter(None, (before.least_free_bytes, reading.free_memory_bytes)), default=0),
+        )
+
+    def _add_rates(self, earlier: CostReading, later: CostReading, request_count: int) -> None:
+        """Erases count during faults too: they are rare, and a board puts them off until it is idle."""
+        middle_ns, uptime_s = (earlier.at_ns + later.at_ns) // 2, (earlier.uptime_ms + later.uptime_ms) / 2000
+        load = {SECONDS: (later.at_ns - earlier.at_ns) / 1e9, REQUESTS: request_count}
+        if later.erases >= earlier.erases:  # a board that reopens its journal counts anew
+            erases = {COUNT: later.erases - earlier.erases, **load}
+            self._add(SeriesKey(ERASES, later.board), middle_ns, uptime_s, erases)
+        if later.sent >= earlier.sent and self._is_calm(earlier.at_ns, later.at_ns):
+            self._add(SeriesKey(MESSAGES, later.board), middle_ns, uptime_s, {COUNT: later.sent - earlier.sent, **load})
+
+    def _add_sizes(self, reading: CostReading) -> None:
+        if reading.uptime_ms < MIN_UPTIME_MS:
+            return
+        item_count = len(self._earlier.used_items) + bisect_right(self._new_item_times_ns, reading.at_ns)
+        item_count += min(KEPT_ENTRIES, self._count_requests_until(reading.at_ns))
+        for figure, size_bytes in ((JOURNAL, reading.journal_bytes), (MEMORY, reading.memory_bytes)):
+            if size_bytes:
+                sums = {BYTES: size_bytes, READINGS: 1, ITEMS: item_count}
+                self._add(SeriesKey(figure, reading.board), reading.at_ns, reading.uptime_ms / 1000, sums)
+
+
+def _find_new_items(run: Run, used_items: frozenset[Item]) -> dict[Item, int]:
+    """The keys and clients that this piece uses for the first time -> when."""
+    counts = Counter(kind for kind, _name in used_items)
+    new_items: dict[Item, int] = {}
+    for operation in sorted(run.history.operations, key=lambda operation: operation.invoked_ns):
+        if not run.piece.has(operation.invoked_ns):
+            continue
+        for kind, name in (("client", str(operation.client)), ("key", operation.key)):
+            if counts[kind] < MAX_ITEMS[kind] and (kind, name) not in used_items and (kind, name) not in new_items:
+                new_items[kind, name] = operation.invoked_ns
+                counts[kind] += 1
+    return new_items

@@ -1,0 +1,208 @@
+"""The metric `costs` of verdict.json: what the boards have spent, what has decayed, and the figures of each stretch.
+
+docs/reference/run-folder.md has its keys. A figure that the rig cannot measure is None. Gives no verdicts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, TypedDict
+
+from ...config.rig.boards import load_board_model
+from ...errors import UsageError
+from .confidence import round_significant
+from .cost_series import TIMES, CostSeries, list_cost_series
+from .cost_table import (
+    ERASES,
+    JOURNAL,
+    LATENCY,
+    MEMORY,
+    MESSAGES,
+    SPREAD,
+    TIME,
+    WRITTEN,
+    CostTable,
+    Spending,
+    count_journal_blocks,
+    gather_costs,
+)
+from .decay import Decay, find_decays, find_middle_s
+from .distribution import Figure
+from .rank_test import MAX_CHANCE, MIN_GROUP_SIZE
+from .run import Run
+from .trend import MIN_DURATION_S
+from .waiting import GOSSIP, LOG
+
+FIGURES = (LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY)
+# A figure of single boards -> the metric under which that of the costliest board is compared.
+BOARD_METRICS = {
+    MESSAGES: "calm_messages_per_s",
+    ERASES: "erases_per_hour",
+    JOURNAL: "journal_bytes",
+    MEMORY: "memory_bytes",
+}
+SPENT_METRICS = (*BOARD_METRICS.values(), "journal_fill_share", "least_free_memory_bytes", "flash_life_days")
+HIGHER_IS_BETTER = ("least_free_memory_bytes", "flash_life_days")
+MAX_STRETCHES, MIN_STRETCH_S = 48, 10.0
+
+
+class DecayRecord(TypedDict):
+    """A cost that has risen. Its times are on the axis that `against` names."""
+
+    figure: str
+    board: str | None  # None for all boards together
+    detail: str | None
+    against: str
+    before: float
+    before_s: float
+    after: float
+    after_s: float
+    is_rising: bool
+    limit: float | None
+    limit_in_s: float | None  # from the run's end, if it goes on rising as it did; for erases, until the flash is worn
+
+
+def measure_costs(run: Run) -> dict[str, Any] | None:
+    """None for the brief runs of a search, for a run without clients, and for all pieces of a run but the last."""
+    if run.history.plan.get("workload", {}).get("is_brief") or not run.subject.has_clients:
+        return None
+    table = gather_costs(run)
+    if not run.piece.is_last:
+        return None
+    all_series = list_cost_series(table)
+    stretch_s = max(MIN_STRETCH_S, run.plan.duration_s / MAX_STRETCHES)
+    compared = _choose_compared_series(all_series)
+    spent = _sum_up_spending(run, table.spending)
+    if messages := compared.get(BOARD_METRICS[MESSAGES]):
+        spent[BOARD_METRICS[MESSAGES]] = _describe_amount(messages.key.board, messages.measure(messages.points))
+    followed = {series.key.figure for series in all_series if len(series.points) >= 2 * MIN_GROUP_SIZE}
+    return {
+        "spent": {name: spent.get(name) for name in SPENT_METRICS},
+        "decays": list_decays(run, table, all_series) if is_followed(run) else None,
+        "not_followed": [figure for figure in FIGURES if figure not in followed or not is_followed(run)],
+        "stretch_s": round(stretch_s, 3),
+        "stretches": {
+            name: [round_significant(value) for value in series.list_stretch_values(stretch_s)]
+            for name, series in compared.items()
+        },
+    }
+
+
+def is_followed(run: Run) -> bool:
+    """Whether the run is long enough to look for decay."""
+    return run.subject.has_clients and run.plan.duration_s >= MIN_DURATION_S
+
+
+def summarise_costs(costs: Mapping[str, Any] | None) -> dict[str, Figure]:
+    """Metric -> its value, for a study and for `compare`."""
+    spent = costs["spent"] if costs else {}
+    return {name: Figure(amount["value"]) for name, amount in spent.items() if amount}
+
+
+def _choose_compared_series(all_series: Sequence[CostSeries]) -> dict[str, CostSeries]:
+    """Metric -> its series over the night: of all boards for a time, and of the costliest board for the others."""
+    compared: dict[str, CostSeries] = {}
+    for series in (series for series in all_series if series.axis == TIME):
+        figure, board, detail = series.key
+        if figure == SPREAD and not board and detail == WRITTEN:
+            compared["spread_ms"] = series
+        elif figure == LATENCY and not board and detail not in (LOG, GOSSIP):
+            compared[f"operation_{detail}_ms"] = series
+        elif figure not in TIMES and board:
+            rival = compared.setdefault(BOARD_METRICS[figure], series)
+            if series.measure(series.points) > rival.measure(rival.points):
+                compared[BOARD_METRICS[figure]] = series
+    return compared
+
+
+# What the boards have spent.
+
+
+def _describe_amount(board: str, value: float) -> dict[str, Any]:
+    return {"value": round_significant(value), "board": board}
+
+
+def _sum_up_spending(run: Run, spending: Mapping[str, Spending]) -> dict[str, dict[str, Any]]:
+    """Metric -> its value on the board that is worst off."""
+    values: dict[str, dict[str, float]] = {name: {} for name in SPENT_METRICS}
+    for board, spent in sorted(spending.items()):
+        if spent.least_free_bytes:
+            values["least_free_memory_bytes"][board] = spent.least_free_bytes
+        if spent.most_memory_bytes:
+            values["memory_bytes"][board] = spent.most_memory_bytes
+        if spent.most_journal_bytes and spent.latest.journal_capacity:
+            values["journal_bytes"][board] = spent.most_journal_bytes
+            values["journal_fill_share"][board] = spent.most_journal_bytes / spent.latest.journal_capacity
+        if spent.latest.at_ns > spent.first_ns:
+            erases_per_hour = spent.erases * 3600e9 / (spent.latest.at_ns - spent.first_ns)
+            values["erases_per_hour"][board] = erases_per_hour
+            if life_s := _estimate_flash_life_s(run, board, erases_per_hour):
+                values["flash_life_days"][board] = life_s / 86_400
+
+    amounts = {}
+    for name, value_by_board in values.items():
+        if value_by_board:
+            board = (min if name in HIGHER_IS_BETTER else max)(value_by_board, key=value_by_board.__getitem__)
+            amounts[name] = _describe_amount(board, value_by_board[board])
+    return amounts
+
+
+def _estimate_flash_life_s(run: Run, board: str, erases_per_hour: float) -> float | None:
+    """How long a new flash would last at this rate. The journal wears its blocks evenly."""
+    model_names = [entry.get("model") for entry in run.plan.boards if entry["name"] == board or not board]
+    if not erases_per_hour or not model_names or not model_names[0]:
+        return None
+    try:
+        erase_cycles = load_board_model(str(model_names[0])).erase_cycles
+    except UsageError:  # the run's model is not installed here
+        return None
+    return erase_cycles * count_journal_blocks(run) / erases_per_hour * 3600
+
+
+# What has decayed.
+
+
+def list_decays(
+    run: Run, table: CostTable, all_series: Sequence[CostSeries], max_chance: float = MAX_CHANCE
+) -> list[DecayRecord]:
+    decays = find_decays(all_series, run.manifest.rung == "sim", max_chance)
+    records = [_describe_decay(run, table, decay) for decay in decays]
+    return sorted(records, key=lambda record: FIGURES.index(record["figure"]))
+
+
+def _describe_decay(run: Run, table: CostTable, decay: Decay) -> DecayRecord:
+    figure, board, detail = decay.series.key
+    before, after = decay.values
+    limit = _find_limit(run, figure, table.spending.get(board))
+    limit_in_s = None
+    if figure == ERASES:
+        limit_in_s = _estimate_flash_life_s(run, board, after)
+    elif limit is not None and decay.rise_per_s:
+        elapsed_s = decay.series.points[-1].at_s - find_middle_s(decay.after)
+        limit_in_s = max(0.0, (limit - after) / decay.rise_per_s - elapsed_s)
+    return {
+        "figure": figure,
+        "board": board or None,
+        "detail": detail or None,
+        "against": decay.series.axis,
+        "before": round(before, 2),
+        "before_s": round(find_middle_s(decay.before), 1),
+        "after": round(after, 2),
+        "after_s": round(find_middle_s(decay.after), 1),
+        "is_rising": decay.rise_per_s > 0,
+        "limit": limit,
+        "limit_in_s": None if limit_in_s is None else round(limit_in_s, 1),
+    }
+
+
+def _find_limit(run: Run, figure: str, spent: Spending | None) -> float | None:
+    """The value at which the figure would break a promise, or the board; None if there is none, or it is unknown."""
+    if figure == LATENCY:
+        return run.plan.workload.operation_timeout_s * 1000
+    if figure == SPREAD:
+        return run.converge_ns / 1e6
+    if figure == JOURNAL and spent:
+        return spent.latest.journal_capacity or None
+    if figure == MEMORY and spent and spent.latest.free_memory_bytes:
+        return spent.latest.memory_bytes + spent.latest.free_memory_bytes
+    return None

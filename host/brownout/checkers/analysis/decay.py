@@ -1,0 +1,136 @@
+"""Finds the costs that are higher at the end of a night, or of a long boot, than they were before. Gives no verdicts.
+
+Each series of cost_series.py is held against a few shapes: a steady rise or a sudden one, from each of several
+beginnings. The best of them counts by the rule of rank_test.py. A rise that has gone again by the end is no decay.
+
+    steady, from the start     steady, from later on      sudden
+              ..''                          .'                  .......
+        ..''                             .'
+    ''                         ........'                  ......
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from statistics import NormalDist, fmean
+from typing import NamedTuple
+
+from .cost_series import SIZES, TIMES, CostSeries, Point, count_items
+from .cost_table import ERASES, JOURNAL, MEMORY, MESSAGES, TIME
+from .rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
+
+# The least rise that is worth a remark. Times vary more on boards than in the simulator, whatever the firmware does.
+MIN_RISES = {MESSAGES: 1.0, ERASES: 60.0, JOURNAL: 1024.0, MEMORY: 4096.0}
+MIN_SIMULATED_RISE_MS, MIN_RISE_MS = 2.0, 10.0
+MIN_SIZE_RATIO = 1.03  # sizes hardly scatter, and a heap's large fixed part would hide a leak behind MIN_RATIO
+BYTES_PER_ITEM = {JOURNAL: 120, MEMORY: 400}  # what a new key, client or log entry may rightly add
+BEGINNING_SHARES = (0.125, 0.25, 0.375, 0.5, 0.625, 0.75, 0.85, 0.92)  # of a series
+EARLY_BEGINNINGS = (4, 6, 9)  # a cost may rise for good at the first fault
+SHAPE_COUNT = 5  # the shapes overlap so much that all of them count as this many tests
+MIN_LATE_SHARE = 0.15  # a cost is still rising if so much of its rise came in the second half of its decay
+MIN_UPTIME_ADVANTAGE = 1.2  # the uptime is named only if it explains a rise better than the time of night does
+
+
+class Decay(NamedTuple):
+    """A cost that has risen from `before` to `after`. rise_per_s: 0 if it has stopped rising."""
+
+    series: CostSeries
+    before: Sequence[Point]
+    after: Sequence[Point]
+    score: float
+    rise_per_s: float
+
+    @property
+    def values(self) -> tuple[float, float]:
+        return self.series.measure(self.before), self.series.measure(self.after)
+
+
+def find_decays(all_series: Sequence[CostSeries], is_simulated: bool, max_chance: float = MAX_CHANCE) -> list[Decay]:
+    """At most one for each figure and board. One of all boards together stands for those of each."""
+    testable = [series for series in all_series if len(series.points) >= 2 * MIN_GROUP_SIZE]
+    min_score = -NormalDist().inv_cdf(max_chance / (SHAPE_COUNT * max(1, len(testable))))
+    min_rises = MIN_RISES | dict.fromkeys(TIMES, MIN_SIMULATED_RISE_MS if is_simulated else MIN_RISE_MS)
+    decays = []
+    for series in testable:
+        candidates = _iter_large_rises(series, min_rises[series.key.figure])
+        if (best := max(candidates, key=lambda decay: decay.score, default=None)) and best.score >= min_score:
+            decays.append(best)
+
+    named = []
+    for figure in dict.fromkeys(decay.series.key.figure for decay in decays):
+        named += _choose_boards([decay for decay in decays if decay.series.key.figure == figure], all_series)
+    return named
+
+
+def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
+    points, count = series.points, len(series.points)
+    values = [series.measure([point]) for point in points]
+    beginnings = {0, *EARLY_BEGINNINGS, *(round(share * count) for share in BEGINNING_SHARES), count - MIN_GROUP_SIZE}
+    for beginning in sorted(beginnings) if len(set(values)) > 1 else ():
+        before_count = beginning or max(MIN_GROUP_SIZE, count // 5)
+        after_count = max(MIN_GROUP_SIZE, (count - beginning) // 4)
+        if before_count < MIN_GROUP_SIZE or before_count + after_count > count:
+            continue
+
+        # A size carries its past with it, so only its latest values say where a rise began.
+        first = before_count - MIN_GROUP_SIZE if series.key.figure in SIZES else 0
+        before, after = points[first:before_count], points[-after_count:]
+        if not _is_large(series, before, after, min_rise):
+            continue
+        shapes = [[max(0, index - beginning + 1) for index in range(count)]]
+        shapes += [[int(index >= beginning) for index in range(count)]] if beginning else []
+        score = max(score_association(shape, values, are_in_order=True) for shape in shapes)
+        yield Decay(series, before, after, score, _measure_late_rise(series, before, points[beginning:]))
+
+
+def _is_large(series: CostSeries, before: Sequence[Point], after: Sequence[Point], min_rise: float) -> bool:
+    figure, earlier, later = series.key.figure, series.measure(before), series.measure(after)
+    if figure not in SIZES:
+        return later >= max(MIN_RATIO * earlier, earlier + min_rise)
+    filling_bytes = BYTES_PER_ITEM[figure] * max(0.0, count_items(after) - count_items(before))
+    return later - filling_bytes >= max(MIN_SIZE_RATIO * earlier, earlier + min_rise)
+
+
+def _measure_late_rise(series: CostSeries, before: Sequence[Point], decayed: Sequence[Point]) -> float:
+    """How fast the figure rose in the second half of its decay, per second; 0 if it had nearly stopped."""
+    halfway_s = (decayed[0].at_s + decayed[-1].at_s) / 2
+    late = [point for point in decayed if point.at_s >= halfway_s]
+    earlier, later = late[: len(late) // 2], late[len(late) // 2 :]
+    if not earlier:
+        return 0.0
+    rise = series.measure(later) - series.measure(earlier)
+    if rise <= MIN_LATE_SHARE * (series.measure(later) - series.measure(before)):
+        return 0.0
+    return rise / (find_middle_s(later) - find_middle_s(earlier))
+
+
+def find_middle_s(points: Sequence[Point]) -> float:
+    return fmean(point.at_s for point in points)
+
+
+def _choose_boards(decays: Sequence[Decay], all_series: Sequence[CostSeries]) -> list[Decay]:
+    """Of one figure's decays, the clearest of each board; or only that of all boards, if most have a part in it."""
+
+    def weigh(decay: Decay) -> float:
+        return decay.score * (MIN_UPTIME_ADVANTAGE if decay.series.axis == TIME else 1.0)
+
+    clearest = {decay.series.key.board: decay for decay in sorted(decays, key=weigh)}
+    common = clearest.pop("", None)
+    if common is not None and (not clearest or _do_most_boards_share(common, all_series)):
+        return [common]
+
+    return [clearest[board] for board in sorted(clearest)]
+
+
+def _do_most_boards_share(common: Decay, all_series: Sequence[CostSeries]) -> bool:
+    """Whether most boards' own values rise between the same two times, by at least half as much as those of all."""
+    key, axis = common.series.key, common.series.axis
+    earlier, later = common.values
+    shares = []
+    for series in all_series:
+        if series.key.board and series.key._replace(board="") == key and series.axis == axis:
+            before = [point for point in series.points if point.at_s <= common.before[-1].at_s]
+            after = [point for point in series.points if point.at_s >= common.after[0].at_s]
+            if before and after:
+                shares.append(series.measure(after) - series.measure(before) >= (later - earlier) / 2)
+    return 2 * sum(shares) > len(shares) or not shares

@@ -1,0 +1,42 @@
+"""The rule by which a night gets a remark: a difference is large, and too clear for chance in a test of ranks.
+
+recovery_patterns.py applies it to the figures of faults, and decay.py to those between them. This module must not know
+where the values come from.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
+from itertools import pairwise
+from statistics import correlation, linear_regression
+
+MIN_RATIO = 1.3
+MIN_GROUP_SIZE = 4
+MAX_CHANCE = 0.02  # that a plain night shows any pattern
+SPEARMAN_VARIANCE = 1.06  # of a rank correlation after Fisher's transformation, times the count (Fieller, 1957)
+
+
+def score_association(positions: Sequence[float], values: Sequence[float], *, are_in_order: bool) -> float:
+    """By how many standard deviations the values rise or fall with their positions. Neither may be constant.
+
+    are_in_order: the values follow each other in time, so that neighbours may resemble each other.
+    """
+    position_ranks, ranks = _rank(positions), _rank(values)
+    strength = min(0.999, abs(correlation(position_ranks, ranks)))
+    score = math.atanh(strength) * math.sqrt((len(ranks) - 3) / SPEARMAN_VARIANCE)
+    if not are_in_order:
+        return score
+
+    # Neighbours that resemble each other can look like a pattern in time. What the pattern leaves unexplained shows how
+    # much they do, and so how many independent values they are worth.
+    slope, intercept = linear_regression(position_ranks, ranks)
+    residuals = [rank - slope * position - intercept for position, rank in zip(position_ranks, ranks, strict=True)]
+    resemblance = sum(first * second for first, second in pairwise(residuals)) / (math.hypot(*residuals) ** 2 or 1.0)
+    return score * math.sqrt(min(1.0, (1 - resemblance) / (1 + resemblance)))
+
+
+def _rank(values: Sequence[float]) -> list[float]:
+    ordered = sorted(values)
+    return [(bisect_left(ordered, value) + bisect_right(ordered, value)) / 2 for value in values]

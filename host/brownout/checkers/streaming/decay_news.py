@@ -1,0 +1,34 @@
+"""Tells of a cost that decays while the run goes on, once for each figure. Gives no verdicts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ..analysis.cost_series import list_cost_series
+from ..analysis.cost_table import gather_costs
+from ..analysis.costs import is_followed, list_decays
+from ..analysis.rank_test import MAX_CHANCE
+from ..analysis.run import Run
+
+MIN_PAUSE_S, LOOK_COUNT = 30.0, 60  # between two tests, and in a whole run
+# A night is tested many times before its end, and each time is a further chance of a false alarm.
+MAX_CHANCE_PER_LOOK = MAX_CHANCE / 10
+
+
+class DecayNews:
+    def __init__(self) -> None:
+        self._next_look_s = 2 * MIN_PAUSE_S
+        self._reported_figures: set[str] = set()
+
+    def report(self, run: Run) -> list[dict[str, Any]]:
+        """Adds the run's piece to the costs. Call it once for each piece whose totals are carried on."""
+        if not is_followed(run):
+            return []
+        table, at_s = gather_costs(run), run.since_s(run.piece.until_ns)
+        if at_s < self._next_look_s:
+            return []
+        self._next_look_s = at_s + max(MIN_PAUSE_S, run.plan.duration_s / LOOK_COUNT)
+        decays = list_decays(run, table, list_cost_series(table), MAX_CHANCE_PER_LOOK)
+        new_decays = [decay for decay in decays if decay["figure"] not in self._reported_figures]
+        self._reported_figures.update(decay["figure"] for decay in new_decays)
+        return [{"type": "decay", "at_s": round(at_s, 3), "decays": new_decays}] if new_decays else []

@@ -1,0 +1,67 @@
+"""What a board had spent at one moment: messages, flash erases, journal and memory. Must not judge.
+
+Boards report these in their `metrics` events. The simulator reads them from outside, so that measuring changes nothing
+in a run, and keeps them in the manifest.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from .types import BoardEvent
+
+COST_READINGS_KEY = "cost_readings"  # in the manifest: board -> its lines of `format_reading`, in order of time
+WHOLE_RUN = -1  # in place of a boot's number: the counters go on through restarts
+
+
+class CostReading(NamedTuple):
+    """A size of 0 is unknown. counted_since: the boot at which `sent` and `erases` began at zero, or WHOLE_RUN."""
+
+    board: str
+    at_ns: int
+    boot: int
+    uptime_ms: int
+    sent: int
+    erases: int
+    journal_bytes: int
+    journal_capacity: int
+    memory_bytes: int
+    free_memory_bytes: int = 0
+    counted_since: int = WHOLE_RUN
+
+
+def read_metrics_event(event: BoardEvent, happened_ns: int, journal_capacity: int) -> CostReading:
+    """The firmware of earlier releases does not report its journal."""
+    fields = event.fields
+    return CostReading(
+        event.board,
+        happened_ns,
+        event.boot,
+        event.now_ms,
+        sent=fields.get("sent", 0),
+        erases=fields.get("erases", 0),
+        journal_bytes=fields.get("journal_bytes", 0),
+        journal_capacity=journal_capacity,
+        memory_bytes=fields.get("heap_used", 0),
+        free_memory_bytes=fields.get("heap_free", 0),
+        counted_since=event.boot,
+    )
+
+
+def format_reading(reading: CostReading) -> str:
+    """The numbers from `at_ns` to `memory_bytes` in one line, which keeps a night's manifest short."""
+    return " ".join(map(str, reading[1:-2]))
+
+
+def iter_simulated_readings(manifest: Mapping[str, Any], from_ns: int, until_ns: int) -> Iterator[CostReading]:
+    lines_by_board: Mapping[str, Sequence[str]] = manifest.get(COST_READINGS_KEY, {})
+    for board, lines in lines_by_board.items():
+        first, last = (bisect_left(lines, at_ns, key=_read_time_ns) for at_ns in (from_ns, until_ns))
+        for line in lines[first:last]:
+            yield CostReading(board, *map(int, line.split()))
+
+
+def _read_time_ns(line: str) -> int:
+    return int(line.partition(" ")[0])

@@ -1,0 +1,102 @@
+"""Estimates the memory that a simulated board's data takes, by walking the objects that its node can reach.
+
+The sizes are those of a 32-bit MicroPython, rounded to its blocks. They leave out the code, the links' buffers and the
+unused room of lists and tables, so the sum shows how the data grows, and not how much of a real heap is free. It does
+not depend on the version of Python. Must not change what it walks.
+"""
+
+from __future__ import annotations
+
+import sys
+from array import array
+from collections import deque
+from collections.abc import Iterable, Iterator
+from types import FunctionType, GeneratorType, MethodType
+from typing import Any
+
+from brownout_node.replica import Replica
+from brownout_node.storage.journal import Journal
+
+BLOCK_BYTES, WORD_BYTES = 16, 4
+MAX_SMALL_INTEGER = 2**30  # a smaller one lives in the word that refers to it
+FIRMWARE_PACKAGE = "brownout_node."
+SHARED_MODULES = (f"{FIRMWARE_PACKAGE}core.codec", f"{FIRMWARE_PACKAGE}core.schema")  # tables of all simulated boards
+MUTABLE_TYPES = (list, dict, set, bytearray, deque)
+SEQUENCE_TYPES = (list, tuple, set, frozenset, deque)
+
+
+def weigh_node(node: Any) -> int:
+    """The bytes of all that the node and its protocols hold, also in their classes and modules."""
+    seen_ids = {id(node.config)}
+    pending: list[Any] = [node]
+    total_bytes = 0
+    while pending:
+        value = pending.pop()
+        value_type = type(value)
+        if value_type is int:
+            total_bytes += 0 if -MAX_SMALL_INTEGER <= value < MAX_SMALL_INTEGER else 2 * BLOCK_BYTES
+        elif value is not None and value_type is not bool and id(value) not in seen_ids:
+            seen_ids.add(id(value))
+            content_bytes, parts = _open_object(value)
+            total_bytes += BLOCK_BYTES + content_bytes + -content_bytes % BLOCK_BYTES
+            pending += parts
+    return total_bytes
+
+
+def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
+    """The size of an object's own contents, and the objects that it refers to."""
+    if isinstance(value, (str, bytes, bytearray)):
+        return len(value), ()
+    if isinstance(value, SEQUENCE_TYPES):
+        return WORD_BYTES * len(value), value
+    if isinstance(value, dict):
+        return 2 * WORD_BYTES * len(value), (*value, *value.values())
+    if isinstance(value, array):
+        return value.itemsize * len(value), ()
+    if isinstance(value, type):
+        return 0, _iter_shared_data(value)
+    if isinstance(value, MethodType):
+        return 0, (value.__self__,)
+    if isinstance(value, FunctionType) and _is_firmware(value):
+        return 0, (*(value.__defaults__ or ()), *_iter_closed_values(value))
+    if isinstance(value, GeneratorType) and value.gi_frame is not None:
+        return 0, tuple(value.gi_frame.f_locals.values())
+
+    # Objects of the simulator, and the journal with its flash, are no part of a protocol's data.
+    classes = [base for base in type(value).__mro__ if _is_firmware(base)]
+    if not classes or isinstance(value, Journal | Replica):
+        return 0, ()
+    attributes = getattr(value, "__dict__", {})
+    slots = [getattr(value, name, None) for name in getattr(value, "__slots__", ())]
+    return 2 * WORD_BYTES * (len(attributes) + len(slots)), (*attributes.values(), *slots, *classes)
+
+
+def _is_firmware(definition: type | FunctionType) -> bool:
+    """A user's protocol is loaded as a module of the firmware too."""
+    return (definition.__module__ or "").startswith(FIRMWARE_PACKAGE)
+
+
+def _iter_closed_values(function: FunctionType) -> Iterator[Any]:
+    for cell in function.__closure__ or ():
+        try:
+            yield cell.cell_contents
+        except ValueError:  # the variable has no value yet
+            continue
+
+
+def _iter_shared_data(firmware_class: type) -> Iterator[Any]:
+    """The lists and tables that a class keeps in itself, in its methods' defaults, or in its module."""
+    if not _is_firmware(firmware_class) or firmware_class.__module__ in SHARED_MODULES:
+        return
+    methods = [member for member in vars(firmware_class).values() if isinstance(member, FunctionType)]
+
+    # Each boot of a user's protocol has a module of its own, which only its functions know.
+    module = sys.modules.get(firmware_class.__module__)
+    variables = methods[0].__globals__ if methods else vars(module) if module else {}
+    if variables.get("__name__") != firmware_class.__module__:  # the simulator has replaced that method
+        variables = {}
+    for name, value in (*vars(firmware_class).items(), *variables.items()):
+        if isinstance(value, MUTABLE_TYPES) and not name.startswith("__"):
+            yield value
+    for method in methods:
+        yield from (default for default in method.__defaults__ or () if isinstance(default, MUTABLE_TYPES))
