@@ -29,7 +29,8 @@ MANNERS = ("queue", "ignore", "refuse")
 STEP_S = 0.01  # a board learns of its stall this late at most
 START_S = 0.2  # when the campaign begins, by the simulation's clock; all times here count by that clock
 LIMIT_S = 10.0
-SOAK_LOAD = "operations_per_s = 0.8\naround_faults_per_s = 5.5"
+SOAK_LOAD = "operations_per_s = 0.8\naround_faults_per_s = 2.5"
+PROBED_LOAD = "operations_per_s = 0.8\naround_faults_per_s = 5.5"
 # Kind -> its keys. One that hits single boards hits b1. The other kinds need sites, an adversary, a backup, a supply
 # or users' own firmware.
 ON_B1, LASTS = 'select = ["b1"]', "for_s = {for_s}"
@@ -174,11 +175,11 @@ def draw_timeout(random):
 
 
 def draw_downtime(seed):
-    """One fault, and one stall during it or soon after. Every other round through the kinds has the load of `soak`."""
+    """One fault, and one stall during it or soon after. Every other round through the kinds has PROBED_LOAD."""
     random, kind = Random(f"downtime {seed}"), sorted(FAULTS)[seed % len(FAULTS)]
     board_count = random.choice((3, 3, 5))
     boards = name_boards(board_count)
-    load = (draw_load(random) if seed // len(FAULTS) % 2 else SOAK_LOAD) + draw_timeout(random)
+    load = (draw_load(random) if seed // len(FAULTS) % 2 else PROBED_LOAD) + draw_timeout(random)
     fault_s = 1.0 if kind in DARK_KINDS else round(random.uniform(1, 4), 2) * (LASTS in FAULTS[kind])
     if kind in DARK_KINDS:
         after_s, for_s = fault_s + random.uniform(2.5, 3.5), random.uniform(3.5, 4.5)
@@ -206,6 +207,40 @@ def measure_downtime(seed):
     stated = row["during"]["outage"]["log"] or {"ms": 0.0}
     is_right = abs(stated["ms"] - find_true_downtime_ms(draw)) <= stated.get("error_ms", 0) + STEP_S * 1e3
     return draw, stated, is_right
+
+
+# Onset downtimes.
+
+
+def draw_onset(seed):
+    """One fault under the load of `soak`, and a stall of all boards that begins with that fault or with its heal."""
+    kinds = sorted(FAULTS.keys() - set(DARK_KINDS))
+    random, kind = Random(f"onset {seed}"), kinds[seed % len(kinds)]
+    boards, fault_s = name_boards(random.choice((3, 3, 5))), round(random.uniform(2.5, 4), 2)
+    calm = Draw(len(boards), fault_s + 3, SOAK_LOAD, format_fault(kind, 1.5, fault_s), [], kind=kind)
+
+    # A run without the stall shows when the fault acts and ends. Until the stall, the run with it is the same.
+    records = simulate_draw(calm, seed).faults
+    acting_stage = "proven" if kind in ("cut_mid_write", "trap") else "applied"
+    stage = random.choice((acting_stage, "healed"))
+    record = next(record for record in records if record.stage == stage)
+    edge_ns = record.evidence.get("undone_ns", record.at_ns)
+    if (kind, stage) == ("link_flap", "healed"):  # it ends when the link returns for the last time
+        edge_ns = max(until_ns for record in records for _, until_ns in record.evidence.get("cuts_ns", ()))
+    at_s = edge_ns / SECOND + random.choice((0, random.uniform(0, 0.1)))
+    for_s = round(random.choice((random.uniform(0.02, 2), 0.02 * 100 ** random.random())), 2)
+    return calm._replace(stalls=[Stall(boards, random.choice(MANNERS), at_s, for_s)])
+
+
+def measure_onset(seed):
+    """Returns the draw, the stated onset downtime, and whether the truth lies within its error."""
+    draw = draw_onset(seed)
+    (row,) = checkers.check_history(simulate_draw(draw, seed))["metrics"]["faults"]
+    stated, (stall,) = row["onset_downtime"], draw.stalls
+    # A board that has queued requests looks at them again only after a step.
+    true_ms = stall.for_s * 1e3, (stall.for_s + STEP_S * (stall.manner == "queue")) * 1e3
+    error_ms = stated.get("error_ms", 0)
+    return draw, stated, true_ms[0] - error_ms <= stated["ms"] <= true_ms[1] + error_ms
 
 
 # Deadlines.
@@ -243,7 +278,7 @@ def draw_deadline(seed):
     if kind == FLOOD:  # the boards flood their surroundings while they stall
         mishaps = (Mishap(random.choice((FLOOD, BROKER_FLOOD)), at_s + 1, max(3.0, own_s - 1)),)
     stall = Stall(boards, random.choice(MANNERS), round(at_s, 2), round(until_s - at_s, 2))
-    load = random.choice((SOAK_LOAD, f"operations_per_s = {random.choice((2, 4, 8))}")) + draw_timeout(random)
+    load = random.choice((PROBED_LOAD, f"operations_per_s = {random.choice((2, 4, 8))}")) + draw_timeout(random)
     fault_kind = random.choice([kind for kind in sorted(FAULTS) if kind != "bitrot"])  # that may lose the value
     duration_s = round(max(until_s, mishaps[-1].at_s + mishaps[-1].for_s) + 3, 1)
     return Draw(len(boards), duration_s, load, format_fault(fault_kind, 0.5, 1), [stall], mishaps, fault_kind)
@@ -268,13 +303,28 @@ def print_downtimes(count):
     for seed in range(count):
         draw, stated, is_right = measure_downtime(seed)
         hits[draw.stalls[0].manner].append(is_right)
-        if draw.load.startswith(SOAK_LOAD):
+        if draw.load.startswith(PROBED_LOAD):
             errors_ms[draw.kind].append(stated.get("error_ms", float("inf")))
         if not is_right:
             print(f"seed {seed}: {draw.kind}, {draw.stalls[0]}: {stated}")
     for manner, results in hits.items():
         print(f"{manner}: {sum(results)} of {len(results)} within their error")
     print("median errors in ms:", ", ".join(f"{kind} {median(errors):.0f}" for kind, errors in errors_ms.items()))
+
+
+def print_onsets(count):
+    hits, errors_ms = defaultdict(list), defaultdict(list)
+    for seed in range(count):
+        draw, stated, is_right = measure_onset(seed)
+        hits[draw.stalls[0].manner].append(is_right)
+        errors_ms[draw.stalls[0].manner].append(stated.get("error_ms", float("inf")))
+        if not is_right:
+            print(f"seed {seed}: {draw.kind}, {draw.stalls[0]}: {stated}")
+    for manner, results in hits.items():
+        error_ms = median(errors_ms[manner])
+        print(
+            f"onset, {manner}: {sum(results)} of {len(results)} within their error, whose median is {error_ms:.1f} ms"
+        )
 
 
 def print_deadlines(count):
@@ -290,5 +340,6 @@ def print_deadlines(count):
 
 
 if __name__ == "__main__":
+    print_onsets(int(sys.argv[1]))
     print_downtimes(int(sys.argv[1]))
     print_deadlines(int(sys.argv[1]))

@@ -103,7 +103,7 @@ def divergence(record: RunDatabase) -> Any:
 
 
 def faults(record: RunDatabase) -> list[dict[str, Any]]:
-    return record.figures.fault_rows()
+    return [dict(row) for row in record.figures.fault_rows()]
 
 
 def own_decisions(record: RunDatabase) -> list[float]:

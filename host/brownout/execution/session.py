@@ -284,6 +284,8 @@ class RunSession(BaseSession):
     def _prepare_measuring(self, injector: FaultInjector, workload: Workload) -> FaultInjector:
         """Lets clients ask around the faults, and random faults on boards wait for the last one's catch-up."""
         injector.stage_listeners.append(workload.around_faults.on_fault_record)
+        if workload.plan.onset_per_s:
+            injector.on_fault_coming = workload.around_faults.on_fault_coming
         coming_faults = {fault.id for fault in self.plan.faults}
 
         def note_heal(fault: PlannedFault, record: FaultRecord) -> None:

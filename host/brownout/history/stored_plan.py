@@ -22,6 +22,7 @@ class StoredWorkload:
     consistency: str | None = None
     availability: float = 0.0
     operation_timeout_s: float = 5.0
+    onset_per_s: float = 0.0
     operations: Sequence[Entries] = ()  # if there are any, clients did only these
 
 

@@ -12,7 +12,7 @@ from brownout.execution.session import RunSession
 from brownout.history.finding_kinds import Remedy
 from brownout.history.folder import RunFolder
 from brownout.output.report.outage_text import list_outage_sentences
-from known_stalls import BROKER_FLOOD, FLOOD, MANNERS, SOAK_LOAD, Draw, Stall, format_fault, simulate_draw
+from known_stalls import BROKER_FLOOD, FLOOD, MANNERS, PROBED_LOAD, Draw, Stall, format_fault, simulate_draw
 from sim_runner import SIM_RIG
 from simulated_mishaps import BROKER_STALL, HOST_STALL, Mishap
 
@@ -20,7 +20,7 @@ BOARDS = known_stalls.name_boards(3)
 BUSY_LOAD = "operations_per_s = 8"
 
 
-def judge_stall(stall, *mishaps, load=SOAK_LOAD, faults=""):
+def judge_stall(stall, *mishaps, load=PROBED_LOAD, faults=""):
     duration_s = max(stall.at_s + stall.for_s, *(one.at_s + one.for_s for one in mishaps), 0) + 2
     return check_history(simulate_draw(Draw(3, duration_s, load, faults, [stall], mishaps)))
 
@@ -48,7 +48,7 @@ def test_drawn_downtimes_are_right_and_narrow():
     hits, errors_ms = defaultdict(list), defaultdict(list)
     for draw, stated, is_right in map(known_stalls.measure_downtime, range(300)):
         hits[draw.stalls[0].manner].append(is_right)
-        errors_ms[draw.kind] += [stated["error_ms"]] if draw.load.startswith(SOAK_LOAD) else []
+        errors_ms[draw.kind] += [stated["error_ms"]] if draw.load.startswith(PROBED_LOAD) else []
     assert all(sum(hits[manner]) >= 0.95 * len(hits[manner]) > 0 for manner in MANNERS), hits
     assert all(median(errors_ms[kind]) <= 250 for kind in known_stalls.FAULTS), errors_ms
 

@@ -106,9 +106,10 @@ def test_charts_show_an_error_that_matters(study):
     for cell in summary["cells"]:
         cell["metrics"]["spread_ms"]["error_ms"] = 1
     assert "±" not in draw_metric_charts(summary, "spread_ms")["spread_ms.svg"]
-    summary["cells"][0]["metrics"]["spread_ms"]["error_ms"] = 3748
-    charts = draw_metric_charts(summary, "spread_ms")
-    assert all(" ± 3748" in charts[f"spread_ms{part}.svg"] for part in ("", "-cdf", "-runs"))
+    for median_ms, text in ((5000, "5000 ± 3748"), (52, "≤ 3800")):
+        summary["cells"][0]["metrics"]["spread_ms"] |= {"median": median_ms, "error_ms": 3748}
+        charts = draw_metric_charts(summary, "spread_ms")
+        assert all(text in charts[f"spread_ms{part}.svg"] for part in ("", "-cdf", "-runs"))
     assert charts["spread_ms.svg"].count("error of the measurement") == 1
 
 

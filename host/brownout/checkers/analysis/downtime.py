@@ -64,6 +64,7 @@ class ServiceReach:
     needs_majority: no answer is possible without more than half of the weight.
     has_one_log: a request that waits at one board would have waited at any other.
     notice_ns: how long a board may take to notice that others have returned.
+    earliest_ends_ns: fault -> the earliest moment at which it may have ended.
     """
 
     def __init__(
@@ -75,7 +76,9 @@ class ServiceReach:
         needs_majority: bool = False,
         has_one_log: bool = False,
         notice_ns: int = 0,
+        earliest_ends_ns: Mapping[str, int] | None = None,
     ) -> None:
+        self._earliest_ends_ns = earliest_ends_ns or {}
         self.notice_ns = notice_ns
         self._timeline = timeline
         self._end_ns = end_ns
@@ -136,6 +139,11 @@ class ServiceReach:
                 continue
             from_ns, until_ns = max(0, period.from_ns), min(self._end_ns, period.until_ns)
 
+            # A heal is dated to the latest possible moment. An answer since the earliest one shows when it came.
+            ends_ns = (self._earliest_ends_ns.get(fault.fault, until_ns) for fault in period.link_faults)
+            index = bisect_left(served_ns, min((end_ns for end_ns in ends_ns if end_ns > from_ns), default=until_ns))
+            until_ns = min([until_ns, *served_ns[index : index + 1]])
+
             # A stop is dated to the earliest possible moment, so answers may still come just after it. But a late
             # answer shows that the boards have a way which the timeline does not know, such as a cable.
             answers_ns = served_ns[bisect_left(served_ns, from_ns) : bisect_left(served_ns, until_ns)]
@@ -175,15 +183,17 @@ class ServiceReach:
             elif fault.effect == DOUBTFUL or fault.loss:
                 unreliable |= boards
         reachable = period.running - cut_off
+        if not reachable:  # a paused board keeps its requests, so their wait shows the pause
+            return Reach(period.frozen - unreliable, True)
         if self._weights is None:
-            return Reach(reachable - unreliable, not reachable)
+            return Reach(reachable - unreliable, False)
 
         weights, total_weight = self._weights, sum(self._weights.values())
         group_weights = {group: sum(weights.get(name, 0) for name in group) for group in {*period.contacts.values()}}
         in_majority = frozenset(
             board for board in reachable if 2 * group_weights[period.contacts[board]] > total_weight
         )
-        is_dark = not (in_majority if self._needs_majority else reachable)
+        is_dark = self._needs_majority and not in_majority
         return Reach((in_majority or reachable) - unreliable, is_dark)
 
 

@@ -26,11 +26,13 @@ from .fault_summary import (
     MEASURED,
     NOT_JUDGED,
     NOTHING,
+    ONSET_DOWNTIME,
     RECOVERY,
     name_key,
     name_longest_part,
 )
 from .gossip_spread import SpreadMeter
+from .interval_index import Span
 from .link_faults import CUT
 from .mishaps import is_stall_of_host
 from .recovery import measure_boots, measure_joins
@@ -72,6 +74,7 @@ class FaultFigures:
     def cases(self) -> dict[str, Case]:
         run, fault = self._run, self._fault
         cases = {figure: self._measure_downtime(name) for name, figure in DOWNTIMES.items()}
+        cases[ONSET_DOWNTIME] = self._measure_onset_downtime()
         cases |= self._catch_ups
         cases["boot"] = self._classify(duration_percentile(measure_boots(run, fault), 100), self.released_ns)
         cases["join"] = self._classify(duration_percentile(measure_joins(run, fault), 100), self.end.at_ns)
@@ -194,6 +197,41 @@ class FaultFigures:
                     return Case(own_downtime.with_bounds(0.0, downtime.ms + downtime.error_ms), MEASURED)
                 return Case(downtime, CUT_SHORT, own_part.ms)
         return Case(downtime, MEASURED)
+
+    def _measure_onset_downtime(self) -> Case:
+        """The longest outage where the probes are dense: as the fault acts, and as it ends."""
+        run = self._run
+        if not run.plan.workload.onset_per_s:
+            return Case(None)
+        waits = run.waits[LOG] if run.waits[LOG].requests else run.waits[GOSSIP]
+        gaps_ns: list[Span] = []
+        for edge in (self.beginning, self.end) if self._fault.until_ns is not None else (self.beginning,):
+            edge_gaps_ns = waits.list_onset_gaps(edge, self.beginning)
+            if edge_gaps_ns:  # what begins after the next fault belongs to that
+                next_ns = self._find_next_beginning_ns(edge.at_ns, edge_gaps_ns[-1][1])
+                gaps_ns += (gap_ns for gap_ns in edge_gaps_ns if gap_ns[0] < next_ns)
+        if not gaps_ns:
+            return Case(None)
+        downtime = waits.measure_longest_of_gaps(gaps_ns, self.beginning, self.end)
+        if self._was_host_away():
+            downtime = Duration(downtime.ms, downtime.is_unfinished, is_uncertain=True)
+        if not all(run.judged_time.covers(*gap_ns) for gap_ns in gaps_ns):
+            return Case(downtime, NOT_JUDGED)
+
+        # The next fault matters only if it came during the longest gap.
+        from_ns, until_ns = max(gaps_ns, key=lambda gap_ns: gap_ns[1] - gap_ns[0])
+        next_ns = self._find_next_beginning_ns(from_ns, until_ns)
+        if next_ns < until_ns:
+            own_gaps_ns = [(from_ns, next_ns), *(gap_ns for gap_ns in gaps_ns if gap_ns[0] != from_ns)]
+            own_part = waits.measure_longest_of_gaps(own_gaps_ns, self.beginning, self.end)
+            return Case(downtime, CUT_SHORT, min(downtime.ms, own_part.ms))
+        return Case(downtime, MEASURED)
+
+    def _find_next_beginning_ns(self, from_ns: int, until_ns: int) -> int:
+        """When the first later fault began within that period; NEVER_NS if none did."""
+        others = self._run.outages_in(from_ns, until_ns)
+        starts_ns = (self._run.span_ns(other)[0] for other in others if self._is_later(other))
+        return min((start_ns for start_ns in starts_ns if start_ns >= from_ns), default=NEVER_NS)
 
     def _was_host_away(self) -> bool:
         """The clients run on the host. While it is dead or asleep, nobody sees whether the boards would serve."""

@@ -1,6 +1,6 @@
 """The table of a run's faults, from which every summary of them is made, for runs and for studies.
 
-A row is what `RunFigures.fault_rows` gives. Each of its figures has one of four states:
+fault_row.py declares a row. Each of its figures has one of four states:
 
     measured      it is a sample
     cut short     another fault came before it had ended; the time until then is a sample, as a lower bound
@@ -12,17 +12,20 @@ Must not measure.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from .confidence import median_interval
 from .distribution import Duration, summarise_durations
 
 FaultRow = Mapping[str, Any]
 DurationJson = Mapping[str, Any]
 MEASURED, CUT_SHORT, NOTHING, NOT_JUDGED = "measured", "cut_short", "nothing", "not_judged"
 CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
-RECOVERY = "recovery"
+RECOVERY, ONSET_DOWNTIME = "recovery", "onset downtime"
+MEDIAN_INTERVAL_KEY = "p50_interval_ms"  # in a summary
 RECOVERY_PARTS = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging data"}
 
 
@@ -41,6 +44,7 @@ MAIN_FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
     "join": lambda row: row.get("join"),
 }
 FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
+    ONSET_DOWNTIME: lambda row: row.get("onset_downtime"),
     **MAIN_FIGURES,
     RECOVERY: lambda row: row.get(RECOVERY),
     "own catch-up": lambda row: row.get("own_catch_up"),
@@ -57,8 +61,8 @@ def name_key(figure: str) -> str:
 
 
 def read_state(row: FaultRow, figure: str) -> str:
-    """The rows of earlier releases have no states, and count every figure that they have."""
-    if "states" in row:
+    """The rows of earlier releases have no states, or lack the newer ones. They count every figure that they have."""
+    if name_key(figure) in row.get("states", ()):
         return str(row["states"][name_key(figure)])
     return MEASURED if FIGURES[figure](row) else NOTHING
 
@@ -86,9 +90,25 @@ def list_median_writes(rows: Iterable[FaultRow]) -> list[Duration]:
 
 
 def summarise_figure(rows: Sequence[FaultRow], figure: str) -> dict[str, Any]:
-    """What `summarise_durations` gives for the samples, and under `states` how many faults have each state."""
+    """What `summarise_durations` gives for the samples, and under `states` how many faults have each state.
+
+    With enough samples it also has the median's interval of 95 %, which gets narrower as the faults get more.
+    """
+    samples = list_samples(rows, figure)
     state_counts = Counter(read_state(row, figure) for row in rows)
-    return {**summarise_durations(list_samples(rows, figure)), "states": dict(sorted(state_counts.items()))}
+    summary = {**summarise_durations(samples), "states": dict(sorted(state_counts.items()))}
+
+    # A sample with a mark counts as short as it may be for the one end, and as long as it may be for the other.
+    lowest = median_interval([0.0 if one.is_uncertain or one.is_upper_bound else one.ms for one in samples])
+    highest = median_interval([math.inf if one.is_uncertain or one.is_unfinished else one.ms for one in samples])
+    if lowest is not None and highest is not None and math.isfinite(highest.high):
+        summary[MEDIAN_INTERVAL_KEY] = [round(lowest.low, 3), round(highest.high, 3)]
+    return summary
+
+
+def has_left_nobody_behind(row: FaultRow, figure: str) -> bool:
+    """For a catch-up or the recovery. The row then has the time of updates that were on their usual way."""
+    return FIGURES[figure](row) is not None and read_state(row, figure) == NOTHING
 
 
 def group_by_kind(rows: Iterable[FaultRow]) -> dict[str, list[FaultRow]]:
@@ -121,12 +141,16 @@ def name_longest_part(recovery: DurationJson) -> str:
 def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
     """What a line about one fault shows: how long clients were not served, the spread, and the recovery."""
     outages = row["during"]["outage"]
+    catch_ups = {f"{name} catch-up": catch_up for name, catch_up in row["catch_up"].items() if catch_up}
+    needed = [catch_up for figure, catch_up in catch_ups.items() if not has_left_nobody_behind(row, figure)]
     return {
+        "onset_downtime": row.get("onset_downtime"),
         "outage": outages["log"] or outages["gossip"],
         "spread_ms": row["during"]["spread_ms"],
         "boot": row.get("boot"),
         "join": row.get("join"),
-        "catch_up": max(filter(None, row["catch_up"].values()), key=lambda catch_up: catch_up["ms"], default=None),
+        "catch_up": max(needed, key=lambda catch_up: catch_up["ms"], default=None),
+        "left_nobody_behind": bool(catch_ups) and not needed and read_state(row, RECOVERY) == NOTHING,
     }
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 from itertools import chain
-from typing import Any
+from typing import Any, Final
 
 from ...config.campaign.network import Network
 from ...config.campaign.workload import AFTERMATH_S
@@ -25,6 +25,8 @@ from .distribution import CERTAIN_KEY, Duration, duration_percentile, duration_t
 from .divergence import Divergence
 from .failover import FailOver, measure_failovers
 from .fault_figures import DOWNTIMES, FaultFigures
+from .fault_row import MeasuredFault, Time, Views
+from .fault_summary import ONSET_DOWNTIME
 from .gossip_spread import UNCERTAIN_FROM_SHARE, Spread
 from .holdings import LOG_KEY, Holdings
 from .kind_metrics import list_metric_samples
@@ -37,7 +39,8 @@ from .waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
 
 STALENESS_DELAYS_MS = (10, 100, 1000)
 MAX_ROUNDS = 23
-DURING, ALL_PHASES = ("during",), ("before", "during", "after")
+DURING = ("during",)
+ALL_PHASES: Final = ("before", "during", "after")
 
 
 class RunFigures:
@@ -222,11 +225,11 @@ class RunFigures:
         """The figure that counts as the downtime: that of the log, or of gossip if there are no other requests."""
         return DOWNTIMES[LOG if self.run.waits[LOG].requests else GOSSIP]
 
-    def fault_rows(self, phases: Iterable[str] = ALL_PHASES) -> list[dict[str, Any]]:
+    def fault_rows(self, phases: Iterable[str] = ALL_PHASES) -> list[MeasuredFault]:
         """One row for each fault. `before` and `after` reach to the nearest start or end of another fault."""
         return [self._build_fault_row(fault, phases) for fault in self._faults]
 
-    def _build_fault_row(self, fault: Outage, phases: Iterable[str]) -> dict[str, Any]:
+    def _build_fault_row(self, fault: Outage, phases: Iterable[str]) -> MeasuredFault:
         run, figures = self.run, self._figures_by_fault[fault.fault]
         cases = {figure: case.to_json() for figure, case in figures.cases.items()}
         from_ns, until_ns = run.span_ns(fault)
@@ -242,7 +245,7 @@ class RunFigures:
         unavailable = figures.cases[self.main_downtime].duration
         store = figures.cases["store catch-up"].duration or Duration(0.0, is_unfinished=True)
         is_known = not (store.is_unfinished or store.is_uncertain)
-        return {
+        row: MeasuredFault = {
             "fault": fault.fault,
             "kind": fault.kind,
             "boards": [board for board in run.boards if board in fault.applied.boards],
@@ -261,16 +264,22 @@ class RunFigures:
             "converged_ms": round_significant(store.ms) if is_known else None,
             "boot": cases["boot"],
             "join": cases["join"],
-            "catch_up": {"store": cases["store catch-up"], LOG: cases["log catch-up"]},
-            **({"own_catch_up": cases["own catch-up"]} if cases["own catch-up"] else {}),
+            "catch_up": {"store": cases["store catch-up"], "log": cases["log catch-up"]},
             "recovery": figures.describe_recovery(),
             "membership": {
-                "fault": cases["all suspect"] and {"first": cases["first suspicion"], "last": cases["all suspect"]},
-                "heal": cases["all cleared"] and {"first": cases["first cleared"], "last": cases["all cleared"]},
+                "fault": _pair_views(cases["first suspicion"], cases["all suspect"]),
+                "heal": _pair_views(cases["first cleared"], cases["all cleared"]),
             },
             "states": figures.list_states(),
-            **periods,
         }
+        if own_catch_up := cases["own catch-up"]:
+            row["own_catch_up"] = own_catch_up
+        if onset_downtime := cases[ONSET_DOWNTIME]:
+            row["onset_downtime"] = onset_downtime
+        for phase in ALL_PHASES:
+            if phase in periods:
+                row[phase] = periods[phase]
+        return row
 
     def list_outages_without_fault(self) -> list[dict[str, Any]]:
         """The outages that began in the run's piece, and belong to no fault."""
@@ -286,7 +295,7 @@ class RunFigures:
         return sorted(rows, key=lambda row: row["began_s"])
 
     @cached_property
-    def study_fault_rows(self) -> list[dict[str, Any]]:
+    def study_fault_rows(self) -> list[MeasuredFault]:
         """The table of faults of the verdict and of a study, from which all their summaries are made."""
         return self.fault_rows(DURING)
 
@@ -386,6 +395,10 @@ class RunFigures:
 
 def measure_run(history: History) -> RunFigures:
     return RunFigures(Run(history))
+
+
+def _pair_views(first: Time | None, last: Time | None) -> Views | None:
+    return {"first": first, "last": last} if last else None
 
 
 def _round_share(share: float | None) -> float | None:

@@ -17,6 +17,7 @@ from .fault_summary import FIGURES, FaultRow, group_by_kind, list_median_writes,
 KIND_METRICS = {
     "store_catch_up_ms": ("store_catch_up_after_{}_ms", "catch-up of the store after {}, ms"),
     "log_catch_up_ms": ("log_catch_up_after_{}_ms", "catch-up of the log after {}, ms"),
+    "onset_downtime_ms": ("onset_downtime_of_{}_ms", "downtime at the onset or the end of {}, ms"),
     "downtime_ms": ("downtime_during_{}_ms", "downtime during {}, ms"),
     "fault_write_ms": ("write_during_{}_ms", "latency of a write during {}, ms"),
     "recovery_ms": ("recovery_after_{}_ms", "time until the boards agree after {}, ms"),
@@ -26,7 +27,7 @@ KIND_METRICS = {
 # A user's check may have taken one of these names before Brownout had it, and then keeps it.
 LATER_METRICS = (
     *("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_cleared_ms", "all_cleared_ms"),
-    *("calm_write_ms", "fault_write_ms"),
+    *("calm_write_ms", "fault_write_ms", "onset_downtime_ms"),
     *("calm_messages_per_s", "erases_per_hour", "flash_life_days", "journal_bytes", "journal_fill_share"),
     *("memory_bytes", "least_free_memory_bytes"),
 )
@@ -34,7 +35,7 @@ MAX_SHOWN_KINDS = 4
 # In a title, these names would say nothing to the reader of a paper.
 KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power cycle", "blackout": "a blackout"}
 # The metrics by which two nights are compared, in the order in which they are shown.
-NIGHT_METRICS = ("recovery_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
+NIGHT_METRICS = ("recovery_ms", "store_catch_up_ms", "log_catch_up_ms", "onset_downtime_ms", "downtime_ms")
 
 
 class FaultSamples(NamedTuple):

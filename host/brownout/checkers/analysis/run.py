@@ -200,6 +200,7 @@ class Run(RunIndex):
         # Stakes move the weights, so that the roster no longer says who has a majority.
         needs_majority = self.has_log and not self.by_kind.get("staked")
         notice_ns = self.setting("resend_ms") * 1_000_000 if self.has_log else 0
+        earliest_ends_ns = {outage.fault: self.date_end(outage).earliest_ns for outage in self.outages}
         reaches = {
             LOG: ServiceReach(
                 self.timeline,
@@ -208,8 +209,9 @@ class Run(RunIndex):
                 needs_majority=needs_majority,
                 has_one_log=self.has_log,
                 notice_ns=notice_ns,
+                earliest_ends_ns=earliest_ends_ns,
             ),
-            GOSSIP: ServiceReach(self.timeline, self.ended_ns),
+            GOSSIP: ServiceReach(self.timeline, self.ended_ns, earliest_ends_ns=earliest_ends_ns),
         }
         return {
             name: Waits(requests, self.timeline.delays, reach=reaches[name], judged_time=self.judged_time)

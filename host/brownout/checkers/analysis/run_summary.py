@@ -47,6 +47,7 @@ METRIC_LABELS = {
     "own_spread_ms": "spread in your protocol, if it runs beside gossip or mirror, ms",
     "own_catch_up_ms": "catch-up in your protocol, if it runs beside gossip or mirror, ms",
     "repair_interval_ms": "mean time between requests to a board to compare stores, ms",
+    "onset_downtime_ms": "downtime at the onset or the end of a fault, ms",
     "downtime_ms": "downtime during a fault, ms",
     "longest_downtime_ms": "longest downtime during any fault, ms",
     "log_downtime_ms": "downtime of the log or of your own operations during a fault, ms",

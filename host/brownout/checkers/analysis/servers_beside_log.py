@@ -16,7 +16,8 @@ from .stored_metrics import StoredMetrics
 Value = TypeVar("Value")
 
 STORE_CATCH_UP, LOG_CATCH_UP, CALM_WRITE = "store_catch_up_ms", "log_catch_up_ms", "calm_write_ms"
-FAULT_METRICS = ("downtime_ms", "fault_write_ms", LOG_CATCH_UP)  # each is shown for each kind of fault
+# Each is shown for each kind of fault.
+FAULT_METRICS = ("onset_downtime_ms", "downtime_ms", "fault_write_ms", LOG_CATCH_UP)
 SERVER_NOTE = "a server's catch-up stands beside that of the log; it is an upper bound, since it is found by reading"
 
 

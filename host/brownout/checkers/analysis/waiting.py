@@ -7,12 +7,13 @@ it counts as having taken more than its timeout. Gives no verdicts.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import accumulate, pairwise
 from operator import itemgetter
 from statistics import median_low
 
+from ...config.campaign.workload import ONSET_ANSWER_COUNT, ONSET_LEAD_S, ONSET_S
 from ...consistency.workloads.model import STRONG
 from ...history.fault_dates import Dated
 from ...history.types import Operation, Outcome
@@ -216,6 +217,50 @@ class Waits:
         if downtime.is_unfinished and has_returned and self._is_last_outage_in_doubt():
             downtime = downtime._replace(is_unfinished=False)
         return downtime.with_bounds(shortest_ms, longest_ms)
+
+    def list_onset_gaps(self, edge: Dated, beginning: Dated) -> list[Span]:
+        """The times between two answers that lie where the probes are dense, in order.
+
+        edge: the beginning or the end of the fault that has this `beginning`. If service never returns, the last gap
+            ends when the last client gives up.
+        """
+        served_ns = self.served_ns
+        first = bisect_right(served_ns, edge.earliest_ns)
+        last_by_time = bisect_left(served_ns, edge.latest_ns + round(ONSET_S * 1e9))
+        last = max(last_by_time, bisect_right(served_ns, edge.latest_ns) + ONSET_ANSWER_COUNT - 1)
+        ends_ns = served_ns[first : last + 1]
+        if last >= len(served_ns) and self._periods_ns:
+            given_up_ns = self._periods_ns[-1][1]
+            ends_ns += [given_up_ns] if given_up_ns > max([edge.latest_ns, *ends_ns]) else []
+
+        # The first gap may reach back to where the probes were sparse. That part counts only if this fault's outage is
+        # known to have been going on there.
+        start_ns = served_ns[first - 1] if first else 0
+        dense_from_ns = edge.earliest_ns - round(ONSET_LEAD_S * 1e9)
+        if start_ns < dense_from_ns:
+            start_ns = max(start_ns, beginning.earliest_ns)
+            for later_start_ns in (dense_from_ns, edge.earliest_ns):
+                if start_ns < later_start_ns and not self._measure_sure_ms(start_ns, later_start_ns):
+                    start_ns = later_start_ns
+        return list(pairwise([start_ns, *ends_ns]))
+
+    def measure_longest_of_gaps(self, gaps_ns: Sequence[Span], beginning: Dated, end: Dated) -> Duration:
+        """The longest outage within these gaps of a fault. It lies between the longest sure part and the longest gap.
+
+        The probes' phase is random, so the outage is as likely to be near the one as near the other.
+        """
+        shortest_ms = 0.0
+        for start_ns, end_ns in gaps_ns:
+            # The timeline lets boards stop at the earliest possible moment.
+            is_dark = self._reach is not None and self._reach.find_dark_end_ns(start_ns, end_ns) is not None
+            sure_from_ns = max(start_ns, beginning.latest_ns) if is_dark else start_ns
+            shortest_ms = max(shortest_ms, self._measure_sure_ms(sure_from_ns, end_ns, end))
+        start_ns, end_ns = max(gaps_ns, key=lambda gap_ns: gap_ns[1] - gap_ns[0])
+        longest_ms = (end_ns - start_ns) / 1e6
+        if not self.served_ns or self.served_ns[-1] < end_ns:
+            return self._delays.mark(Duration(shortest_ms, is_unfinished=True), start_ns)
+        outage = Duration((shortest_ms + longest_ms) / 2).with_bounds(shortest_ms, longest_ms)
+        return self._delays.mark(outage, start_ns)
 
     def _is_last_outage_in_doubt(self) -> bool:
         """Whether a board might have served during all of the last outage."""

@@ -141,7 +141,8 @@ class Lookout(PieceCutter):
             if is_overdue or _is_aftermath_over(run, outage)
         ]
         for outage, row in zip(outages, RunFigures(run, outages).fault_rows(DURING) if outages else (), strict=True):
-            has_caught_up = not any(catch_up and catch_up["more_than"] for catch_up in row["catch_up"].values())
+            catch_ups = row["catch_up"]["store"], row["catch_up"]["log"]
+            has_caught_up = not any(catch_up and catch_up["more_than"] for catch_up in catch_ups)
             has_caught_up &= not (row["join"] and row["join"]["more_than"])
             if has_caught_up or is_overdue or run.ended_ns - run.undone_ns(outage) > self._look_ahead_ns:
                 self._reported_faults.add(outage.fault)

@@ -6,6 +6,7 @@ must not compute a figure of its own.
 
 from __future__ import annotations
 
+import math
 import shutil
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -21,7 +22,7 @@ from ...config.campaign.file import Campaign
 from ...config.campaign.settings import apply_settings
 from ...config.rig.file import load_rig
 from ...errors import RigError
-from ...output.report.convergence import NO_VALUE, format_number, mark_figure
+from ...output.report.convergence import NO_VALUE, format_figure, format_number
 from ...runner import run
 from ...subjects.servers.catch_up import MARKER_INTERVAL_S
 from ...subjects.servers.scaffold import CLIENT, COMPARISON, START_SCRIPT, create_starter_server
@@ -31,6 +32,7 @@ from .workbench import Workbench
 
 SEEDS = range(1, 6)
 OURS = "ours"
+EQUAL_WITHIN_MS = 25
 # Each etcd -> its heartbeat interval and its election timeout, in ms.
 ETCD_TIMERS_MS = {"default etcd": (100, 1000), "quick etcd": (50, 400)}
 OUR_TIMERS = ("propose_timeout_ms", "vote_timeout_ms", "resend_ms", "probe_period_ms", "suspicion_ms")
@@ -88,7 +90,7 @@ def compare_sides(trials: Mapping[str, Sequence[Trial]]) -> list[Measurement]:
     """One row for each figure: ours beside that of the quicker etcd. Its note has those of all three."""
     rows = [_compare_figure("calm write", CALM_WRITE, trials, more=_describe_method(trials))]
     for kind, fault in FAULT_NAMES.items():
-        downtime = name_kind_metric("downtime_ms", kind)
+        downtime = name_kind_metric("onset_downtime_ms", kind)
         rows.append(_compare_figure(f"downtime during {fault}", downtime, trials, allows_errors=True))
         if kind == "blackout":  # no board can answer during it, and so none misses anything
             continue
@@ -120,16 +122,23 @@ def _compare_figure(
     target = 1.0
     if allows_errors:
         target = round(theirs["median"] + ours.get("error_ms", 0.0) + theirs.get("error_ms", 0.0), 1)
-        fields["measure"] = "value"
+        fields |= {"measure": "value", "note": f"{_say_who_is_ahead(ours, theirs, quicker)}: {note}"}
     return Measurement.from_values(name, ours["median"], "ms", target, (quicker, theirs["median"]), **fields)
+
+
+def _say_who_is_ahead(ours: Median, theirs: Median, their_name: str) -> str:
+    if any("error_ms" not in median or median["more_than"] for median in (ours, theirs)):
+        return "not known who is ahead"
+    distance_ms, error_ms = abs(ours["median"] - theirs["median"]), ours["error_ms"] + theirs["error_ms"]
+    if distance_ms > error_ms:
+        return f"{OURS if ours['median'] < theirs['median'] else their_name} is ahead"
+    return f"within {max(EQUAL_WITHIN_MS, math.ceil(distance_ms + error_ms))} ms of each other"
 
 
 def _describe_median(median: Median, values_ms: Sequence[float]) -> str:
     """The median of the runs with its marks and its error, and the least and the most of them."""
-    text = format_number(median["median"], 2)
-    if median.get("error_ms"):
-        text += f" ± {format_number(median['error_ms'], 2)}"
-    return f"{mark_figure(text, median)} ms ({format_number(min(values_ms), 2)} to {format_number(max(values_ms), 2)})"
+    text = format_figure(median, "median", 2)
+    return f"{text} ms ({format_number(min(values_ms), 2)} to {format_number(max(values_ms), 2)})"
 
 
 def _describe_method(trials: Mapping[str, Sequence[Trial]]) -> str:

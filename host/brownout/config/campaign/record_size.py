@@ -18,7 +18,7 @@ from ...util.operating_system import IS_WINDOWS
 from ..faults.kinds import FOR_GOOD
 from .check_table import Needs, select_rows
 from .planner import Plan
-from .workload import AFTERMATH_S
+from .workload import AFTERMATH_S, ONSET_LEAD_S, ONSET_S
 
 # A long run is judged in pieces. The judge holds about so many events, or faults, at a time.
 WINDOW_EVENTS, WINDOW_FAULTS = 150_000, 200
@@ -56,6 +56,9 @@ def _estimate_request_counts(plan: Plan) -> tuple[float, float]:
     if operation_count and (around_faults_per_s := workload.get("around_faults_per_s")):
         probed_s = sum(fault.for_s + AFTERMATH_S for fault in plan.faults)
         operation_count += around_faults_per_s * min(plan.duration_s, probed_s)
+    if operation_count and (onset_per_s := workload.get("onset_per_s")):
+        dense_s = 2 * len(plan.faults) * (ONSET_LEAD_S + ONSET_S)
+        operation_count += onset_per_s * min(plan.duration_s, dense_s)
     return operation_count, workload["rumours_per_s"] * full_load_s
 
 

@@ -35,6 +35,10 @@ from .fault_spec import MAX_DURATION_S
 
 MAX_OPERATIONS = 100_000
 AFTERMATH_S = 5.0  # an outage that begins this soon after a fault has ended belongs to that fault
+# The probes are dense from ONSET_LEAD_S before a fault acts or ends, until ONSET_S after it. On a slow rig that is few
+# requests, and a dead board's turn to propose may not have come. So they also go on until so many have been answered.
+ONSET_LEAD_S, ONSET_S, ONSET_ANSWER_COUNT = 0.05, 0.3, 7
+USUAL_ONSET_PER_S = 50.0
 MAX_TIMEOUT_S = 600
 SCRIPTED_WORKLOAD_KEYS = (
     "operation_timeout_s",
@@ -116,6 +120,10 @@ class WorkloadPlan:
         " pauses in the load, so that a downtime's error is about the time between two requests. They come during the"
         " first minute of a fault, for 5 s after its end, and whenever a request is not served. One also ends"
         " each pause that is longer than 1 s, and than the load's average pause", 0.0, stretch=LOAD)
+    onset_per_s: float = declare(number_in(0, 200),
+        "how often, at most, the boards are asked from just before a fault acts or ends until they serve 0.3 s after"
+        " it. That gives the [onset downtime](../concepts/convergence.md#downtime). Boards that answer slowly are asked"
+        " less often. With `around_faults_per_s`, the default is 50", 0.0, stretch=LOAD)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
         "how long a client waits for an answer, including retries, before it gives up. The final reads at the end of a"
         " run use `progress_within_s` instead. With the protocol `work`, the default is eight times what its"
@@ -168,10 +176,11 @@ class WorkloadPlan:
         return workloads.operation_definition(self.model, operation)
 
     def to_json(self) -> dict[str, Any]:
-        """A campaign without the newest key keeps the plan that earlier releases gave it."""
+        """A campaign without the newest keys keeps the plan that earlier releases gave it."""
         document = asdict(self)
-        if not self.around_faults_per_s:
-            del document["around_faults_per_s"]
+        for name in ("around_faults_per_s", "onset_per_s"):
+            if not document[name]:
+                del document[name]
         return document
 
     @classmethod
@@ -208,6 +217,8 @@ def read_workload(
     # Without gossip any value is accepted, and draws a warning.
     types = {} if "gossip" in protocols else {"rumours_per_s": ValueType("anything")}
     values = keys.read(table, consistency=TEXT.read_by(_read_consistency_level, model=model), **types)
+    if values["around_faults_per_s"] and "onset_per_s" not in table:
+        values["onset_per_s"] = USUAL_ONSET_PER_S
     mix = _read_operation_mix(values["mix"], model, protocols) if "mix" in table else None
     # A program does not declare its operations. Without clients, nothing suggests that it has any.
     is_idle = not (operations or model or (values["clients"] and values["operations_per_s"]))

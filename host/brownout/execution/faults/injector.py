@@ -26,6 +26,7 @@ from .recovery_wait import RecoveryWait
 from .testbed import FaultTestbed
 
 POLL_INTERVAL_S = 0.1  # how often a fault that is due looks whether it may begin
+NOTICE_S = 1.0
 ROUNDING_S = 1e-6  # a fault that is due within this time is due now
 MAX_WAITING_FAULTS = 16  # only the next few faults have a task; a night has thousands
 
@@ -45,6 +46,8 @@ class FaultInjector(SharedFaultState):
     ) -> None:
         super().__init__(testbed, record, start_ns)
         self.faults = list(faults)
+        # It is told of each fault up to NOTICE_S ahead, with the seconds until the fault is due.
+        self.on_fault_coming: Callable[[PlannedFault, float], None] | None = None
         self.errors: list[Exception] = []  # those that have ended faults, for a caller that needs each of its faults
         self._repairs: list[Task] = []  # each tries to undo what a failed fault has left
         self._is_campaign_over = testbed.clock.signal()
@@ -111,6 +114,10 @@ class FaultInjector(SharedFaultState):
         while a gateway or the broker is away, and while a random fault waits for the boards to catch up.
         """
         clock, is_wired = self.campaign_clock, self.testbed.rig.place.is_wired
+        if self.on_fault_coming is not None:
+            while (remaining_s := fault.at_s - clock.elapsed_s()) > NOTICE_S and not self.stop.is_set():
+                self.stop.wait(remaining_s - NOTICE_S / 2)
+            self.on_fault_coming(fault, max(0.0, remaining_s))
         self.stop.wait(max(0.0, fault.at_s - clock.elapsed_s()))
         while not self.stop.is_set():
             self.watch.look()  # a stall that it finds sets the clock back

@@ -7,29 +7,38 @@
 A light load leaves long times in which nobody asks, and a downtime may hide in any of them. The probes fill those
 times. They keep their rate while earlier ones are unanswered, since a board may have dropped those. A request of the
 load that is not served starts them too, so that an outage without a fault is measured as well. And a single probe ends
-each pause that is unusually long for the load, since a stall's deadline begins only with a request. Must not judge.
+each pause that is unusually long for the load, since a stall's deadline begins only with a request.
+
+Where a fault acts and where it ends, the probes are dense (onset_pace.py). Must not judge.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter
-from collections.abc import Collection
+from collections import Counter, defaultdict
+from collections.abc import Collection, Hashable
 from dataclasses import dataclass
 from functools import partial
 
-from ...config.campaign.workload import AFTERMATH_S
+from ...config.campaign.workload import AFTERMATH_S, ONSET_LEAD_S
+from ...config.faults.kinds import LINKS, OFF_WHEN_TRIGGERED, kind_named
 from ...config.faults.planned import PlannedFault
+from ...history.fault_dates import date_end
 from ...history.types import FaultRecord, FaultStage
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
 from .background import can_read_store
+from .onset_pace import MAX_ASKING_S, Edge, OnsetPace
 from .requests import PendingOperation, RequestLoop
 from .slots import ClientSlot
 from .source import RequestSource
+from .task import Action
 
-# Each request to the log wears the flash. So the asking ends this long after a fault began, or after it was healed.
-MAX_ASKING_S = 60.0
-MAX_OPEN_PROBES = 64
+MAX_OPEN_PROBES, MAX_OPEN_DENSE_PROBES = 64, 128
+# The log keeps the requests that wait, and answers them when it is back. So after this many at one edge of a fault, the
+# probes go on at their sparse rate, or with this period if the campaign has none.
+MAX_DENSE_WAITING_AT_LOG, SPARSE_PERIOD_S = 6, 0.2
+MAX_SWITCHING_S = 3.0  # dense probes wait no longer for a fault to act
+BEGINNING, END = "beginning", "end"
 MAX_BOARDS_AT_ONCE = 7
 # A request of the load starts the probes once it has waited this long, and this many times as long as the last one.
 MIN_PATIENCE_S, PATIENCE_IN_LATENCIES = 0.3, 4
@@ -51,22 +60,29 @@ class WatchedFault:
 
 
 class AroundFaultClients(RequestSource):
-    """The source of the campaign's `around_faults_per_s`: one client for the log, and one for the gossip store."""
+    """The source of `around_faults_per_s` and `onset_per_s`: one client for the log, and one for the gossip store.
+
+    Only the first of them asks densely.
+    """
 
     def __init__(self, loop: RequestLoop) -> None:
         super().__init__(loop)
         self._clients: list[FaultClient] = []
+        self._records: dict[str, list[FaultRecord]] = defaultdict(list)  # of each fault that is not healed
+        self._planned_s: dict[str, float] = {}  # fault -> when its switching began
+        self._due_ends_s: dict[str, float] = {}  # fault in force -> when its duration is over
+        self._end_delays_s: dict[str, float] = {}  # kind -> how long after that its last fault ended, as with a boot
 
     def start(self, now_s: float) -> None:
         loop, plan = self._loop, self._loop.plan
-        if not plan.around_faults_per_s or plan.operations:
+        if not (plan.around_faults_per_s or plan.onset_per_s) or plan.operations:
             return
         if name := self._choose_log_operation():
-            self._clients.append(FaultClient(loop, name))
-            if not plan.full_s:  # after that, the pauses are part of the test
+            self._clients.append(FaultClient(loop, name, plan.onset_per_s))
+            if plan.around_faults_per_s and not plan.full_s:  # after that, the pauses are part of the test
                 self._clients[-1].end_pauses(max(MIN_PAUSE_S, 1 / plan.operations_per_s))
-        if plan.rumours_per_s and can_read_store(loop):
-            self._clients.append(FaultClient(loop, "read"))
+        if plan.rumours_per_s and can_read_store(loop) and (plan.around_faults_per_s or not self._clients):
+            self._clients.append(FaultClient(loop, "read", 0.0 if self._clients else plan.onset_per_s))
 
     def _choose_log_operation(self) -> str | None:
         """The built-in log decides even a `get`. Other protocols may answer reads alone, so they get a write."""
@@ -83,38 +99,111 @@ class AroundFaultClients(RequestSource):
         """May be called from any task."""
         if self._loop.plan.around_faults_per_s and record.stage in (FaultStage.PLANNED, FaultStage.HEALED):
             self._loop.task.call_soon(partial(self._tell_clients, fault, record))
+        if self._loop.plan.onset_per_s:
+            self._loop.task.call_soon(partial(self._follow_edges, fault, record))
+
+    def on_fault_coming(self, fault: PlannedFault, due_in_s: float) -> None:
+        """May be called from any task."""
+        due_s = self._loop.task.now_s() + due_in_s
+        self._loop.task.call_soon(partial(self._call_ahead_of, due_s, partial(self._expect_beginning, fault, due_s)))
 
     def _tell_clients(self, fault: PlannedFault, record: FaultRecord) -> None:
-        avoided_boards = set(record.boards)
-        if groups := record.evidence.get("parameters", fault.parameters).get("groups"):
-            avoided_boards -= set(max(groups, key=len))
+        avoided_boards = _find_avoided_boards(fault, record)
         for client in self._clients:
             if record.stage is FaultStage.PLANNED:
                 client.watch(fault.id, avoided_boards)
             else:
                 client.watch(fault.id, (), enough_after_s=AFTERMATH_S)
 
+    # The edges of the faults.
+
+    def _follow_edges(self, fault: PlannedFault, record: FaultRecord) -> None:
+        now_s, avoided_boards = self._loop.task.now_s(), _find_avoided_boards(fault, record)
+        self._records[fault.id].append(record)
+
+        # Applying a fault such as a trap only arms it. It has acted when it is proven.
+        is_triggered = kind_named(fault.kind).power_effect == OFF_WHEN_TRIGGERED
+        acting_stages = (FaultStage.PROVEN, FaultStage.UNPROVEN) if is_triggered else (FaultStage.APPLIED,)
+        if record.stage is FaultStage.PLANNED:
+            self._planned_s[fault.id] = now_s
+            self._note_edge((fault.id, BEGINNING), now_s + MAX_SWITCHING_S, avoided_boards)
+        elif record.stage in acting_stages and fault.id in self._planned_s:
+            self._note_edge((fault.id, BEGINNING), now_s, avoided_boards)
+
+            # The end is expected as late as the last one of its kind, and its switch to be as slow as this one.
+            switching_s = min(MAX_SWITCHING_S, now_s - self._planned_s.pop(fault.id))
+            self._due_ends_s[fault.id] = now_s + _find_planned_length_s(fault)
+            end_s = self._due_ends_s[fault.id] + self._end_delays_s.get(fault.kind, 0.0)
+            self._call_ahead_of(end_s, partial(self._expect_end, fault, end_s + switching_s, avoided_boards))
+        elif end := date_end(self._records[fault.id]):
+            del self._records[fault.id]
+
+            # The record may come long after the end, since some heals take time to confirm.
+            now_ns = self._loop.now_ns()
+            self._note_edge((fault.id, END), now_s - (now_ns - end.latest_ns) / 1e9, avoided_boards)
+            if (due_s := self._due_ends_s.pop(fault.id, None)) is not None:
+                self._end_delays_s[fault.kind] = max(0.0, now_s - (now_ns - end.earliest_ns) / 1e9 - due_s)
+
+    def _call_ahead_of(self, edge_s: float, action: Action) -> None:
+        self._loop.task.call_at(edge_s - ONSET_LEAD_S - self._loop.lead_s, action)
+
+    def _expect_beginning(self, fault: PlannedFault, due_s: float) -> None:
+        if fault.id not in self._planned_s and fault.id not in self._due_ends_s:
+            self._note_edge((fault.id, BEGINNING), due_s, fault.boards)
+
+    def _expect_end(self, fault: PlannedFault, end_s: float, avoided_boards: Collection[str]) -> None:
+        if fault.id in self._due_ends_s:
+            self._note_edge((fault.id, END), end_s, avoided_boards)
+
+    def _note_edge(self, name: Hashable, acts_s: float, avoided_boards: Collection[str]) -> None:
+        for client in self._clients:
+            client.ask_densely(name, Edge(self._loop.task.now_s(), acts_s, avoided_boards))
+
+
+def _find_planned_length_s(fault: PlannedFault) -> float:
+    """A flapping link ends when it returns for the last time, in the middle of its last cycle."""
+    kind = kind_named(fault.kind)
+    is_flapping = kind.is_intermittent and kind.handler == LINKS
+    return fault.for_s * (1 - 0.5 / float(fault.parameters.get("times", 3)) if is_flapping else 1)
+
+
+def _find_avoided_boards(fault: PlannedFault, record: FaultRecord) -> set[str]:
+    """The boards that the fault may keep from answering."""
+    groups = record.evidence.get("parameters", fault.parameters).get("groups")
+    return set(record.boards) - set(max(groups, key=len) if groups else ())
+
 
 class FaultClient:
-    """Repeats one operation whenever a period has passed without a probe, and without a request that was served."""
+    """Repeats one operation whenever a period has passed without a probe, and without a request that was served.
 
-    def __init__(self, loop: RequestLoop, operation: str) -> None:
+    onset_per_s: its greatest rate at the edges of faults; 0 if it asks no more often there.
+    """
+
+    def __init__(self, loop: RequestLoop, operation: str, onset_per_s: float) -> None:
         self._loop = loop
         self._operation = operation
         self._is_for_store = operation in STORE_OPERATIONS
         self._is_for_log = operation == "get"
-        self._period_s = 1 / loop.plan.around_faults_per_s
+        self._is_around_faults = bool(loop.plan.around_faults_per_s)  # otherwise it asks only at their edges
+        self._sparse_period_s = 1 / loop.plan.around_faults_per_s if self._is_around_faults else SPARSE_PERIOD_S
+        self._pace = OnsetPace(onset_per_s, loop.pool.seed) if onset_per_s else None
+        self._unanswered_count = 0  # of the probes since the last answer, or the last news of an edge
         self._slots: list[ClientSlot] = []
         # The log remembers only a few clients. It needs no more than these, whose second tries then keep up the rate.
-        self._max_slots = math.ceil(loop.attempt_timeout_s / self._period_s) if self._is_for_log else MAX_OPEN_PROBES
+        self._max_slots = MAX_OPEN_PROBES + (MAX_OPEN_DENSE_PROBES if onset_per_s else 0)
+        if self._is_for_log:
+            self._max_slots = math.ceil(loop.attempt_timeout_s / self._sparse_period_s)
+            self._max_slots += 2 * MAX_DENSE_WAITING_AT_LOG if onset_per_s else 0
         self._faults: dict[str, WatchedFault] = {}
         self._is_asking = False
         self._due_s = 0.0
+        self._timer_number = 0  # of the one call of `_ask_when_due` that is to come
         self._served_s = loop.task.now_s()  # when the last request was served, or the load began
         self._patience_s = MIN_PATIENCE_S
         self._has_watched_unserved = False  # since then
         self._boards = self._add_slot().random.sample(loop.boards, len(loop.boards))  # in the order of their turns
         self._last_probe: PendingOperation | None = None
+        self._serving_board: str | None = None  # the last one that has served
         self._has_asked_all = False  # since the last request was served, or a fault began or ended
         loop.start_listeners.append(self._on_operation_start)
         loop.end_listeners.append(self._on_operation_end)
@@ -125,7 +214,28 @@ class FaultClient:
         self._has_asked_all = False
         if not self._is_asking:
             self._is_asking = True
-            self._ask_when_due()
+            self._ask_when_due(self._timer_number)
+
+    def ask_densely(self, name: Hashable, edge: Edge) -> None:
+        """Takes the news of an edge."""
+        pace, now_s = self._pace, self._loop.task.now_s()
+        if pace is None:
+            return
+        was_dense = pace.is_dense(now_s)
+        pace.note_edge(name, edge)
+        if not pace.is_dense(now_s):
+            return
+        self._unanswered_count = 0
+
+        # Probes that are dense already keep their phase.
+        earliest_s = now_s + self._loop.lead_s
+        if not was_dense or self._due_s > earliest_s + pace.find_period_s(now_s):
+            self._move_next_probe(earliest_s + pace.draw_phase_s(now_s))
+
+    def _move_next_probe(self, due_s: float) -> None:
+        self._due_s, self._is_asking = due_s, True
+        self._timer_number += 1
+        self._loop.task.call_at(due_s - self._loop.lead_s, partial(self._ask_when_due, self._timer_number))
 
     def end_pauses(self, max_pause_s: float) -> None:
         """From now on, asks whenever nothing was served for that long."""
@@ -157,7 +267,7 @@ class FaultClient:
             self._watch_unserved()
 
     def _watch_unserved(self) -> None:
-        if not self._has_watched_unserved:
+        if self._is_around_faults and not self._has_watched_unserved:
             self._has_watched_unserved = True
             self.watch(UNSERVED, (), enough_after_s=0.0)
 
@@ -169,28 +279,49 @@ class FaultClient:
             return
         self._served_s = self._loop.task.now_s()
         self._has_asked_all = self._has_watched_unserved = False
-        self._due_s = max(self._due_s, pending.sent_s + self._period_s)
+        self._unanswered_count = 0
+        if self._pace is not None:
+            self._pace.note_answer(pending.sent_s, self._served_s)
+            # The probes have thinned out during an outage, and another may follow it.
+            if self._is_dense() and self._due_s > self._served_s + self._loop.lead_s + self._find_period_s():
+                self._move_next_probe(self._served_s + self._loop.lead_s)
+        self._due_s = max(self._due_s, pending.sent_s + self._find_period_s())
         if len(pending.operation.tried) == 1:
             self._patience_s = max(MIN_PATIENCE_S, PATIENCE_IN_LATENCIES * (self._served_s - pending.sent_s))
         self._faults = {name: fault for name, fault in self._faults.items() if pending.sent_s < fault.enough_from_s}
 
         # The board that has served is asked next, since it may be the only one that does.
         self._boards.sort(key=lambda board: board != pending.operation.answered)
+        self._serving_board = pending.operation.answered
 
     # Asking.
 
-    def _ask_when_due(self) -> None:
+    def _is_dense(self) -> bool:
+        return self._pace is not None and self._pace.is_dense(self._loop.task.now_s())
+
+    def _find_period_s(self) -> float:
+        if self._pace is None or not self._is_dense():
+            return self._sparse_period_s
+        dense_period_s = self._pace.find_period_s(self._loop.task.now_s())
+        if self._is_for_log and self._unanswered_count >= MAX_DENSE_WAITING_AT_LOG:
+            dense_period_s = max(dense_period_s, self._sparse_period_s)
+        return min(dense_period_s, self._sparse_period_s) if self._is_around_faults else dense_period_s
+
+    def _ask_when_due(self, timer_number: int) -> None:
+        if timer_number != self._timer_number:
+            return
         loop, now_s = self._loop, self._loop.task.now_s()
         self._faults = {fault_id: fault for fault_id, fault in self._faults.items() if fault.until_s > now_s}
-        if loop.is_draining or not self._faults:
+        if loop.is_draining or not (self._faults or self._is_dense()):
             self._is_asking = False
             return
         if now_s >= self._due_s - loop.lead_s:
             send_s = max(now_s, self._due_s)
-            self._due_s = send_s + self._period_s
+            self._unanswered_count += 1
+            self._due_s = send_s + self._find_period_s()
             if not loop.should_pause():
                 self._ask_boards(send_s)
-        loop.task.call_at(self._due_s - loop.lead_s, self._ask_when_due)
+        loop.task.call_at(self._due_s - loop.lead_s, partial(self._ask_when_due, timer_number))
 
     def _ask_boards(self, send_s: float) -> None:
         """Asks one board. If the last probe was not served, it may ask all, since only that shows that none serves."""
@@ -201,6 +332,11 @@ class FaultClient:
         # The boards that the fewest faults have touched come first.
         self._boards += [board for board in self._loop.boards if board not in self._boards]
         fault_counts = Counter(board for fault in self._faults.values() for board in fault.avoided_boards)
+        if self._pace is not None and self._is_dense():
+            fault_counts.update(self._pace.iter_avoided_boards())
+            # Each probe that goes to the wrong board widens the error. One that serves in spite of the fault is right.
+            if self._serving_board and self._pace.has_served_since_edges and not is_unserved:
+                fault_counts[self._serving_board] = -1
         boards = sorted(filter(self._loop.boards.__contains__, self._boards), key=fault_counts.__getitem__)
 
         # Any board of the log speaks for all. Elsewhere all are asked once, and again while that costs only refusals.

@@ -12,14 +12,17 @@ from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
-from ...checkers.analysis.distribution import does_error_matter, pick_statistic
+from ...checkers.analysis.distribution import MAX_ERROR_SHARE, pick_statistic
 from ...checkers.analysis.fault_summary import (
     CUT_SHORT,
     CUT_SHORT_KEY,
     FIGURES,
+    MEDIAN_INTERVAL_KEY,
     NOT_JUDGED,
     NOTHING,
+    ONSET_DOWNTIME,
     RECOVERY,
+    has_left_nobody_behind,
     rank_worst_first,
     summarise_by_kind,
 )
@@ -33,7 +36,8 @@ from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 from .timelines import draw_fault_shading, run_time_scale
 
-NO_VALUE = "–"
+NO_VALUE, NOBODY_BEHIND = "–", "nobody behind"
+MIN_SHOWN_ERROR_MS = 10
 MARKS_NOTE = (
     "“>” marks a case that had not finished, “≤” an upper bound, “±” the error of the measurement, and “?” a figure"
     " whose error has no bound. “*” marks a figure that another fault cut into."
@@ -44,6 +48,7 @@ MARK_MEANINGS = {
     r"≤ \d": "≤ an upper bound",
     r"[s%\d]\?": "? uncertain: events were lost, a time is unknown, or the bench was slow",
     r"[s?]\*": "* another fault came before it had ended",
+    r"s \[\d": "[ ] the median's interval of 95 %",
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
@@ -93,16 +98,42 @@ def explain_marks(lines: Iterable[str]) -> str:
     return "; ".join(meaning for pattern, meaning in MARK_MEANINGS.items() if re.search(pattern, text))
 
 
+def _is_within_error(value_ms: float, marks: Figures) -> bool:
+    """Whether the time may as well be zero, so that only a bound of it is known."""
+    return bool(marks.get("error_ms")) and marks["error_ms"] >= value_ms
+
+
+def _should_show_error(value_ms: float, marks: Figures) -> bool:
+    error_ms: float = marks.get("error_ms") or 0.0
+    return max(MIN_SHOWN_ERROR_MS, MAX_ERROR_SHARE * value_ms) <= error_ms < math.inf
+
+
+def _find_known_bound(value_ms: float, marks: Figures) -> tuple[float, Figures]:
+    """A time that lies within its error of zero, as the bound that is known of it, and the marks of that bound."""
+    if marks.get("more_than"):
+        return 0.0, marks
+    # It is rounded up to the digits that are printed, so that it remains a bound.
+    bound_ms = value_ms + marks["error_ms"]
+    step_ms = 0.1 if bound_ms < 9.9 else max(1, 10 ** (math.floor(math.log10(bound_ms)) - 2))
+    return math.ceil(round(bound_ms / step_ms, 6)) * step_ms, {**marks, "at_most": True}
+
+
 def format_time(duration: Figures | None) -> str:
-    """Formats a duration of verdict.json, with its error if that matters: `170 ± 40 ms`."""
+    """Formats a duration of verdict.json as what is known of it: `170 ms`, `170 ± 40 ms` or `≤ 340 ms`."""
     if duration is None:
         return NO_VALUE
     text = format_ms(duration["ms"])
-    if does_error_matter(duration["ms"], duration.get("error_ms")):
-        if max(duration["ms"], duration["error_ms"]) < 999.5:
-            text = f"{duration['ms']:.0f} ± {math.ceil(duration['error_ms'])} ms"
+    if _is_within_error(duration["ms"], duration):
+        bound_ms, duration = _find_known_bound(duration["ms"], duration)
+        text = format_ms(bound_ms)
+    elif _should_show_error(duration["ms"], duration):
+        # Rounding up must not make the error larger than the time.
+        if duration["ms"] < 999.5:
+            value_ms = round(duration["ms"])
+            text = f"{value_ms} ± {min(value_ms, math.ceil(duration['error_ms']))} ms"
         else:
-            text = f"{duration['ms'] / 1000:.2f} ± {math.ceil(duration['error_ms'] / 10) / 100:.2f} s"
+            value_s = round(duration["ms"] / 1000, 2)
+            text = f"{value_s:.2f} ± {min(value_s, math.ceil(duration['error_ms'] / 10) / 100):.2f} s"
     return mark_figure(text, duration) + ("*" if CUT_SHORT_KEY in duration else "")
 
 
@@ -113,15 +144,29 @@ def format_statistic(summary: Figures, name: str) -> str:
     return format_time({"ms": summary[name], **pick_statistic(summary, name).marks})
 
 
+def format_median_interval(summary: Figures) -> str:
+    """`[94, 103]`, in the median's unit. Empty if the summary has none, or if only a bound of the median is known."""
+    interval_ms = summary.get(MEDIAN_INTERVAL_KEY)
+    if interval_ms is None or _is_within_error(summary["p50"], pick_statistic(summary, "p50").marks):
+        return ""
+    low_ms, high_ms = interval_ms
+    if summary["p50"] < 999.5:
+        return f"[{math.floor(low_ms)}, {math.ceil(high_ms)}]"
+    return f"[{math.floor(low_ms / 10) / 100:.2f}, {math.ceil(high_ms / 10) / 100:.2f}]"
+
+
 def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
     """Formats the `median` or the `mean` of several runs, without a unit."""
-    error = pick_shown_error(figure, statistic)
-    return mark_figure(format_number(figure[statistic], digits) + (f" ± {error}" if error else ""), figure)
+    if _is_within_error(figure[statistic], figure):
+        bound, marks = _find_known_bound(figure[statistic], figure)
+        return mark_figure(format_number(bound, 3), marks)
+    text, error = format_number(figure[statistic], digits), pick_shown_error(figure, statistic)
+    return mark_figure(text + (f" ± {min(error, math.floor(figure[statistic]))}" if error else ""), figure)
 
 
 def pick_shown_error(figure: Figures, statistic: str) -> int:
     """The error that people should see beside the `median` or the `mean` of several runs; 0 if there is none."""
-    return math.ceil(figure["error_ms"]) if does_error_matter(figure[statistic], figure.get("error_ms")) else 0
+    return math.ceil(figure["error_ms"]) if _should_show_error(figure[statistic], figure) else 0
 
 
 def format_marks(figure: Figures, statistic: str) -> str:
@@ -133,6 +178,10 @@ def _format_share(share: float | None, marks: Figures) -> str:
     if share is None:
         return NO_VALUE
     return mark_figure(f"{100 * share:.{0 if share >= 0.1 or not share else 1}f} %", {**marks, "more_than": False})
+
+
+def _format_catch_up(row: Figures, figure: str) -> str:
+    return NOBODY_BEHIND if has_left_nobody_behind(row, figure) else format_time(FIGURES[figure](row))
 
 
 def _format_view(views: Figures | None, which: str) -> str:
@@ -158,20 +207,21 @@ def _format_false_suspicions(period: Figures) -> str:
 Columns = Mapping[str, Callable[[Figures], str]]
 FAULT_COLUMNS: Columns = {
     "lasted": lambda row: format_time({"ms": row["lasted_ms"], "error_ms": row.get("lasted_error_ms")}),
+    ONSET_DOWNTIME: lambda row: format_time(FIGURES[ONSET_DOWNTIME](row)),
     "log downtime": lambda row: format_time(row["during"]["outage"]["log"]),
     "gossip downtime": lambda row: format_time(row["during"]["outage"]["gossip"]),
     "median spread": lambda row: format_statistic(row["during"]["spread_ms"], "p50"),
     "boot": lambda row: format_time(row.get("boot")),  # the verdicts of earlier releases lack these two
     "join": lambda row: format_time(row.get("join")),
-    "store catch-up": lambda row: format_time(row["catch_up"]["store"]),
-    "log catch-up": lambda row: format_time(row["catch_up"]["log"]),
-    RECOVERY: lambda row: format_time(row.get(RECOVERY)),
+    "store catch-up": lambda row: _format_catch_up(row, "store catch-up"),
+    "log catch-up": lambda row: _format_catch_up(row, "log catch-up"),
+    RECOVERY: lambda row: _format_catch_up(row, RECOVERY),
     "first suspicion": lambda row: _format_view(row["membership"]["fault"], "first"),
     "all suspect": lambda row: _format_view(row["membership"]["fault"], "last"),
     "first cleared": lambda row: _format_view(row["membership"]["heal"], "first"),
     "all cleared": lambda row: _format_view(row["membership"]["heal"], "last"),
 }
-TERMINAL_COLUMNS = ("log downtime", "median spread", "store catch-up", "log catch-up", "boot", "join")
+TERMINAL_COLUMNS = (ONSET_DOWNTIME, "log downtime", "median spread", "store catch-up", "log catch-up", "boot", "join")
 PERIOD_COLUMNS: Columns = {
     "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
     "median spread": lambda period: format_statistic(period["spread_ms"], "p50"),
@@ -207,11 +257,13 @@ def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tu
         [f"{kind}: {name}", f"{summary[name]['count']} of {summary['count']}"]
         + [format_statistic(summary[name], statistic) for statistic in ("p50", "p99", "max")]
         + [str(summary[name]["states"].get(state, NO_VALUE)) for state in (CUT_SHORT, NOTHING, NOT_JUDGED)]
+        + [format_median_interval(summary[name]) or NO_VALUE]
         for kind, summary in summaries.items()
         for name in figure_names
         if summary[name]["count"]
     ]
-    return Table(["kind", "faults", "median", "p99", "worst", "cut short", "nothing to measure", "not judged"], rows)
+    counts_header = ["cut short", "nothing to measure", "not judged"]
+    return Table(["kind", "faults", "median", "p99", "worst", *counts_header, "median's interval of 95 %"], rows)
 
 
 def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:
@@ -233,12 +285,14 @@ def _build_table(label_header: str, labelled_rows: Sequence[tuple[str, Figures]]
 def describe_headline_figures(figures: Figures) -> str:
     """Those of `pick_headline_figures` that have a value, for one line."""
     texts = {
+        ONSET_DOWNTIME: format_time(figures.get("onset_downtime")),
         "downtime": format_time(figures.get("outage")),
         "spread": format_statistic(figures.get("spread_ms", {"count": 0}), "p50"),
         **{name: format_time(figures[name]) for name in ("boot", "join") if _is_noticeable(figures.get(name))},
         "catch-up": format_time(figures.get("catch_up")),
     }
-    return "   ".join(f"{name} {text}" for name, text in texts.items() if text != NO_VALUE)
+    parts = [f"{name} {text}" for name, text in texts.items() if text != NO_VALUE]
+    return "   ".join(parts + ["left nobody behind"] * bool(figures.get("left_nobody_behind")))
 
 
 def _is_noticeable(duration: Figures | None) -> bool:

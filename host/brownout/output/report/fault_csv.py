@@ -13,6 +13,7 @@ from ...checkers.analysis.fault_summary import (
     FIGURES,
     MAIN_FIGURES,
     NOT_JUDGED,
+    ONSET_DOWNTIME,
     RECOVERY,
     RECOVERY_PARTS,
     FaultRow,
@@ -44,11 +45,13 @@ COLUMNS = (
 def list_fault_columns(*, has_names: bool) -> list[str]:
     """has_names: the user has given the boards names of their own."""
     names = ["names"] if has_names else []
-    return [
+    columns = [
         *(*COLUMNS, *names, *LATER_COLUMNS, *FORMER_COLUMNS, "lasted_error_ms", *ERROR_COLUMNS.values()),
         *("shape", "parameters", *FURTHER_COLUMNS, *RECOVERY_PARTS, "slowest_board", TOUCHED_BY_KEY),
         *(*FURTHER_ERROR_COLUMNS.values(), *STATE_COLUMNS.values(), *CUT_SHORT_COLUMNS.values()),
     ]
+    # The newest figure comes last, so that the columns of earlier releases keep their places.
+    return sorted(columns, key=lambda column: column.startswith(name_key(ONSET_DOWNTIME)))
 
 
 def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str, Any]]:

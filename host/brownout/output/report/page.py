@@ -76,6 +76,7 @@ def render_run_page(
         "told": format_timestamp,
         "brief": format_value_briefly,
         "statistic": convergence.format_statistic,
+        "time": convergence.format_time,
     }
     costs = verdict.get("metrics", {}).get("costs")
     return environment.get_template(template.name).render(

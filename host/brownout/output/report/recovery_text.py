@@ -12,6 +12,7 @@ from ...checkers.analysis.fault_summary import (
     CUT_SHORT,
     NOT_JUDGED,
     NOTHING,
+    ONSET_DOWNTIME,
     RECOVERY,
     RECOVERY_PARTS,
     FaultRow,
@@ -21,10 +22,10 @@ from ...checkers.analysis.fault_summary import (
     summarise_by_kind,
     summarise_figure,
 )
-from .convergence import NO_VALUE, Table, format_ms, format_statistic, format_time
+from .convergence import NO_VALUE, Table, format_median_interval, format_ms, format_statistic, format_time
 
 UNSAMPLED_WORDS = {NOTHING: "left nobody behind", NOT_JUDGED: "not judged"}
-MEDIAN_FIGURES = (RECOVERY, "store catch-up", "log catch-up", "log downtime")
+MEDIAN_FIGURES = (RECOVERY, "store catch-up", "log catch-up", ONSET_DOWNTIME, "log downtime")
 MAX_NAMED_KINDS = 4
 
 
@@ -88,5 +89,7 @@ def median_table(rows: Sequence[FaultRow]) -> Table:
     for kind, summary in summaries.items():
         count = summary[figures[0]]["count"] if figures else NO_VALUE
         medians = [format_statistic(summary[figure], "p50") for figure in figures]
+        if ONSET_DOWNTIME in figures and (interval := format_median_interval(summary[ONSET_DOWNTIME])):
+            medians[figures.index(ONSET_DOWNTIME)] += f" {interval}"
         table_rows.append([kind, f"{count} of {summary['count']}", *medians])
     return Table(["medians", "faults", *figures], table_rows if figures else [])

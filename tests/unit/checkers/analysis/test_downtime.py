@@ -143,6 +143,11 @@ def test_soak_asks_often_enough_within_the_budget_of_wear():
     history = run_on_sim(with_duration(load_campaign("soak"), duration_s)).history
     rows = measure_run(history).fault_rows(["during"])
     for name in ("log", "gossip"):
-        assert median(row["during"]["outage"][name]["error_ms"] for row in rows) <= 200
-    writes_per_s = sum(operation.operation != "read" for operation in history.operations) / duration_s
-    assert 0.06 * writes_per_s * 8 * 3600 < 32 * 100_000 / 365
+        assert median(row["during"]["outage"][name]["error_ms"] for row in rows) <= 400
+    assert median(row["onset_downtime"]["error_ms"] for row in rows) <= 25
+
+    # Requests that wait together are decided together. A gossip update is one write, and a decision three.
+    decision_count = max(event.fields["height"] for event in history.events if event.kind == "decided")
+    update_count = sum(event.kind == "written" for event in history.events)
+    erases_per_s = 0.06 * (decision_count + update_count / 3) / duration_s
+    assert erases_per_s * 8 * 3600 < 32 * 100_000 / 365

@@ -78,7 +78,12 @@ def test_error_of_a_percentile_covers_the_true_one(seed):
     [
         (Duration(170, error_ms=40), "170 ± 40 ms"),
         (Duration(170, error_ms=4), "170 ms"),
-        (Duration(900, error_ms=1401), "0.90 ± 1.41 s"),
+        (Duration(900, error_ms=1401), "≤ 2.31 s"),
+        (Duration(1900, error_ms=1401), "1.90 ± 1.41 s"),
+        (Duration(31, error_ms=12), "31 ± 12 ms"),
+        (Duration(31, error_ms=305), "≤ 336 ms"),
+        (Duration(2, error_ms=3.14), "≤ 5.2 ms"),
+        (Duration(31, is_unfinished=True, error_ms=305), "> 0 ms"),
         (Duration(170, is_uncertain=True, error_ms=40), "170 ms?"),
     ],
 )

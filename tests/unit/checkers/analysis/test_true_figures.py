@@ -64,19 +64,23 @@ def is_close(name, reported, true):
     return abs(reported - true) <= max(tolerance, 0.02 * true)
 
 
-def compare(reported, true, path=()):
-    """Yields (path, "right" | "wrong" | "uncertain", reported, true) for each figure."""
+def compare(reported, true, path=(), unreported_count=0):
+    """Yields (path, "right" | "wrong" | "uncertain", reported, true) for each figure.
+
+    unreported_count: how many updates the run says it knows nothing of.
+    """
     if isinstance(true, dict) and isinstance(reported, dict):
         for name, value in true.items():
             twin = {"share": reported.get("longest"), "converged_ms": reported.get("catch_up", {}).get("store")}.get(
                 name
             )
-            # A median may do without a few updates that were never reported. The run's own summary counts those.
-            lacks_samples = name == "count" and path[-2:] == ("metrics", "spread_ms") and reported[name] < value
+            # A median may do without the updates that were never reported, but without no others.
+            is_spread_count = name == "count" and path[-2:] == ("metrics", "spread_ms")
+            lacks_samples = is_spread_count and 0 < value - reported[name] <= unreported_count
             if reported.get("uncertain") or (twin or {}).get("uncertain") or lacks_samples:
                 yield (*path, name), "uncertain", None, None
             else:
-                yield from compare(reported.get(name), value, (*path, name))
+                yield from compare(reported.get(name), value, (*path, name), unreported_count)
     elif isinstance(true, list) and true and isinstance(true[0], dict) and len(true) == len(reported):
         for index, value in enumerate(true):
             yield from compare(reported[index], value, (*path, index))
@@ -129,12 +133,14 @@ def judge_figures(observation, figures):
     """Path -> (outcome, reported, true). The outcome "jumps" is for a figure that is right only with shifted times."""
     reported = report_figures(figures)
     round_count = max([0, *(point["round"] + 1 for point in reported["analysis"]["rumours"]["curve"])])
-    results = {path: result for path, *result in compare(reported, Truth(observation).figures(round_count))}
+    unreported_count = figures.run.store.holdings.unreported_count if figures.run.store else 0
+    compared = compare(reported, Truth(observation).figures(round_count), (), unreported_count)
+    results = {path: result for path, *result in compared}
     truths = iter_shifted_truths(observation, figures.run)
     while (wrong := [path for path, result in results.items() if result[0] == "wrong"]) and (
         truth := next(truths, None)
     ):
-        shifted = list(compare(reported, truth.figures(round_count)))
+        shifted = list(compare(reported, truth.figures(round_count), (), unreported_count))
         for path in wrong:
             outcomes = [
                 outcome for other, outcome, *_ in shifted if other[: len(path)] == path or path[: len(other)] == other
@@ -257,6 +263,12 @@ def test_updates_after_a_total_wipe_take_time_to_spread():
     assert min(durations_ms) > 0
 
 
+@pytest.mark.parametrize(("count", "outcome"), [(50, "right"), (48, "uncertain"), (47, "wrong"), (51, "wrong")])
+def test_only_unreported_updates_excuse_missing_spreads(count, outcome):
+    ((_path, result, *_),) = compare({"count": count}, {"count": 50}, ("metrics", "spread_ms"), unreported_count=2)
+    assert result == outcome
+
+
 def test_campaigns_have_every_kind_of_fault():
     campaigns = (generate_campaign(seed, draw_kinds(seed)) for seed in range(quick_or_long(200, 1000)))
     supported = {kind for kind, support in SIM_RIG.support.items() if support != "absent"}
@@ -308,6 +320,7 @@ TESTED_ELSEWHERE = {
     r"\w+\.faults\.(recovery|released_s|parameters|.*cut_short_after_ms)": "test_fault_summary.py",
     r"analysis\.metrics\.(downtime|store_catch_up|log_catch_up)_ms": "test_fault_summary.py",
     r"\w+\.faults\.during\.write": "test_write_figures.py",
+    r"\w+\.faults\.onset_downtime": "test_onset_downtime.py",
     r"analysis\.energy": "test_energy.py",
     r"analysis\.(detection\.expected_|rumours\.curve\.expected)": "test_theory.py",
     r"analysis\.divergence": "test_true_figures.py",

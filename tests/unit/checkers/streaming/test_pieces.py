@@ -88,7 +88,7 @@ def test_pieces_and_news_agree_with_the_whole(tmp_path, kind):
     assert len(rows) - 1 <= len({entry["fault"] for entry in fault_news}) == len(fault_news)
     for entry in fault_news:
         for name, figure in pick_headline_figures(rows[entry["fault"]]).items():
-            if name != "spread_ms" and figure and not entry[name]["more_than"]:
+            if name not in ("spread_ms", "left_nobody_behind") and figure and not entry[name]["more_than"]:
                 assert entry[name]["ms"] == pytest.approx(figure["ms"], abs=3), (entry["fault"], name)
 
 

@@ -28,7 +28,7 @@ def test_all_sides_get_the_same_faults(tmp_path):
 
 
 def make_trials(values_ms, error_ms):
-    return [Trial(1, ["valid"], {("", "downtime_during_cut_ms"): Figure(ms, error_ms=error_ms)}) for ms in values_ms]
+    return [Trial(1, ["valid"], {("", "onset_downtime_of_cut_ms"): Figure(ms, error_ms=error_ms)}) for ms in values_ms]
 
 
 @pytest.mark.parametrize(("our_ms", "is_reached"), [(470.0, True), (471.0, False)])
@@ -44,3 +44,18 @@ def test_downtime_may_exceed_that_of_the_quicker_etcd_by_both_errors(our_ms, is_
     assert row.meets_target == is_reached and "quick etcd 600 ± 500 ms (100 to 700)" in row.note
     assert rows["downtime during a split"].value is None, "what no run has measured stays empty"
     assert all(text in rows["calm write"].note for text in ("9 valid", "propose_timeout_ms 400", "timeout of 1000 ms"))
+
+
+@pytest.mark.parametrize(
+    ("our_ms", "their_ms", "words"),
+    [
+        (30.0, 600.0, "ours is ahead"),
+        (45.0, 10.0, "default etcd is ahead"),
+        (12.0, 10.0, "within 25 ms of each other"),
+        (28.0, 10.0, "within 38 ms of each other"),
+    ],
+)
+def test_row_of_downtime_says_who_is_ahead(our_ms, their_ms, words):
+    times_ms = {"ours": our_ms, "default etcd": their_ms, "quick etcd": their_ms + 1}
+    rows = etcd.compare_sides({side: make_trials([ms], 10.0) for side, ms in times_ms.items()})
+    assert next(row for row in rows if row.name == "downtime during a cut of the leader").note.startswith(words)

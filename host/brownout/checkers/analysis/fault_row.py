@@ -1,0 +1,57 @@
+"""Declares a row of the table of faults, as figures.py makes it and verdict.json stores it.
+
+The rows of earlier releases lack some keys, so code that reads stored rows goes through fault_summary.py.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NotRequired, TypedDict
+
+# As `Duration.to_json` gives it, with `cut_short_after_ms` if another fault cut it short.
+Time = dict[str, Any]
+Period = dict[str, Any]  # as `RunFigures.measure_period` gives it
+
+
+class CatchUps(TypedDict):
+    store: Time | None
+    log: Time | None
+
+
+class Views(TypedDict):
+    """The time until the first board had noticed a change, and until the last had."""
+
+    first: Time | None
+    last: Time | None
+
+
+class Membership(TypedDict):
+    fault: Views | None
+    heal: Views | None
+
+
+class MeasuredFault(TypedDict):
+    """docs/concepts/convergence.md defines the figures. One that the fault has no case of is None, or missing."""
+
+    fault: str
+    kind: str
+    boards: list[str]
+    parameters: dict[str, Any]
+    is_judged: bool
+    began_s: float
+    released_s: float  # when the power or the links returned
+    lasted_ms: float | None
+    lasted_error_ms: float | None
+    dated_within_ms: dict[str, float | None]  # the errors of the moments `fault`, `heal` and `boot`
+    unavailable_ms: float | None  # the main downtime, without its marks
+    converged_ms: float | None  # the store's catch-up, if it has no mark
+    onset_downtime: NotRequired[Time]
+    boot: Time | None
+    join: Time | None
+    catch_up: CatchUps
+    own_catch_up: NotRequired[Time]
+    recovery: Time | None  # with its parts, and the `board` that held up the longest of them
+    membership: Membership
+    states: dict[str, str]  # the key of each figure -> its state
+    before: NotRequired[Period]
+    during: NotRequired[Period]  # its `outage` has the fault's downtimes
+    after: NotRequired[Period]
