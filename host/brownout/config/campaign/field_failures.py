@@ -42,7 +42,8 @@ CHURN_KEYS = TableKeys(CAMPAIGN_FILE, "[churn]",
 })  # fmt: skip
 OUTAGES_KEYS = TableKeys(CAMPAIGN_FILE, "[outages]",
     "Replays [a record of outages](../guides/field-failures.md#replay-a-night) as faults.", {
-    "file": Key(PATH, "a CSV file with the columns board, start, end and perhaps kind; or with time, board and event"),
+    "file": Key(PATH,
+        "a CSV file with the columns board, start, end and perhaps kind, or time, board and event; or mosquitto's log"),
     "speed": Key(number_in(0.001, 1e6), "how many times faster than in the file the outages come and go", 1),
     "dates": Key(one_of(DATE_ORDERS), "how to read a date such as 03/01/2026, if the file does not show it", None),
     "kind": Key(one_of(LOGGED_KINDS),

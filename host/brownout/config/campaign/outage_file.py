@@ -1,6 +1,7 @@
-"""Reads a CSV file of outages from the field. Must not know campaigns.
+"""Reads a file of outages from the field. Must not know campaigns.
 
-It has either one outage on each line (board, start, end, and perhaps kind), or one event (time, board, event).
+It has either one outage on each line (board, start, end, and perhaps kind), or one event (time, board, event), or is
+mosquitto's log. Whatever is left out, and each choice between two readings, gets a warning with its line.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
@@ -16,15 +17,17 @@ from typing import NamedTuple
 from ...errors import UsageError
 from ...util import text_table
 from ...util.plurals import format_count
-from ...util.text_table import Row
+from ...util.text_table import Line, Row
 from ...util.toml_reader import short_repr
+from .broker_log import read_mosquitto_log, unwrap_payload
+from .log_order import add_days, count_unpaired_events, sort_events
+from .log_states import UNAVAILABLE, Doubt, read_meanings
 from .log_times import DATE_ORDERS as DATE_ORDERS
 from .log_times import (
     DAY_S,
     OFFSET,
     SPREADSHEET_DAYS,
     TIME_OF_DAY,
-    find_first_time_of_day_s,
     infer_date_order,
     parse_time,
 )
@@ -40,7 +43,7 @@ COLUMN_WORDS = {
 }
 EVENT_COLUMN_WORDS = {
     "time": ("time", "timestamp", "datetime", "date", "ts", "when", "at", "changed"),
-    "event": ("event", "status", "state", "payload", "action", "message", "kind"),
+    "event": ("event", "status", "state", "payload", "action", "message", "kind", "availability"),
     "board": (*COLUMN_WORDS["board"], "client", "clientid", "entity", "topic"),
 }
 KIND_HEADINGS = (["kind"], ["outage", "kind"], ["fault", "kind"])
@@ -49,12 +52,13 @@ NO_END = ("", "-", "–", "never", "inf", "na", "n/a", "#n/a", "nan", "nat", "nu
 KIND_ADVICE = f"allowed: {', '.join(OUTAGE_KINDS)}"
 EVENT_ADVICE = "allowed: offline, online, power lost, power back, disconnected, connected, reboot, and the like"
 _CLOCK_PATTERN = re.compile(r"\d{1,2}:\d\d")
+_TIME_PATTERN = re.compile(r"\d[\d\-/.,:T +Z]*(?:[AP]M|UTC)?$")
 
 
 class OutageFile(NamedTuple):
     """outages: in their order. is_by_clock: the file has the times of a clock, so they count from the first start.
 
-    warnings: name each column and each word that is not used.
+    warnings: name each column and each word that is not used, each doubtful line, and each outage that never ends.
     """
 
     outages: list[FieldOutage]
@@ -76,17 +80,30 @@ class _OutageReader:
 
     def read(self) -> OutageFile:
         lines = text_table.read_table_lines(self._path, MAX_LINES)
+        event_rows, doubts = read_mosquitto_log(lines)
+        if event_rows:
+            self._warn_of_doubts(doubts)
+            outages = self._read_events(event_rows, 1.0, ())
+        else:
+            outages = self._read_table([(line, unwrap_payload(text)) for line, text in lines])
+        endless = (outage for outage in outages if outage.end_s == inf and outage.kind != RESET)
+        self._warn_of_doubts(Doubt(one.line, f"this outage of {one.board!r} never ends") for one in endless)
+        return OutageFile(_merge_overlaps(outages), self._form != OFFSET, self._warnings)
+
+    def _read_table(self, lines: Sequence[Line]) -> list[FieldOutage]:
         delimiter = text_table.find_delimiter(lines)
         rows = list(text_table.iter_rows(self._path, lines, delimiter))
-        if found := text_table.find_header(rows, COLUMN_WORDS, COLUMN_WORDS):
-            outages = self._read_outages(rows[found[0]][1], found[1], rows[found[0] :])
-        elif found := text_table.find_header(rows, EVENT_COLUMN_WORDS, EVENT_COLUMN_WORDS):
-            outages = self._read_events_below(rows[found[0]][1], found[1], rows[found[0] :], delimiter)
-        elif event_rows := _split_bare_events(rows):
-            outages = self._read_events(event_rows, 1.0)
-        else:
-            outages = self._read_bare_outages(rows)
-        return OutageFile(_merge_overlaps(outages), self._form != OFFSET, self._warnings)
+        of_outages, of_events = _find_header(rows, COLUMN_WORDS), _find_header(rows, EVENT_COLUMN_WORDS)
+        # The first header counts.
+        if of_outages and not (of_events and of_events[0] < of_outages[0]):
+            index, places = of_outages
+            return self._read_outages(rows[index][1], places, rows[index:])
+        if of_events:
+            index, places = of_events
+            return self._read_events_below(rows[index][1], places, rows[index:], delimiter)
+        if event_rows := _split_bare_events(rows):
+            return self._read_events(event_rows, 1.0, _list_shared_words([cells[1] for _line, cells in event_rows]))
+        return self._read_bare_outages(rows)
 
     # What both forms share.
 
@@ -116,6 +133,16 @@ class _OutageReader:
             self._warnings.append(f"{self._path.name}:{lines[0]}: {short_repr(word)}{count} {consequence}")
         if others := list(lines_by_word)[MAX_NAMED_WORDS:]:
             self._warnings.append(f"{self._path.name}: the same holds for {short_repr(others)}, {len(others)} in all")
+
+    def _warn_of_doubts(self, doubts: Iterable[Doubt]) -> None:
+        lines_by_text: dict[str, list[int]] = defaultdict(list)
+        for line, text in sorted(doubts):
+            lines_by_text[text].append(line)
+        for text, lines in list(lines_by_text.items())[:MAX_NAMED_WORDS]:
+            count = f" (in {format_count(len(lines), 'line')})" if len(lines) > 1 else ""
+            self._warnings.append(f"{self._path.name}:{lines[0]}: {text}{count}")
+        if other_lines := [lines[0] for lines in lines_by_text.values()][MAX_NAMED_WORDS:]:
+            self._warnings.append(f"{self._path.name}: the like holds for the lines {short_repr(other_lines)}")
 
     def _read_time(self, line: int, column: str, cell: str, unit_s: float) -> float:
         try:
@@ -147,10 +174,9 @@ class _OutageReader:
         header = ["board", "start", "end", "kind"]
         rows = [(line, cells) for line, cells in rows if not cells[0].startswith("#")]
         if rows and not re.search(r"\d", "".join(rows[0][1][1:2])):
-            raise UsageError(
-                f"{self._path}:{rows[0][0]}: {short_repr(rows[0][1])};"
-                " allowed: a header with board, start and end, or with time, board and event"
-            )
+            line, reason = _explain_missing_column(rows)
+            allowed = "a header with board, start and end, or with time, board and event"
+            raise UsageError(f"{self._path}:{line}: {reason}; allowed: {allowed}")
         return self._read_outages(header, {name: place for place, name in enumerate(header)}, rows)
 
     def _read_outages(self, header: Sequence[str], places: dict[str, int], rows: Sequence[Row]) -> list[FieldOutage]:
@@ -176,8 +202,10 @@ class _OutageReader:
         self._warn_of_words(unknown_lines, f"is no kind of outage, so it counts as {self._usual_kind}; {KIND_ADVICE}")
         self._refuse_spreadsheet_days(outages, "start")
         if self._form == TIME_OF_DAY:
-            first_s = find_first_time_of_day_s(outage.start_s for outage in outages)
-            outages = [_shift(outage, DAY_S if outage.start_s < first_s else 0) for outage in outages]
+            starts = [LoggedEvent(one.start_s, one.board, DOWN, one.line, one.times[0]) for one in outages]
+            starts, doubts = add_days(starts)
+            self._warn_of_doubts(doubts)
+            outages = [_shift(one, start.at_s - one.start_s) for one, start in zip(outages, starts, strict=True)]
         return self._count_from_first_start(outages)
 
     def _count_from_first_start(self, outages: Sequence[FieldOutage]) -> list[FieldOutage]:
@@ -189,42 +217,50 @@ class _OutageReader:
     def _read_events_below(
         self, header: Sequence[str], places: dict[str, int], rows: Sequence[Row], delimiter: str | None
     ) -> list[FieldOutage]:
-        if delimiter is None and len(header) == len(places):  # a time and an event may have spaces of their own
-            return self._read_events(_split_bare_events(rows[1:]) or self._select_columns(header, (0, 1, 2), rows), 1.0)
         headings = [text_table.split_heading(cell) for cell in header]
+        heading_words = [*headings[places["board"]], *headings[places["event"]]]
+        # Between spaces, a time and an event may have spaces of their own.
+        is_usual_order = [places["time"], places["board"], places["event"]] == [0, 1, 2] and len(header) == 3
+        if delimiter is None and is_usual_order:
+            return self._read_events(_split_bare_events(rows[1:], is_certain=True), 1.0, heading_words)
         time_places = [places["time"]]
         if ["date"] in headings and ["time"] in headings:
             time_places = [headings.index(["date"]), headings.index(["time"])]
         rows = self._select_columns(header, [places["board"], places["event"], *time_places], rows)
         boards = [cells[0] for _line, cells in rows]
         if "topic" in headings[places["board"]]:
+            heading_words += _list_shared_words(boards)
             boards = _remove_shared_levels(boards)
         events = [
             (line, [" ".join(cells[2:]), board, cells[1]]) for (line, cells), board in zip(rows, boards, strict=True)
         ]
-        return self._read_events(events, _find_unit_s(header[places["time"]]))
+        return self._read_events(events, _find_unit_s(header[places["time"]]), heading_words)
 
-    def _read_events(self, rows: Sequence[Row], unit_s: float) -> list[FieldOutage]:
-        """rows: each with a time, a board and an event."""
+    def _read_events(self, rows: Sequence[Row], unit_s: float, heading_words: Collection[str]) -> list[FieldOutage]:
+        """rows: each with a time, a board and an event. heading_words: they may say what the log is about."""
         self._date_order = self._date_order or infer_date_order(cells[0] for _line, cells in rows)
+        meanings, word_doubts = read_meanings(rows, heading_words)
         events, unknown_lines = [], defaultdict(list)
-        for line, (time, board, word) in rows:
-            if (meaning := find_meaning(word)) is None:
+        for line, (time, board, word) in (row for row in rows if row[0] in meanings):
+            if (meaning := meanings[line]) is None:
                 unknown_lines[word].append(line)
                 continue
             self._require_board(line, board)
             board = self._find_first_spelling(line, board)
             events.append(LoggedEvent(self._read_time(line, "time", time, unit_s), board, meaning, line, time))
         self._warn_of_words(unknown_lines, f"is no known event, so it is left out; {EVENT_ADVICE}")
+        self._warn_of_doubts(word_doubts)
+
         if self._form == TIME_OF_DAY:
-            first_s = find_first_time_of_day_s(event.at_s for event in events)
-            events = [event._replace(at_s=event.at_s + DAY_S * (event.at_s < first_s)) for event in events]
-        # Events of the same second keep their order, which is reversed in a log that has its newest line first.
-        if events and events[0].at_s > events[-1].at_s:
-            events.reverse()
-        outages = pair_events(sorted(events, key=lambda event: event.at_s), self._usual_kind)
+            events, day_doubts = add_days(events, count_unpaired_events)
+            self._warn_of_doubts(day_doubts)
+        events, order_doubts = sort_events(events)
+        self._warn_of_doubts(order_doubts)
+
+        outages = pair_events(events, self._usual_kind)
         if not outages:
             reason = f"; it has the unknown events {short_repr(list(unknown_lines))}" if unknown_lines else ""
+            reason += "".join(f"; in line {line}, {text}" for line, text in word_doubts[:1])
             raise UsageError(f"{self._path}: no outage begins in it{reason}; {EVENT_ADVICE}")
         # A misspelt `online` would leave its board off for good.
         boards, idle_lines = {outage.board for outage in outages}, defaultdict(list)
@@ -248,8 +284,30 @@ def _find_unit_s(heading: str) -> float:
     return next((SECONDS_BY_WORD[word] for word in text_table.split_heading(heading) if word in SECONDS_BY_WORD), 1.0)
 
 
-def _split_bare_events(rows: Iterable[Row]) -> list[Row]:
-    """Reads rows without a header as a time, a board and an event. Empty unless most of them end with a known one."""
+def _find_header(
+    rows: Sequence[Row], words_by_column: Mapping[str, Collection[str]]
+) -> tuple[int, dict[str, int]] | None:
+    """A line with a time in it is no header, even if it also has words such as `node`, `down` and `back`."""
+    titles = [(line, [] if any(map(_TIME_PATTERN.match, cells)) else cells) for line, cells in rows]
+    return text_table.find_header(titles, words_by_column, words_by_column)
+
+
+def _explain_missing_column(rows: Sequence[Row]) -> tuple[int, str]:
+    """The line that comes closest to a header, and what it lacks."""
+    for words_by_column in (EVENT_COLUMN_WORDS, COLUMN_WORDS):
+        for missing, words in words_by_column.items():
+            others = {name: known for name, known in words_by_column.items() if name != missing}
+            if found := _find_header(rows, others):
+                line, cells = rows[found[0]]
+                return (
+                    line,
+                    f"the column `{missing}` is missing in {short_repr(cells)}; call it one of {', '.join(words)}",
+                )
+    return rows[0][0], short_repr(rows[0][1])
+
+
+def _split_bare_events(rows: Iterable[Row], *, is_certain: bool = False) -> list[Row]:
+    """Reads rows as a time, a board and an event. Empty unless most end with a known one, or a header is certain."""
     events = []
     for line, cells in rows:
         if cells[0].startswith("#"):
@@ -261,11 +319,21 @@ def _split_bare_events(rows: Iterable[Row]) -> list[Row]:
             cells[time_count + 1 :],
         )
         events.append((line, [time, board, " ".join(filter(None, word))]))
+    if is_certain:
+        return events
     if any(re.search(r"(?<![\w:])\d{1,2}:\d\d(?::\d\d)?(?![\w:])", cells[1]) for _line, cells in events):
         return []  # that is no board, but a second time
     # A number in the last place is the end of an outage.
     words = [cells[2] for _line, cells in events if cells[0][:1].isdigit() and not re.search(r"\d", cells[2])]
+    if any(word.lower() == UNAVAILABLE for word in words):  # then any other word is a state
+        return events
     return events if 2 * sum(find_meaning(word) is not None for word in words) > len(events) else []
+
+
+def _list_shared_words(topics: Sequence[str]) -> list[str]:
+    """Such as `availability`, if that is in every topic."""
+    words = [set(text_table.split_heading(topic)) for topic in topics]
+    return sorted(set.intersection(*words)) if words else []
 
 
 def _remove_shared_levels(topics: Sequence[str]) -> list[str]:
@@ -276,7 +344,7 @@ def _remove_shared_levels(topics: Sequence[str]) -> list[str]:
 
 
 def _shift(outage: FieldOutage, by_s: float) -> FieldOutage:
-    return outage._replace(start_s=outage.start_s + by_s, end_s=outage.end_s + by_s)
+    return outage._replace(start_s=round(outage.start_s + by_s, 6), end_s=round(outage.end_s + by_s, 6))
 
 
 def _merge_overlaps(outages: Iterable[FieldOutage]) -> list[FieldOutage]:

@@ -80,7 +80,9 @@ def test_each_form_of_a_night_gives_its_outages(tmp_path, seed):
 ])  # fmt: skip
 def test_events_that_overlap(tmp_path, events, outages):
     lines = [f"{at_s},b1,{event}" for at_s, event in enumerate(events.split(", "), 1)]
-    assert read(tmp_path, "\n".join(["time,board,event", *lines]), "isolate") == ([("b1", *one) for one in outages], [])
+    warnings = ["log.csv:3: this outage of 'b1' never ends"] if outages[0][1] == inf else []
+    expected = [("b1", *one) for one in outages], warnings
+    assert read(tmp_path, "\n".join(["time,board,event", *lines]), "isolate") == expected
 
 
 @pytest.mark.parametrize("words", ["not connected", "power low", "battery dead", "update failed", "up down", ""])
