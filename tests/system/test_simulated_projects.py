@@ -236,6 +236,33 @@ def test_largest_buffer_is_most_of_what_an_esp32_has_free(tmp_path):
     assert 92 <= int(list_lines(history, "alive")[0].split()[1]) <= 140
 
 
+# Each further `map` moves the last call of the recursion against the limit of the stack.
+OVERFLOW = """import time, machine
+def walk(depth): return 1 + walk(depth - 1) if {condition} else 0
+def overflow(padding):
+    if padding: return next(map(overflow, [padding - 1]))
+    try: walk(50000)
+    except RuntimeError: pass
+for padding in range(8):
+    beats = []
+    {statements}
+    while len(beats) < 2: pass
+    timer.deinit()
+while True: print("alive"), time.sleep(1)
+"""
+START_TIMER = "timer = machine.Timer(-1, period=10, callback=beats.append)"
+
+
+@pytest.mark.parametrize(("condition", "statements"), [
+    ("depth", f"{START_TIMER}; overflow(padding)"),
+    ("depth and depth > 0 and depth > -1", f"overflow(padding); {START_TIMER}"),
+    ("depth and depth > 0", f"{START_TIMER}; overflow(padding); time.sleep_ms(5)"),
+])  # fmt: skip
+def test_time_goes_on_after_a_stack_overflow(tmp_path, condition, statements):
+    source = OVERFLOW.format(condition=condition, statements=statements)
+    assert list_lines(simulate_campaign(write_campaign(tmp_path, source, boards=1)).history, "alive")
+
+
 STUCK_CALLBACK = """import machine
 def spin(_timer):
     while True: pass

@@ -183,7 +183,7 @@ def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation],
         lost_count += sum(run.lost_journal_after(board, write.invoked_ns) for write in unmatched)
         for event in run.piece.select(update_events.values()):
             if (event.fields["key"], event.fields["value"]) in acknowledged_pairs and _is_lost(run, board, event):
-                lost_count += 1
+                lost_count += not _was_overwritten(run, event, run.ids[board])
                 continue
             is_old_enough = is_end_undisturbed and run.ended_ns - event.received_ns >= min_age_ns
             if is_old_enough and (event.fields["key"], event.fields["value"]) in acknowledged_pairs:
@@ -195,6 +195,23 @@ def _is_lost(run: Run, writer: str, event: BoardEvent) -> bool:
     """Whether every board that is known to have had this update has lost its journal since."""
     is_wiped = run.lost_journal_after(writer, event.received_ns)
     return (is_wiped or writer in run.lost_boards) and not _has_surviving_copy(run, writer, event)
+
+
+def _was_overwritten(run: Run, update: BoardEvent, writer_id: int) -> bool:
+    """Whether a board has replaced this update by a newer one, before it lost its journal."""
+    version = update.fields["stamp"], writer_id
+    held_since_ns: dict[str, int] = {}
+    for event in sorted(run.of("written", "merged"), key=lambda event: event.received_ns):
+        if event.fields["key"] != update.fields["key"]:
+            continue
+        other_version = event.fields["stamp"], event.fields.get("writer", run.ids[event.board])
+        if other_version == version:
+            held_since_ns[event.board] = event.received_ns
+        elif other_version > version and event.board in held_since_ns:
+            wipes_ns = (boot.events[0].received_ns for boot in run.boots[event.board] if boot.lost_journal)
+            if not any(held_since_ns[event.board] < at_ns <= event.received_ns for at_ns in wipes_ns):
+                return True
+    return False
 
 
 def _newest_delete_versions(run: Run) -> dict[str, UpdateVersion]:

@@ -231,7 +231,7 @@ class ProgressChecker:
                     *list(operations)[:MAX_EVIDENCE_OPERATIONS],
                     causes=[deadline(end_ns - run.progress_ns, run.progress_ns)],
                     kind=FindingKind.REFUSAL,
-                    remedy=self._suggest_weaker_promise(self._lasting_quorums.members(start_ns, end_ns), until_ns),
+                    remedy=self._suggest_weaker_promise(start_ns, end_ns, until_ns),
                 )
                 return False
         if doubt is not None:
@@ -254,12 +254,21 @@ class ProgressChecker:
             return False
         return all(find_last_failure_ns(request.operation) < end_ns for request in waiting)
 
-    def _suggest_weaker_promise(self, members: frozenset[str], until_ns: int) -> str:
-        """For a stall of a user's code that ended once the absent voters were back."""
-        run = self._run
+    def _suggest_weaker_promise(self, start_ns: int, end_ns: int, until_ns: int) -> str:
+        """For a stall of a user's code that ended once the absent voters were back.
+
+        start_ns, end_ns: of the time in which progress was due. until_ns: when the stall ended.
+        """
+        run, members = self._run, self._lasting_quorums.members(start_ns, end_ns)
         absent = [board for board in run.voters if board not in members]
-        has_resumed = any(at_ns >= until_ns for at_ns in self._progress_times_ns)
-        if run.has_log or not (absent and has_resumed):
+        outages = [outage for outage in run.outages_in(start_ns, end_ns) if not outage.boards.isdisjoint(absent)]
+        if run.has_log or not outages or until_ns not in self._progress_times_ns:
+            return ""
+
+        # Work that resumed without those boards did not need them. If it resumed too long after their return, the
+        # weaker promise would be broken as well.
+        returned_ns = max(run.date_end(outage).earliest_ns for outage in outages)
+        if not returned_ns <= until_ns < returned_ns + run.progress_ns:
             return ""
         return (
             f"the boards worked again with {join_names(absent)} back; if they do not promise to work without a board,"

@@ -40,6 +40,10 @@ class Remedy(StrEnum):
     ALLOW_UNJUDGED = "run it again, or allow some with `unjudged_faults_percent`"
     SEPARATE_SWITCHES = "use a hub that switches each port by itself; `uhubctl` marks those with ppps"
     LONGER_FAULT = "let the fault last longer, or add load for it to act on"
+    ADD_LOAD = "add load for it to act on"
+    SEPARATE_FAULTS = (
+        "let it begin after the fault that it overlaps; in [nemesis], make `every_s` longer than `for_s` and a boot"
+    )
     LONGER_WAIT = "raise that wait's `within_s`, or look whether a fault prevents what it waits for"
     LOOSEN_SCRIPT = "leave more time before that step, or give each request a `client` of its own"
     LEFT_STEPS = "fixed code may do that; if the file also passes with the bug put back, find and shrink it again"

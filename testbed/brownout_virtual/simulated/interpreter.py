@@ -75,7 +75,9 @@ class InterpreterFiles:
             if blocked_looks >= MAX_BLOCKED_LOOKS:
                 raise EndlessTurnError("blocks inside the interpreter")
             if processor_time_s(pid) > limit_s:
-                raise EndlessTurnError("loops without a pause in a callback, in a thread or in machine code")
+                raise EndlessTurnError(
+                    "loops without a pause in a callback, in a thread, in machine code or right after a stack overflow"
+                )
 
     @staticmethod
     def take_contents(fd: int) -> bytes:

@@ -10,6 +10,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
+from ...history.types import BoardEvent
 from .board_lives import CLOCK_SLACK_NS, NEVER_NS
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 from .run_index import RunIndex
@@ -17,6 +18,7 @@ from .timeline import Timeline
 
 HELD_KIND = "update_held"
 HELD_KINDS = frozenset((HELD_KIND,))
+DIGEST_KINDS = frozenset(("digest",))
 Version = tuple[int, int]  # version, writer
 NO_VERSION = (-1, 0)
 
@@ -39,8 +41,7 @@ def build_reported_holdings(run: RunIndex, timeline: Timeline) -> Holdings | Non
                 holdings.record_loss(at_ns, board)
                 holdings.states.append((at_ns, board, 0))
             for event in uptime.boot.of(HELD_KINDS):
-                fields = event.fields
-                update = key, version = fields["key"], (fields["version"], fields["writer"])
+                update = key, version = event.fields["key"], _read_version(event)
                 if version <= (old_version := versions.get(key, NO_VERSION)):
                     continue
                 if event.now_ms:
@@ -71,6 +72,7 @@ def build_reported_holdings(run: RunIndex, timeline: Timeline) -> Holdings | Non
     holdings.blind_periods_ns += untraced_writes
     holdings.unreported_count = len(untraced_writes)
     holdings.unreported_in_piece = sum(run.piece.has(sent_ns) for sent_ns, _ in untraced_writes)
+    holdings.blind_periods_ns += _iter_unreported_stores(run, timeline)
     if _do_digests_contradict(run, fingerprints):
         holdings.blind_periods_ns.append((-NEVER_NS, NEVER_NS))
     return holdings
@@ -87,6 +89,50 @@ def _iter_untraced_writes(run: RunIndex, timeline: Timeline) -> Iterator[tuple[i
         for stop_ns in (uptime.until_ns for uptime in timeline.uptimes.get(board, ())):
             for at_ns in times_ns[bisect_left(times_ns, stop_ns - CLOCK_SLACK_NS) : bisect_left(times_ns, stop_ns)]:
                 yield at_ns, stop_ns
+
+
+def _iter_unreported_stores(run: RunIndex, timeline: Timeline) -> Iterator[tuple[int, int]]:
+    """Yields the times in which a board that has restarted reports less than its digest shows it to hold.
+
+    It has kept its state, so its code has only forgotten to call `holds` at the boot.
+    """
+    restarts = [uptime for uptimes in timeline.uptimes.values() for uptime in uptimes[1:]]
+    versions_by_digest = _find_versions_by_digest(run, timeline) if restarts else {}
+    for uptime in restarts:
+        if (first := next(iter(uptime.boot.of(DIGEST_KINDS)), None)) is None:
+            continue
+        missing_versions, until_ns = dict(versions_by_digest.get(first.fields["digest"], {})), uptime.from_ns
+
+        # The doubt ends with the report after which nothing that it has kept is missing.
+        for event in uptime.boot.of(HELD_KINDS):
+            key = event.fields["key"]
+            if key in missing_versions and _read_version(event) >= missing_versions[key]:
+                del missing_versions[key]
+                until_ns = run.times.happened_ns(event) if event.sequence > first.sequence else until_ns
+        if missing_versions or until_ns > uptime.from_ns:
+            yield uptime.from_ns, uptime.until_ns if missing_versions else until_ns
+
+
+def _find_versions_by_digest(run: RunIndex, timeline: Timeline) -> dict[object, dict[str, Version]]:
+    """For each digest with which a board has restarted: what the first board that had it then said that it held."""
+    boots = [uptime.boot for uptimes in timeline.uptimes.values() for uptime in uptimes]
+    wanted_digests = {event.fields["digest"] for boot in boots for event in list(boot.of(DIGEST_KINDS))[:1]}
+    sightings: list[tuple[int, object, dict[str, Version]]] = []
+    for boot in boots:
+        versions: dict[str, Version] = {}
+        for event in sorted((*boot.of(HELD_KINDS), *boot.of(DIGEST_KINDS)), key=lambda event: event.sequence):
+            if event.kind == HELD_KIND:
+                key = event.fields["key"]
+                versions[key] = max(_read_version(event), versions.get(key, NO_VERSION))
+            elif event.fields["digest"] and event.fields["digest"] in wanted_digests:
+                sightings.append((run.times.happened_ns(event), event.fields["digest"], dict(versions)))
+    # Only the first counts, so that a digest which never changes vouches for nothing.
+    sightings.sort(key=lambda sighting: sighting[0], reverse=True)
+    return {digest: versions for _at_ns, digest, versions in sightings}
+
+
+def _read_version(event: BoardEvent) -> Version:
+    return event.fields["version"], event.fields["writer"]
 
 
 def _do_digests_contradict(run: RunIndex, fingerprints: Mapping[str, int]) -> bool:

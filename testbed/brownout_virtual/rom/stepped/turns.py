@@ -13,7 +13,7 @@ from array import array
 
 import flash_guard
 import micropython
-from micropython import const
+from micropython import const, stack_use
 
 FOREVER = const(1 << 60)
 _BRANCH_US = const(10)  # about what an ESP32 needs from one branch to the next
@@ -23,6 +23,8 @@ _SPINNING_TURNS = const(400)
 _REST_US = const(260)  # what a call of `rest` in lib/stock takes a virtual board on average
 _CALLBACK_US = const(50)
 _MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
+_SPARE_STACK_BYTES = const(8000)  # enough for `_count_branches` to end a turn
+_LAST_CALL_BYTES = const(500)  # about what one call of a function takes
 _SHOW_STACKS = const(-1)  # in place of the horizon
 _WAIT, HALT, READ, PEEK, READ_LINE = range(5)
 
@@ -56,13 +58,35 @@ class _Escape:
         raise self._error
 
 
+def _measure_stack_limit():
+    try:
+        return _measure_stack_limit()
+    except RuntimeError:
+        return stack_use()
+
+
+_stack_limit_bytes = _measure_stack_limit()
+_deep_stack_bytes = _stack_limit_bytes - _SPARE_STACK_BYTES
+_last_deep_bytes = 0
+
+
 def _count_branches(duration_us):
-    global now_us, _is_counting
+    global now_us, _is_counting, _last_deep_bytes
     if _is_held:
         _is_counting = False
         return
     now_us += duration_us
-    if now_us < _strides_until_us:
+    is_striding, used_bytes = now_us < _strides_until_us, stack_use()
+    # A callback that overflows the stack leaves the interpreter's scheduler locked for good. So no turn ends near the
+    # limit, and the last branches of a runaway recursion are left to the function in C. If each call has several
+    # branches, that is not enough, and counting stops until `release` takes it up again.
+    if used_bytes > _deep_stack_bytes:
+        left_bytes, is_same_call = _stack_limit_bytes - used_bytes, used_bytes == _last_deep_bytes
+        is_striding, _last_deep_bytes = left_bytes < _LAST_CALL_BYTES, used_bytes
+        if is_same_call and left_bytes < 4 * _LAST_CALL_BYTES:
+            _is_counting = False
+            return
+    if is_striding:
         enqueue, do_nothing = _schedule, _do_nothing  # looking up a global takes longer than these calls
         enqueue(do_nothing, None)
         enqueue(do_nothing, None)
@@ -70,7 +94,7 @@ def _count_branches(duration_us):
         enqueue(_count_branches, _STRIDE_US)
         return
     _schedule(_count_branches, _BRANCH_US)
-    if now_us >= _turn_end_us and not flash_guard.is_busy:
+    if now_us >= _turn_end_us and not flash_guard.is_busy and used_bytes <= _deep_stack_bytes:
         try:
             pause()
         except BaseException as error:

@@ -48,6 +48,7 @@ def _start_thread():
     global _has_thread
     if stepped:
         stepped.turns.check_timers = _check_timers
+        stepped.turns.release(stepped.turns.hold())  # after a stack overflow, this starts the clock again
     elif not _has_thread:
         _has_thread = True
         _thread.start_new_thread(_tick_forever, ())
