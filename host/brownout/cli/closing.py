@@ -45,7 +45,7 @@ def print_verdict(document: VerdictDocument, folder: Path | None = None, notes: 
     _print_each_check(document, story)
     print_lines(_describe_figures(document, layout, MAX_FAULTS_SHOWN))
     _print_outage_results(document)
-    ending = _describe_verdict(document, layout, is_folded=False)
+    ending = _describe_verdict(document, story, layout, is_folded=False)
     for note in notes:
         ending += layout.wrap("", note)
     ending += _list_next_steps(folder, story, layout) if folder else ()
@@ -65,7 +65,7 @@ def _fold_screen(
     told_row = find_told_row(rows, story.outage) if story else None
     ending = summarise_outages(rows, story, layout)
     ending += _fold_checks(document, story, layout)
-    ending += _describe_verdict(document, layout, is_folded=True)
+    ending += _describe_verdict(document, story, layout, is_folded=True)
     if story is not None and rows:
         # An outage test's notes say what it could not test, which can wait until its violations are mended.
         notes = [note for note in notes if note not in document.get("notes", ())]
@@ -88,12 +88,8 @@ def _fold_screen(
 # The story.
 
 
-def print_story(document: VerdictDocument, folder: Path, max_lines: int) -> None:
-    """Prints only the story of the run's first violation, if it has one."""
-    from ..output.story import read_story
-
-    if (story := read_story(document, folder)) is not None:
-        print_lines(_tell_story(story, create_layout(), max_lines))
+def print_story(story: Story, max_lines: int) -> None:
+    print_lines(_tell_story(story, create_layout(), max_lines))
 
 
 def _tell_story(story: Story, layout: Layout, max_lines: int) -> list[Line]:
@@ -201,7 +197,7 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
 # The verdict, and what to do next.
 
 
-def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool) -> list[Line]:
+def _describe_verdict(document: VerdictDocument, story: Story | None, layout: Layout, is_folded: bool) -> list[Line]:
     from ..output.report.cost_text import describe_spending, list_decay_remarks
     from ..output.report.mishaps import describe_judged_share
     from ..output.story.commands import suggest_remedy
@@ -223,7 +219,8 @@ def _describe_verdict(document: VerdictDocument, layout: Layout, is_folded: bool
     if judged_text := describe_judged_share(document):
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:
-        time_text = "" if first["at_s"] is None else f" at {first['at_s']:.3f} s, {first['when']}"
+        when = "" if story is not None and story.knows_needed_faults else f", {first['when']}"
+        time_text = "" if first["at_s"] is None else f" at {first['at_s']:.3f} s{when}"
         lines += layout.label("first", f"{first['check']}{time_text}")  # the story above says what happened
     if verdict == "unknown" and (unknown := _list_unknown_checks(document)):
         lines += layout.label("to do", suggest_remedy(unknown[0]))

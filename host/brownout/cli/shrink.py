@@ -27,12 +27,13 @@ from .firmware import prepare_to_execute, recorded_firmware_source
 from .last_find import RunOrFindParamType
 from .printing import echo_line, print_result, rich_console
 from .progress import LiveProgress
-from .screen import SCREEN_LINES, is_screen_folded
+from .screen import SCREEN_LINES
 
 if TYPE_CHECKING:
     from ..config.campaign.file import Campaign
     from ..config.rig.file import Rig
     from ..history.verdict import CheckDocument
+    from ..output.story import Story
     from ..search.shrink import ShrinkResult
     from ..shrinking.explicit import FailedRun
 
@@ -60,7 +61,7 @@ SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
     metavar="TIME",
     default=DEFAULT_TIME_LIMIT,
     show_default=True,
-    help="Stop after this time with the smallest campaign so far.",
+    help="Stop after this time with the smallest campaign so far. Counting its failures may take a tenth more.",
 )
 @click.option(
     "--verify",
@@ -99,19 +100,19 @@ def shrink(
 ) -> int:
     """Reduce a failing RUN to a minimal campaign.
 
-    Removes faults, client requests and boards, and shortens the run, as long as a check that RUN failed still fails in
-    the simulator. If the run recorded its firmware or your MicroPython project, that copy is used. No fault gets
-    longer than it was in the run. Right after `explore`, the default for RUN is what that has found.
+    Removes faults, client requests, messages and boards, as long as a check that RUN failed still fails in the
+    simulator. The result lists the few steps that break the rule, or else is a campaign of faults. If the run recorded
+    its firmware or your MicroPython project, that copy is used. No fault gets longer than it was in the run. Right
+    after `explore`, the default for RUN is what that has found.
 
-    If a simulated run fails only with its exact timing, the result has a table `[chance]` that fixes the seed.
+    It then counts how often the result fails with seeds that it has not used. A result that does not always fail gets
+    a table `[chance]` that fixes the seed, or `repeat`, with which `run` tries several seeds.
 
     Of a long run, on any rig, it first tries the minute before the violation, and wider stretches only if that minute
     does not fail by itself.
 
-    With --rig, the result is meant to fail on that rig. It lists the few requests, messages, waits and power cuts that
-    break the rule, and the host replays these steps on the boards. If no steps fail with only the run's faults, the
-    result is a campaign of faults. What the simulator cannot show, such as a defect of a board or a server, is reduced
-    by runs on the rig itself.
+    With --rig, the result is meant to fail on that rig, where the host replays the steps on the boards. What the
+    simulator cannot show, such as a defect of a board or a server, is reduced by runs on the rig itself.
 
     On success the exit code is 1 (invalid), because the reduced campaign still fails the check. It is 2 if the
     failure cannot be reproduced.
@@ -190,8 +191,9 @@ class _ShrinkJob:
                     on_simulation=partial(show_count, "try", "tries"),
                     on_smallest=self._save,
                     target=target,
+                    prefers_steps=True,
                 )
-                self._save(result.campaign, _name_checks(result))
+                self._save(result.campaign, f"{_name_checks(result)}, {_describe_count(result, 'sim')}")
                 return replace(result, campaign=_restore_own_names(result.campaign, recorded_run.plan_json))
             except NotReproducedError:
                 if target is None or recorded_run.plan_json["rung"] == "sim":
@@ -206,7 +208,9 @@ class _ShrinkJob:
                 on_simulation=partial(show_count, f"run on {target.name}", f"runs on {target.name}"),
                 run_campaign=lambda campaign: _list_violated(run_on_rig(campaign, seed)),
             )
-            return shrink_on_rig(recorded_run, oracle, self._on_step)
+            result = shrink_on_rig(recorded_run, oracle, self._on_step)
+            self._save(result.campaign, f"{check}, {_describe_count(result, target.name)}")
+            return result
 
     def _on_step(self, step: str, size: dict[str, int]) -> None:
         self._step, self._size_note = step, f"; the smallest so far has {_format_campaign_size(size)}"
@@ -271,7 +275,7 @@ def _format_campaign_size(size: dict[str, int]) -> str:
 def _run_once(campaign: Campaign, seed: int, *, rig: Rig, folder: Path, firmware: Path | None) -> list[CheckDocument]:
     from .. import runner as runner
 
-    return runner.run(campaign, rig, seed, folder, firmware=firmware).document["checks"]
+    return runner.run(replace(campaign, repeat=1), rig, seed, folder, firmware=firmware).document["checks"]
 
 
 def _list_violated(checks: Sequence[CheckDocument]) -> list[str]:
@@ -316,7 +320,7 @@ def _explain_miss(checks: Sequence[CheckDocument], name: str) -> str:
 
 def _shrink_result_to_json(result: ShrinkResult, file: Path, rig: str, verified: Verification) -> dict[str, Any]:
     document = {key: value for key, value in vars(result).items() if key != "campaign"}
-    document["file"] = str(file)
+    document |= {"file": str(file), "repeat": result.campaign.repeat}
     if verified.runs:
         document["verified"] = {"rig": rig, "runs": verified.runs, "violated": verified.violated}
     if verified.violated < verified.runs:
@@ -332,8 +336,8 @@ def _print_shrink_result(
     console = rich_console()
     rates = list(_describe_failure_rates(result, rig, verified))
     is_told = result.ended == "smallest" or 0 < len(result.campaign.steps) <= MAX_UNFINISHED_STEPS
-    if is_screen_folded() and is_told and not result.runs_on_rig:
-        _print_story_of(result.campaign, SCREEN_LINES - SUMMARY_LINES - len(rates))
+    if is_told and not result.runs_on_rig:
+        _print_story_of(result.campaign, run, SCREEN_LINES - SUMMARY_LINES - len(rates))
     window = "" if result.window_s is None else ", from {:.0f} s to {:.0f} s of the run".format(*result.window_s)
     console.print(f"from      {_format_campaign_size(result.before)}{window}")
     duration = "" if result.campaign.steps else f", {result.campaign.duration_s:g} s"
@@ -360,31 +364,52 @@ def _format_longer_command(run: Path, options: Mapping[str, object], spent_s: fl
     return shlex.join(arguments)
 
 
-def _print_story_of(campaign: Campaign, max_lines: int) -> None:
-    """Simulates the result once more, and tells how it fails."""
+def _print_story_of(campaign: Campaign, failed_run: Path, max_lines: int) -> None:
+    """Simulates the result once more, and tells how it fails, unless the failed run has told that in fewer steps."""
     from .. import runner as runner
+    from ..checkers import load_verdict
     from ..config.rig.file import load_rig
+    from ..output.story import read_story
     from .closing import print_story
 
     # The result is written by now, so a simulation that cannot run only leaves out the story.
     with tempfile.TemporaryDirectory(prefix="brownout-") as folder, suppress(RigError, UsageError):
         run = runner.run(campaign, load_rig("sim"), campaign.chance.get("seed", 1), Path(folder))
-        print_story(run.document, run.folder, max_lines)
+        story = read_story(run.document, run.folder)
+        with suppress(UsageError):  # a run that has broken off may have no verdict
+            first_story = read_story(load_verdict(failed_run), failed_run)
+            if first_story is not None and _is_shorter(first_story, story):
+                story = first_story
+        if story is not None:
+            print_story(story, max_lines)
+
+
+def _is_shorter(story: Story, other: Story | None) -> bool:
+    """Only shrunk steps are a whole story, so a check's bare proof never counts as shorter than those."""
+    return story.is_shrunk and (other is None or not other.is_shrunk or len(story.steps) < len(other.steps))
+
+
+def _describe_count(result: ShrinkResult, rig: str) -> str:
+    if counts := result.runs_on_rig:
+        return f"in {counts['violated']} of its {format_count(counts['runs'], 'run')} on {rig} while it was shrunk"
+    assert result.fresh_runs is not None
+    runs = format_count(result.fresh_runs["runs"], "simulated run")
+    return f"in {result.fresh_runs['violated']} of {runs} with fresh seeds"
 
 
 def _describe_failure_rates(result: ShrinkResult, rig: str, verified: Verification) -> Iterator[str]:
-    if counts := result.runs_on_rig:
-        yield f"in {counts['violated']} of its {format_count(counts['runs'], 'run')} on {rig} while it was shrunk"
+    yield _describe_count(result, rig)
+    if result.runs_on_rig:
         yield "only boards show this failure; the simulator did not reproduce it"
-    else:
-        yield f"in {100 * result.rate:.0f}% of simulated runs"
+    if result.campaign.repeat > 1:
+        yield f"one pass proves no fix, so `run` repeats it up to {result.campaign.repeat} times"
     if result.rate_on_model is not None:
         yield f"in {100 * result.rate_on_model:.0f}% of those with the times of {rig}"
     if result.needs:
         yield f"it is not reliable on {rig}, since it needs {result.needs}"
     elif result.campaign.chance:
         yield "its [chance] fixes the timing, so it holds only in the simulator; --rig RIG restates it for boards"
-    elif result.campaign.steps:
+    elif result.campaign.steps and result.rig:
         yield "the host replays its steps, and holds the protocols' clocks between those"
     if result.lacks_steps:
         yield "no list of steps was found that fails with only the run's faults, so it is a campaign of faults"

@@ -56,6 +56,7 @@ class ToldStep(FurtherToldStep):
 
 class FurtherShrunkSteps(TypedDict, total=False):
     has_other_arrivals: bool  # messages that the steps do not tell have arrived, without an effect
+    abridged_from: int  # if the steps were too many to be told: how many lines they would have taken
     later_steps: list[ToldStep]  # what changed the failing boards in the ending
     lasting_kinds: list[str]  # of the run's faults that go on in the ending
 
@@ -71,10 +72,11 @@ class ShrunkSteps(FurtherShrunkSteps):
 
 class FurtherCauses(TypedDict, total=False):
     shrunk: ShrunkSteps  # with it, the lists and values of Causes are empty
-    is_cut_short: bool  # shrinking has used up its work; without `shrunk`, the file says nothing else
+    is_cut_short: bool  # shrinking has used up its work
+    last_changes: list[dict[str, Any]]  # without `shrunk`: what the failing boards last reported, as evidence
     is_traced: bool  # False if all comes from the observations that boards have reported, which show only restarts
-    # Only earlier releases wrote the following.
     enough: list[str]  # the ids of faults with which alone a simulation broke the same rule
+    # Only earlier releases wrote the following.
     exposing: list[str]  # the ids of the faults that last kept messages from the boards of `path`, the closest first
     losses: dict[str, str]  # by the id of a fault: what it kept from a board
     random_loss: CauseStep | None  # the last message that the network's noise kept from such a board

@@ -11,7 +11,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -35,6 +35,7 @@ from .identity import describe_identity
 from .judging import RunInterrupted, RunResult, check_and_write_report, judge_and_report, judge_if_broken_off
 from .last_run import IDENTITY_KEY, LastRun, find_last_run
 from .planning import PlannedRun, RunRequest, plan_run
+from .repeating import repeat_run
 
 if TYPE_CHECKING:
     from ..labs.simulated.network import NetworkNoise
@@ -76,12 +77,13 @@ def run(
     resume: continue the rig's last run if it is an unfinished one of this campaign and seed, or else act as `afresh`.
     afresh: begin a run that can be resumed even after a power cut of this computer.
 
+    A campaign with `repeat` is run up to so many times, unless the run is named, drawn or can be resumed.
     On KeyboardInterrupt it heals the rig, keeps the folder with what was recorded, and raises the interrupt again.
     """
     conserve_address_space()
     rig = rig.forced(force)
     request = RunRequest(
-        campaign,
+        replace(campaign, repeat=1),  # the trials of an outage test are runs too, and are not repeated by themselves
         rig,
         seed,
         out,
@@ -94,6 +96,10 @@ def run(
         resume=resume or afresh,
     )
     conduct = _Conduct(course, on_news, stop_at_violation)
+    if campaign.repeat > 1 and not (name or drawn or request.resume):
+        return repeat_run(
+            lambda one: _begin_run(replace(request, seed=one), "", conduct), seed, campaign.repeat, progress
+        )
 
     last_run = find_last_run(out, campaign, rig, seed) if resume and not afresh else LastRun()
     if (folder := last_run.to_resume) is not None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .. import checkers
-from ..config.campaign.planner import Plan
+from ..config.campaign.planner import Plan, can_follow_steps
 from ..config.rig.file import Rig
 from ..errors import RigError, TerminationInterrupt
 from ..execution.base_session import BaseSession
@@ -94,12 +94,16 @@ def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None
     from ..checkers.analysis.reported_causes import find_reported_causes
     from ..checkers.streaming.stored import is_long_run
     from ..history.folder import load_history
-    from ..shrinking.causes import find_causes
+    from ..shrinking.causes import add_last_changes, find_causes
 
     causes = find_causes(plan, rig, noise, verdict, read_json_object(folder, MANIFEST))
-    has_reports = rig.rung != "sim" and plan.observed_protocols
-    if causes is None and has_reports and not is_long_run(folder):  # the events of a long run may not fit in memory
-        causes = find_reported_causes(load_history(folder), verdict)
+    has_steps = causes is not None and "shrunk" in causes
+    # The events of a long run may not fit in memory.
+    if not has_steps and can_follow_steps(plan) and not is_long_run(folder):
+        history = load_history(folder)
+        if causes is None and rig.rung != "sim" and plan.observed_protocols:
+            causes = find_reported_causes(history, verdict)
+        causes = add_last_changes(causes, history, verdict)
     if causes is not None:
         (folder / CAUSES_FILE).write_text(json.dumps(causes), encoding="utf-8")
 

@@ -91,7 +91,7 @@ def _render_test_source(
         run=run.name,
         check=shrink_result.check,
         firmware=f"the firmware {firmware}" if program is None else f"`{' '.join(program.run)}`",
-        found=f"It did with {100 * shrink_result.rate:.0f} % of the seeds.",
+        found="It did in {violated} of {runs} runs with fresh seeds.".format_map(shrink_result.fresh_runs or {}),
         seeds=regression_seeds(seed),
         campaign=campaign_toml.replace("\\", "\\\\").replace('"""', '\\"\\"\\"'),
         culprit=f"{' and '.join(custom_sources)} beside this file (else as the run had them)"

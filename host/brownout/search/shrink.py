@@ -8,8 +8,9 @@ chance. A long run is first cut down to the minute before its violation (windows
 If a simulated run fails only with its exact timing, its record is shrunk instead, with its seed fixed
 (record_shrinker.py). So every simulated failure shrinks, and the result always fails.
 
-For another rig, the boards' inputs are shrunk instead (steps/). What those cannot say is shrunk as above, and
-reproduce/ carries it over. Must not write files.
+The command first tries to shrink the boards' inputs instead (shrinking/). What those cannot say is shrunk as above, and
+reproduce/ carries it over to another rig. Last, fresh seeds show how often the result fails (failure_rate.py). Must not
+write files.
 """
 
 from __future__ import annotations
@@ -39,8 +40,10 @@ from ..shrinking.explicit import (
     name_boards_for_rig,
     noise_to_faults,
 )
+from ..shrinking.shrinker import ENDING_SEEDS
 from ..util.plurals import format_count
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
+from .failure_rate import FailureCount, FreshSeeds, choose_repeat
 from .outage_shrinker import OutageShrinker
 from .record_shrinker import RecordShrinker
 from .reproduce.aim import SAMPLE_SIZE, aim_at_rig
@@ -57,6 +60,8 @@ FIXED_SEED_COUNT = 10  # how many seeds are tried for [chance]
 OUTAGE_SEED_COUNT = 2
 SAVED_SHARE = 0.9  # thousands of steps are slow to write, so a list is saved only once it has shrunk to this share
 TIME_SHARE_BEFORE_AIMING = 0.3  # of the time limit, if the result is then restated for a rig
+PATIENCE_CALLS = 1_500_000  # without a rig, steps that are still many after so much work give way to faults
+COUNTING_TIME_SHARE = 0.1  # counting the result's failures may go on for so much longer than the time limit
 OUTAGE_TIME_SHARE = 0.8  # the same for users' own firmware, which needs only a few tries for that
 TRIAL_BOOTS = "the simulator's look at what a board would forget; no check has noticed that after a real restart"
 ON_RIG_ADVICE = "--rig RIG shrinks it on the rig itself"
@@ -84,6 +89,7 @@ class ShrinkResult:
     processor_seconds: float = 0.0  # the command fills it in
     lacks_steps: bool = False  # steps were tried for the rig, but none fail within the faults of the run
     first_check: str = ""  # the check that the result fails first, and whose story it tells, if that is another
+    fresh_runs: dict[str, int] | None = None  # simulated with seeds that shrinking has not used: `runs`, and `violated`
 
 
 class NotReproducedError(UsageError):
@@ -100,12 +106,14 @@ def shrink_run(
     on_simulation: Callable[[int], None] = lambda _count: None,
     on_smallest: Callable[[Campaign, str], None] = lambda _campaign, _check: None,
     target: Rig | None = None,
+    prefers_steps: bool = False,
 ) -> ShrinkResult:
     """Shrinks the run. Raises NotReproducedError if the violation cannot be reproduced in the simulator.
 
     on_smallest: called with each smaller failing campaign, so that results survive an interrupt.
     on_simulation: called at each simulation with the number of simulations so far.
     target: the rig on which the result is to fail.
+    prefers_steps: even without a target, the result is a list of steps if a short one is found.
     """
     require_sim_spec(rig, "runs are shrunk on simulated boards")
     started_s = time.monotonic()
@@ -128,18 +136,35 @@ def shrink_run(
     is_aimed = target is not None and not is_invisible
     deadline_s = oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
 
-    def try_steps(failing_plan: Plan, noise: NetworkNoise | None) -> ShrinkResult | None:
-        result = _shrink_steps(failing_plan, noise, oracle, target or rig, progress, on_smallest)
-        if result is None:
-            return None
-        result = _note_first_check(result, rig)
-        return replace(result, rig=target.name if target else "", seconds=time.monotonic() - started_s)
+    wants_steps = is_aimed or (prefers_steps and not is_invisible)
 
-    if (is_aimed or run_plan.steps) and (in_steps := try_steps(run_plan, run.noise)):
-        return in_steps
+    def is_counting_over() -> bool:
+        return time_limit_s is not None and time.monotonic() - started_s > (1 + COUNTING_TIME_SHARE) * time_limit_s
+
+    used_seeds = range(run_plan.seed, run_plan.seed + FIXED_SEED_COUNT)
+    fresh_seeds = FreshSeeds(rig, check_name, used_seeds, is_counting_over, oracle.count_simulation)
+
+    def try_steps(failing_plan: Plan, noise: NetworkNoise | None) -> ShrinkResult | None:
+        return _shrink_steps(
+            failing_plan,
+            noise,
+            oracle,
+            target or rig,
+            progress,
+            on_smallest,
+            fresh_seeds,
+            patience_calls=math.inf if is_aimed or run_plan.steps else PATIENCE_CALLS,
+        )
+
+    def finish(result: ShrinkResult) -> ShrinkResult:
+        result = _note_first_check(result, rig) if can_follow_steps(run_plan) else result
+        seconds = time.monotonic() - started_s
+        return replace(result, rig=target.name if target else "", tries=oracle.simulation_count, seconds=seconds)
+
+    if (wants_steps or run_plan.steps) and (in_steps := try_steps(run_plan, run.noise)):
+        return finish(in_steps)
     share_before_aiming = TIME_SHARE_BEFORE_AIMING if run_plan.under_test is None else OUTAGE_TIME_SHARE
-    time_share = share_before_aiming if is_aimed else 1.0
-    oracle.deadline_s = None if deadline_s is None else deadline_s - (1 - time_share) * (deadline_s - time.monotonic())
+    oracle.deadline_s = _share_time(deadline_s, share_before_aiming if is_aimed else 1.0)
     campaign, window = _shrink_in_simulator(run, run_plan, oracle, progress, is_aimed=is_aimed)
     end_reason = "time limit" if oracle.is_out_of_time else "smallest"
     smallest = _settle_chance(oracle, oracle.smallest or campaign)
@@ -147,20 +172,45 @@ def shrink_run(
     on_smallest(smallest, check_name)
     before = _measure_size(oracle, campaign, run_plan.seed)
     result = ShrinkResult(smallest, check_name, 1.0, 0, 0.0, before, {}, end_reason, window)
+    oracle.deadline_s = deadline_s
+    # The run may have been too long to record, or have had faults that steps cannot say and that are gone now.
+    if wants_steps and (in_steps := try_steps(plan(smallest, rig, run_plan.seed), None)):
+        return finish(replace(in_steps, before=before, window_s=window))
     if target is not None and is_aimed:
-        oracle.deadline_s = deadline_s
-        # The run may have been too long to record, or have had faults that steps cannot say and that are gone now.
-        if in_steps := try_steps(plan(smallest, rig, run_plan.seed), None):
-            return replace(in_steps, before=before, window_s=window)
         result = _aim_result(result, oracle, target, progress)
         campaign = name_boards_for_rig(result.campaign, target)
         result = replace(result, campaign=campaign, lacks_steps=can_follow_steps(run_plan))
         on_smallest(result.campaign, check_name)
     elif target is not None:
         result = replace(result, rig=target.name, needs=TRIAL_BOOTS)
-    result = _note_first_check(result, rig) if can_follow_steps(run_plan) else result
-    after = _measure_size(oracle, result.campaign, run_plan.seed)
-    return replace(result, after=after, tries=oracle.simulation_count, seconds=time.monotonic() - started_s)
+    result = count_failures_of_faults(result, oracle, fresh_seeds)
+    return finish(replace(result, after=_measure_size(oracle, result.campaign, run_plan.seed)))
+
+
+def count_failures_of_faults(result: ShrinkResult, oracle: FailureOracle, fresh_seeds: FreshSeeds) -> ShrinkResult:
+    """A campaign for the simulator that passes with some seed gets a [chance] with which it always fails."""
+    failures = fresh_seeds.count_failures(result.campaign)
+    if failures.passing_seeds and not result.rig and not result.campaign.chance:
+        failing_seed = next((seed for seed in failures.seeds if seed not in failures.passing_seeds), None)
+        pinned = replace(result.campaign, chance={"seed": failing_seed})
+        result = replace(result, campaign=oracle.pin_failing_try(result.campaign) if failing_seed is None else pinned)
+        failures = fresh_seeds.count_failures(result.campaign)
+    return _note_failures(result, failures)
+
+
+def _note_failures(result: ShrinkResult, failures: FailureCount) -> ShrinkResult:
+    """Puts the count into the result, and lets a campaign that fails only sometimes be repeated."""
+    # A script may need its rig's slower times, so that it never fails with the simulator's own.
+    repeat = choose_repeat(failures.violated, len(failures.seeds)) if failures.violated or not result.rig else 1
+    if result.rate_on_model and not result.campaign.chance:
+        repeat = max(repeat, choose_repeat(round(result.rate_on_model * SAMPLE_SIZE), SAMPLE_SIZE))
+    fresh_runs = {"runs": len(failures.seeds), "violated": failures.violated}
+    return replace(result, campaign=replace(result.campaign, repeat=repeat), rate=failures.rate, fresh_runs=fresh_runs)
+
+
+def _share_time(deadline_s: float | None, share: float) -> float | None:
+    """When this share of the time that is left until the deadline will be over."""
+    return None if deadline_s is None else deadline_s - (1 - share) * (deadline_s - time.monotonic())
 
 
 def _note_first_check(result: ShrinkResult, rig: Rig) -> ShrinkResult:
@@ -187,6 +237,9 @@ def _shrink_steps(
     target: Rig,
     progress: Callable[[str, dict[str, int]], None],
     on_smallest: Callable[[Campaign, str], None],
+    fresh_seeds: FreshSeeds,
+    *,
+    patience_calls: float,
 ) -> ShrinkResult | None:
     """None if no list of steps shows the failure, or the target lacks a fault for it."""
     sizes: list[dict[str, int]] = []
@@ -200,22 +253,35 @@ def _shrink_steps(
             saved_count = len(campaign.steps)
             on_smallest(name_boards_for_rig(campaign, target), oracle.check)
 
-    campaign = shrink_to_steps(run_plan, noise, oracle, target, on_smaller)
+    campaign = shrink_to_steps(run_plan, noise, oracle, target, on_smaller, patience_calls=patience_calls)
     if campaign is None:
         return None
+    ended = "time limit" if oracle.is_out_of_time else "smallest"
+    failures = fresh_seeds.count_failures(campaign)
+
+    # Steps that always fail are worth more than fewer steps. So the seeds that have passed get a say in a second try.
+    if failures.passing_seeds and not oracle.is_out_of_time:
+        seeds = list(dict.fromkeys((*failures.passing_seeds, *ENDING_SEEDS, *failures.seeds)))
+        surer = shrink_to_steps(
+            run_plan, noise, oracle, target, lambda _smaller: None, seeds=seeds, patience_calls=patience_calls
+        )
+        if surer is not None and not oracle.is_out_of_time:
+            campaign, failures = surer, fresh_seeds.count_failures(surer)
+
     campaign = name_boards_for_rig(campaign, target)
     on_smallest(campaign, oracle.check)
     operations = run_plan.workload.get("operations", ())
-    return ShrinkResult(
+    result = ShrinkResult(
         campaign=campaign,
         check=oracle.check,
-        rate=1.0,
+        rate=failures.rate,
         tries=oracle.simulation_count,
         seconds=0.0,
         before={**sizes[0], "faults": len(run_plan.faults), "operations": len(operations)},
         after=campaign_size(campaign),
-        ended="time limit" if oracle.is_out_of_time else "smallest",
+        ended=ended,
     )
+    return _note_failures(result, failures)
 
 
 def _shrink_in_simulator(
@@ -278,7 +344,7 @@ def _aim_result(
         return replace(result, campaign=oracle.pin_failing_try(result.campaign))
     if aim.needs and not (failure_count == SEED_COUNT and _is_miss_noticed(aim.campaign, oracle, target)):
         return replace(result, campaign=oracle.pin_failing_try(aim.campaign), rate_on_model=aim.rate)
-    return replace(result, campaign=aim.campaign, rate=failure_count / SEED_COUNT, rate_on_model=aim.rate)
+    return replace(result, campaign=aim.campaign, rate_on_model=aim.rate)
 
 
 def _is_miss_noticed(campaign: Campaign, oracle: FailureOracle, target: Rig) -> bool:
@@ -310,7 +376,7 @@ def shrink_on_rig(run: FailedRun, oracle: RigOracle, progress: Callable[[str, di
     shrinker.run()
     results = oracle.list_results(shrinker.campaign)
     return ShrinkResult(
-        campaign=shrinker.campaign,
+        campaign=replace(shrinker.campaign, repeat=choose_repeat(sum(results), len(results))),
         check=oracle.check,
         rate=sum(results) / len(results),
         tries=oracle.simulation_count,

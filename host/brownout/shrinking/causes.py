@@ -17,8 +17,10 @@ from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan, can_follow_steps
 from ..config.rig.file import Rig, load_rig
 from ..errors import RigError, UsageError
-from ..history.causes import Causes, ShrunkSteps, find_first_check
+from ..history.causes import Causes, FurtherCauses, ShrunkSteps, find_first_check
 from ..history.evidence_types import CHANGE_KEY, EvidenceType, evidence_time_s, evidence_type
+from ..history.gc_tuning import raise_gc_threshold
+from ..history.types import History
 from ..history.verdict import VerdictDocument
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import user_code_location
@@ -27,44 +29,58 @@ from .narration import Narrator
 from .recording import Recording
 from .shrinker import shrink_steps
 from .trials import BrokenRule, Failure, StepTrials
+from .without_steps import find_enough_faults, list_last_changes
 
 # Work is counted in calls of the simulator, so that every machine tells the same story. A second has about 15,000.
 MAX_RECORDED_CALLS = 60_000  # a longer run is not simulated again
 FIRST_TRIAL_CALLS = 80_000  # for all trials together, unless they get the list down to PROMISING_STEPS
 MAX_TRIAL_CALLS = 200_000  # if they do
 PROMISING_STEPS = 150
-MAX_TOLD_STEPS = 60  # more would say less than the check's own proof does
+STORY_SEEDS = (1, 2)  # a second seed shows whether the steps are the cause, or only luck after them
+FAULT_TRIAL_CALLS = 30_000  # for leaving out whole faults, if no steps break the rule
+MAX_TOLD_STEPS = 60  # more are abridged
 MAX_TOLD_OWN_STEPS = 500  # of a campaign with steps, whose user has asked for them
 
 
 def find_causes(
     plan: Plan, rig: Rig, noise: NetworkNoise | None, verdict: VerdictDocument, manifest: Mapping[str, Any]
 ) -> Causes | None:
-    """None unless the run was simulated or had steps, and few steps are found that break the same rule."""
+    """None unless the run was simulated or had steps, and something is found that is enough to break the same rule."""
     first = find_first_check(verdict)
     is_short = rig.rung == "sim" and 0 < _estimate_calls(plan, manifest) <= MAX_RECORDED_CALLS
     has_hang = any(crash.get("is_hang") for crash in manifest.get("crashes", ()))
     if first is None or has_hang or "storm" in manifest or not (can_follow_steps(plan) and (is_short or plan.steps)):
         return None
-    shrunk, is_cut_short = None, False
+    found = FurtherCauses()
     # The user's code may print, and may fail in any way on a shorter run. The run must still get its report.
     try:
-        with redirect_stdout(StringIO()):
-            shrunk, is_cut_short = _find_steps(
-                plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"]
-            )
+        with redirect_stdout(StringIO()), raise_gc_threshold():
+            found = _shrink_failure(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"])
     except Exception as error:
         if not isinstance(error, RigError | UsageError) and user_code_location(error) is None:
             warnings.warn(f"an error in Brownout has left this run's story without steps: {error!r}", stacklevel=1)
-    if shrunk is None and not is_cut_short:
+    if not found:
         return None
-    at_s = first["first"]["at_s"]
-    causes = Causes(check=first["name"], at_s=at_s, faults=[], effects=[], offence=None, path=[], values={})
-    if shrunk is not None:
-        causes["shrunk"] = shrunk
-    if is_cut_short:
-        causes["is_cut_short"] = True
+    causes = _make_empty_causes(first)
+    causes["faults"] = found.get("enough", [])
+    causes["is_traced"] = "shrunk" in found or "enough" in found
+    causes.update(found)
     return causes
+
+
+def add_last_changes(causes: Causes | None, history: History, verdict: VerdictDocument) -> Causes | None:
+    """For a story without steps: adds what the failing boards last reported, if they have reported anything."""
+    first = find_first_check(verdict)
+    if first is None or not (last_changes := list_last_changes(history, first)):
+        return causes
+    causes = causes or _make_empty_causes(first)
+    causes["last_changes"] = last_changes
+    return causes
+
+
+def _make_empty_causes(check: Mapping[str, Any]) -> Causes:
+    name, at_s = check["name"], check["first"]["at_s"]
+    return Causes(check=name, at_s=at_s, faults=[], effects=[], offence=None, path=[], values={}, is_traced=False)
 
 
 def _estimate_calls(plan: Plan, manifest: Mapping[str, Any]) -> float:
@@ -74,29 +90,43 @@ def _estimate_calls(plan: Plan, manifest: Mapping[str, Any]) -> float:
     return calls * max(1.0, plan.duration_s * 1e9 / ended_ns)
 
 
-def _find_steps(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str) -> tuple[ShrunkSteps | None, bool]:
-    """Also returns whether shrinking was cut short."""
+def _shrink_failure(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str) -> FurtherCauses:
+    """Finds the fewest steps that break the rule, or else the fewest faults. Empty if the simulator keeps the rule."""
     recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise)
     if (check := find_violated_check(recording.run.history, check_name)) is None:
-        return None, False
+        return {}
     trials = StepTrials(rig, BrokenRule.of(check), FIRST_TRIAL_CALLS, absences=recording.measure_absences())
     drafts = iter_drafts(recording, check)
     if plan.steps:  # the story is that of the campaign's own steps
-        return next(filter(None, (tell_steps(draft, trials, {}) for draft in drafts)), None), False
+        own_steps = next(filter(None, (tell_steps(draft, trials, {}) for draft in drafts)), None)
+        return {} if own_steps is None else {"shrunk": own_steps}
 
-    def allow_more_trials(smallest: Campaign) -> None:
-        if len(smallest.steps) <= PROMISING_STEPS:
+    smallest: Campaign | None = None
+
+    def on_smaller(campaign: Campaign) -> None:
+        nonlocal smallest
+        smallest = campaign
+        if len(campaign.steps) <= PROMISING_STEPS:
             trials.max_calls = MAX_TRIAL_CALLS
 
-    draft = shrink_steps(drafts, trials, allow_more_trials)
-    is_cut_short = trials.is_out_of_calls
+    draft = shrink_steps(drafts, trials, on_smaller, STORY_SEEDS)
+    found: FurtherCauses = {"is_cut_short": True} if trials.is_out_of_calls else {}
+    # Steps that fail with only some seeds make no file, but they are still a true story.
+    if draft is None and smallest is not None:
+        draft = Draft(smallest, needs_ending=True)
     began_ns = recording.run.history.manifest["began_ns"]
     run_times_s = {label: (at_ns - began_ns) / 1e9 for label, at_ns in recording.step_times_ns.items()}
-    return None if draft is None else tell_steps(draft, trials, run_times_s), is_cut_short
+    if draft is not None and (shrunk := tell_steps(draft, trials, run_times_s)):
+        found["shrunk"] = shrunk
+    elif plan.faults:
+        enough = find_enough_faults(recording.plan, rig, noise, trials.rule, FAULT_TRIAL_CALLS)
+        if len(enough) < len(plan.faults):
+            found["enough"] = enough
+    return found
 
 
 def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float]) -> ShrunkSteps | None:
-    """None if they keep the rule, or are none or too many. run_times_s: when the failed run took each, by label."""
+    """None if they keep the rule, or are none. run_times_s: when the failed run took each, by label."""
     narrator = Narrator(draft.campaign)
     failure = trials.run(
         draft.campaign,
@@ -119,16 +149,16 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
         run_times_s,
         boards=_list_failing_boards(failure, sentence, proof),
         ending_until_s=violation_s if draft.needs_ending else None,
+        max_lines=MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS,
     )
     # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
     is_only_silence = draft.needs_ending and failure.leader.now_ns > 0
-    is_too_long = len(steps) > (MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS)
-    if is_too_long or not (steps or is_only_silence):
+    if not (steps or is_only_silence):
         return None
     later_steps = narrator.tell_ending()
     if later_steps:  # they tell the same changes as these entries, and more of each
         proof = [entry for entry in proof if not entry.get(CHANGE_KEY)]
-    return ShrunkSteps(
+    shrunk = ShrunkSteps(
         steps=steps,
         later_steps=later_steps,
         has_other_arrivals=any(line.turn.is_unnamed for line in narrator.lines),
@@ -139,6 +169,9 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
         proof=_list_proof_in_ending(proof, failure) if draft.needs_ending else [],
         sentence=sentence,
     )
+    if narrator.abridged_from:
+        shrunk["abridged_from"] = narrator.abridged_from
+    return shrunk
 
 
 def _list_failing_boards(failure: Failure, sentence: str, proof: list[dict[str, Any]]) -> set[str]:

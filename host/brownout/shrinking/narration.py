@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterator, Mapping
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from itertools import groupby
 from typing import Literal
@@ -19,8 +19,10 @@ from ..protocols.hooks import STARTED_EVENT
 from ..protocols.registry import MESSAGE_IDS, MESSAGES, PROTOCOLS
 from ..util.plurals import join_names
 from ..util.value_changes import describe_value_changes, format_value
+from . import abridging
 from .hidden_steps import IGNORED, remark_on_ignored_messages, remark_on_postponed_timers
 from .missed_messages import Gap, MissedMessages
+from .rounds import describe_net_changes, describe_rounds
 from .stored_words import describe_contents, describe_writes
 from .watch import InputWatch, Line
 
@@ -45,11 +47,13 @@ class Narrator(InputWatch):
         *,
         boards: Collection[str],
         ending_until_s: float | None,
+        max_lines: int,
     ) -> list[ToldStep]:
         """cited_events: those in the proof of the violation, each by its board, boot and number.
 
         run_times_s: by the label of a step, its time in the failed run.
         boards: the failing ones. ending_until_s: the story's time of the violation, if that comes after the steps.
+        max_lines: a longer story is abridged, and `abridged_from` then says how long it was.
         """
         self._history, self._cited_events, self._run_times_s = history, cited_events, run_times_s
         # Built-in protocols say in their events what they do.
@@ -59,22 +63,95 @@ class Narrator(InputWatch):
         self._repeats: dict[int, list[Line]] = {}  # by the id of a line: the earlier ones that it stands for
         self._events = {(event.board, event.boot, event.sequence): event for event in history.events}
         self._missed = MissedMessages(self.leader, self._campaign.leading, has_ending=ending_until_s is not None)
-        gaps = {gap.letters[0]: gap for gap in self._missed.list_gaps()}
+        gaps = self._missed.list_gaps()
         self._ending_lines = [] if ending_until_s is None else self._list_ending_lines(boards, ending_until_s)
-        remark_on_ignored_messages(self.lines + self._ending_lines, gaps.values(), boards, self._is_own)
+        remark_on_ignored_messages(self.lines + self._ending_lines, gaps, boards, self._is_own)
         remark_on_postponed_timers(self.lines + self._ending_lines, boards)
-        selected_ids = set(map(id, self._fold_routine(self._select_lines())))
+        lines = self._fold_routine(self._select_lines())
+        told = self._tell_entries(self._add_gaps(lines, gaps))
+        self.abridged_from = len(told) if len(told) > max_lines else 0
+        if not self.abridged_from:
+            return told
+        lines = abridging.select_lines(lines, boards, self._find_sort_of_change, self._is_cited)
+        return self._tell_entries(self._add_gaps(lines, abridging.select_gaps(gaps, boards)))
 
-        # A gap is told right after the turn in which its first message was sent.
+    def _add_gaps(self, lines: Sequence[Line], gaps: Sequence[Gap]) -> list[Line | Gap]:
+        """A gap is told right after the turn in which its first message was sent."""
+        line_ids, gaps_by_letter = set(map(id, lines)), {gap.letters[0]: gap for gap in gaps}
+        entries: list[Line | Gap] = []
+        for line in self.lines:
+            if id(line) in line_ids:
+                entries.append(line)
+            entries += filter(None, map(gaps_by_letter.get, line.turn.sent))
+        return entries
+
+    def _tell_entries(self, entries: Sequence[Line | Gap]) -> list[ToldStep]:
+        counts = Counter[Hashable]()
+        for entry in entries:
+            if isinstance(entry, Line):
+                counts[self._find_sort_of_round(entry)] += self._count_turns(entry)
+        del counts[None]
+
+        def is_in_round(entry: Line | Gap) -> bool:
+            return isinstance(entry, Line) and counts[self._find_sort_of_round(entry)] > MAX_ALIKE_LINES
+
         told: list[ToldStep] = []
         sent_s: dict[Letter, float] = {}
-        for line in self.lines:
-            if id(line) in selected_ids:
-                told.append(self._tell_line(line, len(told), sent_s))
-                sent_s |= dict.fromkeys(line.turn.sent, told[-1]["at_s"])
-            for gap in filter(None, map(gaps.get, line.turn.sent)):
-                told.append(self._tell_gap(gap, len(told)))
+        for is_round, grouped in groupby(entries, key=is_in_round):
+            group = list(grouped)
+            lines = [entry for entry in group if isinstance(entry, Line)]
+            if is_round and self._is_worth_folding(lines):
+                told.append(self._tell_rounds(lines, len(told)))
+                continue
+            for entry in group:
+                if isinstance(entry, Gap):
+                    told.append(self._tell_gap(entry, len(told)))
+                else:
+                    told.append(self._tell_line(entry, len(told), sent_s))
+                    sent_s |= dict.fromkeys(entry.turn.sent, told[-1]["at_s"])
         return _join_alike(told)
+
+    def _is_worth_folding(self, lines: Sequence[Line]) -> bool:
+        """One message to several boards takes only one line anyway, which also has its fields."""
+        kinds = {line.turn.received.kind if line.turn.received else line.timers for line in lines}
+        return len(kinds) > 1 or len(set(map(self._find_sort_of_round, lines))) < len(lines)
+
+    def _count_turns(self, line: Line) -> int:
+        return 1 + len(self._repeats.get(id(line), ()))
+
+    def _find_sort_of_round(self, line: Line) -> Hashable:
+        """What a timer, or a timely message, shares with its repetitions. None unless it is of little consequence."""
+        letter, step = line.turn.received, line.turn.step
+        is_timer = letter is None and bool(line.timers) and step.wait_ms is not None
+        is_message = letter is not None and not line.timers and not self._missed.measure_delay_ms(letter)
+        if not (is_timer or is_message):
+            return None
+        is_out_of_order = not line.turn.is_unnamed and (step.again or step.older)
+        has_output = line.stop or line.answered or line.remarks or line.turn.stored or self._list_events(line)
+        # A protocol that observes nothing does not say which of its values matter, so all of them do.
+        important_names = self._observed_names or self._state_names
+        if is_out_of_order or has_output or not important_names.isdisjoint(line.changed_names):
+            return None
+        # A heartbeat that changes a further value than the others is no repetition of them.
+        names = tuple(name for name in line.changed_names if name in self._state_names)
+        return (letter.link, letter.kind, names) if letter else (line.turn.board, line.timers, names)
+
+    def _tell_rounds(self, lines: Sequence[Line], index: int) -> ToldStep:
+        first_ns = min(self._repeats.get(id(line), [line])[0].at_ns for line in lines)
+        rounds = describe_rounds(lines, [self._count_turns(line) for line in lines])
+        action = f"the usual rounds since {first_ns / 1e9:.3f} s ({rounds})"
+        told = _make_plain_step([], lines[-1].at_ns / 1e9 + index * ORDER_S, "the usual rounds", action)
+        told["effects"] = describe_net_changes(lines, self._state_names)
+        return told
+
+    def _find_sort_of_change(self, line: Line) -> Hashable:
+        """What alike changes have in common, whoever has sent their message. None if the line changes nothing."""
+        events = tuple(self._events[key].kind for key in self._list_events(line))
+        if not (events or self._has_effect(line)):
+            return None
+        names = tuple(name for name in line.changed_names if name in (self._observed_names or self._state_names))
+        trigger = line.turn.received.kind if line.turn.received else line.turn.step.request
+        return line.turn.board, trigger, names, frozenset(events)
 
     def _list_ending_lines(self, boards: Collection[str], until_s: float) -> list[Line]:
         """Also gives them the times of the story."""
@@ -87,7 +164,7 @@ class Narrator(InputWatch):
     def tell_ending(self) -> list[ToldStep]:
         """Each change of the failing boards after the steps, up to the violation."""
         lines = self._fold_routine([line for line in self._ending_lines if self._has_effect(line)])
-        told = _join_alike([self._tell_line(line, index, {}) for index, line in enumerate(lines)])
+        told = self._tell_entries(lines)
         for step in told:  # only the arrivals were watched
             step["sent_s"] = step["at_s"] if step["sources"] else None
         if (omitted_count := len(told) - MAX_LATER_LINES) <= 1:
@@ -141,9 +218,8 @@ class Narrator(InputWatch):
     def _find_routine_sort(self, line: Line) -> Hashable:
         """What lines must share to be folded. None if a step names this one, or it does more than change values."""
         turn = line.turn
-        is_cited = any((turn.board, *event) in self._cited_events for event in line.events)
         is_named = not turn.is_unnamed and turn.step.wait_ms is None
-        if line.stop or line.answered or line.remarks or is_cited or is_named:
+        if line.stop or line.answered or line.remarks or self._is_cited(line) or is_named:
             return None
         message = turn.received and (turn.received.kind, turn.received.sender)
         names = tuple(name for name in line.changed_names if name in self._observed_names | self._state_names)
@@ -189,8 +265,11 @@ class Narrator(InputWatch):
                 self._told_letters.update(filter(None, [turn.received]))
         return lines[::-1]
 
+    def _is_cited(self, line: Line) -> bool:
+        return any((line.turn.board, *event) in self._cited_events for event in line.events)
+
     def _has_effect(self, line: Line) -> bool:
-        is_cited = any((line.turn.board, *event) in self._cited_events for event in line.events)
+        is_cited = self._is_cited(line)
         has_changed = not (self._observed_names | self._state_names).isdisjoint(line.changed_names)
         return bool(
             line.stop or line.answered or line.remarks or is_cited or has_changed or self._describe_writes(line)

@@ -27,16 +27,19 @@ WATCHED_SHARE = 0.85  # a list is watched for idle steps again once it has shrun
 
 
 def shrink_steps(
-    drafts: Iterable[Draft], trials: StepTrials, on_smaller: Callable[[Campaign], None] = lambda _campaign: None
+    drafts: Iterable[Draft],
+    trials: StepTrials,
+    on_smaller: Callable[[Campaign], None] = lambda _campaign: None,
+    seeds: Sequence[int] = ENDING_SEEDS,
 ) -> Draft | None:
-    """Shrinks the first draft that breaks the rule. None if none does."""
+    """Shrinks the first draft that breaks the rule. None if none does. seeds: with which its ending must fail."""
     shrinker = None
     for draft in drafts:
         campaign = draft.campaign
         if shrinker is not None and not draft.needs_ending:
             # It has only another load after the steps than the last draft, so it would shrink in just the same way.
             campaign = replace(shrinker.campaign, workload=campaign.workload)
-        shrinker = StepShrinker(draft._replace(campaign=campaign), trials, on_smaller)
+        shrinker = StepShrinker(draft._replace(campaign=campaign), trials, on_smaller, seeds)
         if shrinker.try_campaign(campaign) and shrinker.run():
             return draft._replace(campaign=shrinker.campaign, needs_ending=shrinker.needs_ending)
         if trials.is_exhausted:
@@ -50,10 +53,17 @@ class StepShrinker:
     `campaign` is the smallest so far, and `needs_ending` is as in a Draft.
     """
 
-    def __init__(self, draft: Draft, trials: StepTrials, on_smaller: Callable[[Campaign], None]) -> None:
+    def __init__(
+        self,
+        draft: Draft,
+        trials: StepTrials,
+        on_smaller: Callable[[Campaign], None],
+        seeds: Sequence[int] = ENDING_SEEDS,
+    ) -> None:
         self.campaign, self.needs_ending, self._is_from_file = draft
         self._trials, self._on_smaller = trials, on_smaller
-        self._seeds = [ENDING_SEEDS[0]]  # a smaller campaign has to fail with each of these
+        self._all_seeds = seeds
+        self._seeds = [seeds[0]]  # a smaller campaign has to fail with each of these
         self._accepted: list[Campaign] = []  # those that have been the smallest, in their order
         self._watched_count = len(draft.campaign.steps)
         self._passing: set[int] = set()  # hashes of the campaigns that have kept the rule
@@ -98,21 +108,21 @@ class StepShrinker:
 
         def confirm(smaller: Campaign) -> bool:
             unhurried = replace(smaller, checks=self.campaign.checks, workload=self.campaign.workload)
-            return self.try_campaign(unhurried, is_free=True)
+            return unhurried == self.campaign or self.try_campaign(unhurried, is_free=True)
 
         def confirm_if_halved(smaller: Campaign) -> None:
             nonlocal is_misled
             if not is_misled and FEW_STEPS < 2 * len(smaller.steps) <= len(self._steps):
                 is_misled = not confirm(smaller)
 
-        scout = StepShrinker(Draft(hurried, needs_ending=True), self._trials, confirm_if_halved)
+        scout = StepShrinker(Draft(hurried, needs_ending=True), self._trials, confirm_if_halved, self._all_seeds)
         if not scout.try_campaign(hurried):
             return False
         scout._shrink()
         return confirm(scout.campaign)
 
     def _find_passing_seed(self) -> int | None:
-        untried = (seed for seed in ENDING_SEEDS if seed not in self._seeds)
+        untried = (seed for seed in self._all_seeds if seed not in self._seeds)
         return next((seed for seed in untried if not self._trials.run(self.campaign, seed)), None)
 
     def _go_back_to_failure(self) -> bool:
@@ -128,6 +138,7 @@ class StepShrinker:
 
     def _shrink(self) -> None:
         self._remove_beginning()
+        self._try_steps(step for step in self._steps if not step.again)  # a search makes many copies, and needs few
         self._try_healing(lambda _step, _link: False)
         self._remove_idle_steps()
         self._cut_power_sooner()

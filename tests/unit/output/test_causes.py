@@ -8,11 +8,12 @@ import sys
 
 import brownout
 import pytest
+from brownout.cli import main
 from brownout.config.campaign.plan_file import read_plan
 from brownout.history.causes import CAUSES_FILE
 from brownout.history.folder import load_history
 from brownout.output.story import read_story
-from brownout.shrinking.causes import find_causes
+from brownout.shrinking.causes import add_last_changes, find_causes
 from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG
 from small_election import ONE_VOTE, write_election
@@ -93,3 +94,40 @@ def test_failure_that_needs_only_a_silence_has_a_story_in_the_order_of_time(tmp_
     assert "b1  hears nobody until" in story
     times_s = [float(text) for text in re.findall(r"^[ >]+([\d.]+) s  ", story, re.MULTILINE)]
     assert len(times_s) >= 4 and times_s == sorted(times_s)
+
+
+def tell_again(failure, tmp_path):
+    """The story that the run would have had under the limits that a test has set."""
+    folder, history = shutil.copytree(failure.folder, tmp_path / "run"), load_history(failure.folder)
+    causes = find_causes(read_plan(dict(history.plan)), SIM_RIG, None, failure.document, history.manifest)
+    causes = causes if "shrunk" in causes else add_last_changes(causes, history, failure.document)
+    (folder / CAUSES_FILE).write_text(json.dumps(causes), encoding="utf-8")
+    return read_story(failure.document, folder)
+
+
+def test_story_whose_budget_ends_has_the_restart_and_the_last_changes(failure, tmp_path, monkeypatch):
+    for name, limit in (("FIRST_TRIAL_CALLS", 1), ("MAX_TRIAL_CALLS", 1), ("MAX_TOLD_STEPS", 10)):
+        monkeypatch.setattr(f"brownout.shrinking.causes.{name}", limit)
+    story = tell_again(failure, tmp_path)
+    assert story.is_cut_short and "the last faults and changes" in story.heading and len(story.steps) < 35
+    texts = [step.text for step in story.steps if step.boards == ("b3",)]
+    restart = next(index for index, text in enumerate(texts) if text.startswith("restarts"))
+    assert any("voted 0 → 2" in text for text in texts[restart:])
+
+
+@pytest.mark.rest
+def test_story_without_steps_names_no_needless_fault(failure, tmp_path, monkeypatch):
+    monkeypatch.setattr("brownout.shrinking.causes.shrink_steps", lambda *_arguments: None)
+    story = tell_again(failure, tmp_path)
+    assert "f05" in story.fault_ids and story.fault_ids.isdisjoint({"f04", "f06"})
+    assert "f04" not in story.headline and "f06" not in story.headline
+
+
+@pytest.mark.rest
+def test_shrink_gives_steps_and_tells_no_more_than_the_run(failure, tmp_path, capsys):
+    assert main(["shrink", str(failure.folder), "--out", str(tmp_path / "minimal.toml")]) == 1
+    output = capsys.readouterr().out
+    step_lines = re.findall(r"^[ >]+[\d.]+ s  ", output, re.MULTILINE)
+    assert 3 <= len(step_lines) <= len(read_story(failure.document, failure.folder).steps)
+    assert "in 30 of 30 simulated runs with fresh seeds" in output
+    assert brownout.read_campaign(tmp_path / "minimal.toml").steps

@@ -51,7 +51,7 @@ def test_silence_is_told_with_what_was_missed_and_what_followed(tmp_path):
     later = "\n".join(lines).partition("the boards run freely")[2]
     assert "b3 gets guard_beat(count 6) from b" in later and "ignored set() → {" in later
     assert "b3 runs its timers" not in later and "stopped False → True" in later
-    assert "b3 runs its timer 'beat' (" in later  # its count has gone up at each beat
+    assert "× timer 'beat' of b3" in later  # its count has gone up at each beat
 
 
 def test_late_messages_are_told_as_late(tmp_path):

@@ -13,6 +13,7 @@ from brownout.config.campaign.led_steps import Leading, LinkLimits, Step
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import UsageError
 from brownout.labs.simulated.network import NetworkNoise
+from brownout.output.story import read_story
 from brownout.output.story.faults import list_fault_spans
 from brownout.search.failure_oracle import violated_checks
 from brownout.search.fault_lengths import has_longer_faults
@@ -96,9 +97,31 @@ def draw_case(folder, seed):
     raise AssertionError
 
 
-def shrink(run, target=VIRTUAL_RIG):
+def shrink(run, target=VIRTUAL_RIG, **options):
     failed = FailedRun(dict(run.history.plan), NetworkNoise(), run.history, tuple(violated_checks(run)))
-    return shrink_run(failed, SIM_RIG, target=target)
+    return shrink_run(failed, SIM_RIG, target=target, **options)
+
+
+def require_stated_count(campaign, result, seed):
+    """Runs the file with ten further seeds. Returns whether it has failed with all of them."""
+    runs = [run_on_sim(campaign, 7000 + 10 * seed + offset, traced=False) for offset in range(10)]
+    failure_count = sum(result.check in violated_checks(run) for run in runs)
+    if result.fresh_runs["violated"] == result.fresh_runs["runs"]:
+        assert failure_count == 10
+    else:  # three standard deviations of ten runs are at most 4.7
+        assert abs(failure_count - 10 * result.rate) < 5 and (campaign.repeat > 1 or not result.rate)
+    return failure_count == 10
+
+
+@pytest.mark.long
+def test_nine_files_in_ten_always_fail(tmp_path):
+    always_count = 0
+    for seed in range(200, 220):
+        name, constants, bug, run, _links = draw_case(tmp_path, seed)
+        result = shrink(run, target=None, prefers_steps=True)
+        campaign = write_campaign(tmp_path, name, format_campaign(result.campaign), **constants, BUG=bug)
+        always_count += require_stated_count(campaign, result, seed)
+    assert always_count >= 18
 
 
 @pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 200))])
@@ -110,6 +133,7 @@ def test_result_fails_with_the_bug_and_passes_once_fixed(tmp_path, seed):
     assert run_on_sim(write_campaign(tmp_path, name, text, **constants, BUG=bug), seed + 1).verdict == "invalid", story
     assert run_on_sim(write_campaign(tmp_path, name, text, **constants), seed + 1).verdict == "valid", story
 
+    require_stated_count(write_campaign(tmp_path, name, text, **constants, BUG=bug), result, seed)
     assert bool(result.campaign.steps) != result.lacks_steps
     assert {link for step in result.campaign.steps for link in step.faulty_links} <= faulty_links, story
     for board, spans in list_off_spans(result.campaign.steps).items():
@@ -233,3 +257,19 @@ def test_file_of_an_earlier_release_says_that_it_cannot_notice_such_a_timer(tmp_
     assert failing.verdict == "invalid" and "left_steps" not in find_check(failing, "order")["metrics"]
     passing = run_on_sim(write_campaign(tmp_path, "guard", earlier_text, BUG="gap", TIMEOUT_MS=60_000))
     assert passing.verdict == "valid" and "diverged" in find_check(passing, "order")["metrics"]["left_steps"]["detail"]
+
+
+@pytest.mark.parametrize("beat_count", [8, 12])
+def test_heartbeats_are_told_in_one_line(tmp_path, beat_count):
+    text = format_text("guard", [], 0.5)
+    campaign = write_campaign(tmp_path, "guard", text, BEAT_MS=100)
+    beats = [
+        (wait(100), *(Step(board=one, gets="guard_beat", sender=other) for one, other in permutations(("b1", "b2"))))
+    ]
+    steps = (wait(50), *(step for beat in beats * beat_count for step in beat), wait(1500, "b1>b2"))
+    campaign = replace(campaign, steps=steps, leading=Leading(arrive_within_ms=120))
+    run = brownout.run(campaign, SIM_RIG, 1, tmp_path / "runs")
+    rounds, *others = read_story(run.document, run.folder).steps
+    assert f"{beat_count} × timer 'beat' of b1 and b2" in rounds.text
+    assert f"{beat_count} × guard_beat from b2 to b1" in rounds.text
+    assert len(others) <= 7

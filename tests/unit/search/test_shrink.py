@@ -308,7 +308,7 @@ def test_interrupt_saves_smallest_campaign(late_violation_run: Path) -> None:
         _, stderr = process.communicate()
     assert process.returncode == 130, stderr
     assert f"the smallest so far is kept in {file}" in stderr
-    assert load_campaign(str(file)).workload.operations
+    assert any(step.request for step in load_campaign(str(file)).steps)
 
 
 @pytest.mark.long

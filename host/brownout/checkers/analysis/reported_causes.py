@@ -48,7 +48,7 @@ def find_reported_causes(history: History, verdict: VerdictDocument) -> Causes |
     }
 
 
-def _read_differences(one: BoardEvent, other: BoardEvent) -> list[dict[str, Any]]:
+def read_differences(one: BoardEvent, other: BoardEvent) -> list[dict[str, Any]]:
     """The values in which two reports differ. Of a value that was too large to be reported, that is not known."""
     first, second = (ReportedObservation(event).known or {} for event in (one, other))
     pairs = {name: (first.get(name), second.get(name)) for name in {**first, **second}} if first and second else {}
@@ -68,7 +68,7 @@ def _iter_restarts(run: Run, reports: Reports) -> Iterator[CauseStep]:
                 for outage in run.outages
                 if kind_named(outage.kind).power_effect and board in outage.boards and outage.overlaps(from_ns, at_ns)
             ]
-            old, new = _read_differences(earlier, later)
+            old, new = read_differences(earlier, later)
             yield {
                 "board": board,
                 "at_s": round((at_ns - run.times.zero_ns) / 1e9, 6),
@@ -89,7 +89,7 @@ def _describe_values(check: Mapping[str, Any], reports: Reports) -> dict[str, st
     boards = [check["earliest"]["board"], *check["earliest"]["peers"][:1]]
     if not is_overdue or len(reports.keys() & boards) < 2:
         return {}
-    sides = _read_differences(*(reports[board][-1] for board in boards))
+    sides = read_differences(*(reports[board][-1] for board in boards))
     return dict(zip(boards, describe_differing_values(sides), strict=True)) if sides[0] else {}
 
 
@@ -98,7 +98,7 @@ def _describe_other_boards(check: Mapping[str, Any], reports: Reports) -> dict[s
     board, proof = check["earliest"]["board"], check["first"].get("proof", ())
     if [entry.get("step") for entry in proof] != ["observed"] or len(reports.get(board, ())) < 2:
         return {}
-    _old, taken = _read_differences(*reports[board][-2:])
+    _old, taken = read_differences(*reports[board][-2:])
     texts = {}
     for other in sorted(reports.keys() - {board}):
         values = ReportedObservation(reports[other][-1]).known or {}

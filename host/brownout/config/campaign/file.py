@@ -191,6 +191,7 @@ class Campaign:
     subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
     chance: Mapping[str, Any] = field(default_factory=dict)  # fixes the seed and the noise of a simulated run
     explore_without: tuple[str, ...] = ()  # kinds of fault that the search must not make
+    repeat: int = field(default=1, compare=False)  # how many runs make a pass, if it fails only sometimes
     waits: tuple[Wait, ...] = ()
     checker_path: str = field(default="", compare=False, repr=False)  # the `__file__` of the check, if it needs one
     steps: tuple[Step, ...] = ()  # the host replays these first; all times count from their end
@@ -287,6 +288,7 @@ class CampaignPart(SubjectPart):
         return []
 
 
+MAX_REPEAT = 100
 CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its boards.", {
     "name": Key(IDENTIFIER, "the campaign's name, which run folders carry; lower-case letters, digits, - and _"),
     "description": Key(text_up_to(1000, 0), "what the campaign tests; shown in lists and studies", ""),
@@ -307,6 +309,9 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
     "explore_without": Key(texts_of(choices=tuple(KINDS)),
         "kinds of fault that the protocol does not claim to survive, and that `explore` therefore"
         " [leaves out](search.md#your-own-protocol)", None),
+    "repeat": Key(integer_in(1, MAX_REPEAT),
+        "for a campaign that fails only sometimes: run it up to so many times, each with another seed, until one run is"
+        " invalid. `shrink` writes it", 1),
     "boards": Key(integer_in(1, MAX_SIMULATED_BOARDS),
         "all boards, in place of `learners`: up to 1,000 in the simulator. In a test of your own firmware it is 3 by"
         " default; such a campaign has an `[under_test]` table, and no `voters`, `learners`, `serial_only` or"

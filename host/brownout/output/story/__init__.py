@@ -21,7 +21,7 @@ from ...history.finding_kinds import FindingKind, Remedy
 from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
 from ...history.types import History
 from ...history.verdict import FindingFields, VerdictDocument
-from .causes import add_path, describe_enough_faults, read_causes, tell_fault
+from .causes import add_path, build_last_changes, describe_enough_faults, read_causes, tell_fault
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
 from .field_log import FieldLog
@@ -91,6 +91,11 @@ class Story:
         return {step.fault.id for step in self.steps if step.fault}
 
     @property
+    def knows_needed_faults(self) -> bool:
+        """Then a fault that it does not name may have been seen to be needless."""
+        return self.is_shrunk or self.has_all_faults
+
+    @property
     def headline(self) -> str:
         names_fault = self.finding.get("fault")  # then the sentence says when itself
         if names_fault or self.finding.get("acquittal") or not self.when:
@@ -123,13 +128,14 @@ def tell_story(verdict: VerdictDocument, history: History, folder: Path | None =
         causes = None  # the run has been judged again since, with another result
     if causes is not None and causes.get("is_cut_short"):
         story = replace(story, is_cut_short=True)
-        causes = causes if "shrunk" in causes else None
+        causes = causes if "shrunk" in causes or "is_traced" in causes else None  # earlier releases kept nothing else
     if causes is not None and "shrunk" in causes:
         story = _tell_shrunk_steps(story, history, causes["shrunk"])
     else:
         story = _add_faults(story, history, causes)
         if causes is not None:
-            story = replace(story, steps=add_path(story.steps, causes))
+            last_changes = build_last_changes(causes, history.board_names())
+            story = replace(story, steps=[*add_path(story.steps, causes), *last_changes])
 
     return replace(
         _retell_in_own_names(_prepare_for_reading(story, history), FieldLog(history)),
@@ -197,6 +203,8 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         others = "no other message arrives" + (" until the boards run freely" if shrunk["ending"] else "")
         others = "other messages change nothing" if shrunk.get("has_other_arrivals") else others
         heading = f"these steps alone break the same rule; {others}"
+        if line_count := shrunk.get("abridged_from"):
+            heading = f"of {line_count} steps that break the same rule, these are the last faults and changes"
         if shrunk["board_count"] < len(history.board_names()):
             heading = f"on {shrunk['board_count']} boards, {heading}"
     steps = build_shrunk_steps(shrunk, story.board, history.board_names(), FieldLog(history).cite_origin)
@@ -207,7 +215,8 @@ def _relate_to_needed_fault(story: Story, history: History, shrunk: ShrunkSteps)
     """The headline names only a fault of which the shrunk steps have kept something."""
     spans = list_fault_spans(history)
     if story.at_s is None or not spans:
-        return story
+        # The network's random losses are no planned fault, but `without any fault` would deny them.
+        return replace(story, when="") if any("origin" in step for step in shrunk["steps"]) else story
     log = FieldLog(history)
     origins = [log.find_fault(step["origin"]) for step in shrunk["steps"] if "origin" in step]
     needed = [span for span in spans if span in origins or span.kind in shrunk.get("lasting_kinds", ())]
@@ -227,6 +236,9 @@ def _add_faults(story: Story, history: History, causes: Causes | None) -> Story:
         story = _add_traced_faults(story, spans, causes)
     else:
         story = _add_nearby_faults(story, spans, causes, at_s)
+
+    if causes is not None and "enough" in causes:  # the others have been seen to be needless
+        return story
 
     # A longer script may have been shrunk too, and only a trace could tell which of its faults matter.
     is_script = bool(history.plan.get("workload", {}).get("operations") or history.plan.get("waits"))

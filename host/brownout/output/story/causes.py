@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,7 +16,7 @@ from ...history.evidence_types import CHANGE_KEY
 from ...history.folder import read_json_object
 from .clock import RunClock
 from .faults import ROUNDING_S, FaultSpan
-from .steps import Role, Step
+from .steps import Role, Step, build_step
 
 MAX_NAMED_FAULTS = 8  # more are only counted
 SAME_STEP_S = 0.0011  # a board dates its events in whole milliseconds
@@ -109,6 +109,13 @@ def add_path(steps: Sequence[Step], causes: Causes) -> list[Step]:
         text = f"missed {_describe_message(loss)} from {loss['source']}, its last random loss"
         story_steps.append(Step(Role.EVENT, loss["at_s"], (loss["board"],), text, label, is_aside=True))
     return _merge_offence(_merge_restarts(story_steps), causes["offence"])
+
+
+def build_last_changes(causes: Causes, board_names: Mapping[int, str]) -> list[Step]:
+    """What the failing boards last reported. On a crowded screen, the earliest of these are left out first."""
+    entries = causes.get("last_changes", [])
+    steps = (build_step(entry, board_names) for entry in entries)
+    return [replace(step, distance=len(entries) - index, is_on_path=True) for index, step in enumerate(steps)]
 
 
 def _merge_restarts(steps: list[Step]) -> list[Step]:

@@ -34,7 +34,7 @@ def advise_on_violation(story: Story) -> str:
     """Empty unless the finding, or its kind, says where to look."""
     if story.finding.get("cause"):
         return ""  # its sentence ends with the remedy
-    if (story.has_all_faults or story.is_shrunk) and story.kind is not FindingKind.LOST:
+    if story.knows_needed_faults and story.kind is not FindingKind.LOST:
         return story.finding.get("remedy", "")  # the traced steps say more, and may lead to another board
     advice = ADVICE_BY_KIND.get(story.kind, "") if story.kind else ""
     return story.finding.get("remedy") or advice.format(board=story.board or "the board")
@@ -60,8 +60,6 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
     has_uptime_fault = any(fault.get("kind") == "uptime" for fault in plan.get("faults", ()))
     if plan.get("boards") and plan.get("rung") in ("virtual", "bench") and (rig := _find_rig_argument(folder)):
         commands["smaller"] = ["shrink", str(folder), "--rig", rig]
-    elif story.is_cut_short:  # only with a rig does `shrink` look for steps
-        commands["smaller"] = ["shrink", str(folder), "--rig", "virtual"]
     elif plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
         commands["smaller"] = ["shrink", str(folder)]
     if _has_recording(folder, story.board_on_rig or story.board):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import math
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from ...checkers import find_violated_check
@@ -16,6 +17,7 @@ from ...errors import RigError, UsageError
 from ...execution.steps.injector import StepInjector
 from ...execution.steps.staleness import checksum_turns
 from ...labs.simulated.network import NetworkNoise
+from ...shrinking.causes import PROMISING_STEPS
 from ...shrinking.endings import iter_drafts
 from ...shrinking.recording import Recording
 from ...shrinking.shrinker import ENDING_SEEDS, shrink_steps
@@ -32,10 +34,15 @@ def shrink_to_steps(
     oracle: FailureOracle,
     target: Rig,
     on_smaller: Callable[[Campaign], None],
+    *,
+    seeds: Sequence[int] = ENDING_SEEDS,
+    patience_calls: float = math.inf,
 ) -> Campaign | None:
     """None if the plan does not fail in the simulator, or needs more than steps can say or the target can do.
 
     oracle: has the check, the simulator and the time limit, and counts the trials.
+    seeds: those with which the result has to fail.
+    patience_calls: also None if the steps are still many after so many calls of the simulator.
     """
     # A run brings its own firmware, which may be that of an earlier release.
     has_follower = (resources.firmware_package_directory() / "follower.py").exists()
@@ -52,13 +59,21 @@ def shrink_to_steps(
         rig, BrokenRule.of(check), is_out_of_time=lambda: oracle.is_out_of_time, on_trial=oracle.count_simulation
     )
     trials.absences = recording.measure_absences()
-    draft = shrink_steps(iter_drafts(recording, check), trials, on_smaller)
-    if draft is None:
+    trials.max_calls = patience_calls
+
+    def note_smaller(campaign: Campaign) -> None:
+        if len(campaign.steps) <= PROMISING_STEPS:
+            trials.max_calls = math.inf
+        if trials.max_calls == math.inf:
+            on_smaller(campaign)
+
+    draft = shrink_steps(iter_drafts(recording, check), trials, note_smaller, seeds)
+    if draft is None or trials.max_calls < math.inf:
         return None
     if _can_run_on(draft.campaign, target):
         return _add_checksums(draft.campaign, trials)
     for campaign in _iter_variants_with_resets(draft.campaign):
-        if _can_run_on(campaign, target) and all(trials.run(campaign, seed) for seed in ENDING_SEEDS):
+        if _can_run_on(campaign, target) and all(trials.run(campaign, seed) for seed in seeds):
             return _add_checksums(campaign, trials)
     return None
 

@@ -26,7 +26,7 @@ TABLE = "server"
 DEFAULT_BOARD_COUNT = 3
 MAX_BOARDS = 16
 TABLES = ("campaign", TABLE, "workload", "operation", "fault", "wait", "nemesis", "churn", "outages", "checks", "sweep")
-CAMPAIGN_KEY_NAMES = ("name", "description", "duration_s", "boards", "voters", "learners", "expects", "names")
+CAMPAIGN_KEY_NAMES = ("name", "description", "duration_s", "boards", "voters", "learners", "expects", "names", "repeat")
 # These belong to other data types, or send values that a client is not promised.
 UNUSED_WORKLOAD_KEYS = ("rumours_per_s", "deletes", "odd", "ebb")
 MODEL_NAMES = (*COUNTER_MODELS, *SET_MODELS)

@@ -110,12 +110,13 @@ def list_values(key):
 
 
 def observe(campaign):
-    """`description` and `expects` go into the results, and `explore_without` into the search, not into the plan."""
+    """`description` and `expects` go into the results, and `explore_without` and `repeat` choose the runs."""
     run_plan = plan(campaign, VIRTUAL_RIG if not (campaign.chance or "sim" in campaign.document) else SIM_RIG, 1)
     return (
         run_plan.to_document(),
         campaign.description,
         campaign.expects,
+        campaign.repeat,
         campaign.explore_without,
         list_ineffective_settings(campaign),
     )
