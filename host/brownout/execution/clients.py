@@ -13,8 +13,8 @@ Separate objects decide what is asked, and know only the loop:
     load/scripted.py     operations that a campaign lists
     load/background.py   gossip writes, and keys that are left alone
     load/around_faults.py
-                         requests during and after faults, which narrow down their downtime; load/onset_pace.py
-                         says when they are dense
+                         requests during and after faults, which narrow down their downtime; load/fault_edges.py
+                         and load/onset_pace.py say when they are dense
     load/earlier.py      the reads with which a resumed run begins
     load/closing.py      the final reads, and the requests of the closing examination
 """

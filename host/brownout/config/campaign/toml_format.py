@@ -15,7 +15,7 @@ from .board_settings import BOUND_KEYS, TIMING_KEYS
 from .fault_spec import FAULT_KEYS
 from .file import CAMPAIGN_KEYS, CHECK_KEYS, Campaign, CampaignPart, CheckLimits, FaultSpec
 from .network import LINK_KEYS
-from .workload import OPERATION_KEYS, SCRIPTED_WORKLOAD_KEYS, USUAL_ONSET_PER_S, WORKLOAD_KEYS, WorkloadPlan
+from .workload import OPERATION_KEYS, SCRIPTED_WORKLOAD_KEYS, WORKLOAD_KEYS, WorkloadPlan
 
 
 def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool = False) -> str:
@@ -99,7 +99,7 @@ def _list_defaults(campaign: Campaign) -> dict[str, Any]:
     defaults = {name: key.default for keys in (WORKLOAD_KEYS, CHECK_KEYS) for name, key in keys.keys.items()}
     defaults["progress_needs"] = promised_progress(campaign.protocols)
     if campaign.workload.around_faults_per_s:
-        defaults["onset_per_s"] = USUAL_ONSET_PER_S
+        del defaults["onset_per_s"]
     if "work" in campaign.protocols:
         del defaults["operation_timeout_s"], defaults["progress_within_s"]
     return defaults

@@ -39,6 +39,7 @@ AFTERMATH_S = 5.0  # an outage that begins this soon after a fault has ended bel
 # requests, and a dead board's turn to propose may not have come. So they also go on until so many have been answered.
 ONSET_LEAD_S, ONSET_S, ONSET_ANSWER_COUNT = 0.05, 0.3, 7
 USUAL_ONSET_PER_S = 50.0
+KEYS_OF_SAVED_CAMPAIGNS = ("odd", "long_values", "full_s", "ebb", "availability", "spare_clients", "quiet_s")
 MAX_TIMEOUT_S = 600
 SCRIPTED_WORKLOAD_KEYS = (
     "operation_timeout_s",
@@ -217,7 +218,9 @@ def read_workload(
     # Without gossip any value is accepted, and draws a warning.
     types = {} if "gossip" in protocols else {"rumours_per_s": ValueType("anything")}
     values = keys.read(table, consistency=TEXT.read_by(_read_consistency_level, model=model), **types)
-    if values["around_faults_per_s"] and "onset_per_s" not in table:
+    # The campaign in a run's folder names every key. If it lacks this one, its run had no dense probes.
+    is_saved = all(name in table for name in KEYS_OF_SAVED_CAMPAIGNS)
+    if values["around_faults_per_s"] and "onset_per_s" not in table and not is_saved:
         values["onset_per_s"] = USUAL_ONSET_PER_S
     mix = _read_operation_mix(values["mix"], model, protocols) if "mix" in table else None
     # A program does not declare its operations. Without clients, nothing suggests that it has any.

@@ -9,36 +9,32 @@ times. They keep their rate while earlier ones are unanswered, since a board may
 load that is not served starts them too, so that an outage without a fault is measured as well. And a single probe ends
 each pause that is unusually long for the load, since a stall's deadline begins only with a request.
 
-Where a fault acts and where it ends, the probes are dense (onset_pace.py). Must not judge.
+Where a fault acts and where it ends, the probes are dense (fault_edges.py, onset_pace.py). Must not judge.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Collection, Hashable
 from dataclasses import dataclass
 from functools import partial
 
-from ...config.campaign.workload import AFTERMATH_S, ONSET_LEAD_S
-from ...config.faults.kinds import LINKS, OFF_WHEN_TRIGGERED, kind_named
+from ...config.campaign.workload import AFTERMATH_S
 from ...config.faults.planned import PlannedFault
-from ...history.fault_dates import date_end
 from ...history.types import FaultRecord, FaultStage
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
 from .background import can_read_store
+from .fault_edges import FaultEdges, find_avoided_boards
 from .onset_pace import MAX_ASKING_S, Edge, OnsetPace
 from .requests import PendingOperation, RequestLoop
 from .slots import ClientSlot
 from .source import RequestSource
-from .task import Action
 
 MAX_OPEN_PROBES, MAX_OPEN_DENSE_PROBES = 64, 128
 # The log keeps the requests that wait, and answers them when it is back. So after this many at one edge of a fault, the
 # probes go on at their sparse rate, or with this period if the campaign has none.
 MAX_DENSE_WAITING_AT_LOG, SPARSE_PERIOD_S = 6, 0.2
-MAX_SWITCHING_S = 3.0  # dense probes wait no longer for a fault to act
-BEGINNING, END = "beginning", "end"
 MAX_BOARDS_AT_ONCE = 7
 # A request of the load starts the probes once it has waited this long, and this many times as long as the last one.
 MIN_PATIENCE_S, PATIENCE_IN_LATENCIES = 0.3, 4
@@ -68,10 +64,7 @@ class AroundFaultClients(RequestSource):
     def __init__(self, loop: RequestLoop) -> None:
         super().__init__(loop)
         self._clients: list[FaultClient] = []
-        self._records: dict[str, list[FaultRecord]] = defaultdict(list)  # of each fault that is not healed
-        self._planned_s: dict[str, float] = {}  # fault -> when its switching began
-        self._due_ends_s: dict[str, float] = {}  # fault in force -> when its duration is over
-        self._end_delays_s: dict[str, float] = {}  # kind -> how long after that its last fault ended, as with a boot
+        self._edges = FaultEdges(loop, self._ask_densely)
 
     def start(self, now_s: float) -> None:
         loop, plan = self._loop, self._loop.plan
@@ -100,77 +93,24 @@ class AroundFaultClients(RequestSource):
         if self._loop.plan.around_faults_per_s and record.stage in (FaultStage.PLANNED, FaultStage.HEALED):
             self._loop.task.call_soon(partial(self._tell_clients, fault, record))
         if self._loop.plan.onset_per_s:
-            self._loop.task.call_soon(partial(self._follow_edges, fault, record))
+            self._loop.task.call_soon(partial(self._edges.follow_record, fault, record))
 
     def on_fault_coming(self, fault: PlannedFault, due_in_s: float) -> None:
         """May be called from any task."""
         due_s = self._loop.task.now_s() + due_in_s
-        self._loop.task.call_soon(partial(self._call_ahead_of, due_s, partial(self._expect_beginning, fault, due_s)))
+        self._loop.task.call_soon(partial(self._edges.expect_fault, fault, due_s))
 
     def _tell_clients(self, fault: PlannedFault, record: FaultRecord) -> None:
-        avoided_boards = _find_avoided_boards(fault, record)
+        avoided_boards = find_avoided_boards(fault, record)
         for client in self._clients:
             if record.stage is FaultStage.PLANNED:
                 client.watch(fault.id, avoided_boards)
             else:
                 client.watch(fault.id, (), enough_after_s=AFTERMATH_S)
 
-    # The edges of the faults.
-
-    def _follow_edges(self, fault: PlannedFault, record: FaultRecord) -> None:
-        now_s, avoided_boards = self._loop.task.now_s(), _find_avoided_boards(fault, record)
-        self._records[fault.id].append(record)
-
-        # Applying a fault such as a trap only arms it. It has acted when it is proven.
-        is_triggered = kind_named(fault.kind).power_effect == OFF_WHEN_TRIGGERED
-        acting_stages = (FaultStage.PROVEN, FaultStage.UNPROVEN) if is_triggered else (FaultStage.APPLIED,)
-        if record.stage is FaultStage.PLANNED:
-            self._planned_s[fault.id] = now_s
-            self._note_edge((fault.id, BEGINNING), now_s + MAX_SWITCHING_S, avoided_boards)
-        elif record.stage in acting_stages and fault.id in self._planned_s:
-            self._note_edge((fault.id, BEGINNING), now_s, avoided_boards)
-
-            # The end is expected as late as the last one of its kind, and its switch to be as slow as this one.
-            switching_s = min(MAX_SWITCHING_S, now_s - self._planned_s.pop(fault.id))
-            self._due_ends_s[fault.id] = now_s + _find_planned_length_s(fault)
-            end_s = self._due_ends_s[fault.id] + self._end_delays_s.get(fault.kind, 0.0)
-            self._call_ahead_of(end_s, partial(self._expect_end, fault, end_s + switching_s, avoided_boards))
-        elif end := date_end(self._records[fault.id]):
-            del self._records[fault.id]
-
-            # The record may come long after the end, since some heals take time to confirm.
-            now_ns = self._loop.now_ns()
-            self._note_edge((fault.id, END), now_s - (now_ns - end.latest_ns) / 1e9, avoided_boards)
-            if (due_s := self._due_ends_s.pop(fault.id, None)) is not None:
-                self._end_delays_s[fault.kind] = max(0.0, now_s - (now_ns - end.earliest_ns) / 1e9 - due_s)
-
-    def _call_ahead_of(self, edge_s: float, action: Action) -> None:
-        self._loop.task.call_at(edge_s - ONSET_LEAD_S - self._loop.lead_s, action)
-
-    def _expect_beginning(self, fault: PlannedFault, due_s: float) -> None:
-        if fault.id not in self._planned_s and fault.id not in self._due_ends_s:
-            self._note_edge((fault.id, BEGINNING), due_s, fault.boards)
-
-    def _expect_end(self, fault: PlannedFault, end_s: float, avoided_boards: Collection[str]) -> None:
-        if fault.id in self._due_ends_s:
-            self._note_edge((fault.id, END), end_s, avoided_boards)
-
-    def _note_edge(self, name: Hashable, acts_s: float, avoided_boards: Collection[str]) -> None:
+    def _ask_densely(self, name: Hashable, edge: Edge) -> None:
         for client in self._clients:
-            client.ask_densely(name, Edge(self._loop.task.now_s(), acts_s, avoided_boards))
-
-
-def _find_planned_length_s(fault: PlannedFault) -> float:
-    """A flapping link ends when it returns for the last time, in the middle of its last cycle."""
-    kind = kind_named(fault.kind)
-    is_flapping = kind.is_intermittent and kind.handler == LINKS
-    return fault.for_s * (1 - 0.5 / float(fault.parameters.get("times", 3)) if is_flapping else 1)
-
-
-def _find_avoided_boards(fault: PlannedFault, record: FaultRecord) -> set[str]:
-    """The boards that the fault may keep from answering."""
-    groups = record.evidence.get("parameters", fault.parameters).get("groups")
-    return set(record.boards) - set(max(groups, key=len) if groups else ())
+            client.ask_densely(name, edge)
 
 
 class FaultClient:

@@ -1,7 +1,6 @@
 """The dense probes and the onset downtime, held to stalls whose truth is known beforehand (known_stalls.py)."""
 
 import re
-import tomllib
 from dataclasses import replace
 from itertools import pairwise
 from random import Random
@@ -24,6 +23,7 @@ from brownout.execution.load.onset_pace import Edge, OnsetPace
 from brownout.history.types import CHANGES, FaultStage
 from brownout.output.report.convergence import describe_headline_figures, fault_table, format_figure, format_time
 from known_stalls import MANNERS, SOAK_LOAD, START_S, Draw, Stall, format_fault, simulate_draw
+from register_nodes import write_node_campaign
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 
 BOARDS = known_stalls.name_boards(3)
@@ -123,6 +123,18 @@ def test_onset_of_the_log_is_the_wait_for_a_dead_proposer(timeout_ms):
     assert abs(row["onset_downtime"]["ms"] - max(waits_ms)) <= row["onset_downtime"]["error_ms"] <= 0.2 * max(waits_ms)
 
 
+@pytest.mark.rest
+def test_program_gets_an_onset_downtime(tmp_path):
+    """Its first fault stops the service, so the outage is the longest time between two answers."""
+    campaign = write_node_campaign(tmp_path, "registers.py")
+    history = run_on_sim(replace(campaign, workload=replace(campaign.workload, onset_per_s=50))).history
+    onset = check_history(history)["metrics"]["faults"][0]["onset_downtime"]
+    healed_ns = next(record.at_ns for record in history.faults if record.stage == "healed")
+    answers_ns = sorted(one.finished_ns for one in history.operations if one.value and one.status in ("ok", "mismatch"))
+    gap_ms = max(later - earlier for earlier, later in pairwise(answers_ns) if earlier < healed_ns) / MS
+    assert gap_ms > 1000 and abs(onset["ms"] - gap_ms) <= onset["error_ms"] + 0.01 <= 100
+
+
 @pytest.mark.parametrize(
     ("keys", "rate"),
     [("", 0), ("around_faults_per_s = 2", 50), ("around_faults_per_s = 2\nonset_per_s = 0", 0), ("onset_per_s = 9", 9)],
@@ -130,7 +142,10 @@ def test_onset_of_the_log_is_the_wait_for_a_dead_proposer(timeout_ms):
 def test_rate_survives_a_saved_campaign_and_a_stored_plan(keys, rate):
     campaign = parse_campaign_text(LOG_CAMPAIGN + keys)
     saved = format_campaign(campaign)
-    assert parse_campaign_text(saved).workload.onset_per_s == rate, tomllib.loads(saved)["workload"]
+    for text in (saved, format_campaign(campaign, is_compact=True)):
+        assert parse_campaign_text(text).workload.onset_per_s == rate
+    saved_earlier = re.sub(r"onset_per_s = .*\n", "", saved)
+    assert parse_campaign_text(saved_earlier).workload.onset_per_s == 0
     stored = plan(campaign, SIM_RIG, 1).workload
     assert WorkloadPlan.from_json(stored).onset_per_s == rate and ("onset_per_s" in stored) == bool(rate)
 
