@@ -186,6 +186,8 @@ class RunFolder:
             request_fields["planned_ns"] = operation.planned_ns
         if operation.purpose:
             request_fields["purpose"] = operation.purpose
+        if operation.is_probe:
+            request_fields["is_probe"] = True
         self._operations_file.append(
             [{"type": "invoke", "index": index, "time_ns": operation.invoked_ns, **request_fields}]
         )
@@ -376,6 +378,7 @@ def apply_operation_line(line: Mapping[str, Any], operations: dict[int, Operatio
             invoked_ns=line["time_ns"],
             planned_ns=line.get("planned_ns"),
             purpose=line.get("purpose", ""),
+            is_probe=line.get("is_probe", False),
         )
         return
     operation = operations.get(line["index"])

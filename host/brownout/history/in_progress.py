@@ -93,7 +93,8 @@ def list_operations_until(operations: Iterable[Operation], end_ns: int) -> list[
 
 def _without_answer(operation: Operation) -> Operation:
     request_fields = ("process", "client", "request", "operation", "key", "value", "expected", "board", "invoked_ns")
-    return Operation(**{name: getattr(operation, name) for name in (*request_fields, "planned_ns", "purpose")})
+    names = (*request_fields, "planned_ns", "purpose", "is_probe")
+    return Operation(**{name: getattr(operation, name) for name in names})
 
 
 class JsonLinesTail:

@@ -21,6 +21,7 @@ class Request(NamedTuple):
     touched_by: tuple[str, ...] = ()  # as in Duration
     served_try_ns: int | None = None  # when the try was sent that was served
     is_write: bool = False  # it carries a value
+    is_probe: bool = False  # as in Operation
 
     @property
     def latency(self) -> Duration:

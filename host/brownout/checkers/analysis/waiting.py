@@ -48,7 +48,7 @@ def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = F
     may_mismatch_alone = may_read_alone and run.plan.workload.consistency not in (None, STRONG)
     for operation in run.history.operations:
         request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), timeline)
-        request = request._replace(is_write=operation.value is not None)
+        request = request._replace(is_write=operation.value is not None, is_probe=operation.is_probe)
         if operation.operation in read_names or (may_mismatch_alone and operation.status == "mismatch"):
             request = request._replace(shows_service=False)
         if not timeline.delays.is_empty:
@@ -163,11 +163,13 @@ class Waits:
         """The writes that were due in that period, and went to a board that could answer.
 
         The wait at a dead board, or on the small side of a split, shows only how patient the client is. And a
-        period such as a blackout has none, since the few writes at its edges would not stand for it.
+        period such as a blackout has none, since the few writes at its edges would not stand for it. Nor would the
+        dense probes, which come just when the boards stall.
         """
         if self._reach is not None and self._reach.is_mostly_dark(from_ns, until_ns):
             return []
-        writes = [request for request in self.planned_between(from_ns, until_ns) if request.is_write]
+        requests = self.planned_between(from_ns, until_ns)
+        writes = [request for request in requests if request.is_write and not request.is_probe]
         return [write for write in writes if self._reach is None or self._reach.can_answer(*write.tries[0])]
 
     def longest_outage(self, from_ns: int, until_ns: int) -> Duration | None:

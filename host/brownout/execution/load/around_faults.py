@@ -295,6 +295,7 @@ class FaultClient:
     def _add_slot(self) -> ClientSlot:
         name = f"{self._operation} around faults {len(self._slots)}"
         self._slots.append(self._loop.pool.create_slot(name, is_gossip=self._is_for_store))
+        self._slots[-1].is_probe = self._pace is not None
         return self._slots[-1]
 
     def _ask(self, slot: ClientSlot, boards: list[str], due_s: float) -> PendingOperation:

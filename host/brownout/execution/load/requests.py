@@ -168,7 +168,7 @@ class RequestLoop:
         self.pool.start_counts[request_fields[0]] += 1
         message = self.wire.encode_request(slot.client, slot.request_count, request_fields)
         operation = Operation(slot.process, slot.client, slot.request_count, *request_fields, boards[0], self.now_ns())
-        operation.purpose = slot.purpose
+        operation.purpose, operation.is_probe = slot.purpose, slot.is_probe
         now_s = self.task.now_s()
         if planned_s is not None and now_s - planned_s >= MIN_RECORDED_DELAY_S:
             operation.planned_ns = operation.invoked_ns - round((now_s - planned_s) * 1e9)

@@ -28,6 +28,7 @@ class ClientSlot:
     last_values: dict[str, str | None] = field(default_factory=dict)  # key -> last value that this client saw
     is_busy: bool = False
     purpose: str = ""  # of its operations
+    is_probe: bool = False  # the same
     insists: bool = False  # it asks again if it is refused, as a final read does
     asks_once: bool = False  # it does not ask again if a board is silent
 

@@ -98,6 +98,15 @@ def test_stall_in_the_middle_of_a_fault_is_no_onset():
     assert row["onset_downtime"]["ms"] <= 25 and row["during"]["outage"]["log"]["ms"] > 1000
 
 
+def test_probes_that_wait_do_not_move_the_median_write():
+    """The stall takes a quarter of the fault, but most of the requests."""
+    stall = Stall(BOARDS, "queue", START_S + 1.5, 1)
+    (row,) = measure_rows(
+        Draw(3, 6, "operations_per_s = 8\nonset_per_s = 100", format_fault("isolate", 1.5, 4), [stall])
+    )
+    assert row["onset_downtime"]["ms"] > 950 and row["during"]["write"]["ms"] < 20
+
+
 def test_stall_that_never_ends_is_a_lower_bound():
     (row,) = measure_rows(Draw(3, 3, SOAK_LOAD, format_fault("isolate", 1.5, 1), [Stall(BOARDS, "refuse", 1.8, 60)]))
     assert row["onset_downtime"]["more_than"] and row["onset_downtime"]["ms"] > 1000
