@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from ..util.earlier_files import keep_foreign_text
 from ..util.plurals import format_count
-from ..util.renamed_metrics import former_metric_name
+from ..util.renamed_metrics import current_metric_name, former_metric_name
 from .common import PATH, json_option
 from .printing import align_columns, echo_line, print_result
 from .progress import LiveProgress
 
+if TYPE_CHECKING:
+    from ..checkers.analysis.groups import Groups
+    from ..contracts import Progress
+    from .compare_gate import GateResult
+
 RUNS_FOLDER = Path("runs")
-MAX_NAMED_ROWS = 6
 
 
 def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: str | None) -> float | None:
@@ -42,7 +45,8 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
     metavar="PERCENT",
     callback=_parse_percent,
     help="Exit with 1 if a metric gets significantly worse, by more than this, such as 20%, or if more "
-    "runs are invalid than in the first group. Exit with 3 if there is too little data to tell.",
+    "runs are invalid than in the first group. Exit with 3 if there is too little data to tell, or if two nights "
+    "are not both valid, were not measured alike, or have a figure that looks worse than this.",
 )
 @click.option("--metric", "metrics", metavar="NAME", multiple=True, help="Compare only this metric. May be repeated.")
 @click.option(
@@ -73,8 +77,9 @@ def compare(
     compared seed by seed (a paired test) if both ran the same seeds once each, and there are enough seeds for that test
     to show a difference.
 
-    Two nights are compared over their faults instead: if a group has fewer than six runs, but each has a run with more
-    than ten faults, the recovery, catch-up and downtime of each kind of fault get an interval.
+    If a group has fewer than six runs, but each has a run with more than ten faults, they are compared as two nights:
+    recovery, catch-up and downtime over the faults of each kind, and spread, latency, messages, erases, journal and
+    memory over stretches of the night. What differs between the nights, such as rig or load, is named.
 
     Beside boards that keep a log, a server's catch-up counts as that of its log. The rows are then the figures that
     both have: a calm write, and for each kind of fault the downtime, a write during it, and the catch-up.
@@ -87,115 +92,84 @@ def compare(
     studies, each study is a group. If you name one study that varies a single setting, each value of that setting is a
     group.
     """
-    from ..checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions, select_main_rows
+    from ..checkers.analysis.compare import compare_groups, select_main_rows
     from ..checkers.analysis.compare_nights import are_nights
-    from ..checkers.analysis.groups import read_groups, select_metrics
-    from ..output.report.comparison import name_row, write_comparison
+    from ..checkers.analysis.groups import select_metrics
+    from ..checkers.analysis.night_limits import hold_against_limit
+    from ..output.report.comparison import write_comparison
+    from .compare_gate import judge_comparison
 
     is_key_given = click.get_current_context().get_parameter_source("by") is not click.core.ParameterSource.DEFAULT
     with LiveProgress() as progress:
-        groups = read_groups(runs or (RUNS_FOLDER,), by if is_key_given else None, progress)
+        groups = _read_groups(runs or (RUNS_FOLDER,), by if is_key_given else None, metrics, shows_all, progress)
         document = compare_groups(select_metrics(groups, metrics, with_kinds=are_nights(groups)) if metrics else groups)
-    exit_code, last_lines = 0, []
+    gate = None
+    if fail_above is not None:
+        gate = judge_comparison(document, fail_above, metrics)
+        document |= {"caveats": gate.caveats, "result": gate.line}
+        for row in document["metrics"] if document["nights"] else ():
+            row["result"] = hold_against_limit(row, fail_above)
+    last_lines = [*gate.caveats, gate.line] if gate else []
     if page is not None:
         with keep_foreign_text(page):
-            last_lines.append(f"drawn     {write_comparison(document, page)}")
-    if fail_above is not None:
-        document["regressions"] = [name_row(document, row) for row in find_regressions(document, fail_above)]
-        if document["regressions"]:
-            exit_code, result = 1, f"REGRESSION above {fail_above:g} %: {', '.join(document['regressions'])}"
-        elif failing_groups := _find_groups_with_more(document, "invalid"):
-            exit_code, result = 1, f"REGRESSION: a larger share of the runs is invalid in {', '.join(failing_groups)}"
-        elif reason := explain_inconclusive(document, metrics):
-            exit_code, result = 3, f"UNKNOWN: {reason}"
-        elif unjudged_groups := _find_groups_with_more(document, "unknown"):
-            exit_code, result = 3, f"UNKNOWN: a larger share of the runs is unknown in {', '.join(unjudged_groups)}"
-        else:
-            result = f"no significant regression above {fail_above:g} %"
-        document["caveats"] = _list_caveats(document, fail_above)
-        last_lines += [*document["caveats"], result]
+            last_lines.insert(0, f"drawn     {write_comparison(document, page)}")
     rows = document["metrics"] if shows_all or metrics else select_main_rows(document["metrics"], groups)
-    json_document = _comparison_to_json(document, groups.own_metrics, fail_above)
+    json_document = _comparison_to_json(document, groups.own_metrics, gate)
     print_result(as_json, json_document, lambda: _print_comparison(document, rows, last_lines))
-    return exit_code
+    return gate.exit_code if gate else 0
+
+
+def _read_groups(
+    paths: Sequence[Path], key: str | None, asked_names: Sequence[str], shows_all: bool, progress: Progress
+) -> Groups:
+    """Long nights are analysed again only if the user asks for metrics that their verdicts lack."""
+    from ..checkers.analysis.groups import read_groups
+
+    groups = read_groups(paths, key, progress, is_thorough=shows_all)
+    if shows_all or groups.differences is None:  # studies are always read in full
+        return groups
+    asked = {current_metric_name(name, groups.own_metrics) for name in asked_names}
+    names_by_trial = [{name for _cell, name in trial.figures} for trials in groups.trials.values() for trial in trials]
+    is_complete = all(asked <= names for names in names_by_trial)
+    return groups if is_complete else read_groups(paths, key, progress, is_thorough=True)
 
 
 def _comparison_to_json(
-    document: Mapping[str, Any], own_names: Container[str], fail_above: float | None
+    document: Mapping[str, Any], own_names: Container[str], gate: GateResult | None
 ) -> dict[str, Any]:
     """Programs find a row by its `metric`, so that keeps its former name. The new one is in `name`."""
-    from ..checkers.analysis.compare import find_regressions
-    from ..output.report.comparison import name_row
+    from ..output.report.comparison_text import name_row
 
-    rows = [
-        {**row, "name": row["metric"], "metric": former_metric_name(row["metric"], own_names)}
-        for row in document["metrics"]
-    ]
-    result = {**document, "metrics": rows}
-    if fail_above is not None:
-        result["regressions"] = [name_row(result, row) for row in find_regressions(result, fail_above)]
+    def rename(row: Mapping[str, Any]) -> dict[str, Any]:
+        return {**row, "name": row["metric"], "metric": former_metric_name(row["metric"], own_names)}
+
+    result = {**document, "metrics": list(map(rename, document["metrics"]))}
+    if gate is not None:
+        result["regressions"] = [name_row(result, rename(row)) for row in gate.regressions]
     return result
-
-
-def _list_caveats(document: Mapping[str, Any], above_percent: float) -> list[str]:
-    """What the result of --fail-above rests on, and what it leaves out."""
-    from ..checkers.analysis.compare import explain_doubt, find_regressions, is_tested, is_worse
-    from ..output.report.comparison import name_row
-
-    rows, regressions = document["metrics"], find_regressions(document, above_percent)
-    rows_by_caveat: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
-    for row in regressions:
-        if doubt := explain_doubt(row):
-            rows_by_caveat[f"these regressions rest on a metric that is {doubt}"].append(row)
-    for row in rows:
-        if not row["better"]:
-            rows_by_caveat["not judged, since the check does not say which way is `better`"].append(row)
-        elif row["within_error"] and is_worse(row, above_percent):
-            rows_by_caveat["these got worse, but by less than the errors of their measurements"].append(row)
-        elif document["faults"] and "faults" not in row:
-            continue  # the line on the nights says that these are not tested
-        elif document["faults"] and not is_tested(row):
-            rows_by_caveat["not tested, since too few faults have them"].append(row)
-        elif document["faults"] and not row["moved"] and is_worse(row, above_percent):
-            rows_by_caveat["these look worse, but it takes more faults to tell that from chance"].append(row)
-        elif not regressions and _is_marked(row):
-            rows_by_caveat["a regression could hide in these, which are uncertain or only bounds"].append(row)
-    return [
-        f"{caveat}: {', '.join(name_row(document, row) for row in listed[:MAX_NAMED_ROWS])}"
-        + (f" and {len(listed) - MAX_NAMED_ROWS} more" if len(listed) > MAX_NAMED_ROWS else "")
-        for caveat, listed in rows_by_caveat.items()
-    ]
-
-
-def _is_marked(row: Mapping[str, Any]) -> bool:
-    from ..checkers.analysis.compare import read_sides
-
-    sides = filter(None, read_sides(row))
-    return any(side.get(mark) for side in sides for mark in ("more_than", "uncertain", "at_most"))
-
-
-def _find_groups_with_more(document: Mapping[str, Any], verdict: str) -> list[str]:
-    """The groups in which a larger share of the runs has this verdict than in the first group."""
-    shares = {name: counts.get(verdict, 0) / sum(counts.values()) for name, counts in document["verdicts"].items()}
-    return [name for name, share in shares.items() if share > next(iter(shares.values()))]
 
 
 def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
     from ..checkers.analysis.compare import format_verdict_summary
     from ..output.report.comparison import comparison_tables, describe_method
+    from ..output.report.comparison_text import describe_no_change, list_changes, list_difference_lines
     from ..output.report.convergence import MARKS_NOTE
+    from .compare_gate import is_marked
 
     echo_line(f"grouped by {document['by']}; --by chooses another key", err=True)
     for name, reason in document["passed_over"].items():
         echo_line(f"skipped {name}: {reason}", err=True)
-    lines = [format_verdict_summary(document), *describe_method(document), *document["notes"]]
+    lines = [f"{sort:9} {change}" for sort, change in list_changes(document)] or [describe_no_change(document)]
+    lines += [*list_difference_lines(document), format_verdict_summary(document)]
+    lines += [line for line in describe_method(document) if line not in lines]
+    lines += document["notes"]
     lines += ["runs with equal seeds are paired"] if any(row["paired"] for row in document["metrics"]) else []
     for table in comparison_tables({**document, "metrics": rows}):
         lines += ["", *align_columns([table.header, *table.rows])]
     if hidden_count := len(document["metrics"]) - len(rows):
         moved_count = sum(row["moved"] for row in document["metrics"]) - sum(row["moved"] for row in rows)
-        moved_text = f", {moved_count or 'none'} of them significant" if moved_count or not document["faults"] else ""
+        moved_text = f", {moved_count or 'none'} of them significant" if moved_count or not document["nights"] else ""
         lines.append(f"{format_count(hidden_count, 'more row')}{moved_text}; --all prints them")
-    lines += [MARKS_NOTE] if any(map(_is_marked, rows)) else []
+    lines += [MARKS_NOTE] if any(map(is_marked, rows)) else []
     for line in (*lines, *last_lines):
         echo_line(line)

@@ -1,7 +1,7 @@
 """Compares the verdicts and metrics of groups of runs, each with the first.
 
 Each run contributes one value for each metric: values within a run are not independent, so pooling them would show
-differences that do not exist. Where there are too few runs for that, compare_nights.py compares their faults.
+differences that do not exist. Where there are too few runs for that, compare_nights.py compares two nights.
 This module must not judge a run.
 """
 
@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from ...contracts import Progress, quiet
-from .compare_nights import FAULTS, MAY_BE_LONGER, are_nights, compare_over_faults, count_faults
+from .compare_nights import FAULTS, MAY_BE_LONGER, are_nights, compare_over_samples, describe_nights, find_sample_key
 from .confidence import (
     CONFIDENCE,
     MIN_VALUES,
@@ -25,10 +25,13 @@ from .confidence import (
     estimate_paired_shift,
     round_significant,
 )
+from .costs import HIGHER_IS_BETTER
 from .groups import Groups, Trial, group_run_folders
 from .kind_metrics import NIGHT_METRICS, divide_by_kind, list_kind_metrics
+from .night_limits import find_negligible_change
 from .own_metrics import HIGHER, LOWER
 from .permutation import compute_p_values
+from .run_setups import select_unlike
 from .run_summary import MAIN_METRICS, summarise_runs
 
 MAX_MAIN_METRICS, MAX_OTHER_CHANGES = 6, 4
@@ -53,12 +56,15 @@ def compare_groups(groups: Groups) -> dict[str, Any]:
     }
     smallest_size = min(map(len, groups.trials.values()))
     rows = [row for name, after in others for row in _compare_two_groups(before, after, name, len(others))]
-    for index, entries in compare_over_faults(rows, groups).items() if are_nights(groups) else ():
+    nights = describe_nights(groups) if are_nights(groups) else None
+    for index, entries in compare_over_samples(rows, groups).items() if nights else ():
         rows[index] |= entries
+    are_measured_alike = groups.differences is not None and not select_unlike(groups.differences)
     for row in rows:
-        details = groups.own_metrics.get(row["metric"], {"better": LOWER})
+        usual_details = {"better": HIGHER if row["metric"] in HIGHER_IS_BETTER else LOWER}
+        details = groups.own_metrics.get(row["metric"], usual_details)
         row |= {"percent": _express_in_percent(row), "better": details.get("better"), "unit": details.get("unit", "")}
-        row |= _allow_for_errors(row)
+        row |= _allow_for_errors(row, are_measured_alike)
     has_fault_intervals = any(FAULTS in row and is_tested(row) for row in rows)
     return {
         "by": groups.key,
@@ -70,23 +76,29 @@ def compare_groups(groups: Groups) -> dict[str, Any]:
         "passed_over": groups.skipped,
         "notes": list(groups.notes),
         "metrics": rows,
-        FAULTS: count_faults(groups) if has_fault_intervals else None,
+        FAULTS: nights[FAULTS] if nights and has_fault_intervals else None,
+        "nights": nights,
+        "differences": list(groups.differences or ()),
     }
 
 
 def read_sides(row: Mapping[str, Any]) -> tuple[Any, Any]:
-    """The medians that a row compares, with their marks: those of the faults, or else those of the runs."""
-    source = row.get(FAULTS, row)
+    """The medians that a row compares, with their marks: those of its samples, or else those of the runs."""
+    source = row.get(find_sample_key(row), row)
     return source["before"], source["after"]
 
 
 def is_tested(row: Mapping[str, Any]) -> bool:
-    """Whether the row has a p-value, or an interval over its faults."""
-    return row["low" if FAULTS in row else "chance"] is not None
+    """Whether the row has a p-value, or an interval over its samples."""
+    return row["low" if find_sample_key(row) else "chance"] is not None
 
 
-def _allow_for_errors(row: Mapping[str, Any]) -> dict[str, Any]:
+def _allow_for_errors(row: Mapping[str, Any], are_measured_alike: bool) -> dict[str, Any]:
     """The entries that the errors of the two measurements change. A shift that they could make up is no change."""
+    # Nights that were measured alike share the fixed part of each error, such as the gap between probes or the delay of
+    # a switch. The rest scatters from fault to fault, so their interval covers it already.
+    if are_measured_alike and find_sample_key(row):
+        return {"within_error": False}
     errors_ms = sum(side.get("error_ms") or 0.0 for side in read_sides(row) if side)
     is_within_error = row["moved"] and errors_ms >= abs(row["shift"]) > 0
     entries = {"moved": row["moved"] and not is_within_error, "within_error": is_within_error}
@@ -99,9 +111,12 @@ def _allow_for_errors(row: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _express_in_percent(row: Mapping[str, Any]) -> float | None:
-    """The shift as a share of the first group's median."""
+    """The shift as a share of the first group's median. None if either median is a bound, or lies below its error."""
     before, after = read_sides(row)
     if not before or not after or not before["median"] or row["shift"] is None:
+        return None
+    has_bound = any(side.get(mark) for side in (before, after) for mark in ("at_most", "more_than"))
+    if has_bound or any((side.get("error_ms") or 0.0) > abs(side["median"]) for side in (before, after)):
         return None
     # Paired runs can fall by more than that median, if the slow ones fall most. No time falls by more than all of it,
     # so the change of the medians is given then.
@@ -167,22 +182,22 @@ def _measure_change(
 
 def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
     """The rows of the metrics that matter for the campaign, and after them the largest of the other changes."""
-    fault_rows = [row for row in rows if FAULTS in row]
-    rows = [row for row in rows if FAULTS not in row]
+    night_rows = [row for row in rows if find_sample_key(row)]
+    rows = [row for row in rows if not find_sample_key(row)]
     present = {row["metric"] for row in rows}
     latencies = sorted(name for name in present if re.fullmatch(r"operation_.*(?<!_p\d\d)_ms", name))
-    usual = [*groups.own_metrics, *MAIN_METRICS, *latencies, "messages_sent"]
+    usual = [*groups.own_metrics, *(() if night_rows else (*MAIN_METRICS, *latencies, "messages_sent"))]
     names = [name for name in groups.main_metrics or usual if name in present]
-    names = [name for name in names if not fault_rows or name not in NIGHT_METRICS]  # those pool the kinds
+    names = [name for name in names if not night_rows or name not in NIGHT_METRICS]  # those pool the kinds
     del names[max(MAX_MAIN_METRICS, len(groups.main_metrics), len(groups.own_metrics)) :]
     names = list(dict.fromkeys(part for name in names for part in (name, *divide_by_kind(name, present))))
-    selected: list[Mapping[str, Any]] = fault_rows
+    selected: list[Mapping[str, Any]] = night_rows
     for _table, grouped in groupby(rows, itemgetter("group", "cell")):
         table = list(grouped)
         changed = [row for row in table if row["moved"] and row["metric"] not in names]
-        selected += [row for name in names for row in table if row["metric"] == name] if names else table
+        selected += [row for name in names for row in table if row["metric"] == name] if names or night_rows else table
         changed.sort(key=lambda row: -inf if row["percent"] is None else -abs(row["percent"]))
-        selected += changed[:MAX_OTHER_CHANGES] if names else ()
+        selected += changed[:MAX_OTHER_CHANGES] if names or night_rows else ()
     return selected
 
 
@@ -194,6 +209,8 @@ def find_regressions(document: Mapping[str, Any], above_percent: float) -> list[
 def is_worse(row: Mapping[str, Any], above_percent: float) -> bool:
     """Whether a row that has a shift got worse by more than this share, significantly or not."""
     worsening = row["shift"] * (-1 if row["better"] == HIGHER else 1)
+    if find_sample_key(row) and worsening <= find_negligible_change(row["metric"]):
+        return False
     return bool(row["better"] and worsening > above_percent / 100 * abs(read_sides(row)[0]["median"]))
 
 
@@ -207,7 +224,7 @@ def explain_doubt(row: Mapping[str, Any]) -> str | None:
 
 def explain_inconclusive(document: Mapping[str, Any], asked_names: Sequence[str] = ()) -> str | None:
     """Why a regression could have gone unnoticed, or None. asked_names: the metrics that the user has chosen."""
-    if document.get(FAULTS):
+    if document.get("nights"):
         return _explain_inconclusive_nights(document, asked_names)
     for row in document["metrics"]:
         if row["after"] is None and row["metric"] in list_kind_metrics():
@@ -223,31 +240,34 @@ def _explain_unfinished(row: Mapping[str, Any]) -> str | None:
     # A tail is a lower bound as soon as one request times out, so only medians count.
     is_median = not re.search(r"^longest_|_(p90|p99|mean)_ms$", row["metric"])
     before, after = read_sides(row)
-    mark = MAY_BE_LONGER if FAULTS in row else "more_than"
+    mark = MAY_BE_LONGER if find_sample_key(row) else "more_than"
     if is_median and before and after and after[mark] > before[mark]:
         return f"{row['metric']} did not finish in {row['group']}, so it may have risen by more than is shown"
     return None
 
 
 def _explain_inconclusive_nights(document: Mapping[str, Any], asked_names: Sequence[str]) -> str | None:
-    if any(name not in NIGHT_METRICS and name not in list_kind_metrics() for name in asked_names):
+    rows = [row for row in document["metrics"] if find_sample_key(row)]
+    night_names = {*NIGHT_METRICS, *list_kind_metrics(), *(row["metric"] for row in rows)}
+    if not night_names.issuperset(asked_names):
         return str(document["too_few"])
     first_group = next(iter(document["groups"]))
-    rows = [row for row in document["metrics"] if FAULTS in row]
     for group in list(document["groups"])[1:]:
         if not any(row["group"] == group and is_tested(row) for row in rows):
             return f"{group} has too few faults of the kinds that {first_group} has"
     for row in rows:
-        if is_tested(row):
-            if reason := _explain_unfinished(row):
-                return reason
+        if is_tested(row) and (reason := _explain_unfinished(row)):
+            return reason
+        if is_tested(row) or FAULTS not in row:
             continue
 
         # Both nights had enough of these faults, but only the later one has enough cases: its boards were left behind
         # more often, and there is nothing to compare their times with.
         _metric, kind = list_kind_metrics()[row["metric"]]
         old_count, new_count = (side["count"] if side else 0 for side in read_sides(row))
-        if document[FAULTS][first_group].get(kind, 0) >= MIN_FAULTS and new_count >= max(MIN_FAULTS, 3 * old_count):
+        if document["nights"][FAULTS][first_group].get(kind, 0) >= MIN_FAULTS and new_count >= max(
+            MIN_FAULTS, 3 * old_count
+        ):
             return f"{row['metric']} has {new_count} cases in {row['group']}, and only {old_count} in {first_group}"
     return None
 
@@ -262,5 +282,7 @@ def format_verdict_summary(document: Mapping[str, Any]) -> str:
             if valid_count == judged_count
             else f"{judged_count - valid_count} of {judged_count} not valid"
         )
+        if judged_count == 1:
+            tally = next(verdict for verdict in counts if verdict != "none")
         parts.append(f"{name}: {tally if judged_count else 'not judged'}")
     return "; ".join(parts)

@@ -1,6 +1,7 @@
-"""Compares two nights over their faults, where there are too few runs to compare those. Must not judge a run.
+"""Compares two nights, where there are too few runs to compare those. Must not judge a run.
 
-A night is a run with many faults. Its figures are compared for each kind of fault, since the kinds differ too much.
+A night is a run with many faults. The figures of faults are compared over the faults of each kind, since the kinds
+differ too much. Spread, latency and what the boards spend are compared over stretches of the night.
 """
 
 from __future__ import annotations
@@ -15,10 +16,13 @@ from .confidence import CONFIDENCE, MIN_VALUES, round_significant
 from .dependence import estimate_shift
 from .distribution import Duration, Figure, does_error_matter, duration_percentile
 from .groups import Groups, Trial
+from .kind_metrics import list_kind_metrics
 from .slow_cases import MAX_FAULTS_IN_ORDER
 
-FAULTS = "faults"  # the key of a row that is compared over faults
+FAULTS, STRETCHES = "faults", "stretches"  # the keys under which a row has its samples
 MAY_BE_LONGER = "may_be_much_longer"  # the key of a median that unfinished cases could raise by much
+# A night that has one of these must also have it between its faults, or it has left a main figure unmeasured.
+MAIN_STRETCH_METRICS = ("spread_ms",)
 
 
 def are_nights(groups: Groups) -> bool:
@@ -41,10 +45,24 @@ def count_faults(groups: Groups) -> dict[str, dict[str, int]]:
     return {name: dict(kinds) for name, kinds in counts.items()}
 
 
-def compare_over_faults(rows: Sequence[Mapping[str, Any]], groups: Groups) -> dict[int, dict[str, Any]]:
-    """The index of each row that has a sample for each fault -> the entries that its faults give it.
+def describe_nights(groups: Groups) -> dict[str, Any]:
+    """length_s: that of the group with the least time; 0 if it is unknown."""
+    return {
+        "faults": count_faults(groups),
+        "length_s": min(sum(trial.duration_s for trial in trials) for trials in groups.trials.values()),
+        "own_metrics": list(groups.own_metrics),
+    }
 
-    The intervals hold all together, so that many kinds of fault do not make a false alarm likelier.
+
+def find_sample_key(row: Mapping[str, Any]) -> str:
+    """FAULTS or STRETCHES; empty if the row compares runs."""
+    return next((key for key in (FAULTS, STRETCHES) if key in row), "")
+
+
+def compare_over_samples(rows: Sequence[Mapping[str, Any]], groups: Groups) -> dict[int, dict[str, Any]]:
+    """The index of each row that has a sample for each fault or stretch -> the entries that its samples give it.
+
+    The intervals hold all together, so that many figures do not make a false alarm likelier.
     """
     before = next(iter(groups.trials.values()))
     samples_by_index = {}
@@ -52,22 +70,33 @@ def compare_over_faults(rows: Sequence[Mapping[str, Any]], groups: Groups) -> di
         # What the runs themselves show is the stronger result, since it holds from run to run.
         if not row["moved"] and row["metric"] not in groups.own_metrics:
             sides = [_join_samples(trials, row["metric"]) for trials in (before, groups.trials[row["group"]])]
-            if any(sides):
+            if any(sides) or row["metric"] in MAIN_STRETCH_METRICS:
                 samples_by_index[index] = sides
-    pair_count = sum(all(sides) for sides in samples_by_index.values())
+
+    # A row with very few samples can raise no alarm, so it does not widen the intervals of the others.
+    pair_count = sum(len(old) * len(new) >= MIN_VALUES**2 for old, new in samples_by_index.values())
     confidence = 1 - (1 - CONFIDENCE) / max(1, pair_count)
-    return {index: _compare_samples(old, new, confidence) for index, (old, new) in samples_by_index.items()}
+    return {
+        index: _compare_samples(
+            FAULTS if rows[index]["metric"] in list_kind_metrics() else STRETCHES, old, new, confidence
+        )
+        for index, (old, new) in samples_by_index.items()
+    }
 
 
 def _join_samples(trials: Sequence[Trial], metric: str) -> list[Duration]:
-    """Those of one run after another, each in the order of its faults."""
-    return [sample for trial in trials for sample in trial.faults.samples.get(metric, ())]
+    """Those of one run after another, each in the order of its faults or stretches."""
+    samples: list[Duration] = []
+    for trial in trials:
+        samples += trial.faults.samples.get(metric, ())
+        samples += map(Duration, trial.stretches.get(metric, ()))
+    return samples
 
 
-def _compare_samples(old: Sequence[Duration], new: Sequence[Duration], confidence: float) -> dict[str, Any]:
-    entries: dict[str, Any] = {FAULTS: {"before": _summarise(old), "after": _summarise(new)}, "chance": None}
+def _compare_samples(key: str, old: Sequence[Duration], new: Sequence[Duration], confidence: float) -> dict[str, Any]:
+    entries: dict[str, Any] = {key: {"before": _summarise(old), "after": _summarise(new)}, "chance": None}
     if not old or not new:
-        return entries
+        return entries | dict.fromkeys(("shift", "low", "high"))
     shift = estimate_shift([sample.ms for sample in old], [sample.ms for sample in new], confidence)
     return entries | {
         **dict(zip(("shift", "low", "high"), map(round_significant, shift), strict=True)),

@@ -75,8 +75,14 @@ class CostSeries:
         return mean_rate * contents[COUNT] / expected_count if expected_count else 0.0
 
     def list_stretch_values(self, stretch_s: float) -> list[float]:
-        """The figure in each stretch of that length that has one."""
-        stretches = groupby(self.points, lambda point: point.at_s // stretch_s)
+        """The figure in each stretch of that length that has one.
+
+        A size is given only for the second half of the night, since the stores are still filling at first.
+        """
+        from_s = self.points[-1].at_s / 2 if self.key.figure in SIZES else 0.0
+        stretches = groupby(
+            (point for point in self.points if point.at_s >= from_s), lambda point: point.at_s // stretch_s
+        )
         return [self.measure(points) for _index, points in stretches]
 
     def _join_sparse_points(self) -> list[Point]:

@@ -16,6 +16,7 @@ from .cost_table import (
     ERASES,
     JOURNAL,
     LATENCY,
+    MAX_EVEN_BINS,
     MEMORY,
     MESSAGES,
     SPREAD,
@@ -43,7 +44,7 @@ BOARD_METRICS = {
 }
 SPENT_METRICS = (*BOARD_METRICS.values(), "journal_fill_share", "least_free_memory_bytes", "flash_life_days")
 HIGHER_IS_BETTER = ("least_free_memory_bytes", "flash_life_days")
-MAX_STRETCHES, MIN_STRETCH_S = 48, 10.0
+MIN_STRETCH_S = 3.0
 
 
 class DecayRecord(TypedDict):
@@ -70,7 +71,7 @@ def measure_costs(run: Run) -> dict[str, Any] | None:
     if not run.piece.is_last:
         return None
     all_series = list_cost_series(table)
-    stretch_s = max(MIN_STRETCH_S, run.plan.duration_s / MAX_STRETCHES)
+    stretch_s = max(MIN_STRETCH_S, run.plan.duration_s / MAX_EVEN_BINS)
     compared = _choose_compared_series(all_series)
     spent = _sum_up_spending(run, table.spending)
     if messages := compared.get(BOARD_METRICS[MESSAGES]):

@@ -63,7 +63,7 @@ def estimate_shift(before: Sequence[float], after: Sequence[float], confidence: 
     independent_margin = normal_quantile * math.sqrt((len(before) + len(after) + 1) / (12 * pair_count))
     if independent_margin >= 0.5:
         return Shift(estimate, -math.inf, math.inf)
-    dependent_margin = _estimate_margin(before, [value - estimate for value in after], normal_quantile)
+    dependent_margin = _estimate_margin(before, after, normal_quantile)
 
     margin = max(independent_margin, dependent_margin)
     index = max(0, math.floor((0.5 - margin) * len(differences)) - 1)
@@ -71,21 +71,23 @@ def estimate_shift(before: Sequence[float], after: Sequence[float], confidence: 
 
 
 def _estimate_margin(first: Sequence[float], second: Sequence[float], normal_quantile: float) -> float:
-    """How far the share of pairs in which `second` is greater can stray, for two series that lie equally high."""
-    sides = ((first, second), (second, first))
-    variances = [estimate_variance_of_mean(_place_among(own, others)) for own, others in sides]
+    """How far the share of pairs in which `second` is greater can stray, if both series had the same distribution.
+
+    Each series is ranked by itself, so that one which scatters far more than the other does not pass for dependent.
+    """
+    variances = [estimate_variance_of_mean(_rank_as_shares(series)) for series in (first, second)]
     if not any(variances):
         return 0.0
 
     # Few blocks give a rough variance. Student's t allows for that, with Satterthwaite's degrees of freedom.
-    degrees = [DEGREES_PER_BLOCK * len(own) / choose_block_length(len(own)) for own, _ in sides]
+    degrees = [DEGREES_PER_BLOCK * len(series) / choose_block_length(len(series)) for series in (first, second)]
     roughness = sum(variance**2 / count for variance, count in zip(variances, degrees, strict=True))
     return student_quantile(sum(variances) ** 2 / roughness, normal_quantile) * math.sqrt(sum(variances))
 
 
-def _place_among(values: Sequence[float], others: Sequence[float]) -> list[float]:
-    """For each value, the share of the others that lie below it. Equal ones count half."""
-    ordered = sorted(others)
+def _rank_as_shares(values: Sequence[float]) -> list[float]:
+    """For each value, the share of all values that lie below it. Equal ones count half."""
+    ordered = sorted(values)
     return [(bisect_left(ordered, value) + bisect_right(ordered, value)) / 2 / len(ordered) for value in values]
 
 

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...contracts import Progress
 from ...errors import RigError, UsageError
-from ...history.folder import MANIFEST, VERDICT, read_json_object
+from ...history.folder import MANIFEST, read_json_object
+from ...history.integrity import PLAN
 from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.study_folder import FAILED, FIRMWARE, SUMMARY, is_study_folder, read_study
 from ...util.renamed_metrics import current_metric_name
 from ...util.toml_reader import spelling_hint
+from .confidence import MIN_VALUES
 from .distribution import Figure
 from .kind_metrics import FaultSamples, list_kind_metrics
+from .run_setups import Difference, Setup, list_differences
 from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
 
@@ -26,13 +30,15 @@ class Trial(NamedTuple):
     """What is independent of all others in its group: one run, or all runs of one seed in a study.
 
     figures: (cell, metric) -> its value; the cell is empty if there is only one.
-    faults: those of a run that is named by its folder.
+    faults, stretches, duration_s: those of a run that is named by its folder.
     """
 
     seed: int | None
     verdicts: list[str]
     figures: dict[tuple[str, str], Figure]
     faults: FaultSamples = FaultSamples()
+    stretches: Mapping[str, Sequence[float]] = {}
+    duration_s: float = 0.0
 
     @property
     def values(self) -> dict[tuple[str, str], float]:
@@ -54,6 +60,7 @@ class Groups(NamedTuple):
 
     main_metrics: those that the studies show first, or that a server and a log have in common.
     notes: what was done about runs that an earlier release has measured.
+    differences: between runs that are named by their folders; None if their plans are not known.
     """
 
     key: str
@@ -62,14 +69,18 @@ class Groups(NamedTuple):
     own_metrics: Mapping[str, Mapping[str, Any]] = {}
     main_metrics: Sequence[str] = ()
     notes: Sequence[str] = ()
+    differences: Sequence[Difference] | None = None
 
 
-def read_groups(paths: Sequence[Path], key: str | None, progress: Progress) -> Groups:
-    """paths: studies, or else runs and folders of runs. key: None chooses between FIRMWARE and FOLDER."""
+def read_groups(paths: Sequence[Path], key: str | None, progress: Progress, *, is_thorough: bool = False) -> Groups:
+    """paths: studies, or else runs and folders of runs. key: None chooses between FIRMWARE and FOLDER.
+
+    is_thorough: a long run is analysed again, for the metrics that its verdict lacks.
+    """
     studies = [path for path in paths if is_study_folder(path)]
     if not studies:
         contents = {path: [] if (path / MANIFEST).exists() else list_run_folders(path)[::-1] for path in paths}
-        return group_run_folders(contents, key, progress)
+        return group_run_folders(contents, key, progress, is_thorough=is_thorough)
     if other_paths := [path for path in paths if path not in studies]:
         raise UsageError(f"{studies[0]} is a study and {other_paths[0]} is not; compare studies, or runs")
     if len(studies) > 1 and key not in (None, FOLDER):
@@ -182,7 +193,9 @@ def _join_by_seed(runs: Iterable[StudiedRun]) -> list[Trial]:
     return list(trials.values())
 
 
-def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, progress: Progress) -> Groups:
+def group_run_folders(
+    contents: Mapping[Path, Sequence[Path]], key: str | None, progress: Progress, *, is_thorough: bool = False
+) -> Groups:
     """contents: a folder -> the runs in it, or none if it is a run itself."""
     folder_by_run = {run: path for path, runs in contents.items() for run in runs or [path]}
     manifests, skipped = _read_finished_manifests(list(folder_by_run))
@@ -197,21 +210,32 @@ def group_run_folders(contents: Mapping[Path, Sequence[Path]], key: str | None, 
     elif key != FIRMWARE:
         group_by_run = {run: _manifest_value(manifest, key, run) for run, manifest in manifests.items()}
     _require_group_count(key, list(group_by_run.values()))
+
+    # Runs are compared by all their metrics if there are enough of them, and nights only by those of their verdicts.
+    is_thorough |= min(Counter(group_by_run.values()).values()) >= MIN_VALUES
     metrics_by_run: dict[Path, StoredMetrics] = {}
     own_metrics: dict[str, Any] = {}
     for run in group_by_run:
         progress("reading runs", len(metrics_by_run), len(group_by_run))
-        metrics_by_run[run] = read_run_metrics(run)
+        metrics_by_run[run] = read_run_metrics(run, prefers_verdict=not is_thorough)
         own_metrics |= metrics_by_run[run].own_details
     notes = align_definitions(list(metrics_by_run.values()), own_metrics)
     if like_metrics := set_servers_beside_log(list(metrics_by_run.values())):
         notes.append(SERVER_NOTE)
+    setups = {run: Setup(manifests[run], _read_plan(run)) for run in group_by_run}
     trials: dict[str, list[Trial]] = {}
     for run, group_name in group_by_run.items():
-        figures = {("", name): figure for name, figure in metrics_by_run[run].figures.items()}
-        trial = Trial(manifests[run].get("seed"), [read_stored_verdict(run)], figures, metrics_by_run[run].faults)
+        metrics, duration_s = metrics_by_run[run], setups[run].plan.get("duration_s", 0.0)
+        figures = {("", name): figure for name, figure in metrics.figures.items()}
+        trial = Trial(
+            manifests[run].get("seed"), [metrics.verdict], figures, metrics.faults, metrics.stretches, duration_s
+        )
         trials.setdefault(group_name, []).append(trial)
-    return Groups(key, trials, skipped, own_metrics, like_metrics, notes)
+    return Groups(key, trials, skipped, own_metrics, like_metrics, notes, list_differences(list(setups.values())))
+
+
+def _read_plan(run: Path) -> dict[str, Any]:
+    return read_json_object(run, PLAN) if (run / PLAN).exists() else {}
 
 
 def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:
@@ -236,12 +260,12 @@ def _firmware_labels(manifests: Mapping[Path, Mapping[str, Any]]) -> dict[Path, 
     names = {run: firmware_name(manifest) for run, manifest in manifests.items()}
     if len(set(names.values())) > 1:
         return names
+
+    # Each kind of rig hashes the files in its own way, so digests that differ only with the rig name no other firmware.
+    versions = {(manifest.get("rung"), firmware_digests(manifest)) for manifest in manifests.values()}
+    if 1 < len(versions) == len(dict(versions)):
+        return {run: f"{names[run]} on {manifest.get('rung')}" for run, manifest in manifests.items()}
     return {run: f"{names[run]} {firmware_digests(manifest)}".strip() for run, manifest in manifests.items()}
-
-
-def read_stored_verdict(run: Path) -> str:
-    """The verdict in the run's verdict.json, or `none` if that file is missing."""
-    return str(read_json_object(run, VERDICT).get("verdict")) if (run / VERDICT).exists() else "none"
 
 
 def _manifest_value(manifest: Mapping[str, Any], dotted_key: str, run: Path) -> str:

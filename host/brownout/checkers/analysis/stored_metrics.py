@@ -21,10 +21,11 @@ from ...history.folder import MANIFEST, VERDICT, read_json_object
 from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
 from ...subject_table import find_subject
 from ...util.renamed_metrics import avoid_own_names, current_metric_name
+from .costs import measure_costs
 from .distribution import UNKNOWN_ERROR, Figure
 from .earlier_summaries import is_fault_summary, summarise_as_earlier
 from .kind_metrics import FaultSamples, list_fault_samples, list_kind_metrics
-from .long_run_summary import name_main_downtime, summarise_long_run
+from .long_run_summary import name_main_downtime, summarise_long_run, summarise_verdict
 from .own_metrics import SAMPLE_COUNT
 from .run_database import RunDatabase
 from .run_index import FLAPPING_LINK_KINDS
@@ -77,15 +78,21 @@ class StoredMetrics:
     earlier_summaries: Mapping[str, Figure] | None = None  # otherwise those summaries, if they are known
     own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
     faults: FaultSamples = field(default_factory=FaultSamples)  # empty unless they have today's definitions
+    stretches: Mapping[str, Sequence[float]] = field(default_factory=dict)  # metric -> its value in each stretch
+    verdict: str = "none"
     catches_up_like_log: bool = False  # its one catch-up is stored as the store's, but belongs beside the log's
 
 
-def read_run_metrics(folder: Path) -> StoredMetrics:
-    """Measures a run from its folder. Only its verdict has the metrics of a user's check, and those of a long run."""
+def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMetrics:
+    """Measures a run from its folder. Only its verdict has the metrics of a user's check, and those of a long run.
+
+    prefers_verdict: a run that was judged in pieces is not analysed again, even if it fits into memory.
+    """
     verdict = read_json_object(folder, VERDICT) if (folder / VERDICT).exists() else {}
     own_values, own_details = read_own_metrics(verdict.get("checks", ()))
-    if values := summarise_long_run(folder):
-        metrics = StoredMetrics(values)
+    is_verdict_enough = prefers_verdict and "pieces" in verdict and "costs" in verdict["metrics"]
+    if values := summarise_verdict(verdict["metrics"]) if is_verdict_enough else summarise_long_run(folder):
+        metrics, costs = StoredMetrics(values), verdict["metrics"].get("costs")
         metrics.is_dated_late = any("lasted_error_ms" not in row for row in verdict["metrics"]["faults"])
         metrics.has_earlier_summaries = any("states" not in row for row in verdict["metrics"]["faults"])
         if not (metrics.is_dated_late or metrics.has_earlier_summaries):
@@ -96,6 +103,9 @@ def read_run_metrics(folder: Path) -> StoredMetrics:
             metrics = StoredMetrics(values, list_lower_medians(database.figures))
             metrics.earlier_summaries = summarise_as_earlier(database.figures)
             metrics.faults = list_fault_samples(database.figures.study_fault_rows, database.figures.main_downtime)
+            costs = measure_costs(database.figures.run)
+    metrics.verdict = str(verdict.get("verdict", "none"))
+    metrics.stretches = costs["stretches"] if costs else {}
     metrics.figures = avoid_own_names(metrics.figures, own_values) | own_values
     metrics.lower_medians = avoid_own_names(metrics.lower_medians, own_values)
     metrics.lower_medians |= list_own_lower_medians(own_values, own_details)

@@ -1,5 +1,5 @@
 """Draws a comparison of groups of runs: per metric, each run's median, both groups' medians, and the shift.
-For two nights, it draws the distributions of their faults' figures together.
+For two nights, it draws the distributions of their figures together.
 
 `brownout compare --out` writes it as a page, and the live page uses the same drawings. Takes the document from
 `analysis.compare`; must not compute statistics, and must not judge.
@@ -17,21 +17,32 @@ from markupsafe import Markup
 
 from ...checkers.analysis.compare import format_verdict_summary as summarize_verdicts
 from ...checkers.analysis.compare import is_tested, read_sides
-from ...checkers.analysis.compare_nights import FAULTS
+from ...checkers.analysis.compare_nights import FAULTS, find_sample_key
 from ...checkers.analysis.kind_metrics import NIGHT_METRICS, list_kind_metrics
 from ...checkers.analysis.own_metrics import HIGHER
+from ...checkers.analysis.run_summary import metric_sort_key
 from ...errors import UsageError
 from ...util.atomic_write import write_text
 from ...util.plurals import format_count
 from . import curves, svg, templates
 from .chart_files import LINE, Chart
+from .comparison_text import (
+    describe_no_change,
+    find_unit,
+    format_change,
+    format_side,
+    list_changes,
+    list_difference_lines,
+    name_row,
+    name_row_in_words,
+)
 from .convergence import NO_VALUE, Table, format_figure, format_marks, format_number
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 
 GROUP_SIDES = (("before", "first"), ("after", "second"))  # (key in the document, CSS class)
 MAX_NAME_LENGTH = 17  # of a group's name, to the left of a drawing
 ROW_HEIGHT = 34.0
-NIGHTS_NOTE = "the intervals cover the faults of these nights, and not what differs from night to night"
+NIGHTS_NOTE = "the intervals cover these two nights, and not what differs from night to night"
 
 
 def write_comparison(comparison: Mapping[str, Any], path: Path) -> Path:
@@ -48,61 +59,62 @@ def write_comparison(comparison: Mapping[str, Any], path: Path) -> Path:
 
 
 def summarize_comparison(comparison: Mapping[str, Any]) -> str:
-    """Summarises the verdicts and the metrics that changed."""
-    changes = [
-        f"{name_row(comparison, row)} by {'+' * (row['shift'] > 0)}{format_number(row['shift'])}"
-        f" ({format_number(row['low'])} to {format_number(row['high'])})"
-        for row in comparison["metrics"]
-        if row["moved"]
-    ]
-    change_summary = f"Changed: {', '.join(changes)}." if changes else "No metric changed significantly."
-    if comparison.get(FAULTS) and not changes:
-        change_summary = "No recovery, catch-up or downtime changed significantly."
-    elif comparison["too_few"] and not changes:
-        change_summary = f"{comparison['too_few'].capitalize()}."
+    """Summarises the verdicts, and says so if no metric has changed."""
+    no_change = "" if list_changes(comparison) else f" {describe_no_change(comparison).capitalize()}."
     notes = "".join(f" Note: {note}." for note in comparison.get("notes", ()))
-    return f"{summarize_verdicts(comparison)}. {change_summary}{notes}"
+    return f"{summarize_verdicts(comparison)}.{no_change}{notes}"
 
 
 def describe_method(comparison: Mapping[str, Any]) -> list[str]:
     """What a reader must know of a comparison with few runs."""
-    if comparison.get(FAULTS):
-        return [NIGHTS_NOTE, f"for all other metrics, there are {comparison['too_few']}"]
+    if comparison.get("nights"):
+        return [NIGHTS_NOTE]
     return [comparison["too_few"]] if comparison["too_few"] else []
 
 
-def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
-    """A row's metric, with its cell and its group if there are several."""
-    details = ", ".join(filter(None, [row["cell"], row["group"] * (len(comparison["groups"]) > 2)]))
-    return f"{row['metric']} ({details})" if details else str(row["metric"])
+def _list_night_rows(comparison: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """The rows that are compared over faults, by group and by kind, and after them those compared over stretches."""
 
-
-def _list_fault_rows(comparison: Mapping[str, Any]) -> list[Mapping[str, Any]]:
-    """The rows that are compared over faults, by group and by kind."""
-
-    def find_place(row: Mapping[str, Any]) -> tuple[int, str, int]:
+    def find_place(row: Mapping[str, Any]) -> tuple[Any, ...]:
+        group_index = list(comparison["groups"]).index(row["group"])
+        if FAULTS not in row:
+            return group_index, True, not row["metric"].endswith("_ms"), metric_sort_key(row["metric"])
         metric, kind = list_kind_metrics()[row["metric"]]
-        return list(comparison["groups"]).index(row["group"]), kind, NIGHT_METRICS.index(metric)
+        return group_index, False, kind, NIGHT_METRICS.index(metric)
 
-    return sorted((row for row in comparison["metrics"] if FAULTS in row), key=find_place)
+    return sorted(filter(find_sample_key, comparison["metrics"]), key=find_place)
 
 
 def comparison_tables(comparison: Mapping[str, Any]) -> list[Table]:
     """One table for each cell and each group after the first; the page and the terminal share them."""
-    return [*_list_fault_tables(comparison), *_list_run_tables(comparison)]
+    return [*_list_night_tables(comparison), *_list_run_tables(comparison)]
 
 
-def _list_fault_tables(comparison: Mapping[str, Any]) -> list[Table]:
+def _list_night_tables(comparison: Mapping[str, Any]) -> list[Table]:
     first_group, tables = next(iter(comparison["groups"])), []
-    for group, fault_rows in groupby(_list_fault_rows(comparison), itemgetter("group")):
-        header = ["median of the faults", first_group, group, "shift", "in %", "95 % interval", "faults", "significant"]
-        tables.append(Table(header, [_format_row(row) for row in fault_rows]))
+    for (group, key), rows in groupby(_list_night_rows(comparison), lambda row: (row["group"], find_sample_key(row))):
+        header = [f"median of the {key}", first_group, group, "shift", "in %", "95 % interval", key]
+        header.append("result" if "result" in comparison else "significant")
+        tables.append(Table(header, [_format_night_row(comparison, row) for row in rows]))
     return tables
+
+
+def _format_night_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> list[str]:
+    sides = read_sides(row)
+    return [
+        name_row_in_words(comparison, row),
+        *(format_side(row, side) if side else NO_VALUE for side in sides),
+        NO_VALUE if row["shift"] is None else f"{format_change(row, row['shift'])} {find_unit(row)}",
+        NO_VALUE if row["percent"] is None else f"{round(row['percent']):+}",
+        NO_VALUE if row["low"] is None else f"{format_change(row, row['low'])} .. {format_change(row, row['high'])}",
+        " and ".join(str(side["count"] if side else 0) for side in sides),
+        row.get("result") or _format_significance(row),
+    ]
 
 
 def _list_run_tables(comparison: Mapping[str, Any]) -> list[Table]:
     first_group, tables = next(iter(comparison["groups"])), []
-    run_rows = [row for row in comparison["metrics"] if FAULTS not in row]
+    run_rows = [row for row in comparison["metrics"] if not find_sample_key(row)]
     for (group, cell), grouped in groupby(run_rows, itemgetter("group", "cell")):
         rows = list(grouped)
         names = [name if cell else f"{name} ({comparison['groups'][name]})" for name in (first_group, group)]
@@ -115,14 +127,13 @@ def _list_run_tables(comparison: Mapping[str, Any]) -> list[Table]:
 
 def _format_row(row: Mapping[str, Any]) -> list[str]:
     sides = read_sides(row)
-    counts = " and ".join(str(side["count"] if side else 0) for side in sides)
     return [
         ", ".join(filter(None, [row["metric"], row["unit"], "higher is better" * (row["better"] == HIGHER)])),
         *(format_figure(side, "median") if side else NO_VALUE for side in sides),
         format_number(row["shift"]),
         NO_VALUE if row["percent"] is None else f"{round(row['percent']):+}",
         NO_VALUE if row["low"] is None else f"{format_number(row['low'])} .. {format_number(row['high'])}",
-        counts if FAULTS in row else format_number(row["chance"], 2),
+        format_number(row["chance"], 2),
         _format_significance(row),
     ]
 
@@ -136,28 +147,32 @@ def _format_significance(row: Mapping[str, Any]) -> str:
 def comparison_context(comparison: Mapping[str, Any]) -> dict[str, Any]:
     """What comparison_parts.html shows."""
     return {
-        "fault_tables": _list_fault_tables(comparison),
+        "changes": list_changes(comparison),
+        "differences": list_difference_lines(comparison),
+        "fault_tables": _list_night_tables(comparison),
         "tables": _list_run_tables(comparison),
         "drawings": metric_charts(comparison),
         "rows_by_name": {name_row(comparison, row): row for row in comparison["metrics"]},
-        "distributions": [_draw_distributions(comparison, row) for row in _list_fault_rows(comparison)],
-        "method": describe_method(comparison) if comparison.get(FAULTS) else [],
+        "distributions": [
+            _draw_distributions(comparison, row) for row in _list_night_rows(comparison) if any(read_sides(row))
+        ],
+        "method": describe_method(comparison) if comparison.get("nights") else [],
         "summary": summarize_comparison(comparison),
     }
 
 
 def _draw_distributions(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> Chart:
-    """The cumulative distributions of both nights' faults in one chart, with a legend that gives their medians."""
-    name, groups = name_row(comparison, row), (next(iter(comparison["groups"])), row["group"])
+    """The cumulative distributions of both nights' samples in one chart, with a legend that gives their medians."""
+    name, groups = name_row_in_words(comparison, row), (next(iter(comparison["groups"])), row["group"])
     samples = {}
     for group, side in zip(groups, read_sides(row), strict=True):
         if side:
-            label = f"{group}: {format_count(side['count'], 'fault')}, median {format_figure(side, 'median')} ms"
-            samples[label] = sorted(side["values"])
-    drawing = curves.cdf_chart(samples, f"{name}: the distributions of both nights")
+            count_text = format_count(side["count"], *(("fault",) if FAULTS in row else ("stretch", "stretches")))
+            samples[f"{group}: {count_text}, median {format_side(row, side)}"] = sorted(side["values"])
+    drawing = curves.cdf_chart(samples, f"{name}: the distributions of both nights", fitted_unit=find_unit(row))
     assert drawing is not None
     legend = [(LINE.format(style), label) for style, label in curves.legend_entries(samples)]
-    return Chart(f"{name} changed" if row["moved"] else name, drawing, legend)
+    return Chart(name[0].upper() + name[1:], drawing, legend)
 
 
 def metric_charts(comparison: Mapping[str, Any]) -> dict[str, Markup]:
@@ -167,7 +182,7 @@ def metric_charts(comparison: Mapping[str, Any]) -> dict[str, Markup]:
     charts = {
         name_row(comparison, row): metric_chart(row, [first_group, (row["group"], groups[row["group"]])])
         for row in comparison["metrics"]
-        if row["moved"] and FAULTS not in row or not comparison.get(FAULTS)
+        if row["moved"] and not find_sample_key(row) or not comparison.get("nights")
     }
     return {name: chart for name, chart in charts.items() if chart is not None}
 

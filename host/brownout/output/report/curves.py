@@ -111,11 +111,15 @@ def latency_samples(figures: RunFigures) -> dict[str, list[float]]:
 
 
 def cdf_chart(
-    samples: Mapping[str, Sequence[float]], title: str, expected_ms: Mapping[str, float] = MappingProxyType({})
+    samples: Mapping[str, Sequence[float]],
+    title: str,
+    expected_ms: Mapping[str, float] = MappingProxyType({}),
+    fitted_unit: str = "",
 ) -> Markup | None:
     """Draws the cumulative distribution of each sample (sorted milliseconds), on a logarithmic axis.
 
     expected_ms: name -> expected milliseconds; each gets a vertical line.
+    fitted_unit: if it is given, the values are in that unit, and the axis covers little more than they do.
     """
     if not samples:
         return None
@@ -123,22 +127,34 @@ def cdf_chart(
     lowest = max(0.1, min(*(values[0] for values in samples.values()), *expected_ms.values(), math.inf))
     highest = max(*(values[-1] for values in samples.values()), *expected_ms.values(), lowest * 10)
     x_scale = AxisScale(_round_down_to_nice_number(lowest), highest, LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN, True)
-    y_scale = AxisScale(0, 1, bottom, top)
-    parts = _draw_percent_axes(x_scale, y_scale, top, bottom, "ms")
+    if fitted_unit:
+        x_scale = _fit_axis([value for values in samples.values() for value in values])
+    y_scale, unit = AxisScale(0, 1, bottom, top), fitted_unit or "ms"
+    parts = _draw_percent_axes(x_scale, y_scale, top, bottom, unit, 7 if fitted_unit else 10)
     for index, (name, values) in enumerate(samples.items()):
         plotted = values if len(values) <= 200 else [percentile(values, rank / 2) for rank in range(1, 201)]
         points = [(x_scale(plotted[0]), y_scale(0.0))]
         for rank, value in enumerate(plotted, start=1):
             points.append((x_scale(value), points[-1][1]))
             points.append((x_scale(value), y_scale(rank / len(plotted))))
-        tooltip = f"{name}: half within {percentile(values, 50):.1f} ms"
+        tooltip = f"{name}: half within {percentile(values, 50):.1f} {unit}"
         if len(values) >= 100:
-            tooltip += f", 99 of 100 within {percentile(values, 99):.1f} ms"
+            tooltip += f", 99 of 100 within {percentile(values, 99):.1f} {unit}"
         parts.append(svg.polyline(points, f"curve {CURVE_STYLES[index]}", tooltip))
     for name, value in expected_ms.items():
         parts.append(svg.line(x_scale(value), top, x_scale(value), bottom, "drop"))
         parts.append(svg.point_label(x_scale(value), top + 12, f"{name}: {value:.0f} ms", "label", CHART_WIDTH * 0.6))
     return svg.chart(height, title, parts)
+
+
+def _fit_axis(values: Sequence[float]) -> AxisScale:
+    """Logarithmic only if the values span more than a factor of ten. One of zero then lies at its left end."""
+    positive_values = [value for value in values if value > 0]
+    lowest, highest = min(positive_values, default=0.0), max(values)
+    if highest > 10 * lowest > 0:
+        return AxisScale(lowest / 1.1, highest * 1.1, LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN, True)
+    margin = 0.05 * (highest - min(values)) or 0.05 * highest or 1.0
+    return AxisScale(max(0.0, min(values) - margin), highest + margin, LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN)
 
 
 def _round_down_to_nice_number(value: float) -> float:

@@ -72,7 +72,7 @@ def test_two_nights_get_an_interval_and_both_distributions_but_no_p_value(tmp_pa
     assert explain_inconclusive(document) is None and all(row["chance"] is None for row in document["metrics"])
     assert "p-value" not in [name for table in comparison_tables(document) for name in table.header]
     page = write_comparison(document, tmp_path / "page.html").read_text()
-    (chart,) = re.findall(r'<svg [^>]*aria-label="store_catch_up_after_cut_ms: .*?</svg>', page)
+    (chart,) = re.findall(r'<svg [^>]*aria-label="catch-up of the store after a power cut: .*?</svg>', page)
     assert re.findall(r"<title>(\w): 50 faults", chart) == ["a", "b"] and "from night to night" in page
 
 

@@ -1,0 +1,104 @@
+"""Holds each figure of two nights against the limit of `--fail-above`: it is no worse, worse, or cannot be told.
+
+Some figures can never be told exactly, however sound the firmware is. So one that cannot be told stands in the way of a
+pass only if it looks worse than the limit, or if it is a main figure and might even have doubled.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from .compare_nights import FAULTS, STRETCHES, find_sample_key
+from .kind_metrics import list_kind_metrics
+from .own_metrics import HIGHER
+
+NO_WORSE, WORSE, CANNOT_BE_TOLD = "no worse", "worse", "cannot be told"
+LOOKS_WORSE, TOO_FEW, NOT_MEASURED = "looks worse", "too few", "not measured"  # why a figure stands in the way
+# The end of a metric's name -> a change that is too small to matter, whatever its percentage.
+NEGLIGIBLE_CHANGES = {"_ms": 5.0, "_per_s": 0.5, "_per_hour": 30.0, "_bytes": 256.0}
+MIN_MAIN_SHARE = 0.5  # a figure is a main one if at least this share of the faults of its kind has it
+ENOUGH_SAMPLES = 12  # about so many on each side give an interval
+MIN_GROWTH, MAX_GROWTH = 2.0, 100.0
+
+
+class Doubt(NamedTuple):
+    """A figure that stands in the way of a pass. growth: how many times as long the nights would have to be."""
+
+    row: Mapping[str, Any]
+    reason: str
+    growth: float | None = None
+
+
+def find_negligible_change(metric: str) -> float:
+    return next((change for ending, change in NEGLIGIBLE_CHANGES.items() if metric.endswith(ending)), 0.0)
+
+
+def find_allowed_change(row: Mapping[str, Any], above_percent: float) -> float:
+    """How much a row that is compared over faults or stretches may rise. The first night must have the figure."""
+    before = row[find_sample_key(row)]["before"]
+    return max(above_percent / 100 * abs(before["median"]), find_negligible_change(row["metric"]))
+
+
+def hold_against_limit(row: Mapping[str, Any], above_percent: float) -> str:
+    if not find_sample_key(row) or row["low"] is None or row["high"] is None:
+        return CANNOT_BE_TOLD
+    allowed_change = find_allowed_change(row, above_percent)
+    if row["moved"] and row["shift"] > allowed_change:
+        return WORSE
+    return NO_WORSE if row["high"] <= allowed_change else CANNOT_BE_TOLD
+
+
+def list_doubts(document: Mapping[str, Any], above_percent: float) -> list[Doubt]:
+    """The figures that keep these nights from passing, though none is worse for sure. The gravest come first."""
+    rows = [row for row in document["metrics"] if hold_against_limit(row, above_percent) == CANNOT_BE_TOLD]
+    doubts = [doubt for row in rows if (doubt := _find_doubt(document, row, above_percent))]
+    return sorted(doubts, key=lambda doubt: (LOOKS_WORSE, NOT_MEASURED, TOO_FEW).index(doubt.reason))
+
+
+def _find_doubt(document: Mapping[str, Any], row: Mapping[str, Any], above_percent: float) -> Doubt | None:
+    if not (key := find_sample_key(row)):
+        return Doubt(row, LOOKS_WORSE) if _does_own_metric_look_worse(document, row, above_percent) else None
+    before, after = row[key]["before"], row[key]["after"]
+    is_main = _is_main(document, row)
+    if not before or not after:
+        # What only the later night has cannot have got worse, as when the earlier one is of an earlier release.
+        if not is_main or (after and key == STRETCHES and not row["before"]):
+            return None
+        return Doubt(row, NOT_MEASURED) if key == STRETCHES else Doubt(row, TOO_FEW, ENOUGH_SAMPLES)
+
+    count = min(before["count"], after["count"])
+    if row["shift"] > find_allowed_change(row, above_percent):
+        return Doubt(row, LOOKS_WORSE, _estimate_growth(row, count, row["shift"]))
+    doubling = find_allowed_change(row, max(100.0, above_percent))
+    if is_main and (row["high"] is None or row["high"] >= doubling):
+        return Doubt(row, TOO_FEW, _estimate_growth(row, count, doubling - row["shift"]))
+    return None
+
+
+def _is_main(document: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
+    """A catch-up after a loss of messages is none, for example, since such a fault seldom leaves a board behind."""
+    if STRETCHES in row:
+        return True
+    _metric, kind = list_kind_metrics()[row["metric"]]
+    groups = (next(iter(document["groups"])), row["group"])
+    sample_count = sum(side["count"] for side in row[FAULTS].values() if side)
+    fault_count = sum(document["nights"]["faults"][group].get(kind, 0) for group in groups)
+    return bool(sample_count >= MIN_MAIN_SHARE * fault_count)
+
+
+def _does_own_metric_look_worse(document: Mapping[str, Any], row: Mapping[str, Any], above_percent: float) -> bool:
+    """A metric of the user's check has one value in a night, so it can look worse, but never be worse for sure."""
+    if row["metric"] not in document["nights"]["own_metrics"] or not row["better"] or row["shift"] is None:
+        return False
+    worsening = -row["shift"] if row["better"] == HIGHER else row["shift"]
+    return bool(worsening > above_percent / 100 * abs(row["before"]["median"]))
+
+
+def _estimate_growth(row: Mapping[str, Any], count: int, room: float) -> float:
+    """By how much the samples must grow until half of the interval fits into `room`. It narrows with their root."""
+    growth = ENOUGH_SAMPLES / count
+    if row["low"] is not None and row["high"] is not None:
+        growth = ((row["high"] - row["low"]) / 2 / room) ** 2 if room > 0 else math.inf
+    return min(MAX_GROWTH, max(MIN_GROWTH, 1.5 * growth))
