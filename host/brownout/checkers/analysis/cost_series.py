@@ -98,7 +98,7 @@ class CostSeries:
 
 
 def count_items(points: Iterable[Point]) -> float:
-    """How many keys, clients and log entries the run had used when these sizes were read, on average."""
+    """The keys, clients and log entries that the run had used when these sizes were read, counted as keys."""
     contents = join_bins(point.contents for point in points)
     return contents[ITEMS] / contents[READINGS]
 

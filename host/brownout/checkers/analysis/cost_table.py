@@ -36,7 +36,8 @@ SETTLING_NS = 1_000_000_000  # after a fault, the boards are still catching up
 MIN_UPTIME_MS = 10_000  # until then, a board is still filling its buffers
 MAX_RECEIVERS = 20  # in a larger cluster, an update is followed only until all boards have it
 # An item is a log entry, a client or a key. A new one rightly takes room, until the boards keep so many of its kind.
-KEPT_ENTRIES, MAX_ITEMS = 64, {"client": 64, "key": 512}
+MAX_ITEMS = {"entry": 64, "client": 48, "key": 512}
+ITEM_SIZES = {"entry": 0.4, "client": 0.3, "key": 1.0}  # as shares of the room that a key takes
 
 
 class SeriesKey(NamedTuple):
@@ -126,7 +127,7 @@ class _PieceGatherer:
         self._calm_spans = _list_calm_spans(run)
         self._bins: dict[BinKey, Bin] = defaultdict(dict)
         self._new_items = _find_new_items(run, earlier.used_items)
-        self._new_item_times_ns = sorted(self._new_items.values())
+        self._earlier_item_counts = Counter(kind for kind, _name in earlier.used_items)
         self._spending = dict(earlier.spending)
 
         # These requests cause work on all boards. One board alone answers a read of the gossip store.
@@ -239,17 +240,29 @@ class _PieceGatherer:
         """Erases count during faults too: they are rare, and a board puts them off until it is idle."""
         middle_ns, uptime_s = (earlier.at_ns + later.at_ns) // 2, (earlier.uptime_ms + later.uptime_ms) / 2000
         load = {SECONDS: (later.at_ns - earlier.at_ns) / 1e9, REQUESTS: request_count}
-        if later.erases >= earlier.erases:  # a board that reopens its journal counts anew
+
+        # A board that reopens its journal counts anew, and one that is cut off has little to write.
+        if later.erases >= earlier.erases and not self._was_mostly_cut_off(later.board, earlier.at_ns, later.at_ns):
             erases = {COUNT: later.erases - earlier.erases, **load}
             self._add(SeriesKey(ERASES, later.board), middle_ns, uptime_s, erases)
         if later.sent >= earlier.sent and self._is_calm(earlier.at_ns, later.at_ns):
             self._add(SeriesKey(MESSAGES, later.board), middle_ns, uptime_s, {COUNT: later.sent - earlier.sent, **load})
 
+    def _was_mostly_cut_off(self, board: str, from_ns: int, until_ns: int) -> bool:
+        cut_off_ns = 0
+        for period in self._run.timeline.periods_between(from_ns, until_ns):
+            if any(board in link for link in period.cut_links):
+                cut_off_ns += min(until_ns, period.until_ns) - max(from_ns, period.from_ns)
+        return 2 * cut_off_ns > until_ns - from_ns
+
     def _add_sizes(self, reading: CostReading) -> None:
         if reading.uptime_ms < MIN_UPTIME_MS:
             return
-        item_count = len(self._earlier.used_items) + bisect_right(self._new_item_times_ns, reading.at_ns)
-        item_count += min(KEPT_ENTRIES, self._count_requests_until(reading.at_ns))
+        counts = self._earlier_item_counts + Counter(
+            kind for (kind, _name), used_ns in self._new_items.items() if used_ns <= reading.at_ns
+        )
+        counts["entry"] = min(MAX_ITEMS["entry"], self._count_requests_until(reading.at_ns))
+        item_count = sum(ITEM_SIZES[kind] * count for kind, count in counts.items())
         for figure, size_bytes in ((JOURNAL, reading.journal_bytes), (MEMORY, reading.memory_bytes)):
             if size_bytes:
                 sums = {BYTES: size_bytes, READINGS: 1, ITEMS: item_count}

@@ -15,15 +15,15 @@ from collections.abc import Iterator, Sequence
 from statistics import NormalDist, fmean
 from typing import NamedTuple
 
-from .cost_series import SIZES, TIMES, CostSeries, Point, count_items
-from .cost_table import ERASES, JOURNAL, MEMORY, MESSAGES, TIME
+from .cost_series import SIZES, CostSeries, Point, count_items
+from .cost_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, TIME
 from .rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
 
-# The least rise that is worth a remark. Times vary more on boards than in the simulator, whatever the firmware does.
-MIN_RISES = {MESSAGES: 1.0, ERASES: 60.0, JOURNAL: 1024.0, MEMORY: 4096.0}
-MIN_SIMULATED_RISE_MS, MIN_RISE_MS = 2.0, 10.0
+# The least rise that is worth a remark. Times and memory vary more on boards than in the simulator.
+MIN_RISES = {MESSAGES: 1.0, ERASES: 60.0, JOURNAL: 1024.0, MEMORY: 4096.0, LATENCY: 10.0, SPREAD: 10.0}
+MIN_SIMULATED_RISES = MIN_RISES | {MEMORY: 2048.0, LATENCY: 1.5, SPREAD: 1.5}
 MIN_SIZE_RATIO = 1.03  # sizes hardly scatter, and a heap's large fixed part would hide a leak behind MIN_RATIO
-BYTES_PER_ITEM = {JOURNAL: 120, MEMORY: 400}  # what a new key, client or log entry may rightly add
+BYTES_PER_KEY = {JOURNAL: 120, MEMORY: 400}  # what a new key may rightly add
 BEGINNING_SHARES = (0.125, 0.25, 0.375, 0.5, 0.625, 0.75, 0.85, 0.92)  # of a series
 EARLY_BEGINNINGS = (4, 6, 9)  # a cost may rise for good at the first fault
 SHAPE_COUNT = 5  # the shapes overlap so much that all of them count as this many tests
@@ -49,7 +49,7 @@ def find_decays(all_series: Sequence[CostSeries], is_simulated: bool, max_chance
     """At most one for each figure and board. One of all boards together stands for those of each."""
     testable = [series for series in all_series if len(series.points) >= 2 * MIN_GROUP_SIZE]
     min_score = -NormalDist().inv_cdf(max_chance / (SHAPE_COUNT * max(1, len(testable))))
-    min_rises = MIN_RISES | dict.fromkeys(TIMES, MIN_SIMULATED_RISE_MS if is_simulated else MIN_RISE_MS)
+    min_rises = MIN_SIMULATED_RISES if is_simulated else MIN_RISES
     decays = []
     for series in testable:
         candidates = _iter_large_rises(series, min_rises[series.key.figure])
@@ -87,7 +87,7 @@ def _is_large(series: CostSeries, before: Sequence[Point], after: Sequence[Point
     figure, earlier, later = series.key.figure, series.measure(before), series.measure(after)
     if figure not in SIZES:
         return later >= max(MIN_RATIO * earlier, earlier + min_rise)
-    filling_bytes = BYTES_PER_ITEM[figure] * max(0.0, count_items(after) - count_items(before))
+    filling_bytes = BYTES_PER_KEY[figure] * max(0.0, count_items(after) - count_items(before))
     return later - filling_bytes >= max(MIN_SIZE_RATIO * earlier, earlier + min_rise)
 
 
@@ -115,22 +115,25 @@ def _choose_boards(decays: Sequence[Decay], all_series: Sequence[CostSeries]) ->
         return decay.score * (MIN_UPTIME_ADVANTAGE if decay.series.axis == TIME else 1.0)
 
     clearest = {decay.series.key.board: decay for decay in sorted(decays, key=weigh)}
-    common = clearest.pop("", None)
-    if common is not None and (not clearest or _do_most_boards_share(common, all_series)):
-        return [common]
-
+    if (common := clearest.pop("", None)) is not None:
+        # Long uptimes come from few boards, and one board can move the median of all. So each board's part is looked at.
+        own_series = [series for series in all_series if _is_part_of(series, common.series)]
+        parts = [part for series in own_series if (part := _find_part(common, series))]
+        if 2 * len(parts) > len(own_series) or not (parts or clearest):
+            return [common]
+        clearest = clearest or {part.series.key.board: part for part in parts}
     return [clearest[board] for board in sorted(clearest)]
 
 
-def _do_most_boards_share(common: Decay, all_series: Sequence[CostSeries]) -> bool:
-    """Whether most boards' own values rise between the same two times, by at least half as much as those of all."""
-    key, axis = common.series.key, common.series.axis
+def _is_part_of(series: CostSeries, whole: CostSeries) -> bool:
+    return bool(series.key.board) and series.key._replace(board="") == whole.key and series.axis == whole.axis
+
+
+def _find_part(common: Decay, series: CostSeries) -> Decay | None:
+    """One board's rise between the same two times, if it is at least half of that of all boards."""
+    before = [point for point in series.points if point.at_s <= common.before[-1].at_s]
+    after = [point for point in series.points if point.at_s >= common.after[0].at_s]
     earlier, later = common.values
-    shares = []
-    for series in all_series:
-        if series.key.board and series.key._replace(board="") == key and series.axis == axis:
-            before = [point for point in series.points if point.at_s <= common.before[-1].at_s]
-            after = [point for point in series.points if point.at_s >= common.after[0].at_s]
-            if before and after:
-                shares.append(series.measure(after) - series.measure(before) >= (later - earlier) / 2)
-    return 2 * sum(shares) > len(shares) or not shares
+    if not before or not after or series.measure(after) - series.measure(before) < (later - earlier) / 2:
+        return None
+    return common._replace(series=series, before=before, after=after)
