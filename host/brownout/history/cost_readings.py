@@ -17,13 +17,17 @@ WHOLE_RUN = -1  # in place of a boot's number: the counters go on through restar
 
 
 class CostReading(NamedTuple):
-    """A size of 0 is unknown. counted_since: the boot at which `sent` and `erases` began at zero, or WHOLE_RUN."""
+    """One board's counters and sizes. A size of 0 is unknown.
+
+    counted_since: the boot at which the counters began at zero, or WHOLE_RUN.
+    """
 
     board: str
     at_ns: int
     boot: int
     uptime_ms: int
     sent: int
+    programs: int  # writes of a flash page
     erases: int
     journal_bytes: int
     journal_capacity: int
@@ -41,6 +45,7 @@ def read_metrics_event(event: BoardEvent, happened_ns: int, journal_capacity: in
         event.boot,
         event.now_ms,
         sent=fields.get("sent", 0),
+        programs=fields.get("programs", 0),
         erases=fields.get("erases", 0),
         journal_bytes=fields.get("journal_bytes", 0),
         journal_capacity=journal_capacity,

@@ -19,6 +19,7 @@ from .cost_table import (
     LATENCY,
     MEMORY,
     MESSAGES,
+    PROGRAMS,
     READINGS,
     REQUESTS,
     SECONDS,
@@ -31,7 +32,7 @@ from .cost_table import (
 
 TIMES, RATES, SIZES = (LATENCY, SPREAD), (MESSAGES, ERASES), (JOURNAL, MEMORY)
 SECONDS_PER_UNIT = {MESSAGES: 1, ERASES: 3600}  # messages are given per second, and erases per hour
-MIN_EXPECTED_COUNT = 3  # a bin in which fewer erases are due is joined with the next
+MIN_EXPECTED_COUNT = 1.5  # a bin in which fewer erases are due is joined with the next
 
 
 class Point(NamedTuple):
@@ -74,6 +75,13 @@ class CostSeries:
         expected_count = self._load.expect(contents)
         return mean_rate * contents[COUNT] / expected_count if expected_count else 0.0
 
+    def list_rankings(self) -> list[list[float]]:
+        """The value of each point, and for erases also its writes, which show the same rise with far less noise."""
+        rankings = [[self.measure([point]) for point in self.points]]
+        if self.key.figure == ERASES and self._whole[COUNT]:
+            rankings.append([point.contents[PROGRAMS] / self._load.expect(point.contents) for point in self.points])
+        return [values for values in rankings if len(set(values)) > 1]
+
     def list_stretch_values(self, stretch_s: float) -> list[float]:
         """The figure in each stretch of that length that has one.
 
@@ -85,12 +93,17 @@ class CostSeries:
         )
         return [self.measure(points) for _index, points in stretches]
 
+    def _is_sparse(self, points: Sequence[Point]) -> bool:
+        return sum(self._load.expect(point.contents) for point in points) < MIN_EXPECTED_COUNT
+
     def _join_sparse_points(self) -> list[Point]:
         groups: list[list[Point]] = [[]]
         for point in self.points:
-            if sum(self._load.expect(earlier.contents) for earlier in groups[-1]) >= MIN_EXPECTED_COUNT:
+            if not self._is_sparse(groups[-1]):
                 groups.append([])
             groups[-1].append(point)
+        if len(groups) > 1 and self._is_sparse(groups[-1]):
+            groups[-2:] = [groups[-2] + groups[-1]]
         return [
             Point((group[0].at_s + group[-1].at_s) / 2, join_bins(point.contents for point in group))
             for group in groups
@@ -134,11 +147,15 @@ def _fit_load(bins: Sequence[Bin]) -> LoadModel:
     """Fits the counts by least squares, with each bin weighted by its length. Neither part may be negative."""
     whole = join_bins(bins)
     mean_load, mean_rate = whole[REQUESTS] / whole[SECONDS], whole[COUNT] / whole[SECONDS]
+
+    # Erases are too rare to show how they depend on the load, so the writes that lead to them stand in.
+    name = PROGRAMS if whole.get(PROGRAMS) else COUNT
+    scale = whole[COUNT] / whole[name] if whole[name] else 0.0
     variance = covariance = 0.0
     for contents in bins:
         load_offset = contents[REQUESTS] / contents[SECONDS] - mean_load
         variance += contents[SECONDS] * load_offset**2
-        covariance += load_offset * (contents[COUNT] - mean_rate * contents[SECONDS])
+        covariance += load_offset * (scale * contents[name] - mean_rate * contents[SECONDS])
     if variance < 1e-9:
         return LoadModel(mean_rate)
 

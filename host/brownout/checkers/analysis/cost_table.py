@@ -28,6 +28,7 @@ LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY = "latency", "spread", "messa
 TIME, UPTIME = "time", "uptime"
 WRITTEN, RECEIVED = "written", "received"  # the updates that a board wrote, and those that it got from others
 COUNT, SECONDS, REQUESTS = "count", "seconds", "requests"  # the sums in a bin of messages or of erases
+PROGRAMS = "programs"  # a further sum in a bin of erases: the writes of pages that lead to them
 BYTES, READINGS, ITEMS = "bytes", "readings", "items"  # those in a bin of the journal or of memory
 STATE_KEY = f"{STATE_PREFIX}costs"
 
@@ -64,7 +65,7 @@ class Spending(NamedTuple):
 
 
 Item = tuple[str, str]  # its kind and its name
-Bin = dict[Any, float]  # three sums; for a time, how often each rounded value occurred
+Bin = dict[Any, float]  # sums; for a time, how often each rounded value occurred
 BinKey = tuple[SeriesKey, str, int]  # the series, the axis, and the bin's index
 
 
@@ -243,7 +244,7 @@ class _PieceGatherer:
 
         # A board that reopens its journal counts anew, and one that is cut off has little to write.
         if later.erases >= earlier.erases and not self._was_mostly_cut_off(later.board, earlier.at_ns, later.at_ns):
-            erases = {COUNT: later.erases - earlier.erases, **load}
+            erases = {COUNT: later.erases - earlier.erases, PROGRAMS: max(0, later.programs - earlier.programs), **load}
             self._add(SeriesKey(ERASES, later.board), middle_ns, uptime_s, erases)
         if later.sent >= earlier.sent and self._is_calm(earlier.at_ns, later.at_ns):
             self._add(SeriesKey(MESSAGES, later.board), middle_ns, uptime_s, {COUNT: later.sent - earlier.sent, **load})
@@ -261,7 +262,6 @@ class _PieceGatherer:
         counts = self._earlier_item_counts + Counter(
             kind for (kind, _name), used_ns in self._new_items.items() if used_ns <= reading.at_ns
         )
-        counts["entry"] = min(MAX_ITEMS["entry"], self._count_requests_until(reading.at_ns))
         item_count = sum(ITEM_SIZES[kind] * count for kind, count in counts.items())
         for figure, size_bytes in ((JOURNAL, reading.journal_bytes), (MEMORY, reading.memory_bytes)):
             if size_bytes:
@@ -270,14 +270,14 @@ class _PieceGatherer:
 
 
 def _find_new_items(run: Run, used_items: frozenset[Item]) -> dict[Item, int]:
-    """The keys and clients that this piece uses for the first time -> when."""
+    """The items that this piece uses for the first time -> when. Each request to the log stands for one entry."""
+    uses = [(request.planned_ns, "entry", str(request.planned_ns)) for request in run.waits[LOG].requests]
+    for operation in run.history.operations:
+        uses += [(operation.invoked_ns, "client", str(operation.client)), (operation.invoked_ns, "key", operation.key)]
     counts = Counter(kind for kind, _name in used_items)
     new_items: dict[Item, int] = {}
-    for operation in sorted(run.history.operations, key=lambda operation: operation.invoked_ns):
-        if not run.piece.has(operation.invoked_ns):
-            continue
-        for kind, name in (("client", str(operation.client)), ("key", operation.key)):
-            if counts[kind] < MAX_ITEMS[kind] and (kind, name) not in used_items and (kind, name) not in new_items:
-                new_items[kind, name] = operation.invoked_ns
-                counts[kind] += 1
+    for at_ns, kind, name in sorted(use for use in uses if run.piece.has(use[0])):
+        if counts[kind] < MAX_ITEMS[kind] and (kind, name) not in used_items and (kind, name) not in new_items:
+            new_items[kind, name] = at_ns
+            counts[kind] += 1
     return new_items

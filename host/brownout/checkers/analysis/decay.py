@@ -64,9 +64,9 @@ def find_decays(all_series: Sequence[CostSeries], is_simulated: bool, max_chance
 
 def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
     points, count = series.points, len(series.points)
-    values = [series.measure([point]) for point in points]
+    rankings = series.list_rankings()
     beginnings = {0, *EARLY_BEGINNINGS, *(round(share * count) for share in BEGINNING_SHARES), count - MIN_GROUP_SIZE}
-    for beginning in sorted(beginnings) if len(set(values)) > 1 else ():
+    for beginning in sorted(beginnings) if rankings else ():
         before_count = beginning or max(MIN_GROUP_SIZE, count // 5)
         after_count = max(MIN_GROUP_SIZE, (count - beginning) // 4)
         if before_count < MIN_GROUP_SIZE or before_count + after_count > count:
@@ -79,7 +79,7 @@ def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
             continue
         shapes = [[max(0, index - beginning + 1) for index in range(count)]]
         shapes += [[int(index >= beginning) for index in range(count)]] if beginning else []
-        score = max(score_association(shape, values, are_in_order=True) for shape in shapes)
+        score = max(score_association(shape, values, are_in_order=True) for shape in shapes for values in rankings)
         yield Decay(series, before, after, score, _measure_late_rise(series, before, points[beginning:]))
 
 
@@ -116,7 +116,7 @@ def _choose_boards(decays: Sequence[Decay], all_series: Sequence[CostSeries]) ->
 
     clearest = {decay.series.key.board: decay for decay in sorted(decays, key=weigh)}
     if (common := clearest.pop("", None)) is not None:
-        # Long uptimes come from few boards, and one board can move the median of all. So each board's part is looked at.
+        # Long uptimes come from few boards, and one board can move the median of all. So each board must show it.
         own_series = [series for series in all_series if _is_part_of(series, common.series)]
         parts = [part for series in own_series if (part := _find_part(common, series))]
         if 2 * len(parts) > len(own_series) or not (parts or clearest):
@@ -134,6 +134,6 @@ def _find_part(common: Decay, series: CostSeries) -> Decay | None:
     before = [point for point in series.points if point.at_s <= common.before[-1].at_s]
     after = [point for point in series.points if point.at_s >= common.after[0].at_s]
     earlier, later = common.values
-    if not before or not after or series.measure(after) - series.measure(before) < (later - earlier) / 2:
+    if min(len(before), len(after)) < 2 or series.measure(after) - series.measure(before) < (later - earlier) / 2:
         return None
     return common._replace(series=series, before=before, after=after)

@@ -10,7 +10,7 @@ import math
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from .compare_nights import FAULTS, STRETCHES, find_sample_key
+from .compare_nights import FAULTS, HIGH_ALONE, STRETCHES, find_sample_key
 from .kind_metrics import list_kind_metrics
 from .own_metrics import HIGHER
 
@@ -20,7 +20,7 @@ LOOKS_WORSE, TOO_FEW, NOT_MEASURED = "looks worse", "too few", "not measured"  #
 NEGLIGIBLE_CHANGES = {"_ms": 5.0, "_per_s": 0.5, "_per_hour": 30.0, "_bytes": 256.0}
 MIN_MAIN_SHARE = 0.5  # a figure is a main one if at least this share of the faults of its kind has it
 ENOUGH_SAMPLES = 12  # about so many on each side give an interval
-MIN_GROWTH, MAX_GROWTH = 2.0, 100.0
+MIN_GROWTH, MAX_GROWTH, GROWTH_RESERVE = 2.0, 100.0, 2.0
 
 
 class Doubt(NamedTuple):
@@ -72,7 +72,7 @@ def _find_doubt(document: Mapping[str, Any], row: Mapping[str, Any], above_perce
     if row["shift"] > find_allowed_change(row, above_percent):
         return Doubt(row, LOOKS_WORSE, _estimate_growth(row, count, row["shift"]))
     doubling = find_allowed_change(row, max(100.0, above_percent))
-    if is_main and (row["high"] is None or row["high"] >= doubling):
+    if is_main and (row[HIGH_ALONE] is None or row[HIGH_ALONE] >= doubling):
         return Doubt(row, TOO_FEW, _estimate_growth(row, count, doubling - row["shift"]))
     return None
 
@@ -97,8 +97,8 @@ def _does_own_metric_look_worse(document: Mapping[str, Any], row: Mapping[str, A
 
 
 def _estimate_growth(row: Mapping[str, Any], count: int, room: float) -> float:
-    """By how much the samples must grow until half of the interval fits into `room`. It narrows with their root."""
+    """By how much the samples must grow until the shift's margin fits into `room`. It narrows with their root."""
     growth = ENOUGH_SAMPLES / count
-    if row["low"] is not None and row["high"] is not None:
-        growth = ((row["high"] - row["low"]) / 2 / room) ** 2 if room > 0 else math.inf
-    return min(MAX_GROWTH, max(MIN_GROWTH, 1.5 * growth))
+    if row[HIGH_ALONE] is not None:
+        growth = ((row[HIGH_ALONE] - row["shift"]) / room) ** 2 if room > 0 else math.inf
+    return min(MAX_GROWTH, max(MIN_GROWTH, GROWTH_RESERVE * growth))

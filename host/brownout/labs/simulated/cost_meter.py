@@ -60,6 +60,7 @@ class CostMeter:
                 board.node.boot,
                 board.uptime_ns // 1_000_000,
                 sent=board.sent_count,
+                programs=board.flash.program_count,
                 erases=board.flash.erase_count,
                 journal_bytes=board.journal._live,
                 journal_capacity=board.journal._capacity,

@@ -1,0 +1,164 @@
+"""A night names the costs that decay and no others, and what it says the boards have spent is what they have."""
+
+import re
+from random import Random
+
+import pytest
+from brownout.checkers import check_history
+from brownout.checkers.analysis.cost_series import list_cost_series
+from brownout.checkers.analysis.cost_table import COUNT, REQUESTS, SECONDS, TIME, CostTable, SeriesKey, list_bin_edges_s
+from brownout.checkers.analysis.costs import measure_costs
+from brownout.checkers.analysis.decay import find_decays as find_series_decays
+from brownout.checkers.analysis.run import Run
+from brownout.labs.simulated import cost_meter
+from brownout.labs.simulated.runs import simulate
+from brownout.labs.simulated.testbed import SimTestbed
+from brownout.output.live.state import LiveState
+from brownout.output.live.terminal import _render_heading
+from brownout.output.report.cost_text import describe_spending, list_decay_remarks
+from cli_runner import run_brownout
+from drawn_decays import Decay, draw_decay, find_decays, is_named, plan_soak, simulate_night
+from long_campaigns import look_out, record_run
+from patched_firmware import copy_and_patch_firmware
+from sim_runner import SIM_RIG
+
+LEAK = ("core/node.py", "        self.now_ms = now_ms\n        for protocol in", """        self.now_ms = now_ms
+        if self.board == 2:
+            self.trail = getattr(self, "trail", b"") + b"leak"
+        for protocol in""")  # fmt: skip
+QUIET_NIGHT = '[campaign]\nname = "quiet"\nduration_s = 130\nvoters = 3\n[workload]\noperations_per_s = 1\n'
+
+
+def draw_message_table(seed, duration_s, rise):
+    """One board's messages, under a load that changes. rise(share of the night) multiplies what they cost."""
+    random, edges_s = Random(seed), list_bin_edges_s(duration_s)
+    bins = {}
+    for index, (from_s, until_s) in enumerate(zip(edges_s, edges_s[1:], strict=False)):
+        if until_s <= duration_s:
+            seconds, share = until_s - from_s, from_s / duration_s
+            requests = seconds * random.choice((1, 1, 8)) * (1 + 2 * share)  # the load itself triples
+            count = (6 * seconds + 4 * requests) * rise(share) * random.lognormvariate(0, 0.15)
+            bins[SeriesKey("messages", "b1"), TIME, index] = {COUNT: count, SECONDS: seconds, REQUESTS: requests}
+    return CostTable(edges_s, bins)
+
+
+@pytest.mark.parametrize("duration_s", [300, 8 * 3600])
+@pytest.mark.parametrize(
+    ("rise", "is_decay"),
+    [
+        pytest.param(lambda share: 1, False, id="only the load grows"),
+        pytest.param(lambda share: 3 if 0.4 < share < 0.6 else 1, False, id="a rise that passes"),
+        pytest.param(lambda share: 2 - share, False, id="a fall"),
+        pytest.param(lambda share: 2.5 if share > 0.8 else 1, True, id="a late step"),
+    ],
+)
+def test_rate_decays_only_if_it_ends_higher_at_the_same_load(duration_s, rise, is_decay):
+    tables = (draw_message_table(seed, duration_s, rise) for seed in range(4))
+    assert [bool(find_series_decays(list_cost_series(table), True)) for table in tables] == [is_decay] * 4
+
+
+@pytest.mark.rest
+def test_leak_is_named_with_its_board_its_sizes_and_the_time_until_the_journal_is_full():
+    decay = Decay("journal", "b2", False, begins_s=40, doubles_s=70)
+    costs = measure_costs(Run(simulate_night(plan_soak(1, 150), decay)))
+    (found,) = costs["decays"]
+    assert (found["figure"], found["board"]) == ("journal", "b2")
+
+    # The leak adds 100 bytes a second to a journal of 53,248, which holds about 2,700 of its own.
+    assert found["after"] == pytest.approx(2700 + 100 * (found["after_s"] - 40), rel=0.08)
+    assert found["limit_in_s"] == pytest.approx((53_248 - 2700) / 100 + 40 - 150, rel=0.1)
+    (remark,) = list_decay_remarks(costs["decays"])
+    assert re.fullmatch(r"The journal on b2 grew from .* KiB .*; at this rate the journal would be full in .*", remark)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_nineteen_of_twenty_decays_that_double_a_figure_are_named():
+    nights = [plan_soak(seed, 300) for seed in range(60)]
+    decays = [draw_decay(night.seed, night) for night in nights]
+    missed = [
+        decay for night, decay in zip(nights, decays, strict=True) if not is_named(decay, find_decays(night, decay))
+    ]
+    assert len(missed) <= 3, missed
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(("duration_s", "count"), [(300, 40), (1800, 4)])
+def test_at_most_one_sound_night_in_twenty_has_a_decay(duration_s, count):
+    found = [decays for seed in range(100, 100 + count) if (decays := find_decays(plan_soak(seed, duration_s)))]
+    assert len(found) <= count // 20, found
+
+
+@pytest.mark.rest
+def test_spending_is_that_of_the_boards_and_measuring_changes_nothing(monkeypatch):
+    night, testbeds, erases = plan_soak(2, 90), [], {}
+
+    class CountingTestbed(SimTestbed):
+        def __enter__(self):
+            super().__enter__()
+            testbeds.append(self)
+            for sign, at_ns in ((-1, self.now_ns()), (1, self.now_ns() + 90 * 10**9)):
+                self.engine.call_at(at_ns, self.count_erases, sign)
+            return self
+
+        def count_erases(self, sign):
+            for name, board in self.world.boards.items():
+                erases[name] = erases.get(name, 0) + sign * board.flash.erase_count
+
+    measured = simulate(night, SIM_RIG, checked=False, examined=False, make_testbed=CountingTestbed)
+    costs = measure_costs(Run(measured.history))
+    spent, journals = costs["spent"], [board.journal for board in testbeds[0].world.boards.values()]
+    assert spent["erases_per_hour"]["value"] == pytest.approx(max(erases.values()) * 40, rel=0.01)
+    assert spent["flash_life_days"]["value"] == pytest.approx(32 * 100_000 / (max(erases.values()) * 40) / 24, rel=0.01)
+    fullest = max(journal._live / journal._capacity for journal in journals)
+    assert spent["journal_fill_share"]["value"] == pytest.approx(fullest, rel=0.15)
+    assert spent["least_free_memory_bytes"] is None and describe_spending(costs).endswith("not measure free memory")
+
+    monkeypatch.setattr(cost_meter.CostMeter, "start", lambda _meter: None)
+    assert simulate(night, SIM_RIG, checked=False, examined=False).trace_hash == measured.trace_hash
+
+
+def test_readings_of_a_night_are_bounded():
+    class Engine:
+        now_ns, calls = 0, []
+
+        def call_at(self, *call):
+            self.calls.append(call)
+
+    class Meter(cost_meter.CostMeter):
+        reading_count = 0
+
+        def _read_boards(self):
+            self.reading_count += len(self._boards)
+
+    engine = Engine()
+    meter = Meter(engine, [type("Board", (), {"name": name}) for name in "abcde"], 8 * 3600, True)
+    meter.start()
+    while engine.calls:
+        engine.now_ns, function, step = engine.calls.pop()
+        function(step)
+    assert 0.9 * cost_meter.MAX_READINGS < meter.reading_count < 1.05 * cost_meter.MAX_READINGS
+
+
+@pytest.mark.rest
+def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp_path):
+    folder = record_run(QUIET_NIGHT, 1, tmp_path, firmware=copy_and_patch_firmware(tmp_path / "leaky", *LEAK))
+    printed = run_brownout("check", str(folder), folder=tmp_path, code=0).stdout
+    assert re.search(
+        r"^remark +The memory in use on b2 grew from [^\n]*\nspent +journal at most", printed, re.MULTILINE
+    )
+    run_brownout("report", str(folder), folder=tmp_path, code=0)
+    first_screen = (folder / "report.html").read_text().partition("<h2")[0]
+    assert "The memory in use on b2 grew" in first_screen and "flash erases an hour" in first_screen
+
+    (news,) = [entry for entry in look_out(folder) if entry["type"] == "decay"]
+    state = LiveState(folder.name)
+    state.on_news(news)
+    assert news["at_s"] < 128 and "The memory in use on b2 grew" in _render_heading(state).plain
+
+
+@pytest.mark.long
+def test_sound_night_gets_no_remark_and_keeps_its_verdict():
+    verdict = check_history(simulate(plan_soak(3, 300), SIM_RIG, checked=False).history)
+    assert verdict["verdict"] == "valid" and verdict["metrics"]["costs"]["decays"] == []
