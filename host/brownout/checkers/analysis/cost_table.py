@@ -172,10 +172,8 @@ class _PieceGatherer:
         for class_name, waits in self._run.waits.items():
             for request in waits.planned_between(self._run.piece.from_ns, self._run.piece.until_ns):
                 if request.tries and self._is_calm(request.planned_ns, request.planned_ns):
-                    asked = SeriesKey(LATENCY, request.tries[0][1], class_name)
-                    self._add_time(
-                        [asked, SeriesKey(LATENCY, detail=request.name)], request.planned_ns, request.latency
-                    )
+                    keys = [SeriesKey(LATENCY, request.tries[0][1], detail) for detail in (class_name, request.name)]
+                    self._add_time(keys, request.planned_ns, request.latency)
 
     def _add_spreads(self) -> None:
         run, store = self._run, self._run.store

@@ -98,7 +98,7 @@ def _does_own_metric_look_worse(document: Mapping[str, Any], row: Mapping[str, A
 
 def _estimate_growth(row: Mapping[str, Any], count: int, room: float) -> float:
     """By how much the samples must grow until the shift's margin fits into `room`. It narrows with their root."""
-    growth = ENOUGH_SAMPLES / count
-    if row[HIGH_ALONE] is not None:
+    growth = 2 * ENOUGH_SAMPLES / count  # the margin of a few samples is that of their extremes, and says little
+    if row[HIGH_ALONE] is not None and count >= ENOUGH_SAMPLES:
         growth = ((row[HIGH_ALONE] - row["shift"]) / room) ** 2 if room > 0 else math.inf
     return min(MAX_GROWTH, max(MIN_GROWTH, GROWTH_RESERVE * growth))

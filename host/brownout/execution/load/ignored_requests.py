@@ -7,19 +7,29 @@ board first. This adds no load. It must not know about faults, and must not draw
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from ...history.types import Operation
+from ...protocols.registry import custom_protocols
 
 MIN_ELAPSED_S = 60.0  # in a shorter run, the closing examination soon asks every board for every kind
 
 
 class IgnoredRequests:
-    """Shared by all clients of a run."""
+    """Shared by all clients of a run.
 
-    def __init__(self) -> None:
+    Only the built-in protocols promise that every board serves every kind. In a user's code, a follower may rightly
+    ignore writes, and asking it again would only make clients wait.
+    """
+
+    def __init__(self, protocols: Sequence[str]) -> None:
+        self._is_active = not custom_protocols(protocols)
         # (operation, board) -> whether the board has served anything since it ignored such a request.
         self._has_served_since: dict[tuple[str, str], bool] = {}
 
     def note_end(self, operation: Operation) -> None:
+        if not self._is_active:
+            return
         first_board = operation.tried[0] if operation.tried else operation.board
         if operation.answered != first_board and (operation.status == "timeout" or len(operation.tried) > 1):
             self._has_served_since[operation.operation, first_board] = False

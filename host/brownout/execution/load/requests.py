@@ -90,7 +90,7 @@ class RequestLoop:
         self.attempt_timeout_s = attempt_timeout_s
         self.task = ClientTask(clock, self._signal_if_drained)
         self.silent_boards = SilentBoards(attempt_timeout_s)
-        self.ignored_requests = IgnoredRequests()
+        self.ignored_requests = IgnoredRequests(self.protocols)
         self.operation_spec = cache(lambda name: operation_definition(plan.model, name, self.protocols))
         self.connection: BrokerConnection | None = None
         self.operations: list[Operation] = []  # in order of invocation; owned by the task until `drain` returns

@@ -23,6 +23,7 @@ from ...history.verdict import LEFT_STEPS_KEY, OutageRow, VerdictDocument
 from ...util.renamed_metrics import current_metric_name
 from ..story import Story, read_story
 from . import convergence, evidence
+from .cost_text import describe_spending, list_decay_remarks
 from .mishaps import describe_judged_share, mishap_table
 from .page import MAX_EVIDENCE_ROWS
 from .time_format import format_back_after
@@ -173,6 +174,9 @@ def _render_markdown(run_folder: Path, verdict: VerdictDocument, analysis: dict[
     parts = [f"# {_markdown_cell(run_folder.resolve().name)}: {verdict['verdict']}"]
     if (story := read_story(verdict, run_folder)) is not None:
         parts += _markdown_story(story)
+    if costs := verdict["metrics"].get("costs"):
+        parts += map(_markdown_cell, list_decay_remarks(costs["decays"]))
+        parts += [f"Spent: {_markdown_cell(spent_text)}."] if (spent_text := describe_spending(costs)) else []
     if judged_text := describe_judged_share(verdict):
         parts.append(f"Judged: {_markdown_cell(judged_text)}.")
     failed_checks = [check for check in verdict["checks"] if check["verdict"] != "valid"]

@@ -82,9 +82,9 @@ def test_unchanged_hours_pass():
 
 
 def test_short_nights_say_how_long_they_would_have_to_be_and_that_is_enough():
-    result = judge_pair(1, 300)
+    result = judge_pair(2, 300)
     minutes = int(re.search(r"nights of about (\d+) minutes would tell", result.line)[1])
-    assert result.exit_code == 3 and judge_pair(1, 60 * minutes).exit_code == 0
+    assert result.exit_code == 3 and judge_pair(2, 60 * minutes).exit_code == 0
 
 
 @pytest.mark.parametrize(
