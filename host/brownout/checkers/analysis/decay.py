@@ -77,8 +77,12 @@ def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
         before, after = points[first:before_count], points[-after_count:]
         if not _is_large(series, before, after, min_rise):
             continue
-        shapes = [[max(0, index - beginning + 1) for index in range(count)]]
-        shapes += [[int(index >= beginning) for index in range(count)]] if beginning else []
+
+        # A leak that is there from the start may become large only once the stores have filled.
+        shapes = [list(range(count))]
+        if beginning:
+            shapes.append([max(0, index - beginning + 1) for index in range(count)])
+            shapes.append([int(index >= beginning) for index in range(count)])
         score = max(score_association(shape, values, are_in_order=True) for shape in shapes for values in rankings)
         yield Decay(series, before, after, score, _measure_late_rise(series, before, points[beginning:]))
 
