@@ -28,7 +28,7 @@ from .endings import Draft, iter_drafts
 from .narration import Narrator
 from .recording import Recording
 from .shrinker import shrink_steps
-from .trials import BrokenRule, Failure, StepTrials
+from .trials import BrokenRule, Failure, StepTrials, comes_after_steps
 from .without_steps import find_enough_faults, list_last_changes
 
 # Work is counted in calls of the simulator, so that every machine tells the same story. A second has about 15,000.
@@ -98,7 +98,10 @@ def _shrink_failure(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name
     trials = StepTrials(rig, BrokenRule.of(check), FIRST_TRIAL_CALLS, absences=recording.measure_absences())
     drafts = iter_drafts(recording, check)
     if plan.steps:  # the story is that of the campaign's own steps
-        own_steps = next(filter(None, (tell_steps(draft, trials, {}) for draft in drafts)), None)
+        # A check may also object to a run that stops after its steps. The story has to go on as far as the run did.
+        is_late = comes_after_steps(check, recording.run.history)
+        ordered = sorted(drafts, key=lambda draft: draft.needs_ending != is_late)
+        own_steps = next(filter(None, (tell_steps(draft, trials, {}) for draft in ordered)), None)
         return {} if own_steps is None else {"shrunk": own_steps}
 
     smallest: Campaign | None = None

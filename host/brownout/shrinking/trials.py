@@ -80,10 +80,15 @@ class Failure(NamedTuple):
 
     @property
     def comes_after_steps(self) -> bool:
-        """Whether the check dates it to the time in which the boards ran freely."""
-        manifest = self.history.manifest
-        at_s = TimeConverter(self.history).convert_times(self.check.first or {}).get("at_s")
-        return at_s is not None and manifest["began_ns"] + at_s * 1e9 > manifest["steps"]["released_ns"]
+        return comes_after_steps(self.check, self.history)
+
+
+def comes_after_steps(check: Check, history: History) -> bool:
+    """Whether the check dates its violation to the time in which the boards ran freely."""
+    manifest = history.manifest
+    at_s = TimeConverter(history).convert_times(check.first or {}).get("at_s")
+    released_ns = manifest.get("steps", {}).get("released_ns")
+    return at_s is not None and released_ns is not None and manifest["began_ns"] + at_s * 1e9 > released_ns
 
 
 class TrialSession(RunSession):
