@@ -21,8 +21,6 @@ from .slow_cases import MAX_FAULTS_IN_ORDER
 
 FAULTS, STRETCHES = "faults", "stretches"  # the keys under which a row has its samples
 MAY_BE_LONGER = "may_be_much_longer"  # the key of a median that unfinished cases could raise by much
-# A pass needs every figure to pass, so more figures do not make a false pass likelier. Each may have its own bound.
-HIGH_ALONE, CONFIDENCE_ALONE = "high_alone", 0.98
 # A night that has one of these must also have it between its faults, or it has left a main figure unmeasured.
 MAIN_STRETCH_METRICS = ("spread_ms",)
 
@@ -98,12 +96,10 @@ def _join_samples(trials: Sequence[Trial], metric: str) -> list[Duration]:
 def _compare_samples(key: str, old: Sequence[Duration], new: Sequence[Duration], confidence: float) -> dict[str, Any]:
     entries: dict[str, Any] = {key: {"before": _summarise(old), "after": _summarise(new)}, "chance": None}
     if not old or not new:
-        return entries | dict.fromkeys(("shift", "low", "high", HIGH_ALONE))
-    old_values, new_values = [sample.ms for sample in old], [sample.ms for sample in new]
-    shift = estimate_shift(old_values, new_values, confidence)
+        return entries | dict.fromkeys(("shift", "low", "high"))
+    shift = estimate_shift([sample.ms for sample in old], [sample.ms for sample in new], confidence)
     return entries | {
         **dict(zip(("shift", "low", "high"), map(round_significant, shift), strict=True)),
-        HIGH_ALONE: round_significant(estimate_shift(old_values, new_values, CONFIDENCE_ALONE).high),
         "moved": shift.low > 0 or shift.high < 0,
     }
 

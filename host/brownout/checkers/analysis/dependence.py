@@ -70,6 +70,16 @@ def estimate_shift(before: Sequence[float], after: Sequence[float], confidence: 
     return Shift(estimate, differences[index], differences[-1 - index])
 
 
+def estimate_chance_of_lead(lower: Sequence[float], higher: Sequence[float]) -> float:
+    """How often chance puts one sample so far ahead of another at any one value (Smirnov's one-sided test).
+
+    It sees more than a test of ranks if the values gather at a few levels. It takes them to be independent.
+    """
+    first, second = sorted(lower), sorted(higher)
+    lead = max(bisect_right(first, value) / len(first) - bisect_right(second, value) / len(second) for value in first)
+    return math.exp(-2 * max(0.0, lead) ** 2 * len(first) * len(second) / (len(first) + len(second)))
+
+
 def _estimate_margin(first: Sequence[float], second: Sequence[float], normal_quantile: float) -> float:
     """How far the share of pairs in which `second` is greater can stray, if both series had the same distribution.
 

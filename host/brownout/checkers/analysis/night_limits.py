@@ -1,16 +1,16 @@
 """Holds each figure of two nights against the limit of `--fail-above`: it is no worse, worse, or cannot be told.
 
-Some figures can never be told exactly, however sound the firmware is. So one that cannot be told stands in the way of a
-pass only if it looks worse than the limit, or if it is a main figure and might even have doubled.
+Some figures scatter so much that even an hour cannot tell a fifth, however sound the firmware is. So one that cannot be
+told stands in the way of a pass only if it looks worse than the limit, or if it is a main figure and might have doubled.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from .compare_nights import FAULTS, HIGH_ALONE, STRETCHES, find_sample_key
+from .compare_nights import FAULTS, STRETCHES, find_sample_key
+from .dependence import Shift, estimate_chance_of_lead, estimate_shift
 from .kind_metrics import list_kind_metrics
 from .own_metrics import HIGHER
 
@@ -20,7 +20,10 @@ LOOKS_WORSE, TOO_FEW, NOT_MEASURED = "looks worse", "too few", "not measured"  #
 NEGLIGIBLE_CHANGES = {"_ms": 5.0, "_per_s": 0.5, "_per_hour": 30.0, "_bytes": 256.0}
 MIN_MAIN_SHARE = 0.5  # a figure is a main one if at least this share of the faults of its kind has it
 ENOUGH_SAMPLES = 12  # about so many on each side give an interval
-MIN_GROWTH, MAX_GROWTH, GROWTH_RESERVE = 2.0, 100.0, 2.0
+# A pass needs every figure to pass, so more figures do not make a false pass likelier, and each is tested by itself.
+CONFIDENCE_ALONE, MAX_CHANCE_OF_LEAD = 0.98, 0.002
+STRIKING_PERCENT = 50.0  # a rise beyond this and the limit looks worse even if chance could explain it
+MIN_GROWTH, MAX_GROWTH, GROWTH_RESERVE = 2.0, 50.0, 2.0
 
 
 class Doubt(NamedTuple):
@@ -68,13 +71,41 @@ def _find_doubt(document: Mapping[str, Any], row: Mapping[str, Any], above_perce
             return None
         return Doubt(row, NOT_MEASURED) if key == STRETCHES else Doubt(row, TOO_FEW, ENOUGH_SAMPLES)
 
+    # The margin of a few samples is that of their extremes, so it does not say how many more are needed.
     count = min(before["count"], after["count"])
-    if row["shift"] > find_allowed_change(row, above_percent):
-        return Doubt(row, LOOKS_WORSE, _estimate_growth(row, count, row["shift"]))
-    doubling = find_allowed_change(row, max(100.0, above_percent))
-    if is_main and (row[HIGH_ALONE] is None or row[HIGH_ALONE] >= doubling):
-        return Doubt(row, TOO_FEW, _estimate_growth(row, count, doubling - row["shift"]))
-    return None
+    growth = 2 * ENOUGH_SAMPLES / count if count < ENOUGH_SAMPLES else MIN_GROWTH
+    if _looks_worse(row, above_percent, count):
+        return Doubt(row, LOOKS_WORSE, GROWTH_RESERVE * growth)
+    doubled = _raise_values(row, max(100.0, above_percent))
+    excess = estimate_shift(doubled, after["values"], CONFIDENCE_ALONE)
+    if not is_main or excess.high < 0 or estimate_chance_of_lead(after["values"], doubled) <= MAX_CHANCE_OF_LEAD:
+        return None
+
+    # An interval narrows with the root of the number of samples.
+    if count >= ENOUGH_SAMPLES and excess.estimate < 0:
+        growth = min(MAX_GROWTH, ((excess.high - excess.estimate) / excess.estimate) ** 2)
+    return Doubt(row, TOO_FEW, GROWTH_RESERVE * growth)
+
+
+def _raise_values(row: Mapping[str, Any], percent: float) -> list[float]:
+    """The first night's samples, as they would be if each were worse by so much, and by more than a trifle."""
+    negligible_change = find_negligible_change(row["metric"])
+    values = row[find_sample_key(row)]["before"]["values"]
+    return [value + max(percent / 100 * value, negligible_change) for value in values]
+
+
+def _looks_worse(row: Mapping[str, Any], above_percent: float, count: int) -> bool:
+    """Whether the figure has risen beyond the limit, unless many samples show that such a rise is common scatter."""
+
+    def measure_excess(values: Sequence[float]) -> Shift:
+        return estimate_shift(values, row[find_sample_key(row)]["after"]["values"], CONFIDENCE_ALONE)
+
+    if measure_excess(_raise_values(row, above_percent)).estimate <= 0:
+        return False
+    is_striking = measure_excess(_raise_values(row, max(above_percent, STRIKING_PERCENT))).estimate > 0
+    return (
+        is_striking or count < ENOUGH_SAMPLES or measure_excess(row[find_sample_key(row)]["before"]["values"]).low > 0
+    )
 
 
 def _is_main(document: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
@@ -94,11 +125,3 @@ def _does_own_metric_look_worse(document: Mapping[str, Any], row: Mapping[str, A
         return False
     worsening = -row["shift"] if row["better"] == HIGHER else row["shift"]
     return bool(worsening > above_percent / 100 * abs(row["before"]["median"]))
-
-
-def _estimate_growth(row: Mapping[str, Any], count: int, room: float) -> float:
-    """By how much the samples must grow until the shift's margin fits into `room`. It narrows with their root."""
-    growth = 2 * ENOUGH_SAMPLES / count  # the margin of a few samples is that of their extremes, and says little
-    if row[HIGH_ALONE] is not None and count >= ENOUGH_SAMPLES:
-        growth = ((row[HIGH_ALONE] - row["shift"]) / room) ** 2 if room > 0 else math.inf
-    return min(MAX_GROWTH, max(MIN_GROWTH, GROWTH_RESERVE * growth))
