@@ -72,8 +72,8 @@ def _describe_rigs(first: Setup, second: Setup) -> str:
     for key in ("rung", "rig"):
         if detail := _contrast(first.manifest.get(key), second.manifest.get(key)):
             return detail
-    tables = [{name: setup.plan.get(name) for name in RIG_TABLES} for setup in (first, second)]
-    return _contrast_tables(*tables, prefix="their ")
+    first_tables, second_tables = ({name: setup.plan.get(name) for name in RIG_TABLES} for setup in (first, second))
+    return _contrast_tables(first_tables, second_tables, "their ")
 
 
 def _describe_boards(first: Setup, second: Setup) -> str:
@@ -135,11 +135,11 @@ def _describe_firmware(first: Setup, second: Setup) -> str:
     if not details[0] and first.manifest.get("rung") == second.manifest.get("rung"):
         details.append(_contrast(*(f"files {firmware_digests(setup.manifest)}" for setup in (first, second))))
     details.append(_contrast_tables(first.plan.get("timing", {}), second.plan.get("timing", {}), "timing."))
-    options = [
+    first_options, second_options = [
         {f"{protocol}.{name}": value for protocol, table in tables.items() for name, value in table.items()}
         for tables in (first.plan.get("options", {}), second.plan.get("options", {}))
     ]
-    details.append(_contrast_tables(*options, prefix="protocol."))
+    details.append(_contrast_tables(first_options, second_options, "protocol."))
     first_sources, second_sources = first.plan.get("sources", {}), second.plan.get("sources", {})
     details += [f"{name} is edited" for name, text in first_sources.items() if second_sources.get(name, text) != text]
     details += [f"[{name}]" for name in ("program", "server") if first.plan.get(name) != second.plan.get(name)]

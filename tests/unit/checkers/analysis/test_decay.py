@@ -1,6 +1,7 @@
 """A night names the costs that decay and no others, and what it says the boards have spent is what they have."""
 
 import re
+import subprocess
 from random import Random
 
 import pytest
@@ -10,6 +11,7 @@ from brownout.checkers.analysis.cost_table import COUNT, REQUESTS, SECONDS, TIME
 from brownout.checkers.analysis.costs import measure_costs
 from brownout.checkers.analysis.decay import find_decays as find_series_decays
 from brownout.checkers.analysis.run import Run
+from brownout.history.folder import load_history
 from brownout.labs.simulated import cost_meter
 from brownout.labs.simulated.runs import simulate
 from brownout.labs.simulated.testbed import SimTestbed
@@ -117,6 +119,26 @@ def test_spending_is_that_of_the_boards_and_measuring_changes_nothing(monkeypatc
 
     monkeypatch.setattr(cost_meter.CostMeter, "start", lambda _meter: None)
     assert simulate(night, SIM_RIG, checked=False, examined=False).trace_hash == measured.trace_hash
+
+
+@pytest.mark.rest
+def test_spending_of_real_boards_adds_up_over_their_boots(root, tmp_path):
+    """The boards of this run report every two seconds, restart, and do not report their journals."""
+    subprocess.run(["tar", "-xzf", root / "tests/released/data/672187d/run-demo-1.tar.gz"], cwd=tmp_path, check=True)
+    run = Run(load_history(next(tmp_path.rglob("manifest.json")).parent))
+    reports = [event for event in run.of("metrics") if run.times.happened_ns(event) <= run.healed_ns]
+    spent = measure_costs(run)["spent"]
+    assert spent["least_free_memory_bytes"]["value"] == pytest.approx(min(e.fields["heap_free"] for e in reports), 1e-5)
+    assert spent["journal_fill_share"] is None
+
+    rates = []
+    for board in run.boards:
+        first, *later = sorted((event for event in reports if event.board == board), key=run.times.happened_ns)
+        erases_by_boot = {event.boot: event.fields["erases"] for event in later}
+        hours = (run.times.happened_ns(later[-1]) - run.times.happened_ns(first)) / 3600e9
+        rates.append((sum(erases_by_boot.values()) - first.fields["erases"]) / hours)
+    assert len({(event.board, event.boot) for event in reports}) > len(run.boards)
+    assert spent["erases_per_hour"]["value"] == pytest.approx(max(rates), rel=0.01)
 
 
 def test_readings_of_a_night_are_bounded():

@@ -326,6 +326,7 @@ TESTED_ELSEWHERE = {
     r"analysis\.divergence": "test_true_figures.py",
     r"metrics\.failover\.(?!commit_ms|takeover_ms)": "test_failover.py",
     r"metrics\.anomalies": "test_anomalies.py",
+    r"metrics\.costs": "test_decay.py",
     r"metrics\.rounds": "test_analysis.py",
 }
 
