@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 import pytest
-from brownout.history.types import NOTHING_TO_ACT_ON, History
+from brownout.history.finding_kinds import FindingKind
+from brownout.history.types import NOTHING_TO_ACT_ON, Check, History, Verdict
 from brownout.protocols.registry import PROTOCOLS, custom_protocols
 from ordinary_campaigns import HARD_SEEDS, SIM_KINDS, generate_campaign_text
 from sim_runner import parse_campaign_text, run_on_sim
@@ -13,6 +14,8 @@ from sim_runner import parse_campaign_text, run_on_sim
 CAMPAIGN_COUNT = 1000
 BATCH_SIZE = 250
 MAX_UNKNOWN_SHARE = 0.02
+SEED_THAT_LOSES_THE_STAKE = 353
+PROGRESS_CHECKS = ("examination", "liveness", "majority")
 
 
 def has_lost_half_of_the_stake(history: History) -> bool:
@@ -25,14 +28,23 @@ def has_lost_half_of_the_stake(history: History) -> bool:
     return lost_stake > 0 and 2 * lost_stake >= sum(last_stakes.values())
 
 
+def says_only_that_the_log_stopped(check: Check) -> bool:
+    if check.name == "recovery":
+        # The finding of a lost majority sets this metric. Any further finding is about something else.
+        return "recoverable_below_height" in check.metrics and check.finding_count == 1
+    return check.name in PROGRESS_CHECKS and {check.kind, *check.kinds} <= {FindingKind.LATE, FindingKind.REFUSAL}
+
+
 def find_unknown_seeds(seeds: range) -> list[int]:
     """Those that are unknown for another reason than a fault with nothing to act on. None may be invalid."""
     unknown_seeds = []
     for seed in seeds:
         run = run_on_sim(parse_campaign_text(generate_campaign_text(seed)), seed, traced=False)
-        if run.verdict == "invalid" and has_lost_half_of_the_stake(run.history):
+        violations = [check for check in run.found if check.verdict == "invalid"]
+        if violations and has_lost_half_of_the_stake(run.history):
+            assert [check.detail for check in violations if not says_only_that_the_log_stopped(check)] == [], seed
             continue
-        assert run.verdict != "invalid", (seed, [check.detail for check in run.found if check.verdict == "invalid"])
+        assert run.verdict != "invalid", (seed, [check.detail for check in violations])
         doubts = [check for check in run.found if check.verdict == "unknown"]
         if any(len(check.metrics.get(NOTHING_TO_ACT_ON, ())) < len(check.findings) for check in doubts):
             unknown_seeds.append(seed)
@@ -43,6 +55,29 @@ def test_campaigns_have_every_protocol_and_fault() -> None:
     text = "".join(map(generate_campaign_text, range(1, CAMPAIGN_COUNT + 1)))
     assert set(re.findall(r'kind = "(\w+)"', text)) == set(SIM_KINDS)
     assert all(f"'{name}'" in text for name in PROTOCOLS if not custom_protocols([name]))
+
+
+@pytest.mark.parametrize(
+    ("name", "kinds"),
+    [
+        ("agreement", [FindingKind.CONTRADICTION]),
+        ("durability", [FindingKind.LOST]),
+        ("gossip", [FindingKind.LATE]),
+        ("examination", [FindingKind.LATE, FindingKind.CONTRADICTION]),
+        ("recovery", [FindingKind.CONTRADICTION]),
+    ],
+)
+def test_lost_stake_excuses_no_other_violation(name: str, kinds: list[FindingKind]) -> None:
+    violation = Check(name, Verdict.INVALID, "", kind=kinds[0], kinds=kinds, finding_count=len(kinds))
+    assert not says_only_that_the_log_stopped(violation)
+
+
+@pytest.mark.rest
+def test_lost_stake_stops_the_log_and_breaks_nothing_else() -> None:
+    seed = SEED_THAT_LOSES_THE_STAKE
+    run = run_on_sim(parse_campaign_text(generate_campaign_text(seed)), seed, traced=False)
+    assert run.verdict == "invalid" and has_lost_half_of_the_stake(run.history)
+    assert all(says_only_that_the_log_stopped(check) for check in run.found if check.verdict == "invalid")
 
 
 @pytest.mark.long

@@ -189,3 +189,27 @@ def test_trouble_begins_no_earlier_than_the_last_quick_answer(machine, gateway):
         clock.sleep(2)
         gateway.check_speed()
         assert gateway.patience.in_trouble_since_ns is None, seed
+
+
+@on_machine
+def test_trouble_lasts_as_long_as_an_attempt_is_overdue(machine, gateway):
+    """Commands that began before the attempt passed its limit may still end quickly. That ends no trouble."""
+    clock, shared_patience = machine.clock, gateway.patience
+
+    def attempt(duration_s, limit_s):
+        shared_patience.attempt("a command", lambda: clock.sleep(duration_s), limit_s, lambda: True)
+
+    for seed in range(10):
+        random = Random(seed)
+        limit_s, overtime_s, quick_s = random.uniform(5, 30), random.uniform(2, 60), random.uniform(0.02, 0.9)
+        started_ns = clock.now_ns()
+        clock.start(partial(attempt, limit_s + overtime_s, limit_s), "is overdue")
+
+        # The quick command begins just before the other's limit, and ends just after it.
+        clock.sleep(limit_s - quick_s / 2)
+        attempt(quick_s, limit_s)
+        assert shared_patience.in_trouble_since_ns == started_ns, seed
+
+        clock.sleep(overtime_s)
+        attempt(quick_s, limit_s)
+        assert shared_patience.in_trouble_since_ns is None, seed
