@@ -29,7 +29,7 @@ EVENTS = (
 # An operation for operators: clients issue it only if a campaign names it (weight), and never retry it (again).
 OPERATIONS = ((192, "hand_over", {"value": None, "weight": 0, "again": False}),)
 OPTIONS = "patience_ms:3000:10:600000 hold_ms:10000:10:600000"
-# Metadata for the host's tools; class Protocol in host/brownout/subjects/protocols/registry.py explains each key.
+# Metadata for the host's tools; class ProtocolInfo in host/brownout/protocols/registry.py explains each key.
 ABOUT = {"told": "handed_over", "bounded": True, "refuses": True, "hasty": {"patience_ms": 300, "hold_ms": 1200}}
 
 _PASS = const(192)

@@ -27,7 +27,7 @@ MAX_LABEL_LENGTH = 18
 class ParsedTranscriptLine(NamedTuple):
     """kind: MESSAGE, CLIENT or OTHER. label: a short name to display.
     match_key: shared by the lines that sent and read a message; for a client, (client, request).
-    recipient: the board that a message is addressed to, if `match_key` does not include that.
+    to: the board that a message is addressed to, if `match_key` does not include that.
     """
 
     kind: str
