@@ -183,7 +183,9 @@ def _order_preserving_renames(
         candidates = chain(
             _unused_names(used_names), (lower + letter for letter in ascii_letters if lower + letter not in used_names)
         )
-        new_names = sorted(islice((name for name in candidates if lower < name < upper), len(names_between)))
+        # Both sources can offer the same name, and two fields must not get that.
+        fitting_names = dict.fromkeys(name for name in candidates if lower < name < upper)
+        new_names = sorted(islice(fitting_names, len(names_between)))
         if len(new_names) == len(names_between):
             renames.update(zip(names_between, new_names, strict=True))
     return renames

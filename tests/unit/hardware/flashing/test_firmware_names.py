@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from brownout.config.rig.boards import load_board_model
 from brownout.hardware.flashing import build
-from brownout.hardware.flashing.short_names import INTERNED_NAMES, shorten_names
+from brownout.hardware.flashing.short_names import INTERNED_NAMES, _order_preserving_renames, shorten_names
 from brownout.util import resources
 from brownout.util.interpreter import require_interpreter
 
@@ -254,3 +254,10 @@ def test_compiled_module_keeps_its_asserts(tmp_path):
         [require_interpreter().path, "-c", "import own"], cwd=tmp_path, capture_output=True, text=True
     )
     assert "AssertionError: the log went back" in result.stdout + result.stderr
+
+
+@pytest.mark.parametrize("count", range(1, 40))
+def test_fields_between_two_short_names_get_different_names(count):
+    names = [f"bad{number:02}" for number in range(count)]
+    renames = _order_preserving_renames(names, ["b", "bz"], set())
+    assert len(set(renames.values())) == len(renames) == count
