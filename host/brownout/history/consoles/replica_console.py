@@ -14,6 +14,8 @@ from .tracebacks import TracebackFinder
 
 BROWN_OUT, WATCHDOG = "brown-out", "watchdog"  # keys of systems.RESET_KINDS
 CONTEXT_LINES = 8  # of a native crash, before its message and after it
+# MicroPython on an ESP32 prints a dozen lines of advice before the line that names a crash.
+CRASH_PREFACE, PREFACE_LINES = "A fatal error occurred", 16
 MAX_RESETS = 1000  # a board in a boot loop reports one each second
 
 
@@ -26,11 +28,13 @@ class ReplicaConsole:
         self._recent_lines: deque[str] = deque(maxlen=CONTEXT_LINES)
         self._native_crash: Crash | None = None  # the latest, while further lines may belong to it
         self._lines_left = 0
+        self._preface_lines_left = 0  # within these, a line may still name the latest crash
         self.resets: deque[ConsoleReset] = deque(maxlen=MAX_RESETS)
 
     def on_boot(self) -> None:
         """Without a line that shows the start, the parser would take the next crash for a part of the last."""
         self._parser, self._lines_left = ConsoleParser(), 0
+        self._preface_lines_left = 0
         self._recent_lines.clear()
 
     def feed(self, line: str) -> None:
@@ -38,6 +42,7 @@ class ReplicaConsole:
         if self._native_crash is not None and self._lines_left:
             self._native_crash.trace += f"\n{line}"
             self._lines_left -= 1
+        has_named_crash = self._name_crash_after_preface(line)
         # The parser gives only the last line of a traceback, and leaves out one that soon follows another.
         if traceback := self._tracebacks.feed(line):
             self._crashes.append(Crash(self._board, self._now_ns(), *traceback))
@@ -45,6 +50,8 @@ class ReplicaConsole:
             if isinstance(finding, ResetReason) and finding.kind in (BROWN_OUT, WATCHDOG):
                 if finding.kind == BROWN_OUT or not finding.power_fits:  # some chips name a watchdog at each power-on
                     self.resets.append(ConsoleReset(self._board, self._now_ns(), finding.kind, line.strip()))
+            elif has_named_crash:
+                continue
             # A power cut in the middle of a boot loader's output also leaves addresses before a start.
             elif (
                 isinstance(finding, ConsoleCrash) and not traceback and not finding.message.startswith(MAY_HAVE_CRASHED)
@@ -52,4 +59,16 @@ class ReplicaConsole:
                 trace = "\n".join(self._recent_lines)
                 self._native_crash = Crash(self._board, self._now_ns(), finding.message, trace, is_native=True)
                 self._lines_left = CONTEXT_LINES
+                self._preface_lines_left = PREFACE_LINES if finding.message.startswith(CRASH_PREFACE) else 0
                 self._crashes.append(self._native_crash)
+
+    def _name_crash_after_preface(self, line: str) -> bool:
+        """If this line says what kind of crash a preface has announced, it replaces the preface."""
+        if self._native_crash is None or not self._preface_lines_left:
+            return False
+        self._preface_lines_left -= 1
+        if not any(isinstance(finding, ConsoleCrash) for finding in ConsoleParser().feed(line)):
+            return False
+        self._native_crash.error, self._native_crash.trace = line.strip(), "\n".join(self._recent_lines)
+        self._preface_lines_left, self._lines_left = 0, CONTEXT_LINES
+        return True
