@@ -17,7 +17,6 @@ UNSTEADY_MS = 50  # pause before rereading a flash whose reads were inconsistent
 MAINTAIN_TICKS = 8  # the journal is maintained at least this often, even if no tick is quiet
 _RETRY_DELAYS_MS = (50, 200, 800, 2000)  # pauses between attempts to write; each attempt uses up a page
 _MAX_RETRIES = const(4)
-_MAX_STEP_BYTES = const(2048)  # a step takes no further message once its effects are this large
 
 
 class Replica:
@@ -31,6 +30,7 @@ class Replica:
     """
 
     between_messages = None  # if set, it is called after each received message, and may add to `inbox`
+    max_step_bytes = 2048  # a step takes no further message once its effects are this large
 
     def begin(self, node, waited_ms):
         """waited_ms: how long the boot had to wait until the flash could be read."""
@@ -78,7 +78,7 @@ class Replica:
                 self.inbox = []
                 is_first = True
                 for source, data in inbox:
-                    if not is_first and node.count_pending_bytes() >= _MAX_STEP_BYTES:
+                    if not is_first and node.count_pending_bytes() >= self.max_step_bytes:
                         had_effects = step(self, self, self._send, self.telemetry.add, self._after)
                         self._ready = None
                     is_first = False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 import queue
 import shutil
 import signal
@@ -10,7 +11,9 @@ import struct
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -48,6 +51,34 @@ def peer(broker: MosquittoBroker) -> Iterator[QueueingMqttClient]:
 def assert_echo(peer: QueueingMqttClient, payload: bytes) -> None:
     peer.publish("in/echo", payload, qos=1)
     assert peer.next_message() == ("out/echo", payload)
+
+
+def test_pauses_between_attempts_begin_short_again_after_joining(monkeypatch):
+    """In virtual time, with attempts that all fail at once."""
+    clock = SimpleNamespace(now_ms=0, ticks_add=operator.add, ticks_diff=operator.sub)
+    clock.ticks_ms = lambda: clock.now_ms
+    monkeypatch.setattr(mqtt, "time", clock)
+    attempt_times_ms = []
+
+    def refuse(_options):
+        attempt_times_ms.append(clock.now_ms)
+        raise OSError("no network")
+
+    monkeypatch.setattr(mqtt, "_open_socket", refuse)
+    client = mqtt.MqttClient({}, "b1", None, [], None, None, None, lambda bound: bound - 1)
+    job = client.keep(None)
+
+    def measure_pauses_ms(count):
+        attempt_times_ms.clear()
+        while len(attempt_times_ms) <= count:
+            wait_ms = next(job)
+            clock.now_ms += wait_ms
+        return [later - earlier for earlier, later in pairwise(attempt_times_ms)]
+
+    first_pauses_ms = measure_pauses_ms(7)
+    assert first_pauses_ms[0] < 100 and first_pauses_ms[-1] > 1900
+    client.has_just_joined = True
+    assert measure_pauses_ms(7) == first_pauses_ms
 
 
 # Against a real broker.

@@ -45,10 +45,10 @@ def witness(node, *words):
 WITNESSED_LINES = (
     ("shell.py", "        self.begin(node, waited_ms)\n", "node, 'boot'"),
     ("shell.py", "    def _on_connected(self):\n", "self.node, 'join'"),
-    ("core/gossip.py", "        self.items[key] = [update, slot, 0, 0]\n", "self.node, 'store', key, *update[2:4]"),
+    ("core/gossip.py", "        self.items[key] = (update, slot)\n", "self.node, 'store', key, *update[2:4]"),
     (
         "core/gossip.py",
-        "                self.items[update[0]] = [update, slot, 0, 0]\n",
+        "                self.items[update[_KEY]] = (update, slot)\n",
         "self.node, 'store', update[0], *update[2:4]",
     ),
     (

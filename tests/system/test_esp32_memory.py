@@ -53,26 +53,26 @@ while left() == free:
     held.append(bytearray(256))
 print(left())
 """
-PIN_CHUNK_SCRIPT = """
+TAKE_PIECES_SCRIPT = """
 held = [bytearray(1024) for _ in range(90)]
-sockets = divide()
-print(pin_piece())
-while gc.mem_free() - _largest_free_block() >= _MIN_FREE_HEAP_BYTES:
-    held.append(bytearray(1024))
-    gc.collect()
-before = lowest = free()
-largest = _largest_free_block
-
-def _largest_free_block():
-    global lowest
-    lowest = min(lowest, free())
-    return largest()
-
-pin = pin_piece()
-print(len(pin), before - lowest)
-pin = None
-gc.collect()
-print(before - free())
+separators = divide()
+before = free()
+print(take_pieces(0), before - free())
+print(take_pieces(1000000), len(_pins), free() * 10 // _MIN_SYSTEM_BYTES)
+"""
+PIN_NEW_PIECE_SCRIPT = """
+held = [bytearray(1024) for _ in range(90)]
+separators = divide()
+take_pieces(0)
+pin_new_pieces()
+print(len(_pins))
+before = free()
+while free() == before:
+    held.append(bytearray(512))
+pin_new_pieces()
+print(len(_pins), before - free())
+pin_new_pieces()
+print(len(_pins))
 """
 TRACEBACK_SCRIPT = """
 import sys
@@ -126,15 +126,21 @@ def test_growing_heap_takes_one_memory_chunk(tmp_path: Path) -> None:
     assert 4 < divided_kib - grown_kib < 12, "without the pieces the heap takes all"
 
 
-def test_crowded_heap_pins_one_chunk(tmp_path: Path) -> None:
-    """On a virtual board an object can span two areas, so only a chip shows that the pin lies in the new one."""
+def test_boot_takes_the_pieces_that_it_needs_and_that_wifi_can_spare(tmp_path: Path) -> None:
     with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
-        uncrowded_pin, pin_length, pinned_bytes, bytes_after_release = exec_on_board(
-            lab, read_memory_module() + PIN_CHUNK_SCRIPT
-        ).split()
-    assert (uncrowded_pin, pin_length) == ("None", "16")
-    assert 5 < int(pinned_bytes) * 0.7 / 1024 < 9
-    assert int(bytes_after_release) <= 0
+        output = exec_on_board(lab, read_memory_module() + TAKE_PIECES_SCRIPT)
+    usual_segments, taken_bytes, fewer_segments, pin_count, tenths_left = map(int, output.split())
+    assert (usual_segments, taken_bytes) == (4, 0)
+    assert fewer_segments == 2 and pin_count >= 2 and tenths_left >= 10
+
+
+def test_piece_that_the_heap_takes_by_itself_gets_a_pin(tmp_path: Path) -> None:
+    """On a virtual board the areas have no true bounds, so only a chip shows that the pin lies in the new one."""
+    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+        output = exec_on_board(lab, read_memory_module() + PIN_NEW_PIECE_SCRIPT)
+    count_before, pin_count, taken_bytes, count_later = map(int, output.split())
+    assert count_before == 0 and pin_count == count_later == 1
+    assert 5 < taken_bytes * 0.7 / 1024 < 9, "pinning takes no further piece"
 
 
 @pytest.mark.long

@@ -53,7 +53,6 @@ class CatchUp:
         self.known = 0  # the highest next height seen on another board, and that board
         self._leading_peer = 0
         self._poll_count = 0
-        self._snapshot = None
         self._snapshot_used_ms = 0
         self._state_source = 0  # the peer whose state is being copied, or 0
         self._state_height = 0
@@ -97,8 +96,8 @@ class CatchUp:
         config = self.node.config
         if config.is_voter and not self.vote.voting:
             self._request_admission()
-        if self._snapshot is not None and now_ms - self._snapshot_used_ms > _SNAPSHOT_TIMEOUT_MS:
-            self._snapshot = None
+        if now_ms - self._snapshot_used_ms > _SNAPSHOT_TIMEOUT_MS:
+            self.register.snapshot = None
         is_behind = self.known > self.register.next_height
         period_ms = config.fetch_period_ms
         peer = 0
@@ -201,12 +200,15 @@ class CatchUp:
         self.node.send(source, STATE_FETCH, (height, page))
 
     def _send_state_page(self, source, height, page):
+        if self._state_source:
+            return  # this board is itself far behind, and a snapshot would end the copy that it is fetching
         next_height = self.register.next_height
-        snapshot = self._snapshot
+        snapshot = self.register.snapshot
         # Replace an old snapshot: the decisions after it must still be in the log when the copy is complete.
         min_height = max(self.register.base, next_height - self.entries // 2)
         if snapshot is None or (snapshot[0] != height and snapshot[0] < min_height):
-            snapshot = self._snapshot = self.register.freeze()
+            self.register.take_snapshot()
+            snapshot = self.register.snapshot
         if snapshot[0] != height:
             page = 0
         self._snapshot_used_ms = self.node.now_ms

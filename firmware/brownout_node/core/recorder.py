@@ -169,7 +169,6 @@ class RecordedNode(Node):
         self._last_boots = {}  # board -> boot number in its last message
         self._last_sequences = {}  # board -> sequence number of its last message
         self.on_state = None  # for the host's replay: called with (target, CRC-32) at each STATE entry
-        self._stored = stored
         state = self.snapshot(stored, entropy)
         Node.__init__(self, config, stored, about, entropy)
         self._start_entry(OTHER, 0, STORED)

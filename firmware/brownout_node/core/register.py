@@ -41,10 +41,11 @@ class Register:
         packed = stored.get(schema.JOURNAL_HEIGHT)
         state = (1, 1, 0, 0) if packed is None else codec.unpack(_HEIGHT_SPEC, packed)
         self.next_height, self.base, self.floor, self._bank = state
-        self.values = {}  # key -> (slot, value)
-        self.sessions = {}  # client -> (slot, request, status, value, height)
+        # values: key -> (slot, value). sessions: client -> (slot, request, status, value, height).
+        self.values, self.sessions = self._create_tables(self._bank)
         self._dirty = {}  # journal key -> record, changed by the decision being applied
         self.copy = None  # [height, next page, values, sessions] of a state being fetched
+        self.snapshot = None  # what freeze() returned, while peers fetch it
         for slot in range(MAX_KEYS):
             packed = stored.get(self._register_key(self._bank, slot))
             if packed is not None:
@@ -57,6 +58,13 @@ class Register:
                 row = codec.unpack(_SESSION_SPEC, packed)
                 if row[0] == self.base:
                     self.sessions[row[1]] = (slot,) + row[2:]
+
+    def _create_tables(self, bank):
+        values = self._create_table(self._register_key(bank, 0), MAX_KEYS, _REGISTER_SPEC)
+        return values, self._create_table(self._session_key(bank, 0), MAX_SESSIONS, _SESSION_SPEC)
+
+    def _create_table(self, first_key, slot_count, spec):
+        return {}  # but see journal_register.py
 
     def _register_key(self, bank, slot):
         return schema.JOURNAL_REGISTER + bank * MAX_KEYS + slot
@@ -123,7 +131,7 @@ class Register:
             slot = self._free(self.values)
         record = None
         if value is None:
-            del self.values[key]
+            self.values.pop(key)
         else:
             self.values[key] = (slot, value)
             record = codec.pack(_REGISTER_SPEC, (self.base, key, value))
@@ -148,6 +156,11 @@ class Register:
         sessions = [(client,) + self.sessions[client][1:] for client in sorted(self.sessions)]
         return self.next_height, self.floor, values, sessions
 
+    def take_snapshot(self):
+        """Sets `snapshot`. A board has room for that or for a fetched copy, so an unfinished copy is dropped."""
+        self.copy = None
+        self.snapshot = self.freeze()
+
     def digest(self):
         """An 8-byte hash of the height and the state, for comparing boards."""
         return digest(self.freeze())
@@ -155,13 +168,14 @@ class Register:
     def take_page(self, height, page, pages, data):
         """Stores a page of a peer's snapshot. Returns the next page to fetch (`pages` when done), None if unusable."""
         copy = self.copy
+        bank = self._bank ^ 1
         if copy is None or copy[0] != height:
-            copy = [height, 0, {}, {}]
+            copy = [height, 0] + list(self._create_tables(bank))
         if height <= self.next_height or page != copy[1]:
             return None
         self.copy = copy
+        self.snapshot = None
         floor, values, sessions = codec.unpack(PAGE, data)
-        bank = self._bank ^ 1
         for key, value in values:
             slot = len(copy[2])
             copy[2][key] = (slot, value)
@@ -241,7 +255,8 @@ class Pool:
             raise MessageError("operation %d of client %d" % (operation, client))
         elif self._register.outcome(client, request) is not None:
             return
-        if len(self.entries) < self._node.config.pool and self._find_entry(command) is None:
+        config = self._node.config
+        if len(self.entries) < min(config.pool, config.pool_intake) and self._find_entry(command) is None:
             self.entries.append(list(command) + [False, source, 0, 0])
 
     def on_tick(self):
@@ -256,7 +271,7 @@ class Pool:
     def batch(self):
         """The oldest commands, as many as fit into a proposal."""
         commands = []
-        free_bytes = schema.MAX_BATCH_BYTES - 2
+        free_bytes = min(schema.MAX_BATCH_BYTES, self._node.config.batch_bytes) - 2
         for entry in self.entries:
             command = tuple(entry[:6])
             free_bytes -= len(codec.pack("uuukvv", command))

@@ -32,20 +32,32 @@ _COMPARISON = const(0)  # in place of an exchange's number, which is never 0
 _HAS_HORIZON = const(1 << 29)
 _LINEAGE_SHIFT = const(24)  # bits of a number below its lineage
 _COUNT_MASK = const(0xFFFFFF)
+_WRITER_BITS = const(10)  # bits of a line below its lineage
+
+# The fields of an update. From _STAMP on, they rank the updates of one key.
+_KEY = const(0)
+_VALUE = const(1)
+_STAMP = const(2)
+_WRITER = const(3)
+_NUMBER = const(4)
 
 
 def line_of(writer, number):
     """The key of an update's line in a vector. It combines the writer and the lineage."""
-    return (number >> _LINEAGE_SHIFT) << 10 | writer
+    return (number >> _LINEAGE_SHIFT) << _WRITER_BITS | writer
+
+
+def writer_of(line):
+    return line & (1 << _WRITER_BITS) - 1
 
 
 def known(vector, wire):
     """Whether the vector covers that update."""
-    return vector.get(line_of(wire[3], wire[4]), 0) >= wire[4]
+    return vector.get(line_of(wire[_WRITER], wire[_NUMBER]), 0) >= wire[_NUMBER]
 
 
 def entries_of(vector):
-    return [(line & 1023, vector[line]) for line in sorted(vector) if vector[line] & _COUNT_MASK]
+    return [(writer_of(line), vector[line]) for line in sorted(vector) if vector[line] & _COUNT_MASK]
 
 
 def advance(vector, entries, names):
@@ -63,12 +75,12 @@ def advance(vector, entries, names):
 
 def recent_lines(vector, count):
     """The vector without the outdated lines: it has the `count` highest lines of each writer."""
-    if not vector or max(vector) < 1024:  # every writer still has its first line
+    if not vector or max(vector) < 1 << _WRITER_BITS:  # every writer still has its first line
         return vector
     recent = {}
     counts = {}
     for line in sorted(vector, reverse=True):
-        writer = line & 1023
+        writer = writer_of(line)
         if vector[line] & _COUNT_MASK and counts.get(writer, 0) < count:
             counts[writer] = counts.get(writer, 0) + 1
             recent[line] = vector[line]
@@ -112,6 +124,10 @@ def add_within(batch, wire, most):
     return True
 
 
+def _position_of(offer):
+    return offer[:2]
+
+
 class Repair:
     """One board's anti-entropy. `gossip`: the Gossip whose store it repairs."""
 
@@ -128,7 +144,10 @@ class Repair:
         # The repair that this board pulls, one at a time.
         self._peer = None
         self._vector = None  # the tentative vector: what this board will cover once the repair is complete
-        self.items = {}  # key -> fetched update that it covers; newer ones may hide or replace it meanwhile
+        # The fetched updates that it covers. Most are simply items now, but newer ones may hide or replace some.
+        self._held_slots = 0  # a bit mask of the slots whose item is the fetched update
+        self._hidden_updates = {}  # key -> fetched update, for the others
+        self._missed_slots = 0  # a bit mask of the slots for whose fetched update there was no room in that
         self.is_copy = False  # whether the peer sends its whole state
         self.boot = 0  # the peer's boot number, once it has answered
         self._is_reply = False  # the peer need not pull from us in turn
@@ -196,7 +215,8 @@ class Repair:
         self._peer = peer
         self._next_peer = None
         self._vector = {} if is_copy else dict(self._gossip.vector)
-        self.items = {}
+        self._held_slots = self._missed_slots = 0
+        self._hidden_updates = {}
         self.is_copy = is_copy
         self.boot = 0
         self._is_reply = is_reply
@@ -235,26 +255,49 @@ class Repair:
         self._node.clock.observe(stamp)  # later writes here must outrank all that the peer has forgotten
         has_advanced = advance(self._vector, versions, self._names)
         for update in items:
-            is_new_tombstone = update[1] is None and update[0] not in self._gossip.items
+            is_new_tombstone = update[_VALUE] is None and update[_KEY] not in self._gossip.items
             is_covered = known(self._vector, update)
             if not self._gossip.merge(update, True):
                 self._is_whole = False  # it goes on, since later pages may bring tombstones that make room
             elif is_new_tombstone and not is_covered:
                 self._next_peer = source  # it may have more of them than a page holds
             if is_covered:
-                previous = self.items.get(update[0])
-                if previous is None or update[2:] > previous[2:]:
-                    self.items[update[0]] = update
+                self._note_fetched(update)
         self._attempts = 0
         self._is_reply = True
         if has_advanced and not is_last:
             self._send_sync()
         else:
             self._peer = None
-            if self._is_whole and is_last:
-                self._gossip.complete(self._vector, self.items, self.is_copy)
+            if self._is_whole and is_last and not self._missed_slots:
+                self._gossip.complete(self._vector, self._hidden_updates, self.is_copy, self._held_slots)
             if self._next_peer:
                 self._pull_soon(self._next_peer)
+
+    def _note_fetched(self, update):
+        key = update[_KEY]
+        item, slot = self._gossip.items.get(key) or (None, None)
+        if item == update:
+            self._held_slots |= 1 << slot
+            self._missed_slots &= ~(1 << slot)
+            self._hidden_updates.pop(key, None)
+        elif item is None or not self._held_slots >> slot & 1:
+            self._keep_hidden(update, slot)
+
+    def on_replaced(self, update, slot):
+        """Called before the item in this slot is replaced or purged."""
+        if self._peer is not None and self._held_slots >> slot & 1:
+            self._held_slots ^= 1 << slot
+            self._keep_hidden(update, slot)
+
+    def _keep_hidden(self, update, slot):
+        previous = self._hidden_updates.get(update[_KEY])
+        if previous is None and len(self._hidden_updates) >= self._node.config.hidden_updates:
+            # The repair then counts only if a later page brings the newer update too. Its items stay in any case.
+            if slot is not None:
+                self._missed_slots |= 1 << slot
+        elif previous is None or update[_STAMP:] > previous[_STAMP:]:
+            self._hidden_updates[update[_KEY]] = update
 
     # The side that answers.
 
@@ -301,23 +344,48 @@ class Repair:
                 self._digest_mismatches = 0
                 self._start_pull(source, True, True)
 
-    def _send_repair(self, source, exchange, vector, states_differ):
+    def _iterate_offers(self, exchange, vector):
+        # Yields the outlines of all items, and the updates in `base` unless the peer's vector covers all of those.
+        gossip = self._gossip
+        yield from gossip.outlines()
+        if [line for line in gossip.base_vector if vector.get(line, 0) < gossip.base_vector[line]]:
+            for key in gossip.base:
+                latest, _slot = gossip.items[key]
+                if not (exchange & _HAS_HORIZON and latest[_VALUE] is None and known(vector, latest)):
+                    yield gossip.base[key]
+
+    def _find_missing_updates(self, exchange, vector, states_differ):
+        """Returns what the peer lacks, as two sorted lists of (line, number, outline), both of a bounded length.
+
+        The first has the earliest updates that this board's vector covers: one more than a message can hold. The second
+        has those that it does not cover, or a random choice of them.
+        """
         local_vector = self._gossip.vector
         covered = []
         uncovered = []
-        updates = [entry[0] for entry in self._gossip.items.values()]
-        for hidden in self._gossip.base.values():
-            latest = self._gossip.items[hidden[0]][0]
-            if not (exchange & _HAS_HORIZON and latest[1] is None and known(vector, latest)):
-                updates.append(hidden)
-        for update in updates:
-            line = line_of(update[3], update[4])
-            if vector.get(line, 0) < update[4]:
-                if local_vector.get(line, 0) >= update[4]:
-                    covered.append((line, update[4], update))
-                elif states_differ or update[1] is None:
-                    uncovered.append((line, update[4], update))
-        covered.sort()
+        uncovered_count = 0
+        for outline in self._iterate_offers(exchange, vector):
+            number = outline[_NUMBER]
+            line = line_of(outline[_WRITER], number)
+            if vector.get(line, 0) >= number:
+                continue
+            if local_vector.get(line, 0) >= number:
+                covered.append((line, number, outline))
+                if len(covered) > _MAX_ITEMS + 1:
+                    covered.sort(key=_position_of)
+                    covered.pop()
+            elif states_differ or outline[_VALUE] is None:
+                # This is reservoir sampling: each of them is equally likely to stay.
+                uncovered_count += 1
+                uncovered.append((line, number, outline))
+                if len(uncovered) > self._node.config.step_rows:
+                    uncovered.pop(min(self._random.below(uncovered_count), len(uncovered) - 1))
+        return sorted(covered, key=_position_of), sorted(uncovered, key=_position_of)
+
+    def _send_repair(self, source, exchange, vector, states_differ):
+        local_vector = self._gossip.vector
+        read_update = self._gossip.read_update
+        covered, uncovered = self._find_missing_updates(exchange, vector, states_differ)
         batch = []
         claims = []
         is_last = True
@@ -328,17 +396,16 @@ class Repair:
                 continue
             is_last = len(claims) < _MAX_CLAIMS
             while is_last and covered and covered[0][0] == line:
-                if add_within(batch, covered[0][2], _MAX_BATCH_BYTES):
+                if add_within(batch, read_update(covered[0][2]), _MAX_BATCH_BYTES):
                     covered.pop(0)
                 else:
                     is_last = False
                     claim = covered[0][1] - 1
             if len(claims) < _MAX_CLAIMS and claim > peer_number:
-                claims.append((line & 1023, claim))
+                claims.append((writer_of(line), claim))
             if not is_last:
                 break
         if is_last:
-            uncovered.sort()
             for entry in self._random.sample(uncovered, _MAX_ITEMS):
-                add_within(batch, entry[2], _MAX_BATCH_BYTES)
+                add_within(batch, read_update(entry[2]), _MAX_BATCH_BYTES)
         self._node.send(source, schema.REPAIR, (exchange, is_last, batch, claims, self._node.clock.now()))

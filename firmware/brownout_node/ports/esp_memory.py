@@ -3,30 +3,40 @@
 When the heap is full it doubles, or takes the system's largest free block if that is smaller, and it returns areas that
 become empty (MicroPython's py/gc.c). Its second area would leave Wi-Fi too little, and its third would take everything.
 So before the heap grows, the system's share is split off in small pieces. The second area is what remains beside them,
-and after that the heap can take only one piece at a time. Must not keep more than one. The flasher's board_heap.py
-predicts all this.
+and after that the heap can take only one piece at a time. The flasher's board_heap.py predicts all this.
+
+The heap must never give a piece back. MicroPython mistakes an area for empty if its only live object fills just its
+first block, and returns it with the object in it (`last_used_block == 0` in py/gc.c). So each piece holds a "pin", an
+object of several blocks that is never freed. The pieces that the worst case needs are taken and pinned during the boot.
 """
 
 import _thread
 import gc
 import socket
+import sys
 import time
 
 import esp32
 
 from ..core import const
 
-# Of the 35 KB that an idle board leaves the system, 7 received packets take 12 and the heap may take a piece. This many
-# written segments, of 1,536 bytes each, still leave 10 KB.
+# Each written TCP segment holds 1,536 bytes until it is acknowledged. After a lost packet, lwIP also keeps four later
+# ones, of 1,728 bytes each. Unless there is still room to receive one packet and to send one, neither is ever freed.
 MAX_SEGMENTS = 4
+_FEWER_SEGMENTS = const(2)  # if the system has less than a piece beyond _MIN_SYSTEM_BYTES
 _MAX_PACKET_BYTES = const(2048)  # size of the largest packet; with less free memory, packets are dropped silently
 _PIECE_BYTES = const(6912)  # holds four packets, and exceeds the minimum stack size of a thread
 _MAX_PIECES = const(6)
-# About this much garbage arises between two collections. A heap with less room keeps taking and returning pieces.
-_MIN_FREE_HEAP_BYTES = const(6 * 1024)
+# What the system needs from the end of the boot on: 6 KB to join and connect, 13.5 for the above, and 3 for gaps.
+_MIN_SYSTEM_BYTES = 22 * 1024 * (10 if sys.maxsize >> 31 else 7) // 7  # a virtual board has more of everything
+_BLOCK_BYTES = 32 if sys.maxsize >> 31 else 16  # the heap's unit of allocation
+_PIN_INTERVAL_BLOCKS = const(256)  # a piece has more blocks than this
+_UNFILLED_BLOCKS = const(48)  # left free while pinning, so that the heap does not grow again
 _RESERVED_SOCKETS = const(2)  # left available for the broker connection and for probing another broker
 
 separators = None  # what divide() returned
+_pins = []
+_pinned_heap_bytes = 0  # the size of the heap when it was last pinned
 
 
 def free():
@@ -53,27 +63,54 @@ def was_short():
     return is_short() or least() < _MAX_PACKET_BYTES
 
 
-def pin_piece():
-    """Adds a piece to a crowded heap. Returns a small object that keeps it there, or None if it is not needed yet.
+def _measure_heap():
+    # Returns the heap's size and its free bytes. MicroPython counts the system's largest block as free heap. Wi-Fi may
+    # change that block between the two calls, and then both numbers are wrong by the same amount.
+    largest_bytes = _largest_free_block()
+    free_bytes = gc.mem_free() - largest_bytes
+    return gc.mem_alloc() + free_bytes, free_bytes
 
-    MicroPython mistakes an area for empty if its only live object fills just its first block, and returns it to the
-    system with the object in it (`last_used_block == 0` in py/gc.c). So a heap must not keep taking and returning one.
+
+def pin_new_pieces():
+    """Pins what the heap has taken since the last call. It also grows if its free blocks are too scattered."""
+    global _pinned_heap_bytes
+    # A piece that was filled within one tick had no room for a pin. If that one goes, its successor must be noticed.
+    if abs(_measure_heap()[0] - _pinned_heap_bytes) < _MAX_PACKET_BYTES:
+        return
+    gc.collect()
+    heap_bytes, free_bytes = sorted([_measure_heap() for _ in range(5)])[2]  # the median is a true one
+    new_blocks = (heap_bytes - _pinned_heap_bytes) // _BLOCK_BYTES
+    _pinned_heap_bytes = heap_bytes
+    # MicroPython fills its oldest area first. So once the older areas are full of fillers, a pin lands in a new one.
+    fillers = None
+    for blocks_left in range(free_bytes // _BLOCK_BYTES if new_blocks > 0 else 0, _UNFILLED_BLOCKS, -1):
+        if blocks_left < new_blocks and blocks_left % _PIN_INTERVAL_BLOCKS == _UNFILLED_BLOCKS + 1:
+            _pins.append((None, None, None, blocks_left))
+        fillers = (fillers,)  # one block
+
+
+def take_pieces(needed_bytes):
+    """Gives the heap pieces until it has this many free bytes, as far as Wi-Fi can spare them. Called once.
+
+    Returns how many written segments the system then has room for.
     """
-    if gc.mem_free() - _largest_free_block() >= _MIN_FREE_HEAP_BYTES:
-        return None
-    heap_bytes = gc.mem_alloc() + gc.mem_free() - _largest_free_block()
+    global _pinned_heap_bytes
+    gc.collect()
+    _pinned_heap_bytes, free_bytes = _measure_heap()  # what it has taken so far holds code, and so needs no pin
     fillers = []
-    try:
-        while len(fillers) < 8:
+    while separators and free_bytes < needed_bytes and free() - _largest_free_block() >= _MIN_SYSTEM_BYTES:
+        heap_bytes = _pinned_heap_bytes
+        while heap_bytes < _pinned_heap_bytes + _MAX_PACKET_BYTES:
             fillers.append([None] * 900)
-            if gc.mem_alloc() + gc.mem_free() - _largest_free_block() > heap_bytes + _MAX_PACKET_BYTES:  # the heap grew
-                pin = fillers[-1]
-                while len(pin) > 16:
-                    pin.pop()  # shrinks it in place
-                return pin
-    except MemoryError:
-        pass
-    return None
+            heap_bytes = _measure_heap()[0]
+        # The last filler has made the heap grow, so it begins the new piece. It shrinks in place.
+        pin = fillers[-1]
+        while len(pin) > 16:
+            pin.pop()
+        _pins.append(pin)
+        free_bytes += heap_bytes - _pinned_heap_bytes
+        _pinned_heap_bytes = heap_bytes
+    return MAX_SEGMENTS if free() >= _MIN_SYSTEM_BYTES + _PIECE_BYTES else _FEWER_SEGMENTS
 
 
 def prepare(document):

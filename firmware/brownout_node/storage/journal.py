@@ -67,11 +67,16 @@ class Journal:
     """The store, on a MicroPython block device (readblocks and writeblocks with offsets; ioctl 4, 5 and 6).
 
     blocks: the maximum number of blocks to use, which must be the same at each boot.
+    index: an empty table to use in place of a dictionary; see compact_index.py.
     `condition` is the result of open(); `programs`, `erases` and `appends` count operations since then.
     """
 
-    def __init__(self, device, blocks=0xFFFF):
+    before_get = None  # if set, it is called before a value is read; one step may read a hundred
+
+    def __init__(self, device, blocks=0xFFFF, index=None):
         self._device = device
+        # key -> location, which is the value's offset in the region << 10 | size
+        self._index = {} if index is None else index
         self._read = device.readblocks
         self._blocks = min(device.ioctl(4, 0), blocks)
         self._size = device.ioctl(5, 0)
@@ -96,6 +101,8 @@ class Journal:
         location = self._index.get(key)
         if location is None:
             return None
+        if self.before_get is not None:
+            self.before_get()
         size = location & 1023
         position = location >> 10
         out = bytearray(size)
@@ -135,7 +142,7 @@ class Journal:
         total_pages = self._blocks * self._pages
         keys = []
         for key in self._index:
-            if (head_page - (self._index[key] >> 10) // _PAGE) % total_pages < pages:
+            if (head_page - (self._index.get(key) >> 10) // _PAGE) % total_pages < pages:
                 keys.append(key)
         return keys
 
@@ -226,7 +233,7 @@ class Journal:
         Raises JournalError, and discards nothing, if reads of the flash are inconsistent, as they are on a weak supply.
         is_sure: internal; set for the second pass, which confirms that the log is torn or damaged.
         """
-        self._index = {}  # key -> location, which is the value's offset in the region << 10 | size
+        self._index.clear()
         self._live = 0
         self._erased_ahead = 0  # blocks ahead of the head that this boot has erased
         self._failed = False
@@ -249,7 +256,7 @@ class Journal:
                     raise JournalError("weak supply")
                 if not is_sure:
                     return self.open(True)
-            self._index = {}
+            self._index.clear()
             self._live = 0
             # Continue with sequence numbers far above any that damaged blocks may carry, and skip the block after the
             # head: erasing it, followed by a power cut before the new log begins, could make the old log look valid.
@@ -347,7 +354,7 @@ class Journal:
         for key in sorted(latest):
             if latest[key] is not None:
                 needed_bytes += len(latest[key]) + _MIN_FRAME
-            elif key not in self._index:
+            elif self._index.get(key) is None:
                 del latest[key]
         if needed_bytes and self._live + needed_bytes > self._capacity:  # old values stay until the commit
             raise JournalError("full: %d bytes alive" % self._live)

@@ -26,7 +26,6 @@ _READ_BYTES = const(768)  # receive buffer, for a message and its topic with roo
 _QUEUE_BYTES_PER_SEGMENT = const(512)  # QoS-0 messages are queued up to this many bytes for each of `max_segments`
 _MAX_UNSENT_BYTES = const(16384)  # and acknowledgements up to this many in all, which only a faulty broker causes
 _SEGMENT_BYTES = const(768)  # bytes per write; with a PINGREQ and TLS they fit into a Pico W's segment of 800
-_WINDOW_SIZE = const(8)  # maximum number of unacknowledged QoS-1 messages
 _RESEND_MS = const(3000)  # these are resent after this time, in case they were dropped on the way to the broker
 _CONNECT_TIMEOUT_MS = const(5000)
 _MIN_DELAY_MS = const(100)  # reconnect delay; it grows up to _MAX_DELAY_MS, and its second half is random
@@ -99,6 +98,8 @@ class MqttClient:
     """
 
     max_segments = 8  # see ports/__init__.py
+    max_queued_bytes = _MAX_UNSENT_BYTES  # a further limit for QoS-0 messages, on a board with little memory
+    window_size = 8  # the most QoS-1 messages that are unacknowledged; a retained one may come on top
     backoff_divisor = 1  # after each attempt the reconnect delay grows by itself, divided by this
     has_just_joined = False  # set by the caller, who then resumes keep(), when the board has joined its network
 
@@ -142,7 +143,7 @@ class MqttClient:
         if qos == 0:
             if self.connected:
                 packet = _encode_packet(head, _encode_string(topic), payload)
-                limit = _QUEUE_BYTES_PER_SEGMENT * self.max_segments - len(packet)
+                limit = min(_QUEUE_BYTES_PER_SEGMENT * self.max_segments, self.max_queued_bytes) - len(packet)
                 if self.unsent > limit:
                     self.flush()
                 if self.unsent <= limit or not self.unsent:
@@ -150,7 +151,7 @@ class MqttClient:
                     return True
             self.dropped += 1
             return False
-        if len(self._window) >= _WINDOW_SIZE:
+        if len(self._window) >= self.window_size + retain:
             return False
         identifier = self._next_identifier()
         packet = _encode_packet(head, _encode_string(topic), struct.pack(">H", identifier), payload)

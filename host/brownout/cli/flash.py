@@ -90,7 +90,16 @@ def _format_flash_result(result: FlashResult, is_uninstall: bool) -> str:
     written_text = f"{format_count(len(result.written), 'file')} written" if result.written else "nothing to write"
     extra_text = f", {len(result.removed)} removed" if result.removed else ""
     extra_text += ", new journal" if result.genesis else ""
-    return f"{written_text}, {result.unchanged} unchanged{extra_text}, {result.duration_s:.2f} s; {result.version}"
+    files_text = f"{written_text}, {result.unchanged} unchanged{extra_text}"
+    return f"{files_text}, {result.duration_s:.2f} s; {result.version}{_format_memory(result)}"
+
+
+def _format_memory(result: FlashResult) -> str:
+    if result.spare_bytes is None:
+        return ""
+    amount_text = f"{abs(result.spare_bytes):,} bytes of heap {'to spare' if result.spare_bytes >= 0 else 'too few'}"
+    gap_text = f", without the state of {', '.join(result.uncounted_protocols)}" if result.uncounted_protocols else ""
+    return f"; {amount_text} at worst{gap_text}"
 
 
 def _selected_boards(open_rig: OpenRig, boards: tuple[str, ...], where: str | None) -> list[str] | None:

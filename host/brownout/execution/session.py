@@ -6,7 +6,7 @@ equal states, and the closing examination.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import cached_property
 from itertools import islice
@@ -23,6 +23,7 @@ from ..consistency.protocols import ProtocolModels
 from ..consistency.protocols.model import Circumstances
 from ..consistency.workloads import MODELS
 from ..contracts import Progress
+from ..hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, find_shared_limits, list_unmet_needs
 from ..history.absences import BOOT_LIMITS_KEY
 from ..history.reopening import iter_operations
 from ..history.types import (
@@ -141,6 +142,8 @@ class RunSession(BaseSession):
         }
 
     def on_boards_up(self) -> None:
+        if self.resumption is not None:
+            self._adopt_lowered_limits(self.manifest)
         self.testbed.telemetry.subscribe(self._roles.on_events)
         self._roles.on_events(self.testbed.telemetry.events())
 
@@ -425,4 +428,22 @@ class RunSession(BaseSession):
             identity = {"name": board.name, "board": board.board, "weight": board.weight, "mesh": board.mesh}
             reported_versions = {name: boot_event.fields[name] for name in ("implementation", "version", "firmware")}
             boards.append({**identity, **reported_versions, "files": self.testbed.described[board.name]})
-        return {"boards": boards, **self.testbed.facts()}
+        facts = self.testbed.facts()
+        self._adopt_lowered_limits(facts)
+        return {"boards": boards, **facts}
+
+    def _adopt_lowered_limits(self, facts: Mapping[str, Any]) -> None:
+        """Judges the boards by the limits with which they were flashed, and warns if the campaign needs more."""
+        shared_limits = find_shared_limits(facts.get(MEMORY_LIMITS_KEY, {}).values())
+        if not shared_limits:
+            return
+        settings = {name: limit for name, limit in shared_limits.items() if name in self._cluster.settings}
+        self._cluster = replace(self._cluster, settings={**self._cluster.settings, **settings})
+        self._models = ProtocolModels(self._cluster, Circumstances(), lambda _problem: None)
+        self.manifest[EXAMINATION_KEY]["cluster"]["settings"].update(settings)
+        workload = self.plan.workload
+        scripted_keys = {entry.get("key") for entry in workload.get("operations", ())}
+        key_count = len(scripted_keys) or workload["keys"]
+        client_count = workload["clients"] + workload.get("spare_clients", 0)
+        if needs := list_unmet_needs(shared_limits, self.plan.timing, key_count, client_count):
+            self.progress(f"warning: the campaign needs more memory than the boards have: {'; '.join(needs)}", 1, 1)

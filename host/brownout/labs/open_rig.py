@@ -31,6 +31,7 @@ from ..hardware.flashing.build import Firmware, build_firmware
 from ..hardware.flashing.flash import flash_boards, raise_if_flash_failed, restore_boards
 from ..hardware.flashing.heap_needs import required_heap_kib
 from ..hardware.flashing.install_advice import format_install_advice
+from ..hardware.flashing.memory_limits import describe_capacity, find_shared_limits
 from ..hardware.flashing.session import FlashResult, FlashTarget
 from ..on_gateway.serial_agent import GatewayPort
 from ..protocols.registry import DEFAULT_PROTOCOLS
@@ -153,6 +154,9 @@ class OpenRig:
         if tight_boards := [result.board for result in results if not result.line_numbers]:
             note = f"{', '.join(tight_boards)}: short of memory, so the firmware's tracebacks have no line numbers"
             options.get("progress", quiet)(note, 1, 1)
+        if shared_limits := find_shared_limits(result.limits for result in results):
+            capacity_text = describe_capacity({**targets[0].config, **shared_limits})
+            options.get("progress", quiet)(f"the boards have memory for {capacity_text}", 1, 1)
         if short_boards := [result.board for result in results if result.may_run_out_of_memory]:
             note = f"{', '.join(short_boards)}: may run out of memory under load; fewer protocols would need less"
             options.get("progress", quiet)(note, 1, 1)

@@ -21,6 +21,7 @@ from ..execution.faults.links import count_network_effects
 from ..execution.faults.testbed import FaultGroups
 from ..execution.resumption import Resumption
 from ..hardware.flashing import next_release
+from ..hardware.flashing.memory_limits import MEMORY_LIMITS_KEY
 from ..history.types import FIRST_UNCOUNTED_BOOT
 from ..on_gateway.links.rule import LinkRule
 from ..protocols.registry import DEFAULT_PROTOCOLS, signing_keys_entry
@@ -80,6 +81,7 @@ class Testbed(WatchedRig):
         self._barrier_rules = barrier_rules  # the script lifts these when it begins
         self.flashed_hashes: dict[str, str] = {}
         self._flashed_hashes_by_board: dict[str, dict[str, str]] = {}
+        self._limits_by_board: dict[str, dict[str, int]] = {}  # those that fit its firmware to its memory
         self._must_restore_power = False
         self._powered_ns = 0
 
@@ -168,6 +170,7 @@ class Testbed(WatchedRig):
 
     def _restart_after_break(self, resumption: Resumption) -> None:
         """Heals the rig, and restarts the boards with the journals that they have."""
+        self._limits_by_board = dict(resumption.manifest.get(MEMORY_LIMITS_KEY, {}))
         self._heal_all_but_a_minority()
         self.lab.prepare_for_replicas()
         self._apply_first_rules()
@@ -239,7 +242,7 @@ class Testbed(WatchedRig):
         """The config.json of one board."""
         board_numbers = [other.board for other in self.boards]
         keys = signing_keys_entry(self.loaded_protocols, self.seed, board.board, board_numbers)
-        extra_keys = {"seed": self.seed, **self.settings, **keys}
+        extra_keys = {"seed": self.seed, **self.settings, **keys, **self._limits_by_board.get(board.name, {})}
         if self.network is not None:
             extra_keys |= self.network.board_config(board.name, {other.name: other.board for other in self.boards})
         if self.recording_writer is not None:
@@ -261,6 +264,11 @@ class Testbed(WatchedRig):
         for result in self.write_flash_targets(targets, genesis="always", reset=False, progress=self.progress):
             self.flashed_hashes |= result.hashes
             self._flashed_hashes_by_board[result.board] = result.hashes
+            if result.limits:
+                self._limits_by_board[result.board] = result.limits
+        for board in self.boards:
+            if board.name in self._limits_by_board:
+                self.prepare_board_config(board)  # records it again, since a replay needs the same limits
 
     def facts(self) -> dict[str, Any]:
         flashed: dict[str, Any] = {"files": self.flashed_hashes}
@@ -271,6 +279,8 @@ class Testbed(WatchedRig):
         if other_boards:
             flashed["boards"] = other_boards
         metadata = {**super().facts(), "firmware_flashed": flashed}
+        if self._limits_by_board:
+            metadata[MEMORY_LIMITS_KEY] = self._limits_by_board
         if self.rig.place.stretches_campaigns:  # the time that the slowest board took from power-on until it was ready
             ready_times_ns = [
                 event.received_ns for event in self.telemetry.events() if event.kind in ("boot", "connected")

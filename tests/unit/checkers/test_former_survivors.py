@@ -28,7 +28,7 @@ SURVIVORS = {
     "commit-told-early": ("commit", "self.active[slot][_STATE] == _COMMITTED", "True"),
     "hundreds-in-doubt": ("commit", "prepared = self.shard.prepared.get(txn_id)", "pass"),
     "no-state-after-boot": ("byzantine_catchup", "if self._frozen_state is None:", "if False:"),
-    "tombstones-for-ever": ("gossip", "and self.vector.get(line, 0) >= number", "and False"),
+    "tombstones-for-ever": ("gossip", "and known(self.vector, outline):", "and False:"),
     "hidden-update-not-kept": ("gossip", "self.base[key] = update", "pass"),
     "too-many-values": ("ballot", "referenced_ids = [", "misnamed_ids = ["),
     "nobody-is-suspected": ("membership", "self._states[self._target] == _ALIVE", "False"),

@@ -10,6 +10,7 @@ from brownout import plan
 from brownout_node.core import schema
 from gossip_cluster import GossipCluster
 from sim_runner import SIM_RIG, parse_campaign_text
+from thoroughness import quick_or_long
 from vote_cluster import PUT, execute_command, make_vote_cluster, round_proposer, vote_protocol
 
 TICK_MS, PROPOSE_TIMEOUT_MS = 50, 400
@@ -157,3 +158,28 @@ def test_both_halves_of_an_even_split_look_for_each_other(notices, pings_per_per
 def test_steps_keep_the_full_timeouts_unless_they_ask(timing, notices):
     campaign = parse_campaign_text(f'step = [{{ wait_ms = 1 }}]\n[campaign]\nname = "c"\nduration_s = 1\n{timing}')
     assert plan(campaign, SIM_RIG, 1).configuration["notice_absence"] == notices
+
+
+def find_longest_stall_in_a_ring_ms(seed, notice_absence):
+    draw = random.Random(seed)
+    cluster = make_vote_cluster(5, seed=seed, latency_ms=(1, 4), notice_absence=notice_absence)
+    time_writes(cluster, cluster.voters, 20)
+    ring = draw.sample(cluster.voters, 5)
+    keep_only_links(cluster, list(pairwise([*ring, ring[0]])))
+    start_ms = cluster.now_ms
+    for number in range(12):
+        command = (draw.choice(ring), 2000 + number % 8, number + 1, PUT, "a", "b", None)
+        cluster.call_at(start_ms + 125 * number + draw.randrange(100), cluster.deliver_command, *command)
+    cluster.run(2500)
+    decided_ms = {}
+    for event in cluster.find_events("decided"):
+        if event.time_ms > start_ms:
+            decided_ms.setdefault(event.fields["height"], event.time_ms)
+    return max(later - earlier for earlier, later in pairwise([start_ms, *decided_ms.values()]))
+
+
+@pytest.mark.rest
+def test_ring_stalls_no_longer_than_without_the_rule():
+    seeds = range(quick_or_long(3, 40))
+    with_rule_ms, without_ms = (max(find_longest_stall_in_a_ring_ms(seed, rule) for seed in seeds) for rule in (1, 0))
+    assert with_rule_ms <= without_ms

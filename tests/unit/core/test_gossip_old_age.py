@@ -4,6 +4,7 @@ import random
 
 import pytest
 from brownout_node.core import codec, schema
+from brownout_node.core.repair import line_of
 from cluster import WipeableJournal
 from gossip_cluster import GossipCluster
 from thoroughness import quick_or_long
@@ -49,6 +50,26 @@ def assert_no_key_came_back(cluster):
                 deletions[event.board][key] = max(stamp, deletions[event.board].get(key, 0))
             else:
                 assert stamp >= deletions[event.board].get(key, 0), event
+
+
+def test_peers_have_to_agree_again_after_a_key_is_dropped():
+    """A peer that had the same store before may still have the key, which would seem new without its line."""
+    cluster = make_cluster(3, 1, 8)
+    cluster.split()
+    gossip = cluster.gossip(1)
+    cluster.delete(1, "deleted")
+    outdated_line = line_of(3, 1)
+    gossip.vector |= {line_of(3, lineage * LINEAGE_SIZE): lineage * LINEAGE_SIZE + 1 for lineage in range(6)}
+
+    gossip.note_comparison(2, True)
+    for peer in (2, 3):
+        gossip.note_seen(peer, dict(gossip.vector))
+    assert "deleted" not in gossip.items
+    gossip.note_comparison(3, True)
+    assert outdated_line in gossip.vector
+
+    gossip.note_comparison(2, True)
+    assert outdated_line not in gossip.vector
 
 
 @pytest.mark.bug("write-number-overflows")

@@ -5,18 +5,30 @@ Must not know what protocols need (heap_needs.py does), or talk to a board.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
 from ...errors import RigError
 from ...protocols.registry import DEFAULT_PROTOCOLS
-from .heap_needs import LOAD_KIB, RECORDER_KIB, SPARE_KIB, TLS_KIB, required_heap_kib
+from .heap_needs import (
+    IDLE_BELOW_NEED_KIB,
+    LOAD_KIB,
+    MACHINE_CODE_KIB,
+    RECORDER_KIB,
+    SPARE_KIB,
+    TLS_KIB,
+    required_heap_kib,
+)
 
 HEAP_RATIO_32_TO_64_BITS = 0.70  # heap of a 32-bit board / heap of a 64-bit one, for the same firmware
 # System memory that an ESP32 needs once its radio is on: 8 KiB to join and connect, 6 for written segments, 12 for
 # received packets, 7 for the piece that a crowded heap takes as working room, and 3 in reserve.
 CONNECTION_KIB = 36
+# What the system keeps once the heap has grown to hold the worst case (ports/esp_memory.py), and for the flasher's
+# reading, what it takes between that and the end of the boot.
+MIN_SYSTEM_KIB = 22
+BOOT_SYSTEM_KIB = 1
 COMFORTABLE_SPARE_KIB = 8  # a board with less than this beyond CONNECTION_KIB is tight, and gets no line numbers
 LINE_NUMBERS_FRACTION = 0.06  # their share of the heap that freezing saves
 # the share of the 54 KiB saved by freezing that modules in ROMFS still need: a Pico gains 21 KiB
@@ -65,6 +77,17 @@ class BoardHeap:
         """Returns the system memory that stays free when Python's heap has grown to hold `needed_heap_bytes`.
 
         is_divided: whether the firmware divides that memory before the heap grows, as it does without TLS.
+        """
+        stages = list(self._iterate_growth(is_divided))
+        return next((free for heap_bytes, free in stages if heap_bytes >= needed_heap_bytes), stages[-1][1])
+
+    def find_largest_heap_bytes(self, reserved_bytes: int, *, is_divided: bool) -> int:
+        """Returns the size to which Python's heap can grow while the system keeps `reserved_bytes`."""
+        stages = list(self._iterate_growth(is_divided))
+        return int(max((size for size, free_bytes in stages if free_bytes >= reserved_bytes), default=stages[0][0]))
+
+    def _iterate_growth(self, is_divided: bool) -> Iterator[tuple[float, int]]:
+        """Yields the size of the heap and the free system memory: as they are now, and after each growth.
 
         A full heap doubles, or takes the largest free block if that is smaller. It never shrinks.
         """
@@ -74,12 +97,13 @@ class BoardHeap:
         blocks = [min(free, block + _size_class_step(block) - 1) for free, block in self.system_regions]
         if is_divided:
             blocks = self._divide(blocks)
-        while heap_bytes < needed_heap_bytes and (largest_bytes := max(blocks)) > 0:
+        yield heap_bytes, free_bytes
+        while (largest_bytes := max(blocks)) > 0:
             area_bytes = min(largest_bytes - largest_bytes % _size_class_step(largest_bytes), int(heap_bytes))
             blocks[blocks.index(largest_bytes)] -= area_bytes
             free_bytes -= area_bytes
             heap_bytes += area_bytes * (1 - HEAP_TABLES_FRACTION)
-        return free_bytes
+            yield heap_bytes, free_bytes
 
     def _divide(self, blocks: Sequence[int]) -> list[int]:
         """Returns the sizes of the free blocks after the firmware has split its pieces off them."""
@@ -107,11 +131,13 @@ class HeapFit:
     has_line_numbers: False if the board is so tight that its modules should be built without them.
     spare_system_bytes: what an ESP32 on Wi-Fi keeps beyond the needs of its connection, if it keeps that much.
     may_run_out: the board has too little memory, and is accepted only because earlier releases accepted it.
+    room_bytes: the heap that is left for the stores and queues, beside the idle firmware.
     """
 
     has_line_numbers: bool
     spare_system_bytes: int | None
     may_run_out: bool = False
+    room_bytes: int = 0
 
 
 # ESP32_GENERIC with its radio on. It is MicroPython 1.27 with Wi-Fi CSI, which stock images have from 1.29 on.
@@ -146,6 +172,7 @@ def require_enough_heap(
     *,
     has_recorder: bool = True,
     tolerated_kib: int = 0,
+    has_machine_code: bool = False,
 ) -> HeapFit:
     """Returns how the firmware fits. Raises RigError, with the numbers and what to try, if the board would run out.
 
@@ -153,6 +180,7 @@ def require_enough_heap(
     mqtt_settings: the board's settings for its connection to the broker.
     has_recorder: whether the board records its inputs for a replay.
     tolerated_kib: the heap that a board with the firmware in files may lack without being refused.
+    has_machine_code: whether parts of its firmware are compiled to that, as on a Pico.
     """
     frozen_release, target_release = releases
     frozen = bool(frozen_release) and frozen_release == target_release
@@ -187,15 +215,25 @@ def require_enough_heap(
         demand_kib = reserved_kib + heap.scale_to_word_size(spare_kib)
         return not shares_system_memory or free_system_bytes(frozen, has_line_numbers, waived_kib) >= demand_kib * 1024
 
+    def find_room_bytes(has_line_numbers: bool) -> int:
+        unused_kib = SPARE_KIB + IDLE_BELOW_NEED_KIB + (0 if has_recorder else RECORDER_KIB)
+        unused_kib -= MACHINE_CODE_KIB if has_machine_code and not frozen else 0
+        idle_bytes = (required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(unused_kib)) * 1024
+        if not shares_system_memory:
+            return heap.size_bytes - idle_bytes
+        system_bytes = heap.scale_to_word_size(MIN_SYSTEM_KIB + BOOT_SYSTEM_KIB + tls_kib) * 1024
+        return heap.find_largest_heap_bytes(system_bytes, is_divided=not tls_kib) - idle_bytes
+
     if has_enough_memory(frozen):
         is_comfortable = has_enough_memory(frozen, has_line_numbers=True, spare_kib=COMFORTABLE_SPARE_KIB)
         # Leaving the line numbers out saves nothing where the code runs from the flash.
         has_line_numbers = frozen or heap.uses_romfs or is_comfortable
-        if not shares_system_memory:
-            return HeapFit(has_line_numbers, None)
-        return HeapFit(has_line_numbers, free_system_bytes(frozen, has_line_numbers) - reserved_kib * 1024)
+        spare_bytes = (
+            free_system_bytes(frozen, has_line_numbers) - reserved_kib * 1024 if shares_system_memory else None
+        )
+        return HeapFit(has_line_numbers, spare_bytes, room_bytes=find_room_bytes(has_line_numbers))
     if not frozen and has_enough_memory(frozen, waived_kib=tolerated_kib):
-        return HeapFit(has_line_numbers=heap.uses_romfs, spare_system_bytes=None, may_run_out=True)
+        return HeapFit(heap.uses_romfs, None, may_run_out=True, room_bytes=find_room_bytes(heap.uses_romfs))
     remedies = ["fewer protocols", "another board"]
     if shares_system_memory:
         remedies.insert(1, 'its cable instead of Wi-Fi (mesh = "serial")')

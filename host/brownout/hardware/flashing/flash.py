@@ -7,7 +7,7 @@ what a board runs.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -22,6 +22,7 @@ from ...errors import RigError
 from .board_heap import HeapEstimator
 from .board_output import BoardOutput, Trouble, join_problems, list_passwords
 from .install_advice import format_erase_advice, format_remedy
+from .memory_limits import find_shared_limits
 from .prompt import (
     LAST_WORDS_S,
     BoardBusyError,
@@ -60,13 +61,39 @@ def flash_boards(
     genesis: when to format the journal: "first", "always" or "never".
     reset: restart the boards afterwards, instead of leaving them at the prompt.
     rescue: revives a hung board, by a reset or a power cycle, before it is retried.
-    need_kib: returns the heap that a set of protocols needs. Boards with less are refused.
+    need_kib: returns the heap that a set of protocols needs. Boards with less are refused, and the others get limits
+        with which their worst case fits.
     progress: called with "flashing" and the number of finished boards.
 
     On Ctrl-C, the KeyboardInterrupt's message describes the state in which each board was left.
     """
     action = partial(FlashSession.flash_board, genesis=genesis, reset=reset, estimate_heap_kib=need_kib)
-    return _run_sessions_in_parallel(targets, action, "flashing", rescue, progress, workers)
+    results = _run_sessions_in_parallel(targets, action, "flashing", rescue, progress, workers)
+    # Each board has chosen its limits alone. Those with more memory than the others are given the lower ones too.
+    shared_limits = find_shared_limits(result.limits for result in results)
+    roomy_targets = [
+        replace(target, config={**target.config, **shared_limits})
+        for target, result in zip(targets, results, strict=True)
+        if not result.error and find_shared_limits([result.limits]) != shared_limits
+    ]
+    if roomy_targets:
+        action = partial(action, genesis="never")
+        repeats = _run_sessions_in_parallel(roomy_targets, action, "lowering limits", rescue, progress, workers)
+        results_by_board = {result.board: result for result in results}
+        for repeat in repeats:
+            _add_repeat(results_by_board[repeat.board], repeat, shared_limits)
+    return results
+
+
+def _add_repeat(result: FlashResult, repeat: FlashResult, shared_limits: Mapping[str, int]) -> None:
+    """Updates a board's result after it was flashed again with lower limits."""
+    newly_written = [path for path in repeat.written if path not in result.written]
+    result.written += newly_written
+    result.unchanged -= len(newly_written)
+    result.sent_bytes += repeat.sent_bytes
+    result.duration_s += repeat.duration_s
+    result.error, result.spare_bytes = repeat.error, repeat.spare_bytes
+    result.limits = {**shared_limits, **repeat.limits}
 
 
 def restore_boards(
@@ -177,16 +204,17 @@ def _run_session_with_retries(
     recovery_problem = ""
     for retries_remaining in reversed(range(MAX_ATTEMPTS)):
         result, failure = _attempt_session(target, action, stop_event, step_reporter)
+        if failure is not None and isinstance(failure.error, HeapHeldError):  # this is no failure of the board's
+            interrupt_during_boot(target.port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
+            result, failure = _attempt_session(
+                replace(target, is_freshly_reset=True), action, stop_event, step_reporter
+            )
         if failure is None:
             break
         failures.append(failure)
         error = failure.error
         if failure.is_final or not isinstance(error, UnresponsiveError) or not retries_remaining or stop_event.is_set():
             break
-        if isinstance(error, HeapHeldError):
-            interrupt_during_boot(target.port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
-            target = replace(target, is_freshly_reset=True)
-            continue
         try:
             if not _recover_for_retry(
                 target, error, rescue, progress, is_first_attempt=retries_remaining == MAX_ATTEMPTS - 1

@@ -68,6 +68,8 @@ else:
     machine.WDT(timeout=1 << 29)
 """
 
+RESET_CODE = "import machine;machine.reset()"
+
 # Switches an ESP32's radio on before its heap is measured: Wi-Fi takes memory that the firmware will not have.
 ENABLE_RADIO_CODE = r"""
 try:

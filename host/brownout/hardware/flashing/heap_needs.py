@@ -15,42 +15,45 @@ TLS_KIB = 25  # a connection's buffers and certificates, at most
 SPARE_KIB = 10  # MicroPython's own modules take about 3 KiB, and campaigns differ from the measured ones
 LOAD_KIB = 6  # the part of that which an ESP32 under load, with events on its cable, was seen to hold
 RECORDER_KIB = 4  # the part of each row that records the board's inputs, which an ESP32 does only on request
+# An emulated ESP32 that is idle and connected holds this much less than its row, apart from what worst_case.py counts.
+IDLE_BELOW_NEED_KIB = 7
+MACHINE_CODE_KIB = 36  # what a Pico holds beyond its row, since parts of its firmware are machine code
 
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.
 NEEDS = {
-    "membership gossip vote": (102, 39),
-    "membership vote breaker": (95, 38),
-    "adversary byzantine": (129, 64),
-    "membership commit": (84, 34),
-    "vote commit": (101, 41),
-    "membership gossip vote recovery": (105, 40),
-    "gossip": (81, 33),
-    "membership vote hand_over": (93, 35),
-    "lifeguard gossip vote": (106, 40),
-    "membership mirror": (89, 40),
-    "membership sampling": (93, 45),
-    "membership stake": (95, 39),
-    "membership work": (83, 34),
+    "membership gossip vote": (106, 40),
+    "membership vote breaker": (97, 38),
+    "adversary byzantine": (131, 64),
+    "membership commit": (84, 32),
+    "vote commit": (104, 43),
+    "membership gossip vote recovery": (108, 41),
+    "gossip": (84, 33),
+    "membership vote hand_over": (97, 38),
+    "lifeguard gossip vote": (110, 42),
+    "membership mirror": (90, 40),
+    "membership sampling": (91, 43),
+    "membership stake": (99, 40),
+    "membership work": (87, 35),
 }
 # Protocol -> bytes of compiled files that it brings, and bytes of heap for each, as files and frozen.
 SIZES = {
-    "adversary": 3347,
-    "breaker": 2962,
-    "byzantine": 21049,
-    "commit": 9572,
-    "gossip": 9636,
-    "hand_over": 3349,
-    "lifeguard": 5688,
-    "membership": 3586,
-    "mirror": 6614,
-    "recovery": 6695,
-    "sampling": 3951,
-    "stake": 15879,
-    "vote": 13244,
-    "work": 6220,
+    "adversary": 3349,
+    "breaker": 2966,
+    "byzantine": 21251,
+    "commit": 9582,
+    "gossip": 12778,
+    "hand_over": 3352,
+    "lifeguard": 5696,
+    "membership": 3587,
+    "mirror": 6612,
+    "recovery": 6881,
+    "sampling": 3954,
+    "stake": 19400,
+    "vote": 16683,
+    "work": 6217,
 }
-FACTORS = (1.40, 0.39)
+FACTORS = (1.38, 0.39)
 # The roster that was measured with, and KiB for each further board.
 ROSTER = 5
 BOARD_KIB = 0.16

@@ -39,9 +39,11 @@ from .flash_program import (
     HEAP_LIMIT_LINE,
     LIST_FILES_CODE,
     REMOVE_JOURNAL_CODE,
+    RESET_CODE,
     WRITE_FILES_CODE,
 )
 from .heap_needs import heap_growth_kib
+from .memory_limits import choose_limits, list_uncounted_protocols
 from .ownership import (
     CONFIG_FILE,
     LEGACY_CA_FILE,
@@ -59,6 +61,9 @@ from .space import FILE_BLOCK_BYTES, required_free_bytes
 
 # the platform whose boards are processes: it has no soft reset, and starts no frozen main.py
 COMPUTER_PLATFORM = "unix"
+ESP32_PLATFORM = "esp32"
+# Firmware without this module is of an earlier release, and would ignore most of the limits that fit it to a board.
+INDEX_MODULE = "brownout_node/storage/compact_index.mpy"
 FROZEN_PATH = ".frozen/brownout_node"  # the path under which a board reports its frozen firmware
 DRAFT_PATH = "brownout_node.new"  # a file is written under this name and renamed once it is complete
 MAX_SKIPPED_LINES = 100  # the most lines of unrelated output that may precede the program's report
@@ -84,7 +89,7 @@ class FlashTarget:
 
 
 class HeapHeldError(UnresponsiveError):
-    """An ESP32 has too little heap, but the radio of its last program may hold some. It has been told to restart."""
+    """The radio of an ESP32's last program may hold memory, so it cannot be measured. It has been told to restart."""
 
 
 @dataclass
@@ -105,7 +110,10 @@ class FlashResult:
     duration_s: float = 0.0
     error: str | None = None
     line_numbers: bool = True  # False if they were left out of the modules, because the board is short of memory
-    may_run_out_of_memory: bool = False  # it has a little less than its protocols need, and was flashed all the same
+    may_run_out_of_memory: bool = False  # it has less than its worst case needs, and was flashed all the same
+    limits: dict[str, int] = field(default_factory=dict)  # the keys of config.json that fit the firmware to its memory
+    spare_bytes: int | None = None  # the heap that is left in the worst case; negative if it lacks that much
+    uncounted_protocols: list[str] = field(default_factory=list)  # those whose own state is not in that worst case
 
 
 def build_config_file(config: Mapping[str, Any]) -> FirmwareFile:
@@ -137,12 +145,15 @@ class FlashSession:
         self._pending_bytes = 0
 
     def flash_board(self, genesis: str, reset: bool, estimate_heap_kib: HeapEstimator | None = None) -> None:
+        is_esp32 = self.target.model.platform == ESP32_PLATFORM
+        if estimate_heap_kib is not None and is_esp32 and not self.target.is_freshly_reset:
+            self._restart_for_measuring()
         self._start_flash_program()
         self._read_board_report()
         rom_modules = self._rom_modules()
         self.heap = replace(self.heap, uses_romfs=bool(rom_modules))
         if estimate_heap_kib is not None:
-            self._fit_firmware_to_heap(estimate_heap_kib, reset)
+            self._fit_firmware_to_heap(estimate_heap_kib, reset, is_new_cluster=genesis == "always")
         required_files = self._required_files()
         if rom_modules:
             required_files = tuple(file for file in required_files if not file.path.endswith(".mpy"))
@@ -192,6 +203,14 @@ class FlashSession:
         self._end_flash_program(reset=True)
 
     # The program on the board.
+
+    def _restart_for_measuring(self) -> None:
+        """Resets an ESP32, and raises HeapHeldError. A soft reset would free only Python's memory."""
+        self.prompt.enter_raw_repl()
+        self.prompt.exec_raw_no_follow(RESET_CODE)
+        self.prompt.in_raw_repl = False
+        self.prompt.wait_for_reset()  # an earlier Ctrl-C would cancel it
+        raise HeapHeldError(f"board {self.target.board} was reset, to measure its memory")
 
     def _start_flash_program(self) -> None:
         """Frees the heap that the previous program used, and starts the flash program."""
@@ -320,8 +339,8 @@ class FlashSession:
         self._rom_files = content
         return list(content)
 
-    def _fit_firmware_to_heap(self, estimate_heap_kib: HeapEstimator, reset: bool) -> None:
-        """Refuses a board with too little memory, and leaves the line numbers out for one that has only just enough."""
+    def _fit_firmware_to_heap(self, estimate_heap_kib: HeapEstimator, reset: bool, *, is_new_cluster: bool) -> None:
+        """Refuses a board with too little memory. For one that has only just enough, lowers the firmware's needs."""
         config = self.target.config
         protocols = config.get("protocols", DEFAULT_PROTOCOLS)
         try:
@@ -335,18 +354,32 @@ class FlashSession:
                 config.get("mqtt"),
                 has_recorder=bool(config.get("flight")),
                 tolerated_kib=heap_growth_kib(protocols),
+                has_machine_code=bool(self.target.model.architecture),
             )
-        except RigError as error:
-            if self.heap.system_regions and not self.target.is_freshly_reset:
-                self._end_flash_program(reset=True)  # a soft reset frees only Python's memory
-                self.prompt.wait_for_reset()  # an earlier Ctrl-C would cancel it
-                raise HeapHeldError(str(error)) from error
+        except RigError:
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise
         self.result.may_run_out_of_memory = fit.may_run_out
         if not fit.has_line_numbers:
             self.target = replace(self.target, firmware=self.target.firmware.without_line_numbers())
             self.result.line_numbers = False
+        if INDEX_MODULE in self.target.firmware.hashes:
+            self._lower_limits(fit.room_bytes, is_new_cluster)
+
+    def _lower_limits(self, room_bytes: int, is_new_cluster: bool) -> None:
+        config = self.target.config
+        fit = choose_limits(
+            config,
+            room_bytes,
+            word_bits=self.heap.word_bits,
+            is_esp32=bool(self.heap.system_regions),
+            may_lower_keys=is_new_cluster,
+        )
+        self.target = replace(self.target, config={**config, **fit.limits})
+        self.result.limits = dict(fit.limits)
+        self.result.spare_bytes = fit.spare_bytes
+        self.result.uncounted_protocols = list_uncounted_protocols(config)
+        self.result.may_run_out_of_memory |= fit.spare_bytes < 0
 
     def _require_enough_space(self, stale_paths: Sequence[str], files: Sequence[FirmwareFile], reset: bool) -> None:
         """Refuses an update that would not fit, because unlike a first flash it cannot be undone."""

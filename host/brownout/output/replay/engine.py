@@ -467,7 +467,9 @@ def _flatten_fields(component: Any, path: str, seen: list[Any]) -> dict[str, Any
         value = vars(component)[name]
         if callable(value) or any(other is value for other in seen):
             continue
-        if hasattr(value, "__dict__"):
+        if hasattr(value, "row_of"):  # a table whose rows are in the journal; it is shown as a dictionary would be
+            fields[path + name] = {key: value[key] for key in value}
+        elif hasattr(value, "__dict__"):
             seen.append(value)
             fields |= _flatten_fields(value, f"{path}{name}.", seen)
         else:

@@ -61,7 +61,7 @@ def test_estimate_matches_the_emulator(heap: BoardHeap, heap_bytes: int, idle_sy
 @pytest.mark.parametrize("board_count", [3, 5])
 @pytest.mark.parametrize(
     ("heap", "has_line_numbers", "spare_kib"),
-    [(PLAIN_HEAP, True, 8), (CSI_HEAP, False, 2), (STOCK_ESP32_HEAP, False, 2)],
+    [(PLAIN_HEAP, False, 8), (CSI_HEAP, False, 2), (STOCK_ESP32_HEAP, False, 2)],
 )
 def test_stock_esp32_has_room_to_spare(
     heap: BoardHeap, has_line_numbers: bool, spare_kib: int, board_count: int

@@ -1,0 +1,140 @@
+"""Tables that act like dictionaries, but whose rows stay in the journal, for boards with little memory.
+
+A row with the longest key and value takes 250 bytes of heap in a dictionary. Here it takes one byte, its "tag": a hash
+of its key, which says which slots of the journal are worth reading. All tables of a node share a cache of
+config.cached_rows records, so that keys in frequent use are not read from the flash at all.
+
+A table never writes. Whoever sets a row must persist its record before using any table again, since the cache may drop
+it at once. Results must not depend on what the cache holds.
+"""
+
+import struct
+from binascii import crc32
+
+from . import codec, const, schema
+
+_OUTLINE_SPEC = "<HQ"  # twice the writer, plus 1 unless it is a tombstone; the update's number
+_OUTLINE_BYTES = const(10)
+_SLOT_COUNT = const(96)  # per bank of the gossip store; see gossip.py
+
+
+def _tag_of(key):
+    return crc32(str(key).encode()) % 255 + 1  # 0 marks a free slot
+
+
+class Table:
+    """Slot n is the journal key `first_key` + n. Its record has the form `spec`, with the row's key at `key_field`.
+
+    A subclass provides __setitem__, which calls put(), and row_of(slot, record).
+    """
+
+    def __init__(self, node, first_key, slot_count, spec, key_field):
+        self.node = node
+        self.first_key = first_key
+        self.spec = spec
+        self.tags = bytearray(slot_count)
+        self._key_field = key_field
+        self._row_count = 0
+
+    def read(self, slot):
+        """The record in a used slot. It is not cached, so that reading all rows does not displace those in use."""
+        journal_key = self.first_key + slot
+        return self.node.cached_records.get(journal_key) or codec.unpack(self.spec, self.node.read(journal_key))
+
+    def _cache(self, slot, record):
+        cache = self.node.cached_records
+        journal_key = self.first_key + slot
+        if journal_key not in cache and len(cache) >= self.node.config.cached_rows:
+            cache.clear()
+        cache[journal_key] = record
+
+    def find(self, key):
+        """The slot of this key, or -1."""
+        tag = bytes((_tag_of(key),))
+        slot = self.tags.find(tag)
+        while slot >= 0:
+            record = self.read(slot)
+            if record[self._key_field] == key:
+                self._cache(slot, record)
+                break
+            slot = self.tags.find(tag, slot + 1)
+        return slot
+
+    def put(self, slot, record):
+        if not self.tags[slot]:
+            self._row_count += 1
+        self.tags[slot] = _tag_of(record[self._key_field])
+        self._cache(slot, record)
+
+    def get(self, key):
+        slot = self.find(key)
+        return None if slot < 0 else self.row_of(slot, self.read(slot))
+
+    def __getitem__(self, key):
+        row = self.get(key)
+        if row is None:
+            raise KeyError(key)
+        return row
+
+    def pop(self, key):
+        row = self[key]
+        self.tags[self.find(key)] = 0
+        self._row_count -= 1
+        return row
+
+    def __contains__(self, key):
+        return self.find(key) >= 0
+
+    def __len__(self):
+        return self._row_count
+
+    def __iter__(self):
+        """Yields the keys in the order of their slots. Rows may be removed meanwhile."""
+        for slot in range(len(self.tags)):
+            if self.tags[slot]:
+                record = self.read(slot)
+                self._cache(slot, record)
+                yield record[self._key_field]
+
+
+class ItemTable(Table):
+    """The gossip store's `items`. Each repair looks at all of them, so their writers and numbers are in the heap."""
+
+    def __init__(self, node, spec):
+        super().__init__(node, schema.JOURNAL_ITEM, 3 * _SLOT_COUNT, spec, 0)
+        self._outlines = bytearray(2 * _SLOT_COUNT * _OUTLINE_BYTES)
+
+    def row_of(self, slot, record):
+        return record, slot
+
+    def __setitem__(self, key, row):
+        update, slot = row
+        _key, value, _stamp, writer, number = update
+        struct.pack_into(_OUTLINE_SPEC, self._outlines, _outline_offset(slot), 2 * writer + (value is not None), number)
+        self.put(slot, update)
+
+    def outlines(self):
+        """Yields the outline of each item, as gossip.py describes it, without reading the flash."""
+        for slot in range(3 * _SLOT_COUNT):
+            if self.tags[slot]:
+                marked_writer, number = struct.unpack_from(_OUTLINE_SPEC, self._outlines, _outline_offset(slot))
+                yield None, marked_writer & 1 or None, 0, marked_writer >> 1, number, slot
+
+
+def _outline_offset(slot):
+    # The slots between the two banks belong to `base`.
+    return _OUTLINE_BYTES * (slot if slot < _SLOT_COUNT else slot - _SLOT_COUNT)
+
+
+class BaseTable(Table):
+    """The gossip store's `base`. Each of its updates has the slot of the item that hides it."""
+
+    def __init__(self, items):
+        super().__init__(items.node, schema.JOURNAL_ITEM + _SLOT_COUNT, 3 * _SLOT_COUNT, items.spec, 0)
+        self._items = items
+
+    def row_of(self, slot, record):
+        return record
+
+    def __setitem__(self, key, update):
+        self.put(self._items.find(key), update)
