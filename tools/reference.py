@@ -268,7 +268,7 @@ def raft_bug_table() -> str:
 FILE_INTRODUCTION = """
 A key whose unit is s or ms takes a number, or a text with its own unit, such as `"90s"`, `"500ms"` or `"2h"`.
 Relative paths start at the folder of the file. A key without a default may be left out, unless its row or the
-text above its table says otherwise. Where a row says "It needs", the key has no effect without that.
+text above its table says otherwise.
 """
 RIG_INTRODUCTION = """\
 A rig file describes the boards that a campaign runs on. It has one of these tables: `[[board]]` for real boards,
@@ -363,7 +363,7 @@ def _key_row(name: str, key: Any, unit: str) -> tuple[str, ...]:
         low, high = map(_format_number, key.type.limits)
         allowed += f", {low} to {SHORT_LIMITS.get(high, high)} {UNIT_SPELLINGS.get(unit, unit)}".rstrip()
     allowed += {TIME: "; stretched", LOAD: "; lowered"}.get(key.stretch, "")
-    meaning = key.meaning + (f". It needs {key.needs.description}" if key.needs else "")
+    meaning = key.meaning + (f". It takes effect only with {key.needs.description}" if key.needs else "")
     return inline_code(name), allowed, _format_key_default(key.default), meaning
 
 
@@ -394,7 +394,8 @@ def rig_file_page() -> str:
         rows.append((inline_code(model.name), model.description, writing, resets, f"{model.boots_within_s:g}"))
     return (
         f"# Rig files\n\n{GENERATED_NOTE}\n<!-- Source: each `TableKeys` in host/brownout/. -->\n\n"
-        f"{RIG_INTRODUCTION}{FILE_INTRODUCTION}"
+        f"{RIG_INTRODUCTION}\n"
+        "Times, paths and keys without a default are as in [campaign files](campaign-file.md).\n"
         "The rule for relative paths does not cover serial ports, `tools`, or the commands of jigs and switches.\n"
         f"{_format_key_tables(RIG_FILE)}\n## Board models\n\n"
         "These are the values of a board's `model`. `brownout rig new` recognises it by the end of MicroPython's "
@@ -560,7 +561,7 @@ def cli_page() -> str:
 FORMER_NAMES = """
 ## Former names
 
-These names of earlier releases keep working.
+Both names work.
 
 | former name | name now |
 | --- | --- |

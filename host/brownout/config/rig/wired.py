@@ -94,7 +94,7 @@ BROKER_KEYS = TableKeys(RIG_FILE, "[broker]",
         " the boards share with the gateway. Behind a jump host it always does", False),
     "unit": Key(text_up_to(64),
         "the systemd unit through which faults kill and start the broker, on a gateway that lacks the service"
-        " `brownout-broker` because an earlier release has set it up", "mosquitto"),
+        " `brownout-broker`", "mosquitto"),
     "ca": Key(PATH,
         "the certificate of the bench's certificate authority, as `FOLDER/ca.pem`. `brownout rig setup` creates "
         "it, and puts the keys and passwords into the same folder"),
