@@ -46,7 +46,11 @@ def chip() -> None:
     "chip; a .uf2 file has its own addresses.",
 )
 @click.option(
-    "--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Number of boards written in parallel."
+    "--jobs",
+    type=click.IntRange(1, 64),
+    default=8,
+    show_default=True,
+    help="Number of boards written in parallel. Picos are written one after the other.",
 )
 @click.option("--no-reset", is_flag=True, help="The boards are already in their boot loaders; leave them there.")
 @click.option(
@@ -71,7 +75,7 @@ def write(
     hold its BOOTSEL button while you power it up.
 
     An image for more flash than an ESP32 has is refused. After writing MicroPython, the command waits for the prompt
-    and names the release. If a board does not start, it shows what the board printed, and exits with code 4.
+    and names the release. If a board is not seen to start, it says why, and exits with code 4.
 
     If IMAGE is MicroPython for an ESP32, and other firmware has left data where MicroPython keeps its files, the start
     of that data is erased, since MicroPython would not start. If a rig file in this folder lists one of the ports, the

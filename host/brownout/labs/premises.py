@@ -7,6 +7,7 @@ Boards are interrupted to ask them, and their programs started again. Must not s
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -22,6 +23,7 @@ from ..config.rig.lock import BenchInUseError
 from ..errors import RigError
 from ..hardware.flashing.board_output import join_problems, list_passwords, make_line_safe
 from ..hardware.flashing.console import execute_program
+from ..hardware.flashing.fitness import FITNESS_CODE, read_fitness
 from ..hardware.flashing.install_advice import format_install_advice, format_remedy
 from ..hardware.flashing.prompt import UnresponsiveError
 from ..hardware.flashing.releases import PRINT_RELEASE_CODE, describe_old_release
@@ -36,6 +38,8 @@ from .lab import Lab
 from .readiness import WIFI_STATUS_ADVICE
 
 JOIN_TIMEOUT_S, CONNECT_TIMEOUT_S = 15, 5
+ANSWER_TIMEOUT_S = JOIN_TIMEOUT_S + CONNECT_TIMEOUT_S + 20  # looking up a name has no limit of its own
+REACH_ANSWER = re.compile(r"^(?:reached|wifi -?\d+|failed \S+ .*)$", re.MULTILINE)  # a timer may print around it
 # It runs on MicroPython and on a Pi's Python. It prints "reached", "wifi STATUS", or "failed ADDRESS REASON".
 REACH_PROGRAM = f"""
 import socket, time
@@ -307,10 +311,11 @@ def _ask_board(rig: Rig, lab: Lab, board: BoardSpec, program: str) -> _Answer:
         output, error_output = execute_program(
             board.name,
             lab.serial_port(board.name),
-            PRINT_RELEASE_CODE + program,
+            FITNESS_CODE + PRINT_RELEASE_CODE + program,
             baud_rate=board.console_baud_rate,
             secrets=secrets,
             must_restart=True,
+            timeout_s=ANSWER_TIMEOUT_S,
         )
     except UnresponsiveError as error:
         remedy = format_remedy(error.output, model, local_port)
@@ -319,9 +324,13 @@ def _ask_board(rig: Rig, lab: Lab, board: BoardSpec, program: str) -> _Answer:
         )
     except RigError as error:
         return _Answer(str(error), is_missing=True)
-    last_line = (output + error_output).strip().rpartition("\n")[2]
+    fitness = read_fitness(output)
+    if problem := fitness.describe_problem(model, board.name, local_port):
+        return _Answer(f"{board.name}: {problem}", is_missing=True, has_failed=True)
+    reach_answer = REACH_ANSWER.search(output)
+    last_line = reach_answer[0] if reach_answer else (output + error_output).strip().rpartition("\n")[2]
     warning = describe_old_release(output, format_install_advice(model, board.name, local_port))
-    return _Answer(make_line_safe(last_line, secrets), warning=warning)
+    return _Answer(make_line_safe(last_line, secrets), warning=warning or fitness.warning)
 
 
 def _explain_answer(answer: str, host: str) -> str:

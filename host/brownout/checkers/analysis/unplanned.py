@@ -16,7 +16,7 @@ from itertools import pairwise
 
 from ...config.faults.kinds import ISOLATES_BOARDS, SUPPLY, WRAPS, kind_named, kinds_where
 from ...history.consoles.parser import classify_reset_reason
-from ...history.consoles.replica_console import BROWN_OUT, WATCHDOG
+from ...history.consoles.replica_console import BROWN_OUT, POWER_ON, WATCHDOG
 from ...history.events import MQTT
 from ...history.types import ANNOUNCED_RESTART, BoardEvent
 from .boots import Boot
@@ -103,6 +103,8 @@ def _describe_unplanned_boot(run: RunIndex, previous_boot: Boot, boot: Boot) -> 
         return incident(
             RESTART, detail=f"restarted (it had given up: {degraded_events[-1].fields['reason']}), {times_text}"
         )
+    if POWER_ON in lines and WATCHDOG not in lines:
+        return incident(POWER_LOSS, detail=f"lost power, {times_text}")
     watchdog = lines.get(WATCHDOG) or (f"reset cause: {cause}" if cause in WATCHDOG_CAUSES else "")
     if watchdog or cause in POWERED_RESET_CAUSES:
         return incident(RESTART, detail=f"restarted (reset cause: {cause}), {times_text}", watchdog=watchdog)

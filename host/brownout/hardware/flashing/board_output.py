@@ -5,6 +5,8 @@
 
 Every command that waits for a board quotes it through this module, so the lines are always few, cannot control a
 terminal, and hold no passwords. history/consoles recognises the troubles. Must not talk to a board.
+
+A board is judged by where it ends up: the starts that failed before one that has succeeded are no trouble.
 """
 
 from __future__ import annotations
@@ -29,8 +31,10 @@ MAX_QUOTED_LINES, MAX_QUOTED_CHARACTERS = 6, 200
 CONTEXT_LINES = 2  # before and after the line that shows a trouble
 MIN_SECRET_CHARACTERS = 4  # masking a shorter password would make any text unreadable, and show what it is
 QUOTE_INDENT = "  "
+MAKES_FILE_SYSTEM = "Performing initial setup"  # MicroPython's words at its first start on an ESP32
 
 _MICROPYTHON_FILE_DAMAGE = re.compile(r"(?:The |FAT )?[Ff]ilesystem appears to be corrupted")
+_MICROPYTHON_BANNER = re.compile(r"MicroPython \S.{0,100}? on \d{4}-\d\d-\d\d;")
 _ERROR_LINE = re.compile(rf"E {systems.ESP_TIME} ")
 _SPOKEN_PASSWORD = re.compile(r"(\b(?:pass(?:word|wd|phrase)|psk)(?: is)? +)(?![=:])\S+", re.IGNORECASE)
 _PROMPT_ALONE = re.compile(r"[>. ]*|OK|raw REPL; CTRL-B to exit")
@@ -66,11 +70,15 @@ class BoardOutput:
     """lines: those that show the trouble, or else the last ones. They are safe to print.
 
     may_be_looping: the board has failed or restarted by itself, so listening for longer may show a boot loop.
+    may_recover: only one attempt to load its program has failed, and the ROM will make another.
+    is_starting: its last line is one of those that come before the program's own.
     """
 
     lines: tuple[str, ...] = ()
     trouble: Trouble | None = None
     may_be_looping: bool = False
+    may_recover: bool = False
+    is_starting: bool = False
 
     @property
     def has_lasting_trouble(self) -> bool:
@@ -78,7 +86,11 @@ class BoardOutput:
 
     @property
     def is_worth_more_listening(self) -> bool:
-        return self.may_be_looping and not self.has_lasting_trouble
+        return self.may_recover or (self.may_be_looping and not self.has_lasting_trouble)
+
+    @property
+    def is_blank_chip(self) -> bool:
+        return self.trouble in (Trouble.NO_PROGRAM, Trouble.BOOT_LOADER)
 
     def explain(self, problem: str, remedy: str = "") -> str:
         """Returns the problem, followed by what the board printed and the remedy."""
@@ -135,6 +147,8 @@ def read_console_lines(lines: Sequence[str], secrets: Sequence[str] = ()) -> Boa
     findings += [*parser.finish(), *finder.reported_crashes()]
 
     trouble, line_number = _find_trouble(lines, findings, finder.find_failures())
+    if trouble is not None and (start_index := _find_successful_start(lines, findings, trouble)):
+        return read_console_lines(lines[start_index:], secrets)
     if trouble is None:
         chosen_lines = list(dict.fromkeys(reversed(lines)))[: CONTEXT_LINES + 1][::-1]
     else:
@@ -146,7 +160,47 @@ def read_console_lines(lines: Sequence[str], secrets: Sequence[str] = ()) -> Boa
         tuple(make_line_safe(line, secrets) for line in chosen_lines),
         trouble,
         may_be_looping=trouble is not None or has_reset_itself or has_restarted or has_logged_error,
+        may_recover=trouble is Trouble.NO_PROGRAM and _count_failed_attempts(lines) == 1,
+        is_starting=bool(lines) and (_is_routine_boot_line(lines[-1]) or lines[-1] == MAKES_FILE_SYSTEM),
     )
+
+
+def _find_successful_start(lines: Sequence[str], findings: Sequence[ConsoleFinding], trouble: Trouble) -> int:
+    """The index of the line from which the board has got past this trouble, or 0 if it has not."""
+    # After Ctrl-C, a board with damaged files gives a prompt too.
+    if trouble not in LASTING_TROUBLES or trouble is Trouble.DAMAGED_FILES:
+        return 0
+    start_indexes = [finding.line - 1 for finding in findings if isinstance(finding, BootStart)]
+
+    # A board that restarts again after its banner is in a loop all the same.
+    banner_index = next((index for index, line in enumerate(lines) if _MICROPYTHON_BANNER.match(line)), 0)
+    if banner_index and all(
+        index <= banner_index or _MICROPYTHON_BANNER.match(lines[index]) for index in start_indexes
+    ):
+        return banner_index
+
+    # Other firmware has no prompt. It has been found if a later start has printed what no boot loader prints.
+    if trouble in (Trouble.NO_PROGRAM, Trouble.BOOT_LOADER) and start_indexes:
+        rom_indexes = [index for index, line in enumerate(lines) if line.startswith("rst:")]
+        attempt_index = max([start_indexes[-1], *rom_indexes])
+        last_boot = lines[attempt_index:]
+        has_failed = any(symptoms.BOOT_ERROR.match(line) or symptoms.DOWNLOAD_MODE.match(line) for line in last_boot)
+        # Noise may have spoilt the ROM's last line, but no ROM prints a log.
+        is_loaded = any(symptoms.BOOT_PROGRESS.match(line) or symptoms.LOG_LINE.match(line) for line in last_boot)
+        has_only_rom_failed = all(systems.ROM_LINES.match(line) for line in lines if symptoms.BOOT_ERROR.match(line))
+        if is_loaded and not has_failed and (has_only_rom_failed or not _is_routine_boot_line(last_boot[-1])):
+            return attempt_index
+    return 0
+
+
+def _count_failed_attempts(lines: Sequence[str]) -> int:
+    """How many of a ROM's attempts to load a program have printed an error. Each begins with its reset reason."""
+    attempt, failed_attempts = 0, set()
+    for line in lines:
+        attempt += line.startswith("rst:")
+        if symptoms.BOOT_ERROR.match(line):
+            failed_attempts.add(attempt)
+    return len(failed_attempts)
 
 
 def _find_trouble(

@@ -2,10 +2,11 @@
 
     write_images([ImageTarget("b1", "/dev/serial/by-id/...", "esp32", Path("firmware.bin"))])
 
-Each board gets its own process of the tool, so that a hung port does not hold up the others. WrittenImages records
-which boards have which image, so that an interrupted batch can be resumed. A board is started only after verification,
-because MicroPython creates a file system when it first starts. Then it is watched until it runs. Must not touch flash
-that the image does not cover, except for remains of other firmware where MicroPython looks for its file system.
+Each board gets its own process of the tool, so that a hung port does not hold up the others; only picotool
+runs for one board at a time. WrittenImages records which boards have which image, so that an interrupted batch can be
+resumed. A board is started only after verification, because MicroPython creates a file system when it first starts.
+Then it is watched until it runs. Must not touch flash that the image does not cover, except for remains of other
+firmware where MicroPython looks for its file system.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from ...contracts import Progress, quiet
 from ...errors import RigError, UsageError
 from ...util.atomic_write import write_text
 from . import esptool_session
+from .board_port import PortSharedError, find_port_by_serial_number
 from .esptool_session import REPORT_PREFIX, SLOW_BAUD_RATE, WriteRequest
 from .first_start import BoardConsole, StartResult, watch_start
 from .partitions import ESP32_IMAGE_OFFSETS as ESP32_IMAGE_OFFSETS
@@ -41,6 +43,8 @@ PORTS_FOLDER = Path("/dev/serial/by-id")  # port names in this folder include th
 NO_DEVICE_EXIT_CODE = 249  # picotool's exit code if no board is in its boot loader
 BOOT_LOADER_TIMEOUT_S = 15.0
 POLL_INTERVAL_S = 0.5
+# picotool claims every Pico that is in its boot loader before it compares serial numbers, and holds them until it ends.
+_PICOTOOL_LOCK = threading.Lock()
 
 
 @dataclass(frozen=True)
@@ -169,17 +173,19 @@ def enter_boot_loader(target: ImageTarget, ports_folder: Path = PORTS_FOLDER) ->
     if not port:
         return False
     # The port disappears as the board restarts. Other firmware gives no prompt, but picotool may be able to force it.
-    with (
-        suppress(OSError, TransportError, UnresponsiveError),
-        BoardPrompt(target.board, port) as prompt,
-    ):
-        prompt.start_program("import machine\nmachine.bootloader()")
+    with suppress(OSError, TransportError, UnresponsiveError):
+        try:
+            with BoardPrompt(target.board, port) as prompt:
+                prompt.start_program("import machine\nmachine.bootloader()")
+        except PortSharedError as error:
+            raise RigError(f"board {target.board} at {port}: {error}") from error
     return True
 
 
 def _find_rp2_port(target: ImageTarget, ports_folder: Path) -> str:
     """Returns "" if no port has the board's serial number."""
-    return next((str(path) for path in ports_folder.glob("*") if f"_{target.port}-".lower() in path.name.lower()), "")
+    links = [str(path) for path in ports_folder.glob("*") if f"_{target.port}-".lower() in path.name.lower()]
+    return links[0] if links else find_port_by_serial_number(target.port)  # without udev, there are no links
 
 
 def _write_image_if_changed(
@@ -220,12 +226,16 @@ def _write_rp2(target: ImageTarget, ports_folder: Path) -> ImageResult:
 
 def _run_picotool(target: ImageTarget, retry_for_s: float) -> None:
     """Retries for up to `retry_for_s` while no board has appeared in the boot loader."""
-    deadline = time.monotonic() + retry_for_s
     try:
-        result = run_while_it_progresses(picotool_command(target))
-        while result.exit_code == NO_DEVICE_EXIT_CODE and time.monotonic() < deadline:
+        while True:
+            # The time that other boards take does not count.
+            with _PICOTOOL_LOCK:
+                start_s = time.monotonic()
+                result = run_while_it_progresses(picotool_command(target))
+                retry_for_s -= time.monotonic() - start_s + POLL_INTERVAL_S
+            if result.exit_code != NO_DEVICE_EXIT_CODE or retry_for_s < 0:
+                break
             time.sleep(POLL_INTERVAL_S)
-            result = run_while_it_progresses(picotool_command(target))
     except OSError as error:
         raise RigError(f"board {target.board}: cannot run picotool ({error})") from None
     if result.exit_code:

@@ -22,6 +22,7 @@ from mpremote.transport import TransportError
 
 from ...errors import RigError
 from ..transport.cable import open_port
+from .board_port import PortGoneError, PortSharedError
 from .prompt import BoardPrompt, UnresponsiveError
 
 EXIT_KEY = b"\x1d"  # Ctrl-]
@@ -44,24 +45,33 @@ def execute_program(
     baud_rate: int = 115_200,
     secrets: Sequence[str] = (),
     must_restart: bool = False,
+    timeout_s: float | None = None,
 ) -> tuple[str, str]:
     """Runs a program at the board's prompt. Returns its output, and Python's error text if it failed.
 
     secrets: passwords that errors must not quote. must_restart: it is an error if the board says that it cannot start.
+    timeout_s: how long the program may take. With None, it may go on for as long as it prints.
     """
     prompt = BoardPrompt(board, port, baud_rate, secrets=secrets)
     try:
         with prompt:
             prompt.exec_raw_no_follow(program)
-            output, error = prompt.follow(None)
+            output, error = prompt.follow(timeout_s)
             if restart:
                 start_output = prompt.restart_program()
                 if must_restart and start_output.has_lasting_trouble:
                     raise UnresponsiveError(f"board {board} at {port} does not start its program", start_output)
     except (TransportError, OSError) as failure:
-        problem = f"board {board} at {port}: lost the connection: {failure}"
-        raise UnresponsiveError(problem, prompt.read_output(), definite=False) from failure
+        problem = f"board {board} at {port}: lost the connection: {describe_lost_connection(failure)}"
+        raise UnresponsiveError(problem, prompt.read_last_words(), definite=False) from failure
     return output.decode(errors="replace").replace("\r\n", "\n"), error.decode(errors="replace").replace("\r\n", "\n")
+
+
+def describe_lost_connection(error: Exception) -> str:
+    """What has ended a talk with a board's prompt, with the remedy."""
+    if isinstance(error, PortGoneError | PortSharedError):
+        return str(error)
+    return "it has stopped answering; press its RESET button, and try again"
 
 
 @contextlib.contextmanager

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from .board_image import BLOCK_BYTES
+from .board_port import PORT_ERRORS, PortTracker
 from .first_start import CONSOLE_BAUD_RATE, BoardConsole, watch_start
 from .partitions import (
     ESP32_IMAGE_OFFSETS,
@@ -55,6 +56,7 @@ def write_image(request: WriteRequest) -> None:
     from esptool import CHIP_DEFS, cmds
 
     _report(step="connect")
+    tracker = PortTracker(request.port)
     loader = CHIP_DEFS[request.chip](request.port)
     loader.connect("default-reset" if request.reset else "no-reset")
     mac = ":".join(f"{byte:02x}" for byte in loader.read_mac())
@@ -64,11 +66,14 @@ def write_image(request: WriteRequest) -> None:
     else:
         loader = _write_and_verify(loader, request)
     _report(step="restart")
-    cmds.reset_chip(loader, _choose_reset(loader) if request.reset else "no-reset")
-    if request.reset and mac != request.skip_mac and request.offset == ESP32_IMAGE_OFFSETS[request.chip]:
+    is_watched = request.reset and mac != request.skip_mac and request.offset == ESP32_IMAGE_OFFSETS[request.chip]
+    # A chip's own USB port may be gone before the reset is acknowledged. The watch shows whether it has started.
+    with suppress(*(PORT_ERRORS if is_watched else ())):
+        cmds.reset_chip(loader, _choose_reset(loader) if request.reset else "no-reset")
+    if is_watched:
         _report(step="start")
         start = watch_start(
-            BoardConsole(lambda: request.port, loader._port),  # esptool has no public name for its port
+            BoardConsole(tracker.find_port, loader._port),  # esptool has no public name for its port
             request.chip,
             request.port,
             is_micropython=is_micropython_image(Path(request.image).read_bytes()),
@@ -165,7 +170,7 @@ def main() -> int:
 
     try:
         write_image(WriteRequest(**json.loads(sys.argv[1])))
-    except (FatalError, OSError, StopIteration) as error:  # the last is how esptool says that nothing more comes
+    except (FatalError, *PORT_ERRORS, StopIteration) as error:  # the last is how esptool says that nothing more comes
         print(f"\nA fatal error occurred: {str(error) or 'The chip stopped responding.'}", flush=True)
         return 2
     return 0

@@ -11,11 +11,15 @@ import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 import serial
 
+from ...errors import RigError
 from ...history.consoles.systems import ROM_LINES
-from .board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, read_board_output
+from ..transport.cable import open_port
+from .board_output import MAKES_FILE_SYSTEM, MAX_OUTPUT_BYTES, BoardOutput, Trouble, make_line_safe, read_board_output
+from .board_port import GONE_ADVICE, PORT_ERRORS, PortSharedError, classify_port_failure, find_other_reader
 from .install_advice import format_remedy_for_chip
 
 CONSOLE_BAUD_RATE = 115_200
@@ -26,15 +30,17 @@ PROBE_AFTER_S = 1.5  # by then, a chip that has started has printed something
 INTERRUPT_AFTER_S = 5.0
 PROMPT_TIMEOUT_S = 30.0  # includes making the file system, and the time for somebody to press RESET
 PORT_TIMEOUT_S = 10.0  # a chip's own USB port disappears while the chip restarts
+RECOVERY_S = 3.0  # a board that has failed to start several times may still succeed, as its supply settles
+WRITE_TIMEOUT_S = 1.0  # a chip that does not read its own USB port would block a write for ever
 
 ASK_FOR_BANNER, INTERRUPT, SOFT_RESET = b"\x02", b"\x03", b"\x04"
-MAKES_FILE_SYSTEM = b"Performing initial setup"  # an interrupt would leave the file system half made
 ROM_IS_DONE = b"entry 0x"  # an ESP32's ROM hands over to the image
-BANNER = re.compile(rb"MicroPython (\S{1,60}) on \d{4}-\d\d-\d\d;.*?>>> ", re.DOTALL)
+BANNER = re.compile(rb"MicroPython (\S{1,60})[^\r\n]{0,40}? on \d{4}-\d\d-\d\d;.*?>>> ", re.DOTALL)
 # The command SYNC and the beginning of its answer, from "Serial Protocol" in esptool's documentation.
 SYNC_COMMAND = b"\xc0\x00\x08\x24\x00\x00\x00\x00\x00\x07\x07\x12\x20" + b"\x55" * 32 + b"\xc0"
 SYNC_ANSWER = b"\xc0\x01\x08"
 PRESS_RESET = "it stays in its boot loader; press its RESET button"
+PORT_IS_MISSING = f"its port has not come back; press its RESET button, and {GONE_ADVICE}"
 
 
 @dataclass(frozen=True)
@@ -47,36 +53,65 @@ class StartResult:
 
 
 class BoardConsole:
-    """A board's port, which is opened again whenever it has gone. port: one that is open already."""
+    """A board's port, which is opened again whenever it has gone.
+
+    find_port: returns the port's present name, or "" while there is none. port: one that is open already.
+    """
 
     def __init__(self, find_port: Callable[[], str], port: serial.Serial | None = None) -> None:
         self._find_port, self._port = find_port, port
+        self._refusal = ""  # why a port that is there cannot be opened
+        self._shared_error: PortSharedError | None = None
         self.last_seen_s = time.monotonic()
-
-    @property
-    def is_open(self) -> bool:
-        return self._port is not None
 
     def exchange(self, data: bytes) -> bytes:
         """Sends the data, and returns what arrives within a moment."""
+        self._port = self._port or self._open()
+        if self._port is None:
+            time.sleep(POLL_S)  # there is no notification when a port appears
+            return b""
         try:
-            if self._port is None:
-                self._port = serial.serial_for_url(self._find_port(), CONSOLE_BAUD_RATE, exclusive=True)
             if self._port.timeout != POLL_S:
                 self._port.timeout = POLL_S
             if data:
-                self._port.write(data)
+                with suppress(serial.SerialTimeoutException):
+                    self._port.write(data)
             received: bytes = self._port.read(MAX_OUTPUT_BYTES)
-        except OSError:
-            self.close()
-            time.sleep(POLL_S)  # there is no notification when a port appears
-            return b""
+        except PORT_ERRORS:
+            error = classify_port_failure(self._port, self._find_port() or self._port.name)
+            if not isinstance(error, PortSharedError):
+                self.close()
+                return b""
+            self._shared_error, received = error, b""
         self.last_seen_s = time.monotonic()
         return received
 
+    def _open(self) -> serial.Serial | None:
+        path, self._refusal = self._find_port(), ""
+        try:
+            if "://" in path:
+                return serial.serial_for_url(path, CONSOLE_BAUD_RATE)
+            if path:
+                port = open_port(path, CONSOLE_BAUD_RATE)
+                port.write_timeout = WRITE_TIMEOUT_S
+                return port
+        except (RigError, *PORT_ERRORS) as error:
+            self._refusal = str(error) if Path(path).exists() else ""
+        return None
+
+    def describe_port_trouble(self) -> str:
+        """Why the board's words may not have arrived, with the remedy. Empty if nothing is wrong with the port."""
+        if self._port is None:
+            return self._refusal or PORT_IS_MISSING
+        if self._shared_error is not None:
+            return str(self._shared_error)
+        path = self._find_port()
+        reader = find_other_reader(path) if path else ""
+        return str(PortSharedError(reader)) if reader else ""
+
     def close(self) -> None:
         if self._port is not None:
-            with suppress(OSError):
+            with suppress(*PORT_ERRORS):
                 self._port.close()
         self._port = None
 
@@ -89,22 +124,25 @@ def watch_start(
         watch = _StartWatch(console, is_micropython, tell_user)
         while not watch.is_over():
             watch.listen_and_ask()
-        if banner := BANNER.search(watch.data):
+        if watch.release:
             if watch.has_interrupted:
                 console.exchange(SOFT_RESET)  # starts the board's own program again
-            return StartResult(release=f"MicroPython {banner[1].decode(errors='replace')}")
-        is_port_gone = not console.is_open
+            return StartResult(release=watch.release)
+        port_trouble = console.describe_port_trouble()
 
     output = watch.output
     if watch.is_in_boot_loader:
         return StartResult(problem=PRESS_RESET) if is_micropython else StartResult(note=PRESS_RESET)
+    if port_trouble and output.may_recover:  # its next attempt was not heard
+        output = BoardOutput()
     if output.has_lasting_trouble:
         return StartResult(problem=output.explain("it does not run", format_remedy_for_chip(output, chip, port_name)))
+    if port_trouble and is_micropython:
+        return StartResult(problem=output.explain(f"it was not seen to start: {port_trouble}"))
+    if port_trouble and not output.lines:  # other firmware need not have a port
+        return StartResult(note=f"it was not seen to start: {port_trouble}")
     if not is_micropython:
         return StartResult(note=output.explain("it has started") if output.trouble else "")
-    if is_port_gone and output.trouble is None:
-        # MicroPython's USB port may have another name than the boot loader's.
-        return StartResult(note="its port has not come back, so it was not seen to start; `brownout rig new` finds it")
     advice = format_remedy_for_chip(output, chip, port_name) if output.lines else "Press its RESET button"
     return StartResult(problem=output.explain(f"it gives no prompt within {PROMPT_TIMEOUT_S:.0f} s", advice))
 
@@ -116,11 +154,15 @@ class _StartWatch:
         self._console, self._is_micropython, self._tell_user = console, is_micropython, tell_user
         self._start_s = self._asked_at_s = self._booted_at_s = time.monotonic()
         self.data, self.output = b"", BoardOutput()
+        self.release = ""  # as its banner names it
+        self._failing_since_s: float | None = None
         self.has_interrupted = self.is_in_boot_loader = False
 
     def is_over(self) -> bool:
         now_s = time.monotonic()
-        if BANNER.search(self.data) or self.output.has_lasting_trouble:
+        if self.release or self.output.trouble is Trouble.DAMAGED_FILES:
+            return True
+        if self._failing_since_s is not None and now_s - self._failing_since_s > RECOVERY_S:
             return True
         if self._is_micropython:
             return now_s - self._start_s > PROMPT_TIMEOUT_S or now_s - self._console.last_seen_s > PORT_TIMEOUT_S
@@ -129,6 +171,9 @@ class _StartWatch:
     def listen_and_ask(self) -> None:
         received = self._console.exchange(self._choose_question())
         if not received:
+            return
+        if banner := BANNER.search(self.data + received):
+            self.release = make_line_safe(f"MicroPython {banner[1].decode(errors='replace')}")
             return
         self.data = (self.data + received)[-MAX_OUTPUT_BYTES:]
         self.output = read_board_output(self.data)
@@ -139,6 +184,10 @@ class _StartWatch:
             self.is_in_boot_loader, self.data, self.output = True, b"", BoardOutput()
         elif self.is_in_boot_loader and ROM_IS_DONE in self.data:
             self.is_in_boot_loader, self._booted_at_s = False, time.monotonic()
+        if not self.output.has_lasting_trouble or self.output.may_recover:
+            self._failing_since_s = None
+        elif self._failing_since_s is None:
+            self._failing_since_s = time.monotonic()
 
     def _choose_question(self) -> bytes:
         now_s = time.monotonic()
@@ -155,7 +204,9 @@ class _StartWatch:
         if not self._is_micropython:
             return b""
         # A board with its own USB port prints its banner before anybody listens. At the prompt, Ctrl-B repeats it.
-        if running_s < INTERRUPT_AFTER_S or (MAKES_FILE_SYSTEM in self.data and running_s < PROMPT_TIMEOUT_S - 5):
+        # An interrupt would leave a new file system half made.
+        is_formatting = MAKES_FILE_SYSTEM.encode() in self.data and running_s < PROMPT_TIMEOUT_S - 5
+        if running_s < INTERRUPT_AFTER_S or is_formatting:
             return ASK_FOR_BANNER
         self.has_interrupted = True
         return INTERRUPT + ASK_FOR_BANNER

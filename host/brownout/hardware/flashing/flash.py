@@ -12,7 +12,6 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 from threading import Event
 
 from mpremote.transport import TransportError
@@ -21,11 +20,15 @@ from ...contracts import Progress, quiet
 from ...errors import RigError
 from .board_heap import HeapEstimator
 from .board_output import BoardOutput, Trouble, join_problems, list_passwords
+from .board_port import PortGoneError, PortSharedError, PortTracker
+from .console import describe_lost_connection
+from .fitness import FITNESS_CODE, read_fitness
 from .install_advice import format_erase_advice, format_remedy
 from .memory_limits import find_shared_limits
 from .prompt import (
     LAST_WORDS_S,
     BoardBusyError,
+    BoardFileError,
     BoardPrompt,
     InterruptIgnoredError,
     NoPromptError,
@@ -39,9 +42,9 @@ from .session import FlashResult, FlashSession, FlashTarget, HeapHeldError
 MAX_PARALLEL_BOARDS = 32  # boards flashed in parallel; with a real cable, a worker spends most of its time waiting
 MAX_ATTEMPTS = 3
 BOOT_SETTLE_S = 1.5  # after this long a board has booted, and can safely be interrupted again
-POLL_INTERVAL_S = 0.05  # the polling interval while waiting for a port to reappear
 SLOW_AFTER_S = 2.0  # after this long, each unfinished board's progress is reported separately
 REPORT_INTERVAL_S = 0.5
+TIMER_ADVICE = "a timer or a thread keeps printing; take it out of the board's boot.py or main.py, and flash it again"
 SessionAction = Callable[[FlashSession], None]
 RescueCallback = Callable[[str], None]
 
@@ -68,14 +71,18 @@ def flash_boards(
     On Ctrl-C, the KeyboardInterrupt's message describes the state in which each board was left.
     """
     action = partial(FlashSession.flash_board, genesis=genesis, reset=reset, estimate_heap_kib=need_kib)
+    trackers = {target.board: PortTracker(target.port) for target in targets}
     results = _run_sessions_in_parallel(targets, action, "flashing", rescue, progress, workers)
     # Each board has chosen its limits alone. Those with more memory than the others are given the lower ones too.
     shared_limits = find_shared_limits(result.limits for result in results)
-    roomy_targets = [
-        replace(target, config={**target.config, **shared_limits})
-        for target, result in zip(targets, results, strict=True)
-        if not result.error and find_shared_limits([result.limits]) != shared_limits
-    ]
+    roomy_targets = []
+    for target, result in zip(targets, results, strict=True):
+        if result.error or find_shared_limits([result.limits]) == shared_limits:
+            continue
+        if port := trackers[target.board].wait_for_port(target.model.boots_within_s):
+            roomy_targets.append(replace(target, port=port, config={**target.config, **shared_limits}))
+        else:
+            result.error = f"board {target.board} at {target.port}: {PortGoneError()}"
     if roomy_targets:
         action = partial(action, genesis="never")
         repeats = _run_sessions_in_parallel(roomy_targets, action, "lowering limits", rescue, progress, workers)
@@ -201,14 +208,15 @@ def _run_session_with_retries(
 ) -> FlashResult:
     start_s = time.monotonic()
     failures: list[_Failure] = []
-    recovery_problem = ""
+    recovery_problem, tracker = "", PortTracker(target.port)
     for retries_remaining in reversed(range(MAX_ATTEMPTS)):
         result, failure = _attempt_session(target, action, stop_event, step_reporter)
         if failure is not None and isinstance(failure.error, HeapHeldError):  # this is no failure of the board's
-            interrupt_during_boot(target.port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
-            result, failure = _attempt_session(
-                replace(target, is_freshly_reset=True), action, stop_event, step_reporter
-            )
+            if port := tracker.wait_for_port(target.model.boots_within_s):
+                interrupt_during_boot(port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
+                target = replace(target, port=tracker.find_port() or port)
+                reset_target = replace(target, is_freshly_reset=True)
+                result, failure = _attempt_session(reset_target, action, stop_event, step_reporter)
         if failure is None:
             break
         failures.append(failure)
@@ -220,6 +228,10 @@ def _run_session_with_retries(
                 target, error, rescue, progress, is_first_attempt=retries_remaining == MAX_ATTEMPTS - 1
             ):
                 break
+            # Its old name may be another board's by now.
+            if not (port := tracker.wait_for_port(target.model.boots_within_s)):
+                break
+            target = replace(target, port=port)
         except RigError as recovery_error:
             recovery_problem = f"recovery also failed: {recovery_error}"
             break
@@ -254,16 +266,8 @@ def _recover_for_retry(
     # a restarted board needs no rescue
     if rescue is not None and (isinstance(error, NoPromptError) or not is_first_attempt):
         rescue(target.board)
-    _wait_for_boot(target)
-    return True
-
-
-def _wait_for_boot(target: FlashTarget) -> None:
-    """Waits until a board that was reset has booted and its port is back."""
-    deadline = time.monotonic() + target.model.boots_within_s
     time.sleep(BOOT_SETTLE_S)
-    while not Path(target.port).exists() and time.monotonic() < deadline:
-        time.sleep(POLL_INTERVAL_S)
+    return True
 
 
 def _attempt_session(
@@ -284,9 +288,17 @@ def _attempt_session(
                 action(step_reporter.sessions[target.board])
             except RigError as error:
                 return result, _diagnose_failure(target, prompt, error)
+            except ValueError:  # a line of the board's has been mixed with other output
+                garbled = UnresponsiveError(f"board {target.board}: its answer is garbled", definite=False)
+                return result, _diagnose_failure(target, prompt, garbled)
+    except PortSharedError as error:
+        problem = f"board {target.board} at {target.port}: {error}"
+        return result, _Failure(RigError(problem), problem)
     except (TransportError, OSError) as error:
-        problem = f"board {target.board} at {target.port}: disconnected while flashing ({error}); flash it again"
-        output = prompt.read_output()
+        problem = (
+            f"board {target.board} at {target.port}: disconnected while flashing: {describe_lost_connection(error)}"
+        )
+        output = prompt.read_last_words()
         return result, _Failure(UnresponsiveError(problem), problem, output if output.trouble else BoardOutput())
     finally:
         step_reporter.sessions.pop(target.board, None)
@@ -295,6 +307,8 @@ def _attempt_session(
 
 def _diagnose_failure(target: FlashTarget, prompt: BoardPrompt, error: RigError) -> _Failure:
     """Finds out what the board has to say about an error, while its port is still open."""
+    if isinstance(error, BoardFileError) and (unfitness := _ask_why_unfit(target, prompt)):
+        return _Failure(error, unfitness)
     if not isinstance(error, UnresponsiveError) or isinstance(error, HeapHeldError):
         return _Failure(error, str(error))
     problem, output = error.problem, error.output
@@ -313,21 +327,32 @@ def _diagnose_failure(target: FlashTarget, prompt: BoardPrompt, error: RigError)
             return _Failure(error, problem, output, format_erase_advice(target.model, _local_port(target)))
         return _Failure(error, problem, output)
     if isinstance(error, ProgramFailedError):
-        if old_release := describe_old_release(_ask_for_release(prompt), target.no_prompt_advice):
+        if unfitness := _ask_why_unfit(target, prompt):
+            return _Failure(error, unfitness, is_final=True)
+        if old_release := describe_old_release(_ask_after_failure(prompt, PRINT_RELEASE_CODE), target.no_prompt_advice):
             return _Failure(error, f"{problem}. {old_release}", is_final=True)
         return _Failure(error, problem)
 
     # An unexpected answer may be the first line of a crash report. Otherwise the output is only the flasher's protocol.
     later_output = prompt.read_output(LAST_WORDS_S)
-    return _Failure(error, problem, later_output if later_output.trouble else output)
+    if later_output.trouble:
+        return _Failure(error, problem, later_output)
+    return _Failure(error, f"{problem}; {TIMER_ADVICE if prompt.keeps_printing() else 'flash it again'}", output)
 
 
-def _ask_for_release(prompt: BoardPrompt) -> str:
+def _ask_why_unfit(target: FlashTarget, prompt: BoardPrompt) -> str:
+    """Returns "" if the board runs MicroPython and has a file system. Only a board that has failed is asked."""
+    fitness = read_fitness(_ask_after_failure(prompt, FITNESS_CODE))
+    problem = fitness.describe_problem(target.model, target.board, _local_port(target))
+    return f"board {target.board}: {problem}" if problem else ""
+
+
+def _ask_after_failure(prompt: BoardPrompt, program: str) -> str:
     """Returns "" if the board does not answer."""
     with suppress(RigError, TransportError, OSError):
         prompt.exit_raw_repl()
         prompt.enter_raw_repl()
-        return str(prompt.exec(PRINT_RELEASE_CODE).decode(errors="replace"))
+        return str(prompt.exec(program).decode(errors="replace"))
     return ""
 
 

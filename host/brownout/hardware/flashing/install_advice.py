@@ -57,13 +57,18 @@ def format_remedy(output: BoardOutput, model: BoardModel | None, port: str) -> s
 
 def format_remedy_for_chip(output: BoardOutput, chip: str, port: str) -> str:
     if output.trouble is Trouble.DAMAGED_FILES:
-        instruction = _format_erase_instruction(chip, port)
-        return f"Erase its flash, including all its files ({instruction}), then reinstall MicroPython"
+        return format_reinstall_advice(chip, port)
     if output.trouble in (Trouble.BROWN_OUT_LOOP, Trouble.BROWN_OUT):
         return "Give it a stronger supply or a shorter cable"
     if output.trouble is Trouble.BOOT_LOADER:
         return "Press its RESET button, without holding BOOT"
     return ""
+
+
+def format_reinstall_advice(chip: str, port: str) -> str:
+    """The remedy for a file system that MicroPython cannot mount."""
+    instruction = _format_erase_instruction(chip, port)
+    return f"Erase its flash, including all its files ({instruction}), then reinstall MicroPython"
 
 
 def _format_erase_instruction(chip: str, port: str) -> str:

@@ -23,7 +23,16 @@ from mpremote.transport_serial import SerialTransport
 
 from ...errors import RigError
 from ..transport.cable import open_port
-from .board_output import MAX_OUTPUT_BYTES, BoardOutput, read_board_output
+from .board_output import MAX_OUTPUT_BYTES, BoardOutput, make_line_safe, read_board_output
+from .board_port import (
+    PORT_ERRORS,
+    PortGoneError,
+    PortSharedError,
+    PortTracker,
+    classify_port_failure,
+    find_other_reader,
+)
+from .program_upload import upload_program
 
 PROMPT_TIMEOUT_S = 8.0
 OUTPUT_ONLY_TIMEOUT_S = 4.0  # a device that sends output but no prompt is given up on after this long
@@ -37,8 +46,6 @@ ANSWER_TIMEOUT_S = 30.0
 SLOW_ANSWER_FACTOR = 10
 WRITE_TIMEOUT_S = 30.0
 RESET_TIMEOUT_S = 10.0  # for a chip's soft reset, including boot.py
-# output of an ESP32 without a program
-BLANK_CHIP_MESSAGES = (b"invalid header", b"flash read err", b"waiting for download")
 READ_BYTES = 4096
 PROMPT = b">>> "
 RAW_BANNER = b"raw REPL; CTRL-B to exit\r\n"
@@ -49,9 +56,11 @@ RESET_PULSE_S = 0.1  # how long the reset pin is pulled low
 # Ctrl-Cs are spaced out, because a board's driver merges those that arrive together
 INTERRUPTS_PER_BURST, BURST_INTERVAL_S = (200, 0.001)
 RECENT_OUTPUT_BYTES = 1000  # bytes of recent output that are kept, to recognise MicroPython
+TIMER_LISTEN_S = 1.5  # how long to wait for the next line of a timer
 LAST_WORDS_S = 0.5  # how long a board may take to finish a crash report
 INTERRUPT_RESPONSE = re.compile(rb"KeyboardInterrupt|MPY: |MicroPython v\d|raw REPL")
 ESP32_BOOT_END = re.compile(rb"entry 0x[0-9a-f]+\s*$")  # the boot ROM's last line; MicroPython then starts in silence
+DIGITS = re.compile(rb"\d+")
 EXIT_RAW_REPL = b"\x02"  # a board that an earlier session left at the raw prompt does not respond to Ctrl-C
 CTRL_D = b"\x04"
 
@@ -66,6 +75,10 @@ class UnresponsiveError(RigError):
 
 class ProgramFailedError(UnresponsiveError):
     """A program that the host sent to the prompt has ended with an error."""
+
+
+class BoardFileError(RigError):
+    """Such a program has ended with an OSError. Trying again does not help."""
 
 
 class NoPromptError(UnresponsiveError):
@@ -87,11 +100,14 @@ def interrupt_during_boot(
 
     restart: restarts the board. DTR and RTS are toggled too, for boards that have them wired to the reset pin.
     """
-    finished = threading.Event()
+    finished, tracker = threading.Event(), PortTracker(path)
 
     def send_interrupts() -> None:
         while not finished.is_set():
-            with contextlib.suppress(RigError, OSError), contextlib.closing(open_port(path, baud_rate)) as cable:
+            with (
+                contextlib.suppress(RigError, *PORT_ERRORS),
+                contextlib.closing(open_port(tracker.find_port(), baud_rate)) as cable,
+            ):
                 cable.write_timeout = BOOT_DURATION_S
                 with contextlib.suppress(OSError):
                     pulse_reset_pin(cable)
@@ -123,20 +139,29 @@ def pulse_reset_pin(cable: serial.Serial) -> None:
     cable.rts = False
 
 
-class _BufferedPort:
-    """A serial port for SerialTransport. A read returns all its bytes or raises TransportError."""
+class BufferedPort:
+    """A serial port for SerialTransport. A read returns all its bytes or raises TransportError.
+
+    If the port itself fails, PortGoneError or PortSharedError says how.
+    """
 
     def __init__(self, path: str, baud_rate: int) -> None:
-        self._path = path
-        self.serial = _open_port_with_retries(path, baud_rate)
-        self.serial.timeout = 0.2
-        self.serial.write_timeout = WRITE_TIMEOUT_S
+        self.serial, self.path = _open_port_with_retries(path, baud_rate)
+        try:
+            self.serial.timeout = 0.2
+            self.serial.write_timeout = WRITE_TIMEOUT_S
+        except PORT_ERRORS as error:
+            self.serial.close()
+            raise RigError(f"serial port {path}: {PortGoneError()}", definite=False) from error
         self.buffer = bytearray()
         self.heard = bytearray()  # the latest input, whether it was consumed or not
 
     def fill_buffer(self) -> bool:
         """Reads the available input into the buffer, waiting briefly for the first byte."""
-        data = self.serial.read(max(1, self.serial.in_waiting))
+        try:
+            data = self.serial.read(max(1, self.serial.in_waiting))
+        except PORT_ERRORS as error:
+            raise classify_port_failure(self.serial, self.path) from error
         self.buffer += data
         self.heard += data
         del self.heard[:-MAX_OUTPUT_BYTES]
@@ -149,11 +174,11 @@ class _BufferedPort:
         while not is_done():
             if now >= deadline:
                 return False
-            is_present = self.fill_buffer() or Path(self._path).exists()
+            is_present = self.fill_buffer() or Path(self.path).exists()
             now = time.monotonic()
             last_seen_s = now if is_present else last_seen_s
             if now - last_seen_s > OPEN_TIMEOUT_S:
-                raise TransportError("its port is gone")
+                raise PortGoneError
         return True
 
     def read(self, count: int = 1) -> bytes:
@@ -167,7 +192,12 @@ class _BufferedPort:
         return data
 
     def write(self, data: bytes) -> int:
-        return self.serial.write(data)
+        try:
+            return self.serial.write(data)
+        except serial.SerialTimeoutException as error:
+            raise TransportError(f"it has taken no input for {WRITE_TIMEOUT_S:.0f} s") from error
+        except PORT_ERRORS as error:
+            raise PortGoneError from error
 
     def inWaiting(self) -> int:  # noqa: N802 - mpremote's name
         return len(self.buffer) or self.serial.in_waiting
@@ -176,16 +206,18 @@ class _BufferedPort:
         self.serial.close()
 
 
-def _open_port_with_retries(path: str, baud_rate: int) -> serial.Serial:
-    deadline = time.monotonic() + OPEN_TIMEOUT_S
+def _open_port_with_retries(path: str, baud_rate: int) -> tuple[serial.Serial, str]:
+    """Returns the port and its name, which is another if the board has left and come back meanwhile."""
+    deadline, tracker = time.monotonic() + OPEN_TIMEOUT_S, PortTracker(path)
     while True:
         try:
-            return open_port(path, baud_rate)
+            return open_port(path, baud_rate), path
         except RigError as error:
             was_missing = getattr(error.__cause__, "errno", None) == errno.ENOENT  # it may be back by now
             if (Path(path).exists() and not was_missing) or time.monotonic() > deadline:
                 raise
-            time.sleep(0.05)  # there is no notification when a port appears
+            if not (path := tracker.wait_for_port(deadline - time.monotonic())):
+                raise
 
 
 class BoardPrompt(SerialTransport):
@@ -202,13 +234,13 @@ class BoardPrompt(SerialTransport):
         # SerialTransport.__init__ is skipped because it opens the port itself. These are the attributes that it sets.
         self.board = board
         self._should_enter = enter
-        self.device_name = path
         self.in_raw_repl = False
         self.use_raw_paste = True
         self.mounted = False
         self.is_pty = False
         self._skipped_output = b""  # the most recent output that was skipped while waiting for a prompt
-        self.serial: Any = _BufferedPort(path, baud_rate)
+        self.serial: Any = BufferedPort(path, baud_rate)
+        self.device_name: str = self.serial.path
 
     def __enter__(self) -> BoardPrompt:
         try:
@@ -221,7 +253,7 @@ class BoardPrompt(SerialTransport):
 
     def __exit__(self, *_error: object) -> None:
         # If the board is restarting, its port may already be gone.
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError, TransportError):
             if self.in_raw_repl:
                 self.exit_raw_repl()
         self.close()
@@ -269,6 +301,9 @@ class BoardPrompt(SerialTransport):
             ):
                 break
             attempt_s *= 1.5
+        # A program that takes all of the board's answers makes it look silent.
+        if reader := find_other_reader(self.device_name):
+            raise PortSharedError(reader)
         raise self._missing_prompt_error()
 
     def wait_for_reset(self) -> None:
@@ -292,6 +327,19 @@ class BoardPrompt(SerialTransport):
         with contextlib.suppress(OSError, TransportError):
             self.serial.fill_until(lambda: False, listen_s)
         return read_board_output(bytes(self.serial.heard), self._secrets)
+
+    def keeps_printing(self) -> bool:
+        """Whether a line comes again, but for its numbers, although the board is asked nothing."""
+        earlier_output = DIGITS.sub(b"0", bytes(self.serial.heard))
+        self.serial.heard.clear()
+        self.read_output(TIMER_LISTEN_S)
+        new_lines = DIGITS.sub(b"0", bytes(self.serial.heard)).split(b"\n")[:-1]
+        return b"rst:" not in earlier_output and any(line.strip() and line in earlier_output for line in new_lines)
+
+    def read_last_words(self) -> BoardOutput:
+        """The output of a board whose port has failed. One failed start says nothing if the next was not heard."""
+        output = self.read_output()
+        return BoardOutput() if output.may_recover else output
 
     def _recent_output(self) -> bytes:
         return self._skipped_output + bytes(self.serial.buffer)
@@ -328,7 +376,7 @@ class BoardPrompt(SerialTransport):
         has_frames = any(is_frame for is_frame, _ in HostDecoder().feed(recent_bytes))
         if not output.has_lasting_trouble and (self._has_acknowledged_interrupt() or has_frames):
             return BoardBusyError(f"{subject} is busy or slow, and gave no prompt in time", output, definite=False)
-        if not recent_bytes or any(message in recent_bytes for message in BLANK_CHIP_MESSAGES):
+        if not recent_bytes or output.is_blank_chip:
             return NoPromptError(f"{subject} gives no prompt; is MicroPython on it, and is it powered?", output)
         return InterruptIgnoredError(f"{subject} sends output but gives no prompt", output, definite=False)
 
@@ -372,6 +420,13 @@ class BoardPrompt(SerialTransport):
         if data_consumer is not None:
             data_consumer(data)
         return data
+
+    def exec_raw_no_follow(self, command: str | bytes) -> None:
+        """Replaces mpremote's method, which fails if a timer prints."""
+        if not self.read_until(1, b">").endswith(b">"):
+            raise TransportError("its prompt has stopped answering")
+        program = command.encode() if isinstance(command, str) else command
+        self.use_raw_paste = upload_program(self.serial, program, ANSWER_TIMEOUT_S, try_paste=self.use_raw_paste)
 
     def start_program(self, program: str) -> None:
         """Starts a program at the raw prompt, without waiting for its output."""
@@ -429,11 +484,11 @@ class BoardPrompt(SerialTransport):
         return bytes(self.serial.pop_bytes(newline_index + 1)).decode(errors="replace").strip()
 
     def _read_byte(self) -> bytes:
-        """Reads one byte. Raises RigError if the program failed with an OSError, ProgramFailedError if not."""
+        """Reads one byte. Raises BoardFileError or ProgramFailedError if the program has failed."""
         byte: bytes = self.serial.read(1)
         if byte == CTRL_D:
             error_text = self.read_until(1, CTRL_D)[:-1].decode(errors="replace").strip()
             reason = error_text.splitlines()[-1] if error_text else "the program ended early"
-            error_class = RigError if reason.startswith("OSError") else ProgramFailedError
-            raise error_class(f"board {self.board}: {reason}", definite=False)
+            error_class = BoardFileError if reason.startswith("OSError") else ProgramFailedError
+            raise error_class(f"board {self.board}: {make_line_safe(reason, self._secrets)}", definite=False)
         return byte

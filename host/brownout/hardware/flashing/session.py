@@ -14,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import hashlib
+import re
 from base64 import b64encode
 from binascii import a2b_base64
 from collections import deque
@@ -67,6 +68,8 @@ INDEX_MODULE = "brownout_node/storage/compact_index.mpy"
 FROZEN_PATH = ".frozen/brownout_node"  # the path under which a board reports its frozen firmware
 DRAFT_PATH = "brownout_node.new"  # a file is written under this name and renamed once it is complete
 MAX_SKIPPED_LINES = 100  # the most lines of unrelated output that may precede the program's report
+MAX_REPORT_LINES = 2000  # the report has two for each file; this ends a board that prints without end
+BASE64_LINE = re.compile(r"[A-Za-z0-9+/=]*")
 BLOCK_ANSWER, LINE_ANSWER = ".", "line"  # kinds of answers
 
 
@@ -258,7 +261,7 @@ class FlashSession:
             skipped_count += 1
             if skipped_count > MAX_SKIPPED_LINES:
                 raise self._unexpected_answer_error(line)
-        while True:
+        for _ in range(MAX_REPORT_LINES):
             line = self.prompt.read_line()
             tokens = line.split(" ")
             if tokens[0] == "f" and len(tokens) >= 4:
@@ -284,7 +287,8 @@ class FlashSession:
                     del self._board_files[LEGACY_CA_FILE]  # it is the owner's
                 return
             elif tokens != [""]:
-                raise self._unexpected_answer_error(line)
+                break
+        raise self._unexpected_answer_error(line)
 
     def _unexpected_answer_error(self, answer: str) -> UnresponsiveError:
         """Returns the error for an unexpected answer, which can mean that the board has restarted."""
@@ -452,6 +456,8 @@ class FlashSession:
             self.prompt.serial.write(_encode_command(f"t {path}"))
             lines: list[str] = []
             while (line := self.prompt.read_line()) != "ok":
+                if not BASE64_LINE.fullmatch(line) or len(lines) > MAX_REPORT_LINES:
+                    raise self._unexpected_answer_error(line)
                 lines.append(line)
             try:
                 self._content_cache[path] = b"".join(map(a2b_base64, lines))

@@ -9,6 +9,7 @@ import asyncio
 import errno
 import os
 import select
+import termios
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -83,9 +84,9 @@ def open_port(path: str, baud_rate: int, *, keep_input: bool = False) -> serial.
     port.dtr, port.rts = control_line_states(path)  # pyserial sets DTR first, so a chip leaves reset with IO0 released
     try:
         port.open()
-    except serial.SerialException as error:
+    except (OSError, termios.error) as error:  # pyserial wraps only some errors of a port that goes away meanwhile
         reason = next(
-            (reason for errnos, reason in OPEN_ERROR_ADVICE.items() if error.errno in errnos),
+            (reason for errnos, reason in OPEN_ERROR_ADVICE.items() if getattr(error, "errno", None) in errnos),
             f"cannot be opened: {error}",
         )
         raise RigError(f"serial port {path} {reason}") from error

@@ -141,6 +141,9 @@ class ConsoleParser:
         self._boot_stage = SOFT_RESTART  # the stage that the current start has reached
         self._first_boot_line = ""  # the first line of that start
         self._rom_reason = ""  # the last reset reason that the ROM printed
+        self._has_rom_failed_to_read = False  # since it printed that reason
+        # An early ESP32 whose flash is slow at power-on is reset by its ROM's watchdog, and reports that as the cause.
+        self.has_rom_retried_at_power_on = False  # in the current start
         self._application_line_count = 0  # application lines since the last startup line
         self._is_in_loader = False  # a boot loader is printing, so the next banner is the application's
         self._saw_low_voltage = False  # low voltage was reported, which explains the next start
@@ -170,10 +173,12 @@ class ConsoleParser:
             False,
         )
         self._saw_low_voltage = self._started_after_low_voltage = self._is_start_expected = True
+        self.has_rom_retried_at_power_on = False
         self._reset_crash_state()
 
     def feed(self, text: str, line: int = 0) -> list[ConsoleFinding]:
         """Returns the findings in this line, and any that it confirms in earlier lines."""
+        self._has_rom_failed_to_read |= text.startswith("flash read err")
         findings = self._detect_boot_start(text, line)
         findings += self._detect_reset_reasons(text, line)
         if systems.LOW_VOLTAGE.match(text):
@@ -218,12 +223,18 @@ class ConsoleParser:
             ]
             self._started_after_low_voltage, self._saw_low_voltage = self._saw_low_voltage, False
             self._boot_stage, self._first_boot_line = stage, text
+            self.has_rom_retried_at_power_on = False
             self._reset_crash_state()
         elif stage == self._boot_stage:
             self._first_boot_line = ""  # a third one would be another start
         is_first_output = not self._application_line_count
         self._boot_stage, self._application_line_count = max(stage, self._boot_stage), 0
         self._is_in_loader = stage == LOADER
+        if stage == ROM and reason_text:
+            follows_power_on = is_same_start and classify_reset_reason(self._rom_reason) in ("power", "brown-out")
+            is_retry = follows_power_on or self._has_rom_failed_to_read or self._started_after_low_voltage
+            self.has_rom_retried_at_power_on = is_retry and "RTCWDT_RTC" in reason_text
+            self._has_rom_failed_to_read = False
         self._rom_reason = reason_text if stage == ROM else self._rom_reason
         if reason_text:
             findings.append(
@@ -282,6 +293,8 @@ class ConsoleParser:
         """
         if classify_reset_reason(reason_text) == "software":
             return self._started_after_low_voltage
+        if self.has_rom_retried_at_power_on and classify_reset_reason(reason_text) == "watchdog":
+            return True
         return could_be_power_loss(reason_text) or (is_first_output and "RTCWDT_RTC" in reason_text)
 
     # Crashes.

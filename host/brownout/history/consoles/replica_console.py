@@ -12,7 +12,7 @@ from ..types import ConsoleReset, Crash
 from .parser import MAY_HAVE_CRASHED, ConsoleCrash, ConsoleParser, ResetReason
 from .tracebacks import TracebackFinder
 
-BROWN_OUT, WATCHDOG = "brown-out", "watchdog"  # keys of systems.RESET_KINDS
+BROWN_OUT, WATCHDOG, POWER_ON = "brown-out", "watchdog", "power"  # keys of systems.RESET_KINDS
 CONTEXT_LINES = 8  # of a native crash, before its message and after it
 # MicroPython on an ESP32 prints a dozen lines of advice before the line that names a crash.
 CRASH_PREFACE, PREFACE_LINES = "A fatal error occurred", 16
@@ -50,6 +50,8 @@ class ReplicaConsole:
             if isinstance(finding, ResetReason) and finding.kind in (BROWN_OUT, WATCHDOG):
                 if finding.kind == BROWN_OUT or not finding.power_fits:  # some chips name a watchdog at each power-on
                     self.resets.append(ConsoleReset(self._board, self._now_ns(), finding.kind, line.strip()))
+                elif self._parser.has_rom_retried_at_power_on:  # the firmware will report a watchdog's reset
+                    self.resets.append(ConsoleReset(self._board, self._now_ns(), POWER_ON, line.strip()))
             elif has_named_crash:
                 continue
             # A power cut in the middle of a boot loader's output also leaves addresses before a start.

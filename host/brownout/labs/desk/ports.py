@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from brownout_node.transport.serial import HostDecoder
 from mpremote.transport import TransportError
@@ -32,10 +33,12 @@ from ...config.rig.boards import (
 from ...contracts import Gateway
 from ...errors import RigError
 from ...hardware.flashing.board_heap import STOCK_ESP32_RAM_BYTES, BoardHeap, has_room_for_connection
-from ...hardware.flashing.board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, read_board_output
+from ...hardware.flashing.board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, make_line_safe, read_board_output
+from ...hardware.flashing.board_port import PORT_ERRORS, PortGoneError, PortTracker, classify_port_failure
+from ...hardware.flashing.console import describe_lost_connection
+from ...hardware.flashing.fitness import FITNESS_CODE, Fitness, read_fitness
 from ...hardware.flashing.install_advice import detect_esp32_model, format_install_advice, format_remedy
 from ...hardware.flashing.prompt import (
-    BLANK_CHIP_MESSAGES,
     INTERRUPT_RESPONSE,
     READ_BYTES,
     BoardBusyError,
@@ -83,8 +86,9 @@ try:
     said["platform"] = "virtual"
 except ImportError:
     pass
-print(json.dumps(said))
+print("<identity %s>" % json.dumps(said))
 """
+IDENTITY_PATTERN = re.compile(r"<identity (\{.*\})>")  # a timer may print before and after it
 RIG_FILE_HEADER = """\
 # docs/guides/boards.md explains the keys, and how to add switched power.
 [rig]
@@ -93,6 +97,7 @@ description = "boards at this machine"
 """
 LISTEN_S = 1.5  # how long to listen to a port before sending anything
 LOOP_LISTEN_S = 8.0  # how much longer to listen to a board that has failed, to see whether it keeps restarting
+RETURN_TIMEOUT_S = 5.0  # opening a port resets some chips, and their own USB port is gone meanwhile
 SEARCH_LISTEN_S, POLL_S = 9.0, 0.2  # Brownout's firmware repeats an event that nobody has acknowledged every 8 s
 
 
@@ -112,11 +117,17 @@ class PortIdentity:
     has_room_for_wifi: bool = True  # beside the default protocols
     output: BoardOutput = BoardOutput()  # what the board printed, if it has its own firmware or a trouble
     is_remote: bool = False
+    fitness: Fitness = Fitness()
+    hardware_model: str = ""  # the model that a board with another interpreter would be with MicroPython
 
     def describe_problem(self) -> str:
         """The problem, with what the board printed and the remedy."""
-        model = load_board_model(self.model) if self.model else None
-        return self.output.explain(self.problem, format_remedy(self.output, model, "" if self.is_remote else self.port))
+        model_name = self.model or self.hardware_model
+        model = load_board_model(model_name) if model_name else None
+        local_port = "" if self.is_remote else self.port
+        if not self.output.has_lasting_trouble and (problem := self.fitness.describe_problem(model, "b1", local_port)):
+            return f"port {self.port}: {problem}"
+        return self.output.explain(self.problem, format_remedy(self.output, model, local_port))
 
     def describe_old_release(self) -> str:
         """Empty unless the board's MicroPython is too old."""
@@ -161,23 +172,52 @@ def is_micropython(port: str, output: bytes) -> bool:
 
 def identify_by_listening(port: str) -> PortIdentity:
     """Listens first. Sends nothing to a port that prints lines of other firmware, and queries any other port."""
+    return _identify_wherever_it_returns(port, _listen_and_ask)
+
+
+def _identify_wherever_it_returns(port: str, identify: Callable[[str], PortIdentity]) -> PortIdentity:
+    """Tries once more if the port goes away and comes back. Whatever else a port does becomes its `problem`."""
+    tracker = PortTracker(port)
     try:
-        with open_port(port, 115_200, keep_input=True) as cable:
+        try:
+            return identify(port)
+        except PortGoneError:
+            if not (new_port := tracker.wait_for_port(RETURN_TIMEOUT_S)):
+                raise
+        return identify(new_port)
+    except RigError as error:
+        return PortIdentity(port, problem=str(error).replace("board  at", "port"))
+    except (TransportError, OSError) as error:
+        return PortIdentity(port, problem=f"port {port}: {describe_lost_connection(error)}")
+
+
+def _listen_and_ask(port: str) -> PortIdentity:
+    data, output = _listen(port)
+    is_other_firmware = bool(output.lines) and not output.is_blank_chip and not is_micropython(port, data)
+    if output.trouble is Trouble.DAMAGED_FILES or is_other_firmware:
+        return _identify_by_output(port, output)
+    return _ask_at_prompt(port, try_boot_loader=output.is_blank_chip)
+
+
+def _listen(port: str) -> tuple[bytes, BoardOutput]:
+    """Listens until it is clear where the board ends up."""
+    with open_port(port, 115_200, keep_input=True) as cable:
+        try:
             cable.timeout = LISTEN_S
             data = cable.read(READ_BYTES)
             output = read_board_output(data)
-            is_blank = any(marker in data for marker in BLANK_CHIP_MESSAGES)
-            if not is_blank and not is_micropython(port, data):
-                cable.timeout = POLL_S
-                deadline_s = time.monotonic() + LOOP_LISTEN_S
-                while output.is_worth_more_listening and time.monotonic() < deadline_s:
-                    data = (data + cable.read(READ_BYTES))[-MAX_OUTPUT_BYTES:]
-                    output = read_board_output(data)
-    except (RigError, OSError) as error:
-        return PortIdentity(port, problem=str(error))
-    if output.trouble is Trouble.DAMAGED_FILES or (output.lines and not is_blank and not is_micropython(port, data)):
-        return _identify_by_output(port, output)
-    return identify_by_prompt(port, try_boot_loader=is_blank)
+            cable.timeout = POLL_S
+            deadline_s = time.monotonic() + LOOP_LISTEN_S
+            while _is_undecided(output) and not is_micropython(port, data) and time.monotonic() < deadline_s:
+                data = (data + cable.read(READ_BYTES))[-MAX_OUTPUT_BYTES:]
+                output = read_board_output(data)
+        except PORT_ERRORS as error:
+            raise classify_port_failure(cable, port) from error
+    return data, output
+
+
+def _is_undecided(output: BoardOutput) -> bool:
+    return output.is_worth_more_listening or (output.is_starting and not output.has_lasting_trouble)
 
 
 def _identify_by_output(port: str, output: BoardOutput) -> PortIdentity:
@@ -193,7 +233,7 @@ def identify_if_micropython(port: str) -> PortIdentity:
     """Queries a port only if it shows MicroPython by itself. It may be a printer or a modem, which must get nothing."""
     output = b""
     if not is_micropython(port, output):
-        with suppress(RigError, OSError), open_port(port, 115_200, keep_input=True) as cable:
+        with suppress(RigError, *PORT_ERRORS), open_port(port, 115_200, keep_input=True) as cable:
             cable.timeout = POLL_S
             deadline_s = time.monotonic() + SEARCH_LISTEN_S
             while time.monotonic() < deadline_s and not is_micropython(port, output):
@@ -206,9 +246,16 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
 
     try_boot_loader: whether to try an ESP32's boot loader if nothing answers. That resets the chip.
     """
+    return _identify_wherever_it_returns(port, partial(_ask_at_prompt, try_boot_loader=try_boot_loader))
+
+
+def _ask_at_prompt(port: str, *, try_boot_loader: bool) -> PortIdentity:
+    prompt = BoardPrompt("", port)
+    port = prompt.device_name
     try:
-        with BoardPrompt("", port) as prompt:
-            description = json.loads(prompt.exec(IDENTIFY_SCRIPT).decode())
+        with prompt:
+            # This order gives an answer also if another interpreter lacks a module that the second part needs.
+            answer, error_output = prompt.exec_raw(FITNESS_CODE + IDENTIFY_SCRIPT)
             output = prompt.restart_program()
     except BoardBusyError as error:
         problem = f"{error.problem}; ask again".replace("board  at", "port")
@@ -218,14 +265,42 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
     except NoPromptError as error:
         problem = _probe_for_install_advice(port) if try_boot_loader else ""
         return PortIdentity(port, problem=problem) if problem else _identify_by_output(port, error.output)
-    except RigError as error:
-        return PortIdentity(port, problem=str(error).replace("board  at", "port"))
-    except (TransportError, OSError, ValueError) as error:
-        return PortIdentity(port, problem=f"port {port}: {error or type(error).__name__}", output=prompt.read_output())
+    except TransportError as error:
+        return PortIdentity(
+            port, problem=f"port {port}: {describe_lost_connection(error)}", output=prompt.read_last_words()
+        )
+    text = answer.decode(errors="replace")
+    fitness, description = read_fitness(text), _parse_description(text)
+    if fitness.has_other_interpreter:
+        hardware_model = model_for_machine(description.get("machine", ""), re.IGNORECASE)
+        problem = f"port {port}: it does not run MicroPython"
+        return PortIdentity(port, problem=problem, fitness=fitness, hardware_model=hardware_model)
+    if not description:
+        reason = error_output.decode(errors="replace").strip().rpartition("\n")[2] or "its answer is garbled"
+        advice = "close any serial monitor that has the port open, press its RESET button, and try again"
+        return PortIdentity(port, problem=f"port {port}: {make_line_safe(reason)}; {advice}")
+    return _identify_by_description(port, description, fitness, output)
+
+
+def _parse_description(text: str) -> dict[str, Any]:
+    """What IDENTIFY_SCRIPT has printed. Empty if any of it is missing."""
+    match = IDENTITY_PATTERN.search(text)
+    try:
+        description: dict[str, Any] = json.loads(match[1]) if match else {}
+    except ValueError:
+        return {}
+    return description if description.keys() >= {"platform", "version", "radio", "machine", "heap", "bits"} else {}
+
+
+def _identify_by_description(
+    port: str, description: Mapping[str, Any], fitness: Fitness, output: BoardOutput
+) -> PortIdentity:
     model = "virtual" if description["platform"] == "virtual" else model_for_machine(description["machine"])
     problem = "" if model else f"port {port}: {description['machine']} is not a board that Brownout knows"
     if output.has_lasting_trouble:
         problem = problem or f"port {port}: the board does not start its program"
+    if fitness.files in ("none", "full"):
+        problem = problem or f"port {port}: {fitness.warning or 'it cannot store a file'}"
     ram_bytes = description.get("ram")
     if model == "virtual" and ram_bytes is not None:  # it imitates a stock ESP32
         ram_bytes = STOCK_ESP32_RAM_BYTES
@@ -240,15 +315,17 @@ def identify_by_prompt(port: str, *, try_boot_loader: bool = True) -> PortIdenti
         has_room_for_tls=has_room_for_connection(heap, ram_bytes, tls=True),
         has_room_for_wifi=has_room_for_connection(heap, ram_bytes, tls=False),
         output=output,
+        fitness=fitness,
     )
 
 
-def model_for_machine(machine: str) -> str:
+def model_for_machine(machine: str, flags: re.RegexFlag = re.NOFLAG) -> str:
     """Parses a machine name such as `Generic ESP32P4 module with WIFI module of external ESP32C6 with ESP32P4`."""
     # Only the last "with" names the board's own chip, so a match must reach into that part.
     chip_offset = machine.rfind(" with ")
     for model in load_board_models():
-        if model.machine and any(match.end() > chip_offset + 1 for match in re.finditer(model.machine, machine)):
+        matches = re.finditer(model.machine, machine, flags) if model.machine else ()
+        if any(match.end() > chip_offset + 1 for match in matches):
             return model.name
     return ""
 

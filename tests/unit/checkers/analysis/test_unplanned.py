@@ -10,9 +10,13 @@ from brownout.checkers.analysis.anomalies import find_anomalies
 from brownout.checkers.analysis.run import Run
 from brownout.checkers.analysis.unplanned import POWER_LOSS, RESTART, SILENCE, UnplannedIncident
 from brownout.config.rig.file import load_rig
+from brownout.history.consoles.lines import ConsoleLineReader
+from brownout.history.consoles.parser import ConsoleParser
+from brownout.history.consoles.replica_console import ReplicaConsole
 from brownout.history.consoles.tracebacks import TracebackFinder
 from brownout.history.types import Verdict
 from history_builder import SECOND_NS, HistoryBuilder, build_healthy_run
+from simulated_ports import LOADS, POWER_ON, READ_ERROR, ROM_WATCHDOG, format_rom_start
 from unplanned_failures import assert_power_losses_are_reported, simulate_unplanned_failures
 
 BOUND_S = 5.0  # of the run that history_builder makes
@@ -264,3 +268,28 @@ def test_traceback_parser_reports_only_fatal_errors(lines: list[str], errors: li
     tracebacks = TracebackFinder()
     crash_reports = [tracebacks.feed(line) for line in lines]
     assert [crash[0] for crash in crash_reports if crash] == errors
+
+
+@pytest.mark.parametrize(
+    ("console", "kind"),
+    [
+        (POWER_ON + READ_ERROR + ROM_WATCHDOG + LOADS, POWER_LOSS),
+        (POWER_ON + ROM_WATCHDOG + LOADS, POWER_LOSS),
+        (READ_ERROR + ROM_WATCHDOG + LOADS, POWER_LOSS),
+        (ROM_WATCHDOG + LOADS, RESTART),
+        (POWER_ON + READ_ERROR + ROM_WATCHDOG + LOADS + format_rom_start("0x8 (TG1WDT_SYS_RESET)"), RESTART),
+        (b"", RESTART),
+    ],
+)
+def test_reset_by_the_rom_after_power_on_is_not_the_firmwares_watchdog(console: bytes, kind: str) -> None:
+    builder = build_healthy_run()
+    builder.advance_time(3.0)
+    reader, parser = ReplicaConsole("b2", lambda: builder.now_ns, []), ConsoleParser()
+    for number, line in enumerate(ConsoleLineReader().feed(console), 1):
+        reader.feed(line)
+        parser.feed(line, number)
+    builder.boot("b2", reset_cause="wdt")
+    (incident,) = unplanned_incidents(builder, console_resets=list(map(vars, reader.resets)))
+    assert (incident.kind, bool(incident.watchdog)) == (kind, kind == RESTART)
+    # Users' own firmware prints the cause that the chip gives it.
+    assert parser.is_consistent_with_power_loss("WDT_RESET") == (kind == POWER_LOSS)

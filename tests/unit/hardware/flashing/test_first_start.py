@@ -57,6 +57,11 @@ def test_slow_first_start_is_not_interrupted(watch):
     assert board.now_s < 15.5
 
 
+def test_banner_of_a_fork_is_a_prompt_too(watch):
+    banner = BANNER.replace(b"v1.27.0 on", b"1.20.3 (77aa01b) built on")
+    assert watch({0.2: ROM_START, 1: banner}).result.release == "MicroPython 1.20.3"
+
+
 def test_banner_that_nobody_heard_is_asked_for(watch):
     board = watch({}, {b"\x02": BANNER})
     assert board.result.release == "MicroPython v1.27.0"
@@ -101,10 +106,11 @@ def test_other_firmware_is_sent_nothing(watch):
     assert board.now_s < 2.5
 
 
-def test_port_that_stays_away_is_noted(watch):
-    result = watch({}, has_port=False).result
-    assert not result.problem and not result.release
-    assert "not seen to start" in result.note
+@pytest.mark.parametrize("is_micropython", [True, False])
+def test_port_that_stays_away_is_no_success(watch, is_micropython):
+    result = watch({}, has_port=False, is_micropython=is_micropython).result
+    assert (bool(result.problem), result.release) == (is_micropython, "")
+    assert "not seen to start: its port has not come back" in result.problem + result.note
 
 
 @pytest.mark.parametrize("chip", ["esp32", "esp32s3"])

@@ -1,0 +1,71 @@
+"""Asks a board at its prompt which interpreter it runs, and whether it can store a file.
+
+    read_fitness(output_of(FITNESS_CODE)).describe_problem(model, "b1", port)  ->  "it runs CircuitPython, not ..."
+
+Must not write to the board.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+from ...config.rig.boards import BoardModel
+from .install_advice import DOWNLOADS_URL, format_install_advice, format_reinstall_advice
+
+# Without a mounted file system, looking for any file fails with ENODEV, which is 19.
+FITNESS_CODE = """
+import sys
+_files = "ok"
+try:
+    import os
+    os.stat("main.py")
+except Exception as _error:
+    if _error.args[:1] == (19,):
+        _files = "none"
+try:
+    _sizes = os.statvfs(os.getcwd())
+    if _sizes[2] and not _sizes[3]:
+        _files = "full"
+except Exception:
+    pass
+print("<fitness %s %s>" % (getattr(sys.implementation, "name", "micropython"), _files))
+"""
+_ANSWER_PATTERN = re.compile(r"<fitness ([\w.-]{1,40}) (ok|none|full)>")
+MICROPYTHON = "micropython"
+INTERPRETER_NAMES = {"circuitpython": "CircuitPython"}
+FULL_WARNING = "its file system is full; delete some of your files from it"
+
+
+@dataclass(frozen=True)
+class Fitness:
+    """interpreter: as `sys.implementation` names it. files: "ok", "none" or "full". Both are empty if not known."""
+
+    interpreter: str = ""
+    files: str = ""
+
+    @property
+    def has_other_interpreter(self) -> bool:
+        return self.interpreter not in ("", MICROPYTHON)
+
+    @property
+    def warning(self) -> str:
+        """A board whose files fill its flash can still run the firmware that it has."""
+        return FULL_WARNING if self.files == "full" else ""
+
+    def describe_problem(self, model: BoardModel | None, board: str, port: str) -> str:
+        """Why the board cannot take Brownout's firmware, with the remedy; or "". port: empty if it is not local."""
+        if self.has_other_interpreter:
+            name = INTERPRETER_NAMES.get(self.interpreter, self.interpreter)
+            advice = format_install_advice(model, board, port) if model else ""
+            return f"it runs {name}; save its files, and install MicroPython. {advice or f'See {DOWNLOADS_URL}'}"
+        if self.files == "none":
+            advice = format_reinstall_advice(model.chip if model else "", port)
+            return f"no file system is mounted, so it cannot store a file. {advice}"
+        return ""
+
+
+def read_fitness(output: str) -> Fitness:
+    """output: what the board has printed while it ran FITNESS_CODE, among which may be the lines of a timer."""
+    answer = _ANSWER_PATTERN.search(output)
+    return Fitness(*answer.groups()) if answer else Fitness()
