@@ -42,6 +42,7 @@ from .session import FlashResult, FlashSession, FlashTarget, HeapHeldError
 MAX_PARALLEL_BOARDS = 32  # boards flashed in parallel; with a real cable, a worker spends most of its time waiting
 MAX_ATTEMPTS = 3
 BOOT_SETTLE_S = 1.5  # after this long a board has booted, and can safely be interrupted again
+PORT_RETURN_S = 10.0  # a chip's own USB port is gone while the chip restarts
 SLOW_AFTER_S = 2.0  # after this long, each unfinished board's progress is reported separately
 REPORT_INTERVAL_S = 0.5
 TIMER_ADVICE = "a timer or a thread keeps printing; take it out of the board's boot.py or main.py, and flash it again"
@@ -79,7 +80,7 @@ def flash_boards(
     for target, result in zip(targets, results, strict=True):
         if result.error or find_shared_limits([result.limits]) == shared_limits:
             continue
-        if port := trackers[target.board].wait_for_port(target.model.boots_within_s):
+        if port := trackers[target.board].wait_for_port(PORT_RETURN_S):
             roomy_targets.append(replace(target, port=port, config={**target.config, **shared_limits}))
         else:
             result.error = f"board {target.board} at {target.port}: {PortGoneError()}"
@@ -211,12 +212,13 @@ def _run_session_with_retries(
     recovery_problem, tracker = "", PortTracker(target.port)
     for retries_remaining in reversed(range(MAX_ATTEMPTS)):
         result, failure = _attempt_session(target, action, stop_event, step_reporter)
-        if failure is not None and isinstance(failure.error, HeapHeldError):  # this is no failure of the board's
-            if port := tracker.wait_for_port(target.model.boots_within_s):
-                interrupt_during_boot(port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
-                target = replace(target, port=tracker.find_port() or port)
-                reset_target = replace(target, is_freshly_reset=True)
-                result, failure = _attempt_session(reset_target, action, stop_event, step_reporter)
+        is_heap_held = failure is not None and isinstance(failure.error, HeapHeldError)  # no failure of the board's
+        if is_heap_held and (port := tracker.wait_for_port(PORT_RETURN_S)):
+            interrupt_during_boot(port, target.model.baud_rate, lambda: None, target.model.boots_within_s)
+            target = replace(target, port=tracker.find_port() or port)
+            result, failure = _attempt_session(
+                replace(target, is_freshly_reset=True), action, stop_event, step_reporter
+            )
         if failure is None:
             break
         failures.append(failure)

@@ -106,7 +106,9 @@ def test_all_boards_get_the_shared_limits_of_the_smallest(monkeypatch):
 
     monkeypatch.setattr(flash, "_run_sessions_in_parallel", run_sessions)
     config = make_config(3, protocols=("membership", "stake"))
-    results = flash.flash_boards([FlashTarget(board, "", None, None, config) for board in rooms], genesis="always")
+    results = flash.flash_boards(
+        [FlashTarget(board, "/dev/null", None, None, config) for board in rooms], genesis="always"
+    )
     assert len({tuple(flashed[name] for name in SHARED_LIMITS) for flashed in flashed_configs.values()}) == 1
     assert all(config | result.limits == flashed_configs[result.board] for result in results)
 
