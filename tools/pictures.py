@@ -2,6 +2,7 @@
 
     python tools/pictures.py [--runs FOLDER]
     python tools/pictures.py --night RUN        only the charts of a night, from the folder of a finished run
+    python tools/pictures.py --demo             only the demo's pictures, and its screen in the README
     python tools/pictures.py --story            only the story under "Catch a bug" in the README; needs no Chromium
 
 It needs Chromium and a quiet machine, and about ten minutes. With --runs, the runs are kept there and used again, which
@@ -45,7 +46,6 @@ PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 65
 MARGIN = 8
 # Left out, to keep the pictures small and free of this machine's paths.
 OMITTED_PARTS = "p.about, #bug ~ .broken, #commands, #waits, #waits + figure, #lanes, .save"
-QUOTED_DEMO_LINE = re.compile(r"valid +(agreement|durability|faults) |spread |VALID ")
 DEMO_SECTION = re.compile(r"(<!-- demo: [^>]*>\n).*?(<!-- /demo -->)", re.DOTALL)
 STORY_SECTION = re.compile(r"(<!-- story: [^>]*>\n).*?(<!-- /story -->)", re.DOTALL)
 STORY_COLUMNS = 120
@@ -131,12 +131,18 @@ def save_pictures(browser: Browser, name: str, first_selector: str, last_selecto
 
 
 def write_demo_output_to_readme(run_folder: Path) -> None:
-    """Quotes some lines of the run that the first tutorial's picture shows."""
-    output = subprocess.check_output([*BROWNOUT, "check", run_folder], encoding="utf-8")
-    lines = "".join(f"{line}\n" for line in output.splitlines() if QUOTED_DEMO_LINE.match(line))
+    """Quotes the screen of the run that the demo's picture shows, up to its verdict."""
+    lines = quote_until_verdict(capture_terminal("check", str(run_folder), folder=run_folder), "VALID")
     readme = ROOT / "README.md"
     text = DEMO_SECTION.sub(lambda match: f"{match[1]}```text\n{lines}```\n{match[2]}", readme.read_text("utf-8"))
     readme.write_text(text, encoding="utf-8")
+
+
+def quote_until_verdict(lines: list[str], verdict: str) -> str:
+    end = next((number for number, line in enumerate(lines, 1) if line.startswith(f"{verdict} ")), None)
+    if end is None:
+        sys.exit(f"a run of the README has not ended {verdict}")
+    return "".join(f"{line.rstrip()}\n" for line in lines[:end])
 
 
 def capture_terminal(*args: str, folder: Path) -> list[str]:
@@ -160,13 +166,10 @@ def write_story_to_readme(folder: Path) -> None:
     commands = text.partition("## Catch a bug")[2].partition("```sh minutes\n")[2].partition("```")[0]
     *planting, catching = commands.splitlines()
     shutil.rmtree(folder, ignore_errors=True)
-    shutil.copytree(ROOT / "firmware", folder / "firmware", ignore=shutil.ignore_patterns("__pycache__"))
-    subprocess.run(["sh", "-ec", "\n".join(planting)], cwd=folder, check=True)
-    lines = capture_terminal(*shlex.split(catching)[1:], folder=folder)
-    end = next((number for number, line in enumerate(lines, 1) if line.startswith("INVALID ")), None)
-    if end is None:
-        sys.exit(f"{catching}: it has not ended INVALID")
-    story = "".join(f"{line.rstrip()}\n" for line in lines[:end])
+    folder.mkdir(parents=True)
+    script = "\n".join([f'brownout() {{ {shlex.join(BROWNOUT)} "$@"; }}', *planting])
+    subprocess.run(["sh", "-ec", script], cwd=folder, check=True)
+    story = quote_until_verdict(capture_terminal(*shlex.split(catching)[1:], folder=folder), "INVALID")
     readme.write_text(STORY_SECTION.sub(lambda match: f"{match[1]}```text\n{story}```\n{match[2]}", text), "utf-8")
 
 
@@ -215,9 +218,21 @@ def take_picture_of_night(run_folder: Path, profile: Path) -> None:
         save_pictures(browser, "night", ".verdict", "#recovery-parts")
 
 
-def take_pictures(runs_folder: Path, profile: Path) -> None:
+def take_pictures_of_demo(runs_folder: Path, profile: Path) -> None:
     demo_report = run_once(runs_folder / "demo", 0, "demo")
     write_demo_output_to_readme(demo_report.parent)
+    with Browser(profile) as browser:
+        prepare_window(browser)
+        browser.open(demo_report.as_uri())
+        save_pictures(browser, "demo", ".verdict", "#convergence ~ figure")
+        with serve_runs(demo_report.parent.parent) as address:
+            browser.open(f"{address.rstrip('/')}/run/{demo_report.parent.name}")
+            browser.wait_until("document.querySelector('#room .node')")
+            save_pictures(browser, "live", ".room", ".replicas .strip")
+
+
+def take_pictures(runs_folder: Path, profile: Path) -> None:
+    take_pictures_of_demo(runs_folder, profile)
     write_story_to_readme(runs_folder / "story")
     raft_report = run_raft_with_bug(runs_folder / "raft")
     search_report = search_one_sector_program(runs_folder / "search")
@@ -225,16 +240,10 @@ def take_pictures(runs_folder: Path, profile: Path) -> None:
     write_studies(runs_folder)
     with Browser(profile) as browser:
         prepare_window(browser)
-        browser.open(demo_report.as_uri())
-        save_pictures(browser, "demo", ".verdict", "#convergence ~ .wide")
         browser.open(raft_report.as_uri())
         save_pictures(browser, "report", ".verdict", "#bug")
         browser.open(search_report.as_uri())
         save_pictures(browser, "power-cuts", ".verdict", "#writes")
-        with serve_runs(demo_report.parent.parent) as address:
-            browser.open(f"{address.rstrip('/')}/run/{demo_report.parent.name}")
-            browser.wait_until("document.querySelector('#room .node')")
-            save_pictures(browser, "live", ".room", ".replicas .strip")
 
 
 def main() -> None:
@@ -242,10 +251,13 @@ def main() -> None:
     parser.add_argument("--runs", type=Path, help="keep the runs in this folder, and use those that it has")
     parser.add_argument("--night", type=Path, help="take only the picture of a night, from this run's folder")
     parser.add_argument("--story", action="store_true", help="write only the README's story")
+    parser.add_argument("--demo", action="store_true", help="take only the demo's pictures, and quote its screen")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         if options.story:
             write_story_to_readme(Path(folder) / "story")
+        elif options.demo:
+            take_pictures_of_demo((options.runs or Path(folder)).resolve(), Path(folder) / "browser")
         elif options.night:
             take_picture_of_night(options.night.resolve(), Path(folder) / "browser")
         else:

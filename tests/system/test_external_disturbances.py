@@ -60,7 +60,7 @@ back_within_s = 3.0
 EXPECTED_MESSAGES = {
     "broker killed": "the broker was gone from",
     "broker restarted": "the broker was gone from",
-    "broker stopped": "the broker was there and did not answer from",
+    "broker stopped": "the broker did not answer from",
     "recorder killed": "so a replay ends there",
     "board killed": "No fault explains that b2|b2 restarted .*; its firmware may have crashed",
     "board stopped": "b2 was at a standstill from",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -16,7 +15,7 @@ pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1800)]
 ROOT = Path(__file__).resolve().parents[2]
 # The start of each command -> its exit code, and what it prints.
 OUTCOMES = {
-    "cp -r": (0, ""),
+    "brownout new example firmware": (0, "broken"),
     "sed -i": (0, ""),
     "brownout explore": (1, "1 violation"),
     "brownout shrink --rig virtual --verify 3": (1, "fails in 3 of 3 runs on virtual"),
@@ -27,7 +26,6 @@ OUTCOMES = {
 
 
 def test_commands_lead_from_a_search_to_a_regression_test(tmp_path):
-    shutil.copytree(ROOT / "firmware", tmp_path / "firmware", ignore=shutil.ignore_patterns("__pycache__"))
     environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     blocks = [block for _tag, block in code_blocks(ROOT / "docs/tutorials/reproduce.md", "sh")]
     # The command with a time limit is for a failure that only a bench shows.

@@ -212,8 +212,8 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
         if "mishaps" in metrics:
             document["mishaps"] = metrics.pop("mishaps")
     add_warnings(document, checks)
-    if not indexed_run.timeline.delays.is_empty and (notes := describe_marks(document["metrics"])):
-        document["notes"] = [*document.get("notes", ()), *notes]
+    if not indexed_run.timeline.delays.is_empty and (note := describe_marks(document["metrics"])):
+        document["notes"] = [*document.get("notes", ()), note]
     subject.add_to_verdict(document, indexed_run, checks)
     if manifest.untested_edit:
         document["notes"] = [*document.get("notes", ()), f"warning: {manifest.untested_edit}"]

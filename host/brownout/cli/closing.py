@@ -185,8 +185,11 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
     parts.append(format_count(count, f"{other}check holds", f"{other}checks hold"))
     if names[NOT_TESTED]:
         are_counted = story is not None or len(names[NOT_TESTED]) > MAX_IDLE_CHECKS_NAMED
-        idle_names = join_names([f"`{name}`" for name in names[NOT_TESTED]])
-        parts.append(f"{len(names[NOT_TESTED]) if are_counted else idle_names} had nothing to test")
+        if are_counted:
+            parts.append(f"{len(names[NOT_TESTED])} had nothing to test")
+        else:  # A check may share its name with a figure, so its own words say what it has missed.
+            idle_checks = [check for check in document["checks"] if check_status(check) == NOT_TESTED]
+            parts += [f"`{check['name']}` tested nothing: {check['detail']}" for check in idle_checks]
     if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
         parts.append(format_count(count, "anomaly", "anomalies"))
     if count := sum(check.get("metrics", {}).get("lost_frames", 0) for check in document["checks"]):

@@ -53,15 +53,21 @@ def protocol(name: str, folder: Path | None, language: str | None = None) -> int
 )
 @click.option("--out", "folder", type=PATH, help="The new folder; by default NAME.")
 def example(name: str, bug: str | None, folder: Path | None) -> int:
-    """Create an example protocol with campaigns.
+    """Create an example protocol with campaigns, or a copy of the firmware.
 
     NAME is `raft` (consensus, with known bugs to find), `trickle` (spreading a version), `averaging` (with metrics of
     its own), `broadcast` (flooding and gossip), or `voter`, `election`, `age` or `majority` (published experiments,
-    each beside its formula).
+    each beside its formula). `firmware` is Brownout's own firmware, for you to change and to name with `--firmware`.
     """
-    from ..subjects.protocols.examples import create_example
+    from ..subjects.protocols.examples import FIRMWARE_EXAMPLE, copy_firmware, create_example
 
-    _print_written_paths(create_example(name, folder or Path(name), bug))
+    folder = folder or Path(name)
+    if name == FIRMWARE_EXAMPLE:
+        copy_firmware(folder, bug)
+        command = format_shell_command("run", "demo", "--rig", "sim", "--firmware", folder)
+        rich_console().print(f"wrote     {folder}\nrun it    {command}")
+    else:
+        _print_written_paths(create_example(name, folder, bug))
     return 0
 
 

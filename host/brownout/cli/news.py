@@ -32,6 +32,7 @@ class NewsPrinter:
         self._mishap_notification_count = 0
         self._last_notified_s: dict[tuple[str, int], float] = {}  # run -> the time of its last mishap that notified
         self._outlooks: dict[tuple[str, int], str] = {}  # run -> what stands in for "valid so far"
+        self._told_waiting_checks: dict[tuple[str, int], list[str]] = {}  # run -> the checks that wait for its end
 
     def show(self, print_line: Callable[[str], None], campaign: Campaign, seed: int, news: Mapping[str, Any]) -> None:
         run = campaign.name, seed
@@ -45,13 +46,7 @@ class NewsPrinter:
                 self._notify(news, run, "invalid", found)
         elif news["type"] == "fault":
             label = f"{news['fault']} {news['kind']} {news['boards']}"
-            so_far = f"valid so far{describe_waiting_checks(news.get('waiting_checks', ()))}"
-            status = self._outlooks.get(run, so_far) if news.get("is_judged", True) else "not judged"
-            parts = (
-                f"{label:{LABEL_WIDTH}}",
-                describe_headline_figures(news),
-                status if news["is_proven"] else "unproven",
-            )
+            parts = f"{label:{LABEL_WIDTH}}", describe_headline_figures(news), self._describe_status(news, run)
             text = "   ".join(filter(None, parts))
         elif news["type"] == "decay":
             text = " ".join(["remark:", *list_decay_remarks(news["decays"])])
@@ -63,6 +58,19 @@ class NewsPrinter:
             self._follow_mishap(news, run)
         minutes, seconds = divmod(max(0, int(news["at_s"])), 60)
         print_line(f"{news.get('time_of_day') or f'{minutes // 60:02}:{minutes % 60:02}:{seconds:02}'}  {text}")
+
+    def _describe_status(self, news: Mapping[str, Any], run: tuple[str, int]) -> str:
+        """What a fault's line ends with. The checks that wait for the end are named once, and again if they change."""
+        if not news["is_proven"]:
+            return "unproven"
+        if not news.get("is_judged", True):
+            return "not judged"
+        if run in self._outlooks:
+            return self._outlooks[run]
+        waiting_checks = list(news.get("waiting_checks", ()))
+        is_told = self._told_waiting_checks.get(run) == waiting_checks
+        self._told_waiting_checks[run] = waiting_checks
+        return f"valid so far{'' if is_told else describe_waiting_checks(waiting_checks)}"
 
     def _follow_mishap(self, news: Mapping[str, Any], run: tuple[str, int]) -> None:
         is_hopeless = news["type"] == "outlook" and not news["can_be_valid"]

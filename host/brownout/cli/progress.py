@@ -81,7 +81,9 @@ class LiveProgress:
         is_plain = context is not None and context.meta.get(PLAIN_META_KEY, False)
         self._use_bars = live and not is_plain and sys.stderr.isatty()
         self._bars: RichProgress | None = None
-        self._bar_ids: dict[str, Any] = {}
+        self._bar_ids: dict[str, Any] = {}  # of the tasks that have a row now
+        self._bars_lock = threading.Lock()
+        self._ended_tasks: set[str] = set()
         self._task_printed_at_s: dict[str, float] = {}
         self._stopped = threading.Event()
         self._task_timer = TaskTimer(time.monotonic())
@@ -114,14 +116,21 @@ class LiveProgress:
         if self._bars is None:
             self._report_as_line(what, done, total, note)
             return
-        if what not in self._bar_ids and done == total == 1:  # a note, such as a warning, has to stay
-            if what not in self._last_notes:
-                self._last_notes[what] = note
-                self.print_above(f"{what}{note and ': '}{note}")
+        with self._bars_lock:
+            self._report_as_bar(self._bars, what, done, total, note)
+
+    def _report_as_bar(self, bars: RichProgress, what: str, done: int, total: int, note: str) -> None:
+        """A task has a row for as long as it runs. One that has a single step shows no percentage."""
+        if not total or done < total:
+            if what not in self._bar_ids:
+                self._bar_ids[what] = bars.add_task(what, total=total if total > 1 else None, note=note)
+            bars.update(self._bar_ids[what], completed=done, total=total if total > 1 else None, note=note)
             return
-        if what not in self._bar_ids:
-            self._bar_ids[what] = self._bars.add_task(what, total=total or None, note=note)
-        self._bars.update(self._bar_ids[what], completed=done, total=total or None, note=note)
+        if what in self._bar_ids:
+            bars.remove_task(self._bar_ids.pop(what))
+        elif total == 1 and what not in self._ended_tasks:  # a note, such as a warning, has to stay
+            self.print_above(f"{what}{note and ': '}{note}")
+        self._ended_tasks.add(what)
 
     def _report_as_line(self, what: str, done: int, total: int, note: str) -> None:
         """Prints a task's start and end at once. A report in between waits if the task's last line is too recent."""

@@ -437,7 +437,8 @@ class BaseSession:
         paused_plan = self._with_boot_pauses()
         if paused_plan is not self.plan:
             extra_s = self.manifest["paused_s"] = round(paused_plan.duration_s - self.plan.duration_s, 3)
-            self.progress(f"{extra_s:g} s of pauses for switches, and for boots of {self.manifest['boot_s']:g} s", 1, 1)
+            reason = f"it waits for the power switches, and {self.manifest['boot_s']:g} s for each boot"
+            self.progress(f"the campaign takes {extra_s:g} s longer on this rig, because {reason}", 1, 1)
             self.plan = paused_plan
             self.record.write_plan(paused_plan.to_document())
 

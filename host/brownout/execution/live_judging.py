@@ -23,7 +23,8 @@ from .run_record import FolderRecord
 NewsListener = Callable[[Mapping[str, Any]], None]
 
 PROGRESS_INTERVAL_S = 1.0
-MAX_UNMENTIONED_DELAY_S, DELAY_NOTICE_INTERVAL_S = 30.0, 30.0
+MAX_UNMENTIONED_DELAY_S = 30.0
+CAUGHT_UP_DELAY_S = 5.0
 WORKER_MODULE = "brownout.checkers.streaming.worker"
 
 
@@ -47,7 +48,8 @@ class LiveJudging:
         self._violated_checks: set[str] = set()
         self._facts: dict[str, Any] = {}
         self._judged_s, self._told_until_s = 0.0, -math.inf
-        self._next_progress_s = self._next_notice_s = 0.0
+        self._next_progress_s = self._first_notice_s = 0.0
+        self._is_behind = False  # as it was last told
 
     def on_tick(self, session: BaseSession) -> None:
         """For the session to call while the campaign lasts. Raises RunStoppedError at a violation, if asked to."""
@@ -56,8 +58,7 @@ class LiveJudging:
             self._write_progress(session)
             self._tend_workers(session, now_s)
         for news in self._news.read_new_lines()[0] if self._workers else ():
-            at_ns = session.manifest["began_ns"] + round(news["at_s"] * 1e9)
-            time_of_day = format_time_of_day({**session.manifest, **self._facts}, at_ns)
+            time_of_day = self._format_time(session, news["at_s"])
             self._pass_on({"time_of_day": time_of_day, "folder": str(self._record.path), **news})
 
     def tell_failure(self, session: BaseSession, failure: EquipmentFailure) -> None:
@@ -111,15 +112,31 @@ class LiveJudging:
                     bufsize=0,
                     process_group=0,  # Ctrl-C is for the host
                 )
-                self._next_notice_s = now_s + DELAY_NOTICE_INTERVAL_S
+                self._first_notice_s = now_s + MAX_UNMENTIONED_DELAY_S
             elif (exit_code := self._workers[role].poll()) is not None:
                 self._roles.remove(role)
                 text = f"judging during the run has stopped (exit code {exit_code}); the verdict comes at the end"
-                self._on_news({"type": "note", "at_s": at_s, "text": text})
+                self._tell_note(session, at_s, text)
+        if "lookout" in self._roles and now_s >= self._first_notice_s:
+            self._tell_delay(session, at_s)
+
+    def _tell_delay(self, session: BaseSession, at_s: float) -> None:
+        """Says once that the judging has fallen behind, and once that it has caught up."""
         delay_s = at_s - self._judged_s
-        if "lookout" in self._roles and delay_s > MAX_UNMENTIONED_DELAY_S and now_s >= self._next_notice_s:
-            self._next_notice_s = now_s + DELAY_NOTICE_INTERVAL_S
-            self._on_news({"type": "note", "at_s": at_s, "text": f"judging is {delay_s:.0f} s behind the run"})
+        if not self._is_behind and delay_s > MAX_UNMENTIONED_DELAY_S:
+            self._is_behind = True
+            text = f"judging is {delay_s:.0f} s behind the run, so these lines come late; the verdict is not affected"
+            self._tell_note(session, at_s, text)
+        elif self._is_behind and delay_s <= CAUGHT_UP_DELAY_S:
+            self._is_behind = False
+            self._tell_note(session, at_s, "judging has caught up with the run")
+
+    def _tell_note(self, session: BaseSession, at_s: float, text: str) -> None:
+        self._on_news({"type": "note", "at_s": at_s, "time_of_day": self._format_time(session, at_s), "text": text})
+
+    def _format_time(self, session: BaseSession, at_s: float) -> str | None:
+        at_ns = session.manifest["began_ns"] + round(at_s * 1e9)
+        return format_time_of_day({**session.manifest, **self._facts}, at_ns)
 
     def _pass_on(self, news: Mapping[str, Any]) -> None:
         if news["type"] == "judged":

@@ -21,6 +21,7 @@ BOARD_GATEWAYS_KEY = "board_gateways"  # in the manifest: board -> the gateways 
 MIN_GATEWAY_SETTLING_NS = 2_000_000_000
 GATEWAY_AWAY = "out of reach"  # the `how` of an InfrastructureFailure of a gateway
 RESUMES_KEY = "resumes"  # in a manifest: `from_ns` and `until_ns` of each break after which the run was resumed
+BROKER_STALLED = "there and did not answer"  # the `how` of an InfrastructureFailure of a broker
 HOST_AWAY = "away from the run"  # the `how` of the InfrastructureFailure that stands for such a break
 
 # The causes of an absence. GONE has evidence from outside the firmware: the board's serial port has disappeared. With

@@ -230,6 +230,11 @@ class Manifest:
     def of(cls, history: History) -> Manifest:
         return cls.from_json(history.manifest)
 
+    @property
+    def is_mock_bench(self) -> bool:
+        """Only the boards of a mock are processes whose wait for a processor can be recorded."""
+        return self.rung == "bench" and self.processor is not None
+
 
 @cache
 def _list_marks() -> dict[str, tuple[object, ...]]:

@@ -18,6 +18,7 @@ from typing import Any
 
 from ..errors import UsageError
 from ..util.atomic_write import replace_atomically
+from ..util.terminal_escape import escape_for_terminal
 from . import table_files
 from .integrity import translate_read_errors
 
@@ -126,7 +127,12 @@ def write_table(path: Path, rows: Iterable[Iterable[Any]]) -> None:
         replace_atomically(path) as draft,
         draft.open("w", encoding="utf-8", errors="replace", newline="") as file,
     ):
-        csv.writer(file, lineterminator="\n").writerows(map(guard_against_formula, row) for row in rows)
+        csv.writer(file, lineterminator="\n").writerows(map(_make_harmless, row) for row in rows)
+
+
+def _make_harmless(value: Any) -> Any:
+    """A cell may hold a name from a log, and people open the file in a spreadsheet or print it on a terminal."""
+    return guard_against_formula(escape_for_terminal(value)) if isinstance(value, str) else value
 
 
 def guard_against_formula(value: Any) -> Any:

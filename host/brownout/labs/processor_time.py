@@ -7,6 +7,7 @@ the same in both cases. Must not judge: the checkers do that, using the interval
 from __future__ import annotations
 
 import json
+import os
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
@@ -127,6 +128,7 @@ class StarvationMonitor:
         if not self._last_waits_ns:
             return None
         return {
+            "cores": os.cpu_count(),
             "bound_percent": round(100 * STARVED_FRACTION),
             "spells": [list(interval) for interval in self.starved_intervals],
             "standstills": [list(interval) for interval in self.standstills],

@@ -23,6 +23,7 @@ from ..history.folder import MANIFEST, REPORT, read_json_object
 from ..history.manifest_rules import RunPhase
 from ..history.verdict import VerdictDocument
 from ..output import report
+from ..util.tasks import report_task
 from .planning import PlannedRun
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
 
 HEALED_NOTE = "the rig is healed: no fault is left"
+JUDGING_SO_FAR = "judging the run so far"
 
 
 @dataclass(frozen=True)
@@ -52,13 +54,17 @@ class RunInterrupted(KeyboardInterrupt):
 def judge_and_report(planned: PlannedRun, folder: Path, judging: LiveJudging | None, *, is_finished: bool) -> RunResult:
     """For a run that no longer needs its boards. Raises RunInterrupted if Ctrl-C has cut a part of this short."""
     is_interrupted = is_finished and planned.subject.finish_run(planned.rig, planned.make_setup(folder))
-    document = _write_verdict(folder, judging)
+    progress = planned.request.progress
+    with report_task(progress, "judging the run"):
+        document = _write_verdict(folder, judging)
     if document["verdict"] == "invalid":
         try:
-            _write_causes(folder, planned.plan, planned.rig, planned.request.weather, document)
+            with report_task(progress, "looking for the causes of the violation"):
+                _write_causes(folder, planned.plan, planned.rig, planned.request.weather, document)
         except KeyboardInterrupt:
             is_interrupted = True
-    report.write_report(folder)
+    with report_task(progress, "writing the report"):
+        report.write_report(folder)
     shutil.rmtree(folder / RESUME_FOLDER, ignore_errors=True)
     result = RunResult(folder, document["verdict"], document)
     if is_interrupted:
@@ -73,7 +79,8 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
         yield
     except RigError as error:
         if session.record.phase >= RunPhase.CAMPAIGN and session.rig.rung == "bench":
-            check_and_write_report(folder, judging)
+            with report_task(session.progress, JUDGING_SO_FAR):
+                check_and_write_report(folder, judging)
             error.args = (f"{error}. The run so far: {folder / REPORT}",)
         raise
     except KeyboardInterrupt as error:
@@ -83,7 +90,8 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
         if isinstance(error, TerminationInterrupt):
             _write_verdict(folder, judging)  # skip the slow report; `brownout report` can write it later
         else:
-            document = check_and_write_report(folder, judging)
+            with report_task(session.progress, JUDGING_SO_FAR):
+                document = check_and_write_report(folder, judging)
             if session.manifest["finished"]:
                 raise RunInterrupted(RunResult(folder, document["verdict"], document)) from None
         flash_note = f"{error}; " if str(error) else ""  # which boards were flashed, if flashing was interrupted

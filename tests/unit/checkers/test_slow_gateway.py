@@ -33,7 +33,7 @@ from long_campaigns import cut_at_random
 from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG, parse_campaign_text
 from simulated_mishaps import generate_night_text, make_plan
-from slow_gateway import MS, SECOND, Slowness, SlowTestbed, draw_slowness, simulate_slow_gateway, without_probes
+from slow_gateway import SECOND, Slowness, SlowTestbed, draw_slowness, simulate_slow_gateway, without_probes
 from thoroughness import quick_or_long
 
 CAMPAIGN = """
@@ -82,7 +82,8 @@ def test_delay_that_boards_bear_marks_figures_and_stays_valid():
     for name in ("gossip_ms_to_all", "decision_ms_until_all_voters", "decision_ms_on_the_proposers_clock"):
         assert slow["metrics"][name]["p50"] > quick["metrics"][name]["p50"] + 15
         assert slow["metrics"][name]["touched_by"][GATEWAY] > 0
-    assert "the gateway's own delay may be a large part of the figures" in slow["notes"][0]
+    (note,) = slow["notes"]
+    assert "the gateway's own delay may be a fifth or more of the figures" in note and "stop other programs" in note
 
 
 def test_missed_deadline_is_unknown_and_names_the_gateway():
@@ -203,11 +204,12 @@ def test_pieces_agree_with_the_whole(tmp_path, delay_ms, verdict):
         (1, 100, ("gateway",)),  # half of it
         (1, 1000, ()),  # a twentieth
         (11, 100, ()),  # nothing was added then
-        (19, 5000, ("disk",)),  # it reaches into a delay that has no bound
+        (19, 5000, ("disk",)),  # two fifths of it lie in a time without progress
+        (19, 50_000, ()),  # a twenty-fifth does
     ],
 )
 def test_figure_is_marked_with_the_causes_that_matter(from_s, ms, causes):
-    delays = Delays([Delay("gateway", 0, 10 * SECOND, 50), Delay("disk", 20 * SECOND, 20 * SECOND + MS, 1, True)])
+    delays = Delays([Delay("gateway", 0, 10 * SECOND, 50), Delay("disk", 20 * SECOND, 22 * SECOND, 0, lost_share=1)])
     duration = delays.mark(Duration(ms), from_s * SECOND)
     assert (duration.touched_by, duration.is_uncertain) == (causes, bool(causes))
     assert Duration.from_json(duration.to_json()) == duration

@@ -51,3 +51,11 @@ def test_report_of_a_growing_folder_sees_one_state_of_it(tmp_path):
     with opened[0] as database:
         _, analysis = compute_samples_and_analysis(database)
         assert [row["fault"] for row in analysis["faults"]] == [one.fault for one in database.run.outages] == ["f01"]
+
+
+def test_checks_that_wait_for_the_end_are_named_once(tmp_path):
+    printer, lines = NewsPrinter(None, as_json=False), []
+    for at_s in range(3):
+        printer.show(lines.append, load_campaign("soak"), 1, FAULT | {"at_s": at_s, "waiting_checks": ["liveness"]})
+    assert ["liveness" in line for line in lines] == [True, False, False]
+    assert all("valid so far" in line for line in lines)

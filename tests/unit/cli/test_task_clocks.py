@@ -52,3 +52,16 @@ def test_silence_is_broken_by_the_latest_report_if_there_is_one(capsys, monkeypa
         progress.break_silence(clock.now_s)
     lines = capsys.readouterr().err.splitlines()
     assert lines == ["shrink: try 0", "shrink: try 4", "shrink: try 8", "shrink: try 9", "shrink (16 s so far)"]
+
+
+def test_terminal_keeps_a_row_only_for_what_is_going_on(monkeypatch) -> None:
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+    notes = []
+    with LiveProgress() as progress:
+        monkeypatch.setattr(progress, "print_above", notes.append)
+        for report in [("flashing", 0, 5), ("b1: reading", 0, 0), ("b1: reading", 1, 1), ("flashing", 5, 5)]:
+            progress(*report)
+        for report in [("b1: reading", 1, 1), ("a warning", 1, 1), ("a warning", 1, 1), ("judging", 0, 1)]:
+            progress(*report)
+        assert [task.description for task in progress._bars.tasks] == ["judging"]
+    assert notes == ["a warning"]

@@ -1,7 +1,7 @@
 """The host's disk stays out of the figures, or is named as their cause. It never makes sound firmware invalid."""
 
 import pytest
-from brownout.checkers.analysis.delays import DISK, find_causes
+from brownout.checkers.analysis.delays import DISK, count_marks
 from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.history.folder import MANIFEST, read_json_object, read_operations
 from simulated_breaks import drive_bench
@@ -46,7 +46,7 @@ def test_figures_are_those_of_a_quick_disk_or_are_marked(tmp_path, sync_ms):
     slow = run_on_disk(tmp_path / "slow", HEAVY, lambda _now_s: sync_ms / 1e3)
     in_pieces = judge_in_pieces(slow.folder, should_cut=lambda _window, _share: True)
     assert quick.verdict == slow.verdict == in_pieces["verdict"] == "valid"
-    assert not find_causes(quick.document["metrics"]) and any("disk" in note for note in slow.document["notes"])
+    assert not count_marks(quick.document["metrics"]) and any("disk" in note for note in slow.document["notes"])
     assert find_median_latency_ms(slow) == pytest.approx(find_median_latency_ms(quick), rel=0.25)
     for rows in zip(quick.document["metrics"]["faults"], slow.document["metrics"]["faults"], strict=True):
         true, measured = (row["during"]["outage"]["log"] for row in rows)

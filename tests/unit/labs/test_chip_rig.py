@@ -34,7 +34,7 @@ def test_campaign_fits_chips_over_serial() -> None:
     original = load_campaign("blackout")
     assert campaign == replace(original, workload=replace(original.workload, spare_clients=0))
     assert notes == (
-        "fewer requests are sent while clients wait for answers, because a Pico is too slow for spare clients",
+        "each client waits for its answer before it asks again, because a Pico is too slow for more requests",
     )
     run_plan = plan(campaign, rig, 1)
     assert [(board.mesh, board.model) for board in run_plan.boards] == [("serial", "pico")] * 5

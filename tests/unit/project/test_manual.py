@@ -278,10 +278,10 @@ def test_quoted_output_is_what_the_commands_print(command_results) -> None:
 def test_readme_planted_bug_is_detected(tmp_path: Path) -> None:
     """Its own lines make the broken firmware; simulated boards show the bug sooner than the virtual ones there."""
     lines = [line for _tag, block in code_blocks(ROOT / "README.md", "sh") for line in block.splitlines()]
-    patch_commands = [line for line in lines if line.startswith(("cp ", "sed "))]
+    patch_commands = [line for line in lines if line.startswith("sed ") or line.endswith("--out broken")]
     assert len(patch_commands) == 2
-    shutil.copytree(ROOT / "firmware", tmp_path / "firmware", ignore=shutil.ignore_patterns("*.pyc.*"))
-    subprocess.run(["sh", "-ec", "\n".join(patch_commands)], cwd=tmp_path, check=True, timeout=60)
+    script = "\n".join([f'brownout() {{ "{sys.executable}" -m brownout "$@"; }}', *patch_commands])
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, timeout=60)
     campaign = write_small_campaign(tmp_path)
     campaign.write_text(campaign.read_text(encoding="utf-8").replace("voters = 3", "voters = 5"), encoding="utf-8")
     args = ["run", str(campaign), "--rig", "sim", "--seed", "1", "--plain", "--firmware", "broken"]

@@ -116,7 +116,7 @@ def _express_in_percent(row: Mapping[str, Any]) -> float | None:
     if not before or not after or not before["median"] or row["shift"] is None:
         return None
     has_bound = any(side.get(mark) for side in (before, after) for mark in ("at_most", "more_than"))
-    if has_bound or any((side.get("error_ms") or 0.0) > abs(side["median"]) for side in (before, after)):
+    if has_bound or any((side.get("error_ms") or -1.0) >= abs(side["median"]) for side in (before, after)):
         return None
     # Paired runs can fall by more than that median, if the slow ones fall most. No time falls by more than all of it,
     # so the change of the medians is given then.

@@ -6,33 +6,39 @@ each figure passes through its `mark`. Gives no verdicts.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...history.disk_waits import DiskWait
 from ...history.path_delays import RECORD_LAG_NS, PathDelay
 from ...on_gateway.path_probe import SERIAL_AGENT
-from .distribution import TOUCHED_BY_KEY, Duration, does_error_matter
+from .distribution import CERTAIN_KEY, STATISTICS, TOUCHED_BY_KEY, Duration, does_error_matter
 from .interval_index import IntervalIndex
 
-GATEWAY, DISK = "gateway", "disk"
-# A cause of a figure's mark -> its name for people.
-CAUSE_NAMES = {GATEWAY: "the gateway's own delay", DISK: "the requests' wait for this computer's disk"}
+PROCESSOR, GATEWAY, DISK = "processor", "gateway", "disk"
+# A cause of a figure's mark -> its name for people, and its remedy. Of two that mark as many, the first is named.
+CAUSES = {
+    PROCESSOR: ("the wait for this computer's busy processor", "stop other programs, or run fewer boards"),
+    GATEWAY: ("the gateway's own delay", "stop other programs on the gateway, or lower the campaign's load"),
+    DISK: ("the requests' wait for this computer's disk", "choose a folder on a quicker disk with --out"),
+}
 # A figure waits for several messages in a row, such as a proposal and two votes. A board's report is sent once.
 MESSAGES_IN_A_ROW = 3
+RETRY_NS = 1_000_000_000  # about how long boards take to make up for a timeout that has run out
 
 
 class Delay(NamedTuple):
     """In this period, the cause added about `added_ms` to any figure.
 
-    is_unbounded: it may have added much more, as when it has made timeouts run out.
+    lost_share: the boards may also have made no progress for this share of the period.
     """
 
     cause: str
     from_ns: int
     until_ns: int
     added_ms: float
-    is_unbounded: bool = False
+    lost_share: float = 0.0
 
 
 class Delays:
@@ -44,30 +50,44 @@ class Delays:
         self._index = IntervalIndex(listed, lambda delay: (delay.from_ns, delay.until_ns))
 
     def mark(self, duration: Duration, from_ns: int) -> Duration:
-        """The duration that began at that time, with the causes that may be a large part of it."""
-        if self.is_empty or not duration.ms:
+        """The duration that began at that time, with the causes that may be a fifth of it.
+
+        A duration that lost events have made uncertain gets no cause, since no remedy of a delay would help it.
+        """
+        if self.is_empty or not duration.ms or (duration.is_uncertain and not duration.touched_by):
             return duration
         length_ns = max(1, round(duration.ms * 1e6))
         added_ms_by_cause: dict[str, float] = {}
-        causes = set()
         for delay in self._index.iter_overlapping(from_ns, from_ns + length_ns):
             overlap_ns = min(delay.until_ns, from_ns + length_ns) - max(delay.from_ns, from_ns)
-            added_ms = added_ms_by_cause.get(delay.cause, 0.0) + delay.added_ms * overlap_ns / length_ns
-            added_ms_by_cause[delay.cause] = added_ms
-            if delay.is_unbounded or does_error_matter(duration.ms, added_ms):
-                causes.add(delay.cause)
+            added_ms = delay.added_ms * overlap_ns / length_ns + delay.lost_share * overlap_ns / 1e6
+            added_ms_by_cause[delay.cause] = added_ms_by_cause.get(delay.cause, 0.0) + added_ms
+        causes = [cause for cause, added_ms in added_ms_by_cause.items() if does_error_matter(duration.ms, added_ms)]
         return duration.mark_touched_by(causes)
 
 
-def convert_path_delays(periods: Sequence[PathDelay], ended_ns: int) -> Iterator[Delay]:
-    """The record learns of probes a little late, so the last period of each part is taken to last until its end."""
+def convert_path_delays(periods: Sequence[PathDelay], ended_ns: int, mock_cores: int | None = None) -> Iterator[Delay]:
+    """The record learns of probes a little late, so the last period of each part is taken to last until its end.
+
+    mock_cores: how many processor cores this computer has, if the gateways are those of a mock bench and run on it.
+    """
     last_by_part = {(period.gateway, period.part): period for period in periods}
     for period in periods:
         until_ns = period.until_ns
         if period is last_by_part[period.gateway, period.part] and ended_ns - until_ns <= RECORD_LAG_NS:
             until_ns = max(until_ns, ended_ns)
         message_count = 1 if period.part == SERIAL_AGENT else MESSAGES_IN_A_ROW
-        yield Delay(GATEWAY, period.from_ns, until_ns, message_count * period.mean_ms, period.is_slow)
+        cause = PROCESSOR if mock_cores is not None and period.load > mock_cores else GATEWAY
+        if period.is_slow:
+            yield Delay(cause, period.from_ns, until_ns + RETRY_NS, 0.0, lost_share=1.0)
+        else:
+            yield Delay(cause, period.from_ns, until_ns, message_count * period.mean_ms)
+
+
+def convert_processor_waits(spells: Iterable[Sequence[int]]) -> Iterator[Delay]:
+    """spells: from when, until when, and for how many percent of that time a board's process had to wait."""
+    for from_ns, until_ns, percent in spells:
+        yield Delay(PROCESSOR, from_ns, until_ns, 0.0, lost_share=percent / 100)
 
 
 def convert_disk_waits(waits: Iterable[Sequence[int]]) -> Iterator[Delay]:
@@ -108,21 +128,26 @@ def format_delay(delay_ms: float) -> str:
     return f"{delay_ms:.{1 if delay_ms < 9.95 else 0}f} ms"
 
 
-def find_causes(figures: Any) -> set[str]:
-    """The causes that have touched any of these figures, which may be nested in lists and tables."""
-    if isinstance(figures, Mapping):
-        return set(figures.get(TOUCHED_BY_KEY, ())).union(*map(find_causes, figures.values()))
+def count_marks(figures: Any) -> Counter[str]:
+    """For each cause, how many of these figures it has marked. They may be nested in lists and tables."""
     if isinstance(figures, list):
-        return set().union(*map(find_causes, figures))
-    return set()
+        return sum(map(count_marks, figures), Counter())
+    if not isinstance(figures, Mapping):
+        return Counter()
+    # A distribution counts its touched samples even if they are too few to move any of its statistics.
+    is_certain = set(figures.get(CERTAIN_KEY, ())) >= STATISTICS.keys() - {"min"}
+    own_counts = Counter(() if is_certain else figures.get(TOUCHED_BY_KEY, ()))
+    return sum(map(count_marks, figures.values()), own_counts)
 
 
-def describe_marks(metrics: Mapping[str, Any]) -> list[str]:
-    """For each cause that has touched a figure in these metrics of verdict.json, a note that says so."""
-    notes = []
-    for cause in sorted(find_causes(metrics)):
-        note = f"{CAUSE_NAMES[cause]} may be a large part of the figures that are marked with ?"
-        if cause == GATEWAY:
-            note += f": {describe_path_delays(metrics['bench_delay'])}"
-        notes.append(note)
-    return notes
+def describe_marks(metrics: Mapping[str, Any]) -> str:
+    """Names the cause that has marked the most figures in these metrics of verdict.json, and its remedy."""
+    counts = count_marks(metrics)
+    if not counts:
+        return ""
+    cause = max(CAUSES, key=lambda cause: counts[cause])
+    name, remedy = CAUSES[cause]
+    note = f"{name} may be a fifth or more of {'the' if len(counts) == 1 else 'most'} figures that are marked with ?"
+    if cause == GATEWAY:
+        note += f" ({describe_path_delays(metrics['bench_delay'])})"
+    return f"{note}; {remedy}"

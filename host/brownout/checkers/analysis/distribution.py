@@ -131,15 +131,19 @@ def duration_to_json(duration: Duration | None) -> dict[str, Any] | None:
     return None if duration is None else duration.to_json()
 
 
+def _find_possible_range(duration: Duration, error_ms: float) -> tuple[float, float]:
+    """The least and the most that the duration may truly be. A delay of the bench has only made it longer."""
+    if duration.touched_by:
+        return 0.0, duration.ms + error_ms
+    return (0.0, math.inf) if duration.is_uncertain else (duration.ms - error_ms, duration.ms + error_ms)
+
+
 def _bound_moves(
-    values_and_errors: Sequence[tuple[float, float]],
-    doubtful_count: int,
-    measured: Sequence[float],
-    percents: Iterable[float],
+    ranges: Sequence[tuple[float, float]], measured: Sequence[float], percents: Iterable[float]
 ) -> list[float]:
-    """How far each percentile of `measured` can be off, if the sample has these values and so many of any size."""
-    lowest = sorted([0.0] * doubtful_count + [value - error for value, error in values_and_errors])
-    highest = sorted([value + error for value, error in values_and_errors]) + [math.inf] * doubtful_count
+    """How far each percentile of `measured` can be off, if the true values lie in these ranges."""
+    lowest = sorted(least for least, _most in ranges)
+    highest = sorted(most for _least, most in ranges)
     moves = []
     for percent in percents:
         value = percentile(measured, percent)
@@ -150,21 +154,22 @@ def _bound_moves(
 def _pick_percentiles(durations: Sequence[Duration], percents: Sequence[float], missing_count: int) -> list[Duration]:
     """A percentile is a lower bound if it depends on how long the unfinished durations take.
 
-    An uncertain or missing duration may have any length. That widens a percentile's error by what it can move it. The
-    percentile is itself uncertain only if that has no bound, or if it is much and either has a cause to name, or
-    cannot be stated as an error.
+    A duration that is missing, or that lost events have made uncertain, may have any length. One that the bench has
+    delayed may be any shorter one. That widens a percentile's error by what it can move it. The percentile is itself
+    uncertain only if that has no bound, or if it is much and either has a cause to name, or cannot be stated as an
+    error.
     """
     measured_ms = sorted(duration.ms for duration in durations)
     worst_case_ms = sorted(math.inf if duration.is_unfinished else duration.ms for duration in durations)
-    certain = [duration for duration in durations if not duration.is_uncertain]
-    doubtful_count = len(durations) - len(certain) + missing_count
     errors_ms = bound_percentile_errors([(duration.ms, duration.error_ms) for duration in durations], percents)
     moves_ms = [0.0] * len(percents)
-    if doubtful_count:
-        moves_ms = _bound_moves([(one.ms, 0.0) for one in certain], doubtful_count, measured_ms, percents)
+    if missing_count or any(duration.is_uncertain for duration in durations):
+        missing = [(0.0, math.inf)] * missing_count
+        moves_ms = _bound_moves([_find_possible_range(one, 0.0) for one in durations] + missing, measured_ms, percents)
         errors_ms = [UNKNOWN_ERROR] * len(percents)
-        if all(duration.error_ms != UNKNOWN_ERROR for duration in certain):
-            errors_ms = _bound_moves([(one.ms, one.error_ms) for one in certain], doubtful_count, measured_ms, percents)
+        if all(duration.is_uncertain or duration.error_ms != UNKNOWN_ERROR for duration in durations):
+            ranges = [_find_possible_range(one, one.error_ms) for one in durations]
+            errors_ms = _bound_moves(ranges + missing, measured_ms, percents)
     has_upper_bounds = any(duration.is_upper_bound for duration in durations)
     causes = {cause for duration in durations for cause in duration.touched_by}
     picks = []
@@ -174,7 +179,7 @@ def _pick_percentiles(durations: Sequence[Duration], percents: Sequence[float], 
         is_uncertain = move_ms == math.inf or needs_mark
         is_unfinished = percentile(worst_case_ms, percent) > ms
         pick = Duration(ms, is_unfinished, is_uncertain, has_upper_bounds and not is_unfinished, error_ms)
-        picks.append(pick.mark_touched_by(causes if is_uncertain else ()))
+        picks.append(pick.mark_touched_by(causes if is_uncertain and move_ms < math.inf else ()))
     return picks
 
 

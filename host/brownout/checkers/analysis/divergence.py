@@ -7,7 +7,7 @@ from collections.abc import Hashable, Iterable
 from itertools import groupby
 from typing import Any
 
-from .distribution import UNCERTAIN_FROM_MS, Duration
+from .distribution import UNCERTAIN_FROM_MS, Duration, does_error_matter
 from .holdings import Holdings
 from .interval_index import IntervalIndex, Span, merge_spans, subtract_spans
 from .judged_time import JudgedTime
@@ -108,10 +108,13 @@ class Divergence:
         return share, longest.with_error(self._error_ms) if self._error_ms else longest
 
     def _find_delay_causes(self, from_ns: int, until_ns: int) -> set[str]:
-        causes: set[str] = set()
-        for start_ns, end_ns in () if self._delays.is_empty else self._periods.iter_overlapping(from_ns, until_ns):
-            causes.update(self._delays.mark(Duration((end_ns - start_ns) / 1e6), start_ns).touched_by)
-        return causes
+        """The causes that may be a fifth of the longest stretch, or have touched a fifth of all stretches' time."""
+        periods = () if self._delays.is_empty else self._periods.iter_overlapping(from_ns, until_ns)
+        stretches = [self._delays.mark(Duration((end_ns - start_ns) / 1e6), start_ns) for start_ns, end_ns in periods]
+        touched = [stretch for stretch in stretches if stretch.touched_by]
+        if does_error_matter(sum(stretch.ms for stretch in stretches), sum(stretch.ms for stretch in touched)):
+            return {cause for stretch in touched for cause in stretch.touched_by}
+        return set(max(stretches, key=lambda stretch: stretch.ms).touched_by) if stretches else set()
 
     def _lengths_ms(self, from_ns: int, until_ns: int) -> list[float]:
         periods_ns = self._periods.iter_overlapping(from_ns, until_ns)

@@ -74,7 +74,9 @@ def _describe_fault_context(run: Run, at_s: float) -> dict[str, Any]:
 
 
 def _format_fault_targets(planned_faults: Mapping[str, Mapping[str, Any]], outage: Any, run: Run) -> str:
-    targets = describe_affected_boards(planned_faults.get(outage.fault, {}), sorted(outage.boards), len(run.boards))
+    # An isolation cuts links of all boards, but is aimed at a few.
+    boards = sorted(outage.applied.boards if outage.kind == "isolate" else outage.boards)
+    targets = describe_affected_boards(planned_faults.get(outage.fault, {}), boards, len(run.boards))
     return f"({targets})" if targets else ""
 
 
@@ -91,6 +93,8 @@ def describe_affected_boards(fault: Mapping[str, Any], boards: Sequence[str], bo
     if bridge := parameters.get("bridge"):
         side_labels = {" ".join(side) for cut in parameters["cuts"] for side in cut}
         return f"{' / '.join(sorted(side_labels))}, both reach {bridge}"
+    if parameters.get("shape") == "ring":
+        return f"{len(boards)} boards into a ring"
     if len(boards) == board_count > 1:
         return f"all {board_count} boards"
     return " ".join(boards) if len(boards) <= MAX_LISTED_BOARDS else f"{len(boards)} boards"

@@ -200,7 +200,7 @@ class SpreadMeter:
             earliest_end_ns = min(end_ns, self._find_caught_up_ns(start.at_ns, surely_before_ns, board))
             latest_end_ns = max(end_ns, self._find_caught_up_ns(start.at_ns, possibly_before_ns, board))
         if latest_end_ns == NEVER_NS:
-            return duration._replace(is_uncertain=True)
+            return duration._replace(is_uncertain=True, touched_by=())
         shortest_ns = self._date_arrival(earliest_end_ns).earliest_ns - start.latest_ns
         longest_ns = self._date_arrival(latest_end_ns).latest_ns - start.earliest_ns
         return duration.with_bounds(shortest_ns / 1e6, longest_ns / 1e6)

@@ -12,6 +12,7 @@ from enum import StrEnum
 
 from ...history.absences import (
     BOARD_GATEWAYS_KEY,
+    BROKER_STALLED,
     GATEWAY_AWAY,
     GONE,
     HOST_AWAY,
@@ -171,7 +172,7 @@ def _convert_failure(run: RunIndex, failure: InfrastructureFailure) -> Mishap:
         kind = MishapKind.HOST_BLIND
     else:
         kind, until_ns = MishapKind.LINKS_DOWN, _find_reconnection_ns(run, failure)
-    verb = "stood still" if failure.how == "at a standstill" else f"was {failure.how}"
+    verb = "stood still" if failure.how == "at a standstill" else _describe_state(failure)
     # Some say themselves how long they took, or that this is unknown.
     has_own_time = failure.what == "machine" or failure.how.endswith("at some time")
     duration_text = "" if has_own_time else f" for {_format_seconds(failure.until_ns - failure.from_ns)}"
@@ -192,7 +193,11 @@ def _convert_failure(run: RunIndex, failure: InfrastructureFailure) -> Mishap:
 def describe_failure(run: RunIndex, failure: InfrastructureFailure) -> str:
     has_name = failure.what in run.history.board_names().values() or failure.how == GATEWAY_AWAY
     subject = failure.what if has_name else f"the {failure.what}"
-    return f"{subject} was {failure.how} from {run.moment(failure.from_ns)} to {run.moment(failure.until_ns)}"
+    return f"{subject} {_describe_state(failure)} from {run.moment(failure.from_ns)} to {run.moment(failure.until_ns)}"
+
+
+def _describe_state(failure: InfrastructureFailure) -> str:
+    return "did not answer" if failure.how == BROKER_STALLED else f"was {failure.how}"
 
 
 def _format_seconds(duration_ns: int) -> str:

@@ -1,7 +1,8 @@
 """Holds each figure of two nights against the limit of `--fail-above`: it is no worse, worse, or cannot be told.
 
 Some figures scatter so much that even an hour cannot tell a fifth, however sound the firmware is. So one that cannot be
-told stands in the way of a pass only if it looks worse than the limit, or if it is a main figure and might have doubled.
+told stands in the way of a pass only if it looks worse than the limit, or if it is a main figure and might have
+doubled.
 """
 
 from __future__ import annotations

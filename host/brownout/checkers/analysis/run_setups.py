@@ -132,8 +132,12 @@ def _describe_protocols(first: Setup, second: Setup) -> str:
 def _describe_firmware(first: Setup, second: Setup) -> str:
     """Its folder, its files, its settings, and the user's own code. Each kind of rig hashes files in its own way."""
     details = [_contrast(firmware_name(first.manifest), firmware_name(second.manifest))]
-    if not details[0] and first.manifest.get("rung") == second.manifest.get("rung"):
-        details.append(_contrast(*(f"files {firmware_digests(setup.manifest)}" for setup in (first, second))))
+    first_digests, second_digests = (firmware_digests(setup.manifest) for setup in (first, second))
+    if first.manifest.get("rung") == second.manifest.get("rung") and first_digests and second_digests:
+        if first_digests == second_digests:  # a copy under another name is the same firmware
+            details = []
+        elif not details[0]:
+            details = [_contrast(f"files {first_digests}", f"files {second_digests}")]
     details.append(_contrast_tables(first.plan.get("timing", {}), second.plan.get("timing", {}), "timing."))
     first_options, second_options = [
         {f"{protocol}.{name}": value for protocol, table in tables.items() for name, value in table.items()}

@@ -33,7 +33,7 @@ from ...history.types import FaultRecord, FaultStage
 from . import unplanned
 from .board_lives import NEVER_NS, Uptime, date_join, find_unreported_wait, find_uptimes, iter_running_periods
 from .boots import Outage
-from .delays import Delays, convert_disk_waits, convert_path_delays
+from .delays import Delays, convert_disk_waits, convert_path_delays, convert_processor_waits
 from .excuses import SPANS_BY_CAUSE, Excuse, find_fault_excuses, make_excuse
 from .interval_index import IntervalIndex, Span, duration_excluding_ns, find_end_excluding_ns, subtract_spans
 from .link_faults import CUT, Link, LinkFault, find_link_faults
@@ -260,8 +260,10 @@ class Timeline:
     def delays(self) -> Delays:
         """What the bench itself has added to the times that figures measure."""
         run = self._run
-        path_delays = convert_path_delays(run.path_delays, run.ended_ns)
-        return Delays([*path_delays, *convert_disk_waits(run.manifest.disk_waits)])
+        processor = run.manifest.processor or {}
+        path_delays = convert_path_delays(run.path_delays, run.ended_ns, processor.get("cores"))
+        processor_waits = convert_processor_waits(processor.get("spells", ()))
+        return Delays([*path_delays, *processor_waits, *convert_disk_waits(run.manifest.disk_waits)])
 
     @cached_property
     def lab_failure(self) -> Mishap | None:

@@ -101,7 +101,7 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
     platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory
     if platforms & {"esp32", "rp2"}:
         reason = "an ESP32 has too little memory" if "esp32" in platforms else "a Pico is too slow"
-        notes.append(f"fewer requests are sent while clients wait for answers, because {reason} for spare clients")
+        notes.append(f"each client waits for its answer before it asks again, because {reason} for more requests")
         if campaign.document and "spare_clients" in campaign.document.get_table("workload", {}):
             default = WorkloadPlan.spare_clients  # campaigns that Brownout has saved spell it out
             notes.append(

@@ -14,6 +14,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 
+from ...history.absences import BROKER_STALLED
 from ...history.host_lag import FLOOD_MESSAGES_PER_S
 from ...history.types import InfrastructureFailure
 
@@ -25,7 +26,6 @@ MIN_STANDSTILL_S = 0.75  # between two wake-ups, which are PROBE_INTERVAL_S apar
 SERIES_S = 10.0  # brief standstills within this time count together
 MAX_PROBES_IN_FLIGHT = 64
 MAX_PERIODS = 1000  # of brief standstills, and of floods; the oldest are forgotten first
-BROKER_STALLED = "there and did not answer"
 
 LagInterval = tuple[int, int]  # (sent, received), in nanoseconds since the run began
 

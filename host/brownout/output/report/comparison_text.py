@@ -82,6 +82,8 @@ def describe_change(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> st
     amount = f"{format_change(row, row['shift'])} {find_unit(row)}".rstrip()
     if row["percent"] is not None:
         amount = f"{round(row['percent']):+} %"
+    elif find_unit(row) == "ms" and "≤" in before + after:  # the shift is not the difference of two bounds
+        return f"{name_row_in_words(comparison, row)}, by about {format_time({'ms': abs(row['shift'])})}"
     return f"{name_row_in_words(comparison, row)}, from {before} to {after} ({amount})"
 
 

@@ -128,6 +128,4 @@ def _describe_decay(decay: Mapping[str, Any]) -> str:
     outlook = ""
     if decay["limit_in_s"] is not None:
         outlook = f"; at this rate {LIMIT_PHRASES[figure]} about {format_roughly(decay['limit_in_s'])}"
-    elif not decay["is_rising"]:
-        outlook = ", and stayed there"
     return f"{_name_subject(decay)} {course}{outlook}."

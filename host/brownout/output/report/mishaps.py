@@ -25,6 +25,10 @@ def describe_judged_share(document: VerdictDocument) -> str:
     text += "".join(f"; {board} was lost until a power cycle" for board in cycled_boards)
     if other_count := len(mishaps) - len(losses) - len(cycled_boards):
         text += f"; {other_count}{' other' * bool(judged['lost_boards'])} {inflect(other_count, 'mishap')}"
+        # A mishap near the run's end comes too late for the lines that are printed while it goes on.
+        others = [row for row in mishaps if row["subject"] not in judged["lost_boards"]]
+        if last := max(others, key=lambda row: row["from_s"], default=None):
+            text += f"{', the last' * (other_count > 1)} at {_format_start(last)}: {last['text']}"
     return text
 
 

@@ -38,6 +38,7 @@ VERDICT_SENTENCES = {
     "invalid": "A guarantee was violated.",
     "unknown": "No violation was found, but the record is too incomplete to rule one out.",
 }
+MOCK_BENCH_SENTENCE = " This bench is a mock, so its figures are not those of real boards."
 # The next height of each boot; the SQL equivalent of `implied_next_height` in checkers/analysis/run.py.
 NEXT_HEIGHTS_QUERY = """
 SELECT board, boot, max(CASE WHEN kind = 'boot' OR kind LIKE '%standing' THEN CAST(fields->>'next_height' AS BIGINT)
@@ -88,7 +89,7 @@ def render_run_page(
         outage_sentences=outage_text.list_outage_sentences(verdict.get("metrics", {})),
         decay_remarks=list_decay_remarks(costs and costs["decays"]),
         spending=describe_spending(costs),
-        summary=describe_verdict(verdict, run.manifest.expects),
+        summary=describe_verdict(verdict, run.manifest.expects) + MOCK_BENCH_SENTENCE * run.manifest.is_mock_bench,
         story=describe_run(run, faults, decided_height_count, verdict.get("coverage", {})),
         consoles=console_excerpts(run, failed_check_evidence(checks), folder),
         judged_text=describe_judged_share(verdict),
@@ -150,6 +151,8 @@ def format_value_briefly(value: Any) -> str:
 def describe_verdict(verdict: VerdictDocument, expected_failures: Sequence[str] = ()) -> str:
     """The verdict as a sentence."""
     sentence = VERDICT_SENTENCES.get(str(verdict.get("verdict")), "")
+    if verdict.get("verdict") == "valid" and describe_judged_share(verdict):
+        sentence = "Every check that had something to test passed, in the part of the run that could be judged."
     not_valid = [check for check in verdict.get("checks", ()) if check["verdict"] != "valid"]
     if [check["name"] for check in not_valid] == ["faults"]:
         proven_count, planned_count = (not_valid[0].get("metrics", {}).get(name, 0) for name in ("proven", "planned"))
@@ -217,7 +220,7 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
     rows = [
         ("Campaign", manifest.campaign),
         ("Seed", manifest.seed),
-        ("Kind of rig", manifest.rung),
+        ("Kind of rig", "mock bench: its boards are virtual" if manifest.is_mock_bench else manifest.rung),
         ("Rig", manifest.rig),
         ("Started", manifest.started_utc),
         (

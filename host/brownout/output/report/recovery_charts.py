@@ -75,7 +75,7 @@ def build_recovery_context(run: Run, metrics: Mapping[str, Any]) -> dict[str, An
             "From each fault's end until the boards agree",
             points,
             _list_point_legend(rows, styles),
-            "Lines follow the medians.",
+            "Lines follow the medians." if "<polyline" in points else "",
         ),
         "bars": bars and Chart("The median of each part of the recovery", bars, part_legend),
         "cases": [

@@ -206,7 +206,7 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         if line_count := shrunk.get("abridged_from"):
             heading = f"of {line_count} steps that break the same rule, these are the last faults and changes"
         if shrunk["board_count"] < len(history.board_names()):
-            heading = f"on {shrunk['board_count']} boards, {heading}"
+            heading = f"on {shrunk['board_count']} boards instead of {len(history.board_names())}, {heading}"
     steps = build_shrunk_steps(shrunk, story.board, history.board_names(), FieldLog(history).cite_origin)
     return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)
 

@@ -1,7 +1,8 @@
-"""Writes out example protocols, either as shipped or with one of their known bugs. Must not run them."""
+"""Writes out the firmware, or an example protocol as shipped or with one of its known bugs. Must not run them."""
 
 from __future__ import annotations
 
+import shutil
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,7 @@ from ...errors import UsageError
 from ...protocols.skeleton import create_new_folder
 from ...util import resources
 
+FIRMWARE_EXAMPLE = "firmware"
 BUGS_FILE = "bugs.toml"  # in the folder of an example that has known bugs
 
 
@@ -23,7 +25,8 @@ def read_example_bugs(name: str) -> dict[str, dict[str, Any]]:
 def create_example(name: str, folder: Path, bug: str | None = None) -> list[Path]:
     """Writes an example into a new folder and returns its files. Raises UsageError for an unknown example or bug."""
     if name not in resources.example_protocols():
-        raise UsageError(f"{name!r}: no such example; allowed: {', '.join(resources.example_protocols())}")
+        allowed = ", ".join([*resources.example_protocols(), FIRMWARE_EXAMPLE])
+        raise UsageError(f"{name!r}: no such example; allowed: {allowed}")
     bugs = read_example_bugs(name)
     if bug is not None and bug not in bugs:
         raise UsageError(f"--bug: {bug!r}; allowed: {', '.join(bugs) or f'none for {name}'}")
@@ -36,6 +39,18 @@ def create_example(name: str, folder: Path, bug: str | None = None) -> list[Path
         written_paths.append(folder / file.name)
         written_paths[-1].write_text(text, encoding="utf-8")
     return written_paths
+
+
+def copy_firmware(folder: Path, bug: str | None = None) -> None:
+    """Writes Brownout's firmware into a new folder, laid out as `--firmware` expects it."""
+    if bug is not None:
+        raise UsageError(f"--bug: {bug!r}; allowed: none for {FIRMWARE_EXAMPLE}")
+    create_new_folder(folder)
+    # An installation keeps the package apart from the other files; a clone has it among them.
+    package = resources.firmware_package_directory()
+    ignore = shutil.ignore_patterns("__pycache__", package.name)
+    shutil.copytree(resources.firmware_directory(), folder, ignore=ignore, dirs_exist_ok=True)
+    shutil.copytree(package, folder / package.name, ignore=ignore)
 
 
 def apply_text_replacements(text: str, changes: list[list[str]]) -> str:

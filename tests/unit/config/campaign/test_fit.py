@@ -211,7 +211,7 @@ def test_chips_get_spare_clients_only_on_request(tmp_path: Path, model: str, ask
     rig = write_desk_rig(tmp_path, [model] * 3, "serial" if model == "pico" else "mqtt")
     fitted, notes = fit_campaign_to_rig(campaign, rig)
     assert fitted.workload.spare_clients == expected
-    assert any(note.startswith("fewer requests are sent") for note in notes) == (expected != asked)
+    assert any(note.startswith("each client waits for its answer") for note in notes) == (expected != asked)
 
 
 def test_virtual_boards_with_an_esp32s_memory_get_no_spare_clients():
