@@ -120,7 +120,7 @@ def _list_caveats(
 
 def _list_omissions(document: Mapping[str, Any]) -> list[str]:
     """What no comparison of these two nights covers."""
-    omissions = ["not tested, since a night has only one value of each: tails, means, totals, and a check's metrics"]
+    omissions = ["not tested, since a night has only one value of each: extremes, totals, and a check's metrics"]
     compared = {row["metric"] for row in document["metrics"] if find_sample_key(row)}
     if missing := [
         STRETCH_FIGURE_WORDS[name] for name in ("spread_ms", *BOARD_METRICS.values()) if name not in compared

@@ -53,11 +53,13 @@ def protocol(name: str, folder: Path | None, language: str | None = None) -> int
 )
 @click.option("--out", "folder", type=PATH, help="The new folder; by default NAME.")
 def example(name: str, bug: str | None, folder: Path | None) -> int:
-    """Create an example protocol with campaigns, or a copy of the firmware.
+    """Create an example protocol or firmware.
 
     NAME is `raft` (consensus, with known bugs to find), `trickle` (spreading a version), `averaging` (with metrics of
     its own), `broadcast` (flooding and gossip), or `voter`, `election`, `age` or `majority` (published experiments,
-    each beside its formula). `firmware` is Brownout's own firmware, for you to change and to name with `--firmware`.
+    each beside its formula). These come with campaigns.
+
+    `firmware` is a copy of Brownout's own firmware, for you to change and to name with `--firmware`.
     """
     from ..subjects.protocols.examples import FIRMWARE_EXAMPLE, copy_firmware, create_example
 

@@ -76,7 +76,8 @@ def test_total_wipe_is_stated_as_a_loss() -> None:
         parse_campaign_text(campaign_text("gossip", 8, "[[fault]]; kind = 'wipe'; at_s = 4; select = 'all'"))
     )
     wiped_ns = Run(run.history).outages[0].from_ns
-    lost_count = sum((write.succeeded_ns or wiped_ns) < wiped_ns for write in run.history.operations)
+    # A write that a later one had replaced is not lost, so each key loses one.
+    lost_count = len({write.key for write in run.history.operations if (write.succeeded_ns or wiped_ns) < wiped_ns})
     assert run.verdict == "valid" and lost_count > 5
     assert f"{lost_count} were lost" in find_check(run, "durability")["detail"]
 

@@ -95,7 +95,7 @@ def test_kernel_without_counts_reports_nothing() -> None:
     monitor.record_waits(0, {})
     assert monitor.to_json() is None
     monitor.record_waits(HALF_SECOND_NS, {1: 1})
-    assert monitor.to_json() == {"bound_percent": 50, "spells": [], "standstills": []}
+    assert monitor.to_json() == {"cores": os.cpu_count(), "bound_percent": 50, "spells": [], "standstills": []}
 
 
 def test_standstills_are_recorded_with_times() -> None:

@@ -28,7 +28,7 @@ from .confidence import (
 from .costs import HIGHER_IS_BETTER
 from .groups import Groups, Trial, group_run_folders
 from .kind_metrics import NIGHT_METRICS, divide_by_kind, list_kind_metrics
-from .night_limits import find_negligible_change
+from .night_limits import find_negligible_change, is_mean_worse
 from .own_metrics import HIGHER, LOWER
 from .permutation import compute_p_values
 from .run_setups import select_unlike
@@ -203,7 +203,11 @@ def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[
 
 def find_regressions(document: Mapping[str, Any], above_percent: float) -> list[Mapping[str, Any]]:
     """The rows that got worse significantly, by more than this share of the first group's median."""
-    return [row for row in document["metrics"] if row["moved"] and is_worse(row, above_percent)]
+    return [
+        row
+        for row in document["metrics"]
+        if (row["moved"] and is_worse(row, above_percent)) or is_mean_worse(row, above_percent)
+    ]
 
 
 def is_worse(row: Mapping[str, Any], above_percent: float) -> bool:

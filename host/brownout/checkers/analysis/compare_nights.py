@@ -9,11 +9,11 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from statistics import median
+from statistics import fmean, median
 from typing import Any
 
 from .confidence import CONFIDENCE, MIN_VALUES, round_significant
-from .dependence import estimate_shift
+from .dependence import estimate_shift, leads_at_the_ends
 from .distribution import Duration, Figure, does_error_matter, duration_percentile
 from .groups import Groups, Trial
 from .kind_metrics import list_kind_metrics
@@ -21,6 +21,8 @@ from .slow_cases import MAX_FAULTS_IN_ORDER
 
 FAULTS, STRETCHES = "faults", "stretches"  # the keys under which a row has its samples
 MAY_BE_LONGER = "may_be_much_longer"  # the key of a median that unfinished cases could raise by much
+RISEN_MEAN = "risen_mean"  # the key of a row whose faults have clearly got slower, even if their median has not
+NEGLIGIBLE_MS = 5.0  # a change of a time that is too small to matter, whatever its percentage
 # A night that has one of these must also have it between its faults, or it has left a main figure unmeasured.
 MAIN_STRETCH_METRICS = ("spread_ms",)
 
@@ -97,7 +99,10 @@ def _compare_samples(key: str, old: Sequence[Duration], new: Sequence[Duration],
     entries: dict[str, Any] = {key: {"before": _summarise(old), "after": _summarise(new)}, "chance": None}
     if not old or not new:
         return entries | dict.fromkeys(("shift", "low", "high"))
-    shift = estimate_shift([sample.ms for sample in old], [sample.ms for sample in new], confidence)
+    old_ms, new_ms = [sample.ms for sample in old], [sample.ms for sample in new]
+    shift = estimate_shift(old_ms, new_ms, confidence)
+    if key == FAULTS and leads_at_the_ends([ms + NEGLIGIBLE_MS for ms in old_ms], new_ms, 1 - confidence):
+        entries[RISEN_MEAN] = {"before": round_significant(fmean(old_ms)), "after": round_significant(fmean(new_ms))}
     return entries | {
         **dict(zip(("shift", "low", "high"), map(round_significant, shift), strict=True)),
         "moved": shift.low > 0 or shift.high < 0,

@@ -63,7 +63,10 @@ class Delays:
             added_ms = delay.added_ms * overlap_ns / length_ns + delay.lost_share * overlap_ns / 1e6
             added_ms_by_cause[delay.cause] = added_ms_by_cause.get(delay.cause, 0.0) + added_ms
         causes = [cause for cause, added_ms in added_ms_by_cause.items() if does_error_matter(duration.ms, added_ms)]
-        return duration.mark_touched_by(causes)
+        if not causes:
+            return duration
+        # The larger error tells a percentile how far this sample can move it.
+        return duration.mark_touched_by(causes).with_error(duration.error_ms + sum(added_ms_by_cause.values()))
 
 
 def convert_path_delays(periods: Sequence[PathDelay], ended_ns: int, mock_cores: int | None = None) -> Iterator[Delay]:

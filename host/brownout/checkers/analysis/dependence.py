@@ -12,12 +12,13 @@ import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
-from statistics import NormalDist, fmean
+from statistics import NormalDist, fmean, variance
 from typing import NamedTuple
 
 from .confidence import median, student_quantile
 
 MAX_PAIRED_VALUES = 300  # of each side; more are thinned out evenly before all pairs are formed
+CLEAR_DEPENDENCE = 1.4  # the ratio of a margin from blocks to that for independent values
 DEGREES_PER_BLOCK = 1.5  # overlapping blocks say half as much again as separate ones
 
 
@@ -63,35 +64,44 @@ def estimate_shift(before: Sequence[float], after: Sequence[float], confidence: 
     independent_margin = normal_quantile * math.sqrt((len(before) + len(after) + 1) / (12 * pair_count))
     if independent_margin >= 0.5:
         return Shift(estimate, -math.inf, math.inf)
-    dependent_margin = _estimate_margin(before, after, normal_quantile)
+    # Each series is ranked by itself, so that one which scatters far more than the other does not pass for dependent.
+    dependent_margin = _estimate_margin(_rank_as_shares(before), _rank_as_shares(after), normal_quantile)
 
     margin = max(independent_margin, dependent_margin)
     index = max(0, math.floor((0.5 - margin) * len(differences)) - 1)
     return Shift(estimate, differences[index], differences[-1 - index])
 
 
-def estimate_chance_of_lead(lower: Sequence[float], higher: Sequence[float]) -> float:
-    """How often chance puts one sample so far ahead of another at any one value (Smirnov's one-sided test).
+def leads_at_the_ends(lower: Sequence[float], higher: Sequence[float], max_chance: float) -> bool:
+    """Whether `higher` lies further above `lower` than chance explains, by a test of ranks that stresses both ends.
 
-    It sees more than a test of ranks if the values gather at a few levels. It takes them to be independent.
+    Downtimes range from the gap between two probes to a timeout. Two such samples overlap widely even if one is twice
+    the other, and it is their least and their greatest values that tell them apart.
     """
-    first, second = sorted(lower), sorted(higher)
-    lead = max(bisect_right(first, value) / len(first) - bisect_right(second, value) / len(second) for value in first)
-    return math.exp(-2 * max(0.0, lead) ** 2 * len(first) * len(second) / (len(first) + len(second)))
+    scores = _score_ends([*lower, *higher])
+    lead = fmean(scores[len(lower) :]) - fmean(scores[: len(lower)])
+    normal_quantile = NormalDist().inv_cdf(1 - max_chance)
+    margin = normal_quantile * math.sqrt(variance(scores) * (1 / len(lower) + 1 / len(higher)))
+
+    # The margin from blocks is rough, so it counts only if it clearly shows that neighbours depend on each other.
+    dependent_margin = _estimate_margin(_score_ends(lower), _score_ends(higher), normal_quantile)
+    return lead > (dependent_margin if dependent_margin > CLEAR_DEPENDENCE * margin else margin)
+
+
+def _score_ends(values: Sequence[float]) -> list[float]:
+    """From -1 for the least value to 1 for the greatest, and near 0 for the middle half."""
+    return [(2 * share - 1) ** 3 for share in _rank_as_shares(values)]
 
 
 def _estimate_margin(first: Sequence[float], second: Sequence[float], normal_quantile: float) -> float:
-    """How far the share of pairs in which `second` is greater can stray, if both series had the same distribution.
-
-    Each series is ranked by itself, so that one which scatters far more than the other does not pass for dependent.
-    """
-    variances = [estimate_variance_of_mean(_rank_as_shares(series)) for series in (first, second)]
+    """How far the difference between the means of these two series can stray by chance."""
+    variances = [estimate_variance_of_mean(series) for series in (first, second)]
     if not any(variances):
         return 0.0
 
     # Few blocks give a rough variance. Student's t allows for that, with Satterthwaite's degrees of freedom.
     degrees = [DEGREES_PER_BLOCK * len(series) / choose_block_length(len(series)) for series in (first, second)]
-    roughness = sum(variance**2 / count for variance, count in zip(variances, degrees, strict=True))
+    roughness = sum(part**2 / count for part, count in zip(variances, degrees, strict=True))
     return student_quantile(sum(variances) ** 2 / roughness, normal_quantile) * math.sqrt(sum(variances))
 
 

@@ -134,7 +134,7 @@ def duration_to_json(duration: Duration | None) -> dict[str, Any] | None:
 def _find_possible_range(duration: Duration, error_ms: float) -> tuple[float, float]:
     """The least and the most that the duration may truly be. A delay of the bench has only made it longer."""
     if duration.touched_by:
-        return 0.0, duration.ms + error_ms
+        return max(0.0, duration.ms - duration.error_ms), duration.ms + error_ms
     return (0.0, math.inf) if duration.is_uncertain else (duration.ms - error_ms, duration.ms + error_ms)
 
 
@@ -155,9 +155,9 @@ def _pick_percentiles(durations: Sequence[Duration], percents: Sequence[float], 
     """A percentile is a lower bound if it depends on how long the unfinished durations take.
 
     A duration that is missing, or that lost events have made uncertain, may have any length. One that the bench has
-    delayed may be any shorter one. That widens a percentile's error by what it can move it. The percentile is itself
-    uncertain only if that has no bound, or if it is much and either has a cause to name, or cannot be stated as an
-    error.
+    delayed may be shorter by that delay. That widens a percentile's error by what it can move it. The percentile is
+    itself uncertain only if that has no bound, or if it is much and either has a cause to name, or cannot be stated as
+    an error.
     """
     measured_ms = sorted(duration.ms for duration in durations)
     worst_case_ms = sorted(math.inf if duration.is_unfinished else duration.ms for duration in durations)

@@ -10,19 +10,19 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from .compare_nights import FAULTS, STRETCHES, find_sample_key
-from .dependence import Shift, estimate_chance_of_lead, estimate_shift
+from .compare_nights import FAULTS, NEGLIGIBLE_MS, RISEN_MEAN, STRETCHES, find_sample_key
+from .dependence import Shift, estimate_shift, leads_at_the_ends
 from .kind_metrics import list_kind_metrics
 from .own_metrics import HIGHER
 
 NO_WORSE, WORSE, CANNOT_BE_TOLD = "no worse", "worse", "cannot be told"
 LOOKS_WORSE, TOO_FEW, NOT_MEASURED = "looks worse", "too few", "not measured"  # why a figure stands in the way
 # The end of a metric's name -> a change that is too small to matter, whatever its percentage.
-NEGLIGIBLE_CHANGES = {"_ms": 5.0, "_per_s": 0.5, "_per_hour": 30.0, "_bytes": 256.0}
+NEGLIGIBLE_CHANGES = {"_ms": NEGLIGIBLE_MS, "_per_s": 0.5, "_per_hour": 30.0, "_bytes": 256.0}
 MIN_MAIN_SHARE = 0.5  # a figure is a main one if at least this share of the faults of its kind has it
 ENOUGH_SAMPLES = 12  # about so many on each side give an interval
 # A pass needs every figure to pass, so more figures do not make a false pass likelier, and each is tested by itself.
-CONFIDENCE_ALONE, MAX_CHANCE_OF_LEAD = 0.98, 0.002
+CONFIDENCE_ALONE, MAX_CHANCE_OF_LEAD = 0.98, 0.05
 STRIKING_PERCENT = 50.0  # a rise beyond this and the limit looks worse even if chance could explain it
 MIN_GROWTH, MAX_GROWTH, GROWTH_RESERVE = 2.0, 50.0, 2.0
 
@@ -45,11 +45,19 @@ def find_allowed_change(row: Mapping[str, Any], above_percent: float) -> float:
     return max(above_percent / 100 * abs(before["median"]), find_negligible_change(row["metric"]))
 
 
+def is_mean_worse(row: Mapping[str, Any], above_percent: float) -> bool:
+    """Whether the faults have clearly got slower, and on average by more than the limit."""
+    if not (times_ms := row.get(RISEN_MEAN)):
+        return False
+    allowed_change = max(above_percent / 100 * times_ms["before"], find_negligible_change(row["metric"]))
+    return bool(times_ms["after"] - times_ms["before"] > allowed_change)
+
+
 def hold_against_limit(row: Mapping[str, Any], above_percent: float) -> str:
     if not find_sample_key(row) or row["low"] is None or row["high"] is None:
         return CANNOT_BE_TOLD
     allowed_change = find_allowed_change(row, above_percent)
-    if row["moved"] and row["shift"] > allowed_change:
+    if (row["moved"] and row["shift"] > allowed_change) or is_mean_worse(row, above_percent):
         return WORSE
     return NO_WORSE if row["high"] <= allowed_change else CANNOT_BE_TOLD
 
@@ -77,9 +85,13 @@ def _find_doubt(document: Mapping[str, Any], row: Mapping[str, Any], above_perce
     growth = 2 * ENOUGH_SAMPLES / count if count < ENOUGH_SAMPLES else MIN_GROWTH
     if _looks_worse(row, above_percent, count):
         return Doubt(row, LOOKS_WORSE, GROWTH_RESERVE * growth)
+    if not is_main and count < ENOUGH_SAMPLES:
+        return None
+
+    # The figure has not doubled if it lies clearly below the first night's doubled samples.
     doubled = _raise_values(row, max(100.0, above_percent))
     excess = estimate_shift(doubled, after["values"], CONFIDENCE_ALONE)
-    if not is_main or excess.high < 0 or estimate_chance_of_lead(after["values"], doubled) <= MAX_CHANCE_OF_LEAD:
+    if excess.high < 0 or (count >= ENOUGH_SAMPLES and leads_at_the_ends(after["values"], doubled, MAX_CHANCE_OF_LEAD)):
         return None
 
     # An interval narrows with the root of the number of samples.

@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...checkers.analysis.compare import read_sides
-from ...checkers.analysis.compare_nights import FAULTS, STRETCHES, find_sample_key
+from ...checkers.analysis.compare_nights import FAULTS, RISEN_MEAN, STRETCHES, find_sample_key
 from ...checkers.analysis.kind_metrics import KIND_PHRASES, list_kind_metrics
-from ...checkers.analysis.night_limits import find_negligible_change
+from ...checkers.analysis.night_limits import find_negligible_change, is_mean_worse
 from ...checkers.analysis.own_metrics import HIGHER
 from ...checkers.analysis.run_summary import metric_label
-from .convergence import format_number, format_time, mark_figure
+from .convergence import format_ms, format_number, format_time, mark_figure
 from .cost_text import format_bytes
 
 KIND_WORDS = KIND_PHRASES | {"isolate": "an isolation", "loss": "a loss of messages"}
@@ -78,6 +78,9 @@ def format_change(row: Mapping[str, Any], change: float) -> str:
 
 def describe_change(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
     """`recovery after a power cut, from 200 ms to 1.80 s (+800 %)`."""
+    if _has_only_mean_risen(row):
+        before, after = (format_ms(row[RISEN_MEAN][side]) for side in ("before", "after"))
+        return f"{name_row_in_words(comparison, row)}, on average from about {before} to about {after}"
     before, after = (format_side(row, side) for side in read_sides(row))
     amount = f"{format_change(row, row['shift'])} {find_unit(row)}".rstrip()
     if row["percent"] is not None:
@@ -91,7 +94,7 @@ def list_changes(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
     """(`worse`, `better` or `changed`; what), with the largest significant changes of each sort first."""
     rows_by_sort: dict[str, list[Mapping[str, Any]]] = {"worse": [], "better": [], "changed": []}
     for row in filter(_is_worth_telling, comparison["metrics"]):
-        is_better = (row["shift"] > 0) == (row["better"] == HIGHER)
+        is_better = (row["shift"] > 0) == (row["better"] == HIGHER) and not _has_only_mean_risen(row)
         rows_by_sort["changed" if not row["better"] else "better" if is_better else "worse"].append(row)
     changes = []
     for sort, rows in rows_by_sort.items():
@@ -102,7 +105,15 @@ def list_changes(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
     return changes
 
 
+def _has_only_mean_risen(row: Mapping[str, Any]) -> bool:
+    return is_mean_worse(row, MIN_TOLD_PERCENT) and not _has_median_moved(row)
+
+
 def _is_worth_telling(row: Mapping[str, Any]) -> bool:
+    return _has_median_moved(row) or _has_only_mean_risen(row)
+
+
+def _has_median_moved(row: Mapping[str, Any]) -> bool:
     if not (row["moved"] and row["shift"] and all(read_sides(row))):
         return False
     if not find_sample_key(row):

@@ -36,7 +36,7 @@ def test_percentile_is_marked_if_the_delays_can_move_it_and_else_holds_the_truth
     true_ms = [random.lognormvariate(5, 1) for _ in range(200)]
     touched_share = random.choice([0.02, 0.1, 0.9])
     durations = [
-        Duration(ms + random.uniform(30, 100), error_ms=0).mark_touched_by([DISK])
+        Duration(ms + random.uniform(30, 100), error_ms=100).mark_touched_by([DISK])
         if random.random() < touched_share
         else Duration(ms, error_ms=0)
         for ms in true_ms

@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 from brownout.checkers.analysis.compare import compare_groups
+from brownout.checkers.analysis.dependence import leads_at_the_ends
 from brownout.checkers.analysis.distribution import Figure
 from brownout.checkers.analysis.groups import Groups, Trial
 from brownout.checkers.analysis.kind_metrics import list_fault_samples, summarise_faults
@@ -162,3 +163,15 @@ def test_what_differs_is_named_and_only_other_firmware_can_pass(seed, aspect):
     assert [difference["aspect"] for difference in differences] == [aspect]
     result = judge_comparison(compare_trials(draw_trial(1, 900), draw_trial(2, 900), differences), 200)
     assert (result.exit_code, aspect in result.line) == ((0, False) if aspect == "firmware" else (3, True))
+
+
+def draw_downtimes(random, count=55):
+    """As under `soak`: most faults cost no more than the gap between probes, and some cost up to a timeout."""
+    return [random.uniform(11, 13) if random.random() < 0.4 else random.uniform(20, 300) for _ in range(count)]
+
+
+def test_doubling_of_scattered_downtimes_is_seen_at_their_ends():
+    random = Random(1)
+    pairs = [(draw_downtimes(random), draw_downtimes(random)) for _ in range(100)]
+    assert sum(leads_at_the_ends(first, second, 0.002) for first, second in pairs) <= 1
+    assert sum(leads_at_the_ends(first, [2 * ms for ms in second], 0.002) for first, second in pairs) >= 95
