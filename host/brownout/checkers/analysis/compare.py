@@ -17,7 +17,15 @@ from pathlib import Path
 from typing import Any
 
 from ...contracts import Progress, quiet
-from .compare_nights import FAULTS, MAY_BE_LONGER, are_nights, compare_over_samples, describe_nights, find_sample_key
+from .compare_nights import (
+    FAULTS,
+    MAY_BE_LONGER,
+    RISEN_MEAN,
+    are_nights,
+    compare_over_samples,
+    describe_nights,
+    find_sample_key,
+)
 from .confidence import (
     CONFIDENCE,
     MIN_VALUES,
@@ -102,6 +110,8 @@ def _allow_for_errors(row: Mapping[str, Any], are_measured_alike: bool) -> dict[
     errors_ms = sum(side.get("error_ms") or 0.0 for side in read_sides(row) if side)
     is_within_error = row["moved"] and errors_ms >= abs(row["shift"]) > 0
     entries = {"moved": row["moved"] and not is_within_error, "within_error": is_within_error}
+    if RISEN_MEAN in row and errors_ms >= row[RISEN_MEAN]["after"] - row[RISEN_MEAN]["before"]:
+        entries[RISEN_MEAN] = None
 
     # An interval over faults stands in for a p-value, so it must not promise more than was measured.
     if FAULTS in row and is_tested(row):

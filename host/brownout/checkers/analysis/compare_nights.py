@@ -22,6 +22,8 @@ from .slow_cases import MAX_FAULTS_IN_ORDER
 FAULTS, STRETCHES = "faults", "stretches"  # the keys under which a row has its samples
 MAY_BE_LONGER = "may_be_much_longer"  # the key of a median that unfinished cases could raise by much
 RISEN_MEAN = "risen_mean"  # the key of a row whose faults have clearly got slower, even if their median has not
+MIN_MEAN_RISE = 1.5  # a slow spell of the bench can raise a mean by less
+MAX_CHANCE_OF_RISE = 0.002  # for each of the twenty or so figures of faults that a night has
 NEGLIGIBLE_MS = 5.0  # a change of a time that is too small to matter, whatever its percentage
 # A night that has one of these must also have it between its faults, or it has left a main figure unmeasured.
 MAIN_STRETCH_METRICS = ("spread_ms",)
@@ -101,7 +103,8 @@ def _compare_samples(key: str, old: Sequence[Duration], new: Sequence[Duration],
         return entries | dict.fromkeys(("shift", "low", "high"))
     old_ms, new_ms = [sample.ms for sample in old], [sample.ms for sample in new]
     shift = estimate_shift(old_ms, new_ms, confidence)
-    if key == FAULTS and leads_at_the_ends([ms + NEGLIGIBLE_MS for ms in old_ms], new_ms, 1 - confidence):
+    has_mean_risen = key == FAULTS and fmean(new_ms) > MIN_MEAN_RISE * fmean(old_ms)
+    if has_mean_risen and leads_at_the_ends([ms + NEGLIGIBLE_MS for ms in old_ms], new_ms, MAX_CHANCE_OF_RISE):
         entries[RISEN_MEAN] = {"before": round_significant(fmean(old_ms)), "after": round_significant(fmean(new_ms))}
     return entries | {
         **dict(zip(("shift", "low", "high"), map(round_significant, shift), strict=True)),

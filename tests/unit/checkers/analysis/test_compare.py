@@ -76,7 +76,7 @@ def test_comparison_page_charts_both_groups(
 ) -> None:
     document, html = comparison
     assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", html) and "url(" not in html and "<link" not in html
-    assert "Changed: operation_put_ms by +" in html
+    assert "Worse:</strong> latency of put, from 20 ms to 27 ms (+30 %)" in html
     metrics = {metric["metric"]: metric for metric in document["metrics"]}
     for name, metric in metrics.items():
         (chart,) = re.findall(rf'<svg [^>]*aria-label="{name}: both.*?</svg>', html, re.DOTALL)
