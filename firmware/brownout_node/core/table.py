@@ -15,6 +15,7 @@ from . import codec, const, schema
 
 _OUTLINE_SPEC = "<HQ"  # twice the writer, plus 1 unless it is a tombstone; the update's number
 _OUTLINE_BYTES = const(10)
+_LARGE_CACHE_ROWS = const(32)
 _SLOT_COUNT = const(96)  # per bank of the gossip store; see gossip.py
 
 
@@ -35,18 +36,27 @@ class Table:
         self.tags = bytearray(slot_count)
         self._key_field = key_field
         self._row_count = 0
+        node.cached_records.pop(-first_key, None)  # it may hold the rows of an earlier table
 
+    # native
     def read(self, slot):
         """The record in a used slot. It is not cached, so that reading all rows does not displace those in use."""
         journal_key = self.first_key + slot
         return self.node.cached_records.get(journal_key) or codec.unpack(self.spec, self.node.read(journal_key))
 
+    # native
     def _cache(self, slot, record):
+        # The cache maps a journal key to its record. A large one also maps -first_key to {key: row}, which is faster.
         cache = self.node.cached_records
+        most_rows = self.node.config.cached_rows
         journal_key = self.first_key + slot
-        if journal_key not in cache and len(cache) >= self.node.config.cached_rows:
+        if journal_key not in cache and len(cache) >= most_rows:
             cache.clear()
         cache[journal_key] = record
+        if most_rows >= _LARGE_CACHE_ROWS:
+            if -self.first_key not in cache:
+                cache[-self.first_key] = {}
+            cache[-self.first_key][record[self._key_field]] = self.row_of(slot, record)
 
     def find(self, key):
         """The slot of this key, or -1."""
@@ -66,8 +76,12 @@ class Table:
         self.tags[slot] = _tag_of(record[self._key_field])
         self._cache(slot, record)
 
+    # native
     def get(self, key):
-        slot = self.find(key)
+        rows = self.node.cached_records.get(-self.first_key)
+        if rows and key in rows:
+            return rows[key]
+        slot = self.find(key) if self._row_count else -1
         return None if slot < 0 else self.row_of(slot, self.read(slot))
 
     def __getitem__(self, key):
@@ -80,10 +94,11 @@ class Table:
         row = self[key]
         self.tags[self.find(key)] = 0
         self._row_count -= 1
+        self.node.cached_records.pop(-self.first_key, None)
         return row
 
     def __contains__(self, key):
-        return self.find(key) >= 0
+        return self.get(key) is not None
 
     def __len__(self):
         return self._row_count

@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from brownout.hardware.flashing.memory_limits import SMALL_LIMITS
+from brownout.hardware.flashing.memory_limits import LARGE_LIMITS, SMALL_LIMITS
 from brownout.labs.simulated.flash import SimFlash
 from brownout_node.core import schema
 from brownout_node.core.register import page_of
@@ -29,11 +29,12 @@ def list_pages(snapshot):
     return [page_of(snapshot, page) for page in range(page_of(snapshot, 0)[0])]
 
 
-@pytest.mark.parametrize("seed", range(quick_or_long(2, 30)))
-def test_answers_digests_and_snapshots_equal_those_of_a_store_in_the_heap(seed):
+@pytest.mark.parametrize("limits", [SMALL_LIMITS, LARGE_LIMITS], ids=["small", "large"])
+@pytest.mark.parametrize("seed", range(quick_or_long(1, 30)))
+def test_answers_digests_and_snapshots_equal_those_of_a_store_in_the_heap(seed, limits):
     draw = random.Random(seed)
     options = {"protocols": ["gossip", "vote"], "store_keys": draw.choice((8, 64)), "sessions": 9}
-    clusters = [GossipCluster(1, seed, **options), GossipCluster(1, seed, **options, **SMALL_LIMITS)]
+    clusters = [GossipCluster(1, seed, **options), GossipCluster(1, seed, **options, **limits)]
     compared_count = 0
     for request in range(1, 300):
         client, command, event = 2000 + request // 20 + draw.randrange(4), draw_command(draw, 60), draw.randrange(60)
@@ -56,8 +57,9 @@ def test_answers_digests_and_snapshots_equal_those_of_a_store_in_the_heap(seed):
 
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(quick_or_long(1, 30)))
-def test_small_boards_are_safe_while_they_copy_each_others_states(seed):
-    cluster = GossipCluster(3, seed, protocols=["vote"], log_entries=4, pool=8, **NOISE, **SMALL_LIMITS)
+@pytest.mark.parametrize("limits", [SMALL_LIMITS, LARGE_LIMITS], ids=["small", "large"])
+def test_boards_are_safe_while_they_copy_each_others_states(seed, limits):
+    cluster = GossipCluster(3, seed, protocols=["vote"], log_entries=4, pool=8, **NOISE, **limits)
     VoteMonitor(cluster)
     clients = SequentialClients(cluster, 3, key_count=12)
     cluster.run_random_faults(10_000)

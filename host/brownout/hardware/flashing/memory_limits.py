@@ -37,7 +37,8 @@ MEDIUM_LIMITS = {
     "mqtt_window": 4,
     "ring_bytes": USUAL_RING_BYTES,
 }
-LARGE_LIMITS = MEDIUM_LIMITS | {"cached_rows": 40, "ring_bytes": LARGEST_RING_BYTES}
+# With these, a Pico is nearly as fast as with its stores in the heap.
+LARGE_LIMITS = MEDIUM_LIMITS | {"cached_rows": 32, "pool_intake": 12, "early_votes": 8}
 SMALL_LIMITS = {
     "cached_rows": 2,
     "hot_keys": 4,
@@ -62,7 +63,7 @@ SMALLEST_LIMITS = SMALL_LIMITS | {
 LOWER_POOLS = (32, 16, 8)
 LOWER_STORE_KEYS = (48, 32, 24, 16)
 # With the stores in the journal, a board loads this much more code (on 32 bits).
-TABLE_CODE_BYTES = 4608
+TABLE_CODE_BYTES = 4864
 
 
 @dataclass(frozen=True)
@@ -108,8 +109,10 @@ def choose_limits(
 
 def _iterate_choices(config: SimpleNamespace) -> Iterator[dict[str, int]]:
     yield {}
+    yield from (LARGE_LIMITS | {"ring_bytes": size} for size in (LARGEST_RING_BYTES, 2 * USUAL_RING_BYTES))
     yield LARGE_LIMITS
     yield MEDIUM_LIMITS
+    yield SMALL_LIMITS | {"ring_bytes": USUAL_RING_BYTES, "cached_rows": 16, "hot_keys": 12, "queue_bytes": 2048}
     yield SMALL_LIMITS | {"ring_bytes": USUAL_RING_BYTES}
     yield SMALL_LIMITS
     shared_limits: dict[str, int] = {}

@@ -49,6 +49,7 @@ LINES_PER_BOARD = 2
 VECTOR_COPIES = 5  # its own, the persisted one, that of `base`, and one on each side of a repair
 OTHER_JOURNAL_KEYS = 20  # beside those of the stores and the log
 INDEX_GROUP_KEYS = 64
+LARGE_CACHE_ROWS = 32  # from this many on, a board trades heap for speed
 LARGEST_RING_BYTES = 24 * 1024  # what a board with much free heap chooses by itself
 EVENT_BATCH_BYTES = 960  # an ESP32 on Wi-Fi sends fewer at a time
 EVENT_PIECE_BYTES = 240  # but never fewer than this
@@ -61,6 +62,8 @@ PACKET_HEADER_BYTES = 48
 TABLE_FIELDS = 8
 EVENT_BYTES = 24  # without its key and value
 COMMANDS_PER_BATCH = 8
+# A dictionary grows to the next of these when it is full (MicroPython's py/map.c).
+DICTIONARY_SIZES = (0, 2, 4, 6, 8, 10, 12, 17, 23, 29, 37, 47, 59, 73, 97, 127, 167, 223, 293, 389, 521, 691, 919)
 
 
 @dataclass(frozen=True)
@@ -84,8 +87,8 @@ class ObjectSizes:
         return 4 * self.word + self.of_data(length * self.word)
 
     def of_dictionary(self, length: int) -> int:
-        """It grows by up to a third at a time."""
-        return 4 * self.word + self.of_data(2 * self.word * (length * 4 // 3 + 1))
+        slot_count = next((size for size in DICTIONARY_SIZES if size >= length), length * 3 // 2)
+        return 4 * self.word + self.of_data(2 * self.word * slot_count)
 
     def of_queue(self, size: int) -> int:
         """A list of short messages that have so many bytes in all."""
@@ -132,10 +135,14 @@ def count_worst_case(document: Mapping[str, Any], *, word_bits: int, is_esp32: b
         parts["proposals"] = _count_proposals(config, sizes)
     if config.cached_rows:
         parts["cached rows"] = sizes.of_dictionary(config.cached_rows) + config.cached_rows * sizes.update
+    if config.cached_rows >= LARGE_CACHE_ROWS:  # it also has each row by its key
+        parts["cached rows"] += sizes.of_dictionary(config.cached_rows) + config.cached_rows * sizes.of_tuple(5)
+    if 0 < config.cached_rows < LARGE_CACHE_ROWS:
         group_count = sum(journal_key_counts) // INDEX_GROUP_KEYS
         parts["journal index"] = sizes.of_dictionary(OTHER_JOURNAL_KEYS) + group_count * sizes.of_text(255)
     else:  # while a dictionary grows, it exists twice
-        parts["journal index"] = 2 * sizes.of_dictionary(OTHER_JOURNAL_KEYS + sum(journal_key_counts))
+        key_count = OTHER_JOURNAL_KEYS + sum(journal_key_counts)
+        parts["journal index"] = sizes.of_dictionary(key_count) + sizes.of_dictionary(key_count * 3 // 4)
     return parts
 
 
