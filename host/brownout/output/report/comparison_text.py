@@ -49,7 +49,7 @@ def name_row_in_words(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> 
         operation = name.removeprefix("operation_").removesuffix("_ms")
         words = STRETCH_FIGURE_WORDS.get(name, f"latency of {operation} between faults")
     else:
-        words = (metric_label(name) or name).removesuffix(", ms").removesuffix(", bytes")
+        words = (metric_label(name) or name).removesuffix(", ms").removesuffix(", bytes").removesuffix(", per second")
     return _add_place(comparison, row, words)
 
 

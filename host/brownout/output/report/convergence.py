@@ -292,6 +292,9 @@ def describe_headline_figures(figures: Figures) -> str:
         **{name: format_time(figures[name]) for name in ("boot", "join") if _is_noticeable(figures.get(name))},
         "catch-up": format_time(figures.get("catch_up")),
     }
+    # Beside the onset, a downtime that is only known to be shorter than a gap between probes is not worth its place.
+    if texts[ONSET_DOWNTIME] != NO_VALUE and texts["downtime"].startswith("≤"):
+        del texts["downtime"]
     parts = [f"{name} {text}" for name, text in texts.items() if text != NO_VALUE]
     return "   ".join(parts + ["left nobody behind"] * bool(figures.get("left_nobody_behind")))
 
