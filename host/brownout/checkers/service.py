@@ -25,7 +25,7 @@ from ..history.finding_kinds import FindingKind
 from ..history.piece import STATE_PREFIX
 from ..history.types import CLOSING, Operation
 from ..protocols.registry import MAJORITY
-from ..util.plurals import format_count
+from ..util.plurals import format_count, join_names
 from .analysis.board_lives import NEVER_NS
 from .analysis.link_faults import HOST
 from .analysis.run import Run
@@ -239,9 +239,10 @@ class _SilenceWatch:
             return
         self._has_reported = True
         requests = f"{name} requests".strip() + (f" that needed {peer}" if peer else "")
+        kinds_text = "" if name else f", such as {join_names(sorted({example.operation for example in examples}))}"
         self._findings.wrong(
             f"{board or 'the boards'} did not serve {silence.unanswered_count} of {silence.request_count}"
-            f" {requests} from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)},"
+            f" {requests} from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)}{kinds_text},"
             f" although no fault kept {'it' if board else 'them'} from that; the limit is {limit_ns / 1e9:g} s",
             *examples,
             causes=[deadline(end_ns - limit_ns, limit_ns)],

@@ -21,7 +21,7 @@ PROCESSOR, GATEWAY, DISK = "processor", "gateway", "disk"
 CAUSES = {
     PROCESSOR: ("the wait for this computer's busy processor", "stop other programs, or run fewer boards"),
     GATEWAY: ("the gateway's own delay", "stop other programs on the gateway, or lower the campaign's load"),
-    DISK: ("the requests' wait for this computer's disk", "choose a folder on a quicker disk with --out"),
+    DISK: ("the requests' wait for this computer's disk", "stop other programs, or choose a quicker disk with --out"),
 }
 # A figure waits for several messages in a row, such as a proposal and two votes. A board's report is sent once.
 MESSAGES_IN_A_ROW = 3
@@ -93,10 +93,16 @@ def convert_processor_waits(spells: Iterable[Sequence[int]]) -> Iterator[Delay]:
         yield Delay(PROCESSOR, from_ns, until_ns, 0.0, lost_share=percent / 100)
 
 
-def convert_disk_waits(waits: Iterable[Sequence[int]]) -> Iterator[Delay]:
-    """No latency includes such a wait. But it shifts and thins the load, on which all figures depend."""
+def convert_disk_waits(waits: Iterable[Sequence[int]], other_delays: Sequence[Delay] = ()) -> Iterator[Delay]:
+    """No latency includes such a wait. But it shifts and thins the load, on which all figures depend.
+
+    A request also waits for the thread that writes it to the disk. So while the processor is busy, that is the cause.
+    """
+    busy_periods = [delay for delay in other_delays if delay.cause == PROCESSOR]
+    busy_index = IntervalIndex(busy_periods, lambda delay: (delay.from_ns, delay.until_ns))
     for wait in map(DiskWait._make, waits):
-        yield Delay(DISK, wait.from_ns, wait.until_ns, wait.longest_ns / 1e6)
+        is_busy = any(True for _ in busy_index.iter_overlapping(wait.from_ns, wait.until_ns))
+        yield Delay(PROCESSOR if is_busy else DISK, wait.from_ns, wait.until_ns, wait.longest_ns / 1e6)
 
 
 def summarise_path_delays(periods: Sequence[PathDelay]) -> list[dict[str, Any]]:

@@ -262,8 +262,8 @@ class Timeline:
         run = self._run
         processor = run.manifest.processor or {}
         path_delays = convert_path_delays(run.path_delays, run.ended_ns, processor.get("cores"))
-        processor_waits = convert_processor_waits(processor.get("spells", ()))
-        return Delays([*path_delays, *processor_waits, *convert_disk_waits(run.manifest.disk_waits)])
+        delays = [*path_delays, *convert_processor_waits(processor.get("spells", ()))]
+        return Delays([*delays, *convert_disk_waits(run.manifest.disk_waits, delays)])
 
     @cached_property
     def lab_failure(self) -> Mishap | None:

@@ -9,6 +9,7 @@ from brownout.checkers.analysis.delays import (
     GATEWAY,
     PROCESSOR,
     Delays,
+    convert_disk_waits,
     convert_path_delays,
     convert_processor_waits,
     describe_marks,
@@ -58,6 +59,12 @@ def test_lost_events_are_not_blamed_on_a_delay():
 def test_gateway_of_a_mock_is_slow_because_this_computer_is_busy(mock_cores, load, cause):
     period = PathDelay("east", PROXY_AND_BROKER, 0, SECOND_NS, 5, mean_ms=10, worst_ms=12, is_slow=False, load=load)
     assert [delay.cause for delay in convert_path_delays([period], SECOND_NS, mock_cores)] == [cause]
+
+
+def test_requests_wait_for_the_processor_while_that_is_busy():
+    busy = list(convert_processor_waits([(0, SECOND_NS, 60)]))
+    waits = [(at_s * SECOND_NS, at_s * SECOND_NS + 10**8, 10**8) for at_s in (0, 5)]
+    assert [delay.cause for delay in convert_disk_waits(waits, busy)] == [PROCESSOR, DISK]
 
 
 @pytest.mark.parametrize(("largest", "other"), [(PROCESSOR, DISK), (DISK, PROCESSOR)])
