@@ -71,7 +71,7 @@ def describe_lost_connection(error: Exception) -> str:
     """What has ended a talk with a board's prompt, with the remedy."""
     if isinstance(error, PortGoneError | PortSharedError):
         return str(error)
-    return "it has stopped answering; press its RESET button, and try again"
+    return "it has stopped answering; close any serial monitor, press its RESET button, and try again"
 
 
 @contextlib.contextmanager

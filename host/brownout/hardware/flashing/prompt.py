@@ -304,6 +304,10 @@ class BoardPrompt(SerialTransport):
         # A program that takes all of the board's answers makes it look silent.
         if reader := find_other_reader(self.device_name):
             raise PortSharedError(reader)
+        # MicroPython answers every request at its prompt, so the missing answers have gone elsewhere.
+        is_at_prompt = self.serial.heard.count(PROMPT) > 1 and INTERRUPT_RESPONSE.search(self.serial.heard)
+        if is_at_prompt and not self.read_output().has_lasting_trouble and b"rst:" not in self.serial.heard:
+            raise PortSharedError
         raise self._missing_prompt_error()
 
     def wait_for_reset(self) -> None:

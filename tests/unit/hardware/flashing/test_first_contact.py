@@ -160,6 +160,13 @@ def test_board_is_asked_for_its_interpreter_and_its_files(tmp_path, monkeypatch,
     assert words in complaint and "UNKNOWN" not in complaint
 
 
+@pytest.mark.parametrize("command", list(COMMANDS)[1:])
+def test_board_whose_answers_get_lost_is_not_called_busy(tmp_path, monkeypatch, command):
+    board = FlashableBoard()
+    device = SimulatedDevice(tmp_path, monkeypatch, lambda *heard: board(*heard).replace(b"raw REPL", b""))
+    assert "another program may have its port open" in COMMANDS[command](device)
+
+
 def test_flash_names_a_timer_that_outlives_a_soft_reset(tmp_path, monkeypatch):
     board = FlashableBoard()
 
