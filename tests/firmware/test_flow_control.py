@@ -290,6 +290,21 @@ except machine.ChipHaltedError:
     assert results["causes"] == ["no broker", "no broker", "pwron"], "only the next boot reports it"
 
 
+def test_radio_is_restarted_at_once_if_a_lost_connection_holds_the_memory(run_micropython: ScriptRunner) -> None:
+    script = f"""
+from brownout_node.ports import esp_memory
+esp_memory.separators = []
+esp_memory.free = lambda: 17000 if Link.now_ms < 3000 else 5800
+Port.memory = esp_memory
+board = boot({IDLE_SETTINGS})
+Link.silent = (3000, 10**9)
+run(board, 30000)
+report()
+"""
+    lines, _results = run_board_script(run_micropython, "esp32", script)
+    assert [line.rpartition(": ")[2] for line in lines if "restarting" in line] == ["restarting the radio"]
+
+
 @pytest.mark.parametrize(
     ("setup", "restarts"),
     [
