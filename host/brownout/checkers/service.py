@@ -239,7 +239,9 @@ class _SilenceWatch:
             return
         self._has_reported = True
         requests = f"{name} requests".strip() + (f" that needed {peer}" if peer else "")
-        kinds_text = "" if name else f", such as {join_names(sorted({example.operation for example in examples}))}"
+        # A copy that probes a board only shows that an earlier request was not served, so its own kind says nothing.
+        kinds = sorted({example.operation for example in examples if list(example.tried[:1]) == [board]})
+        kinds_text = f", such as {join_names(kinds)}" if kinds and not name else ""
         self._findings.wrong(
             f"{board or 'the boards'} did not serve {silence.unanswered_count} of {silence.request_count}"
             f" {requests} from {self._run.moment(from_ns)} to {self._run.moment(ended_ns)}{kinds_text},"
