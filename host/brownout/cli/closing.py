@@ -201,7 +201,6 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
 
 
 def _describe_verdict(document: VerdictDocument, story: Story | None, layout: Layout, is_folded: bool) -> list[Line]:
-    from ..output.report.cost_text import describe_spending, list_decay_remarks
     from ..output.report.mishaps import describe_judged_share
     from ..output.story.commands import suggest_remedy
 
@@ -216,9 +215,7 @@ def _describe_verdict(document: VerdictDocument, story: Story | None, layout: La
             lines += layout.label("steps", left["detail"], "yellow")
             lines += layout.label("to do", left["remedy"]) if verdict == "valid" else []
     if costs := document.get("metrics", {}).get("costs"):
-        for remark in list_decay_remarks(costs["decays"]):
-            lines += layout.label("remark", remark, "yellow")
-        lines += layout.label("spent", spent_text) if (spent_text := describe_spending(costs)) else []
+        lines += _describe_costs(costs, layout)
     if judged_text := describe_judged_share(document):
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:
@@ -227,6 +224,18 @@ def _describe_verdict(document: VerdictDocument, story: Story | None, layout: La
         lines += layout.label("first", f"{first['check']}{time_text}")  # the story above says what happened
     if verdict == "unknown" and (unknown := _list_unknown_checks(document)):
         lines += layout.label("to do", suggest_remedy(unknown[0]))
+    return lines
+
+
+def _describe_costs(costs: Mapping[str, Any], layout: Layout) -> list[Line]:
+    """What has got worse during the run, and what the boards have spent."""
+    from ..output.report.cost_text import describe_spending, list_decay_remarks
+
+    lines: list[Line] = []
+    for remark in list_decay_remarks(costs["decays"]):
+        lines += layout.label("remark", remark, "yellow")
+    if spent_text := describe_spending(costs):
+        lines += layout.label("spent", spent_text)
     return lines
 
 

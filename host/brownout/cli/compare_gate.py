@@ -31,7 +31,10 @@ DOUBT_PHRASES = {
 
 
 class GateResult(NamedTuple):
-    """regressions: the rows that are worse than the limit. caveats: what the result rests on, or leaves out."""
+    """The result of `--fail-above`.
+
+    regressions: the rows that are worse than the limit. caveats: what the result rests on, or leaves out.
+    """
 
     exit_code: int
     line: str

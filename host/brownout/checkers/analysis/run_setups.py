@@ -28,7 +28,10 @@ class Setup(NamedTuple):
 
 
 class Difference(TypedDict):
-    """aspect: rig, boards, load, faults, protocols or firmware. detail: the first run's value against the other's."""
+    """One thing in which two runs were set up differently.
+
+    aspect: rig, boards, load, faults, protocols or firmware. detail: the first run's value against the other's.
+    """
 
     aspect: str
     detail: str
@@ -129,6 +132,11 @@ def _describe_protocols(first: Setup, second: Setup) -> str:
     return _contrast(*(_join(setup.manifest.get("protocols", DEFAULT_PROTOCOLS)) for setup in (first, second)))
 
 
+def _list_options(setup: Setup) -> dict[str, Any]:
+    tables = setup.plan.get("options", {})
+    return {f"{protocol}.{name}": value for protocol, table in tables.items() for name, value in table.items()}
+
+
 def _describe_firmware(first: Setup, second: Setup) -> str:
     """Its folder, its files, its settings, and the user's own code. Each kind of rig hashes files in its own way."""
     details = [_contrast(firmware_name(first.manifest), firmware_name(second.manifest))]
@@ -139,11 +147,7 @@ def _describe_firmware(first: Setup, second: Setup) -> str:
         elif not details[0]:
             details = [_contrast(f"files {first_digests}", f"files {second_digests}")]
     details.append(_contrast_tables(first.plan.get("timing", {}), second.plan.get("timing", {}), "timing."))
-    first_options, second_options = [
-        {f"{protocol}.{name}": value for protocol, table in tables.items() for name, value in table.items()}
-        for tables in (first.plan.get("options", {}), second.plan.get("options", {}))
-    ]
-    details.append(_contrast_tables(first_options, second_options, "protocol."))
+    details.append(_contrast_tables(_list_options(first), _list_options(second), "protocol."))
     first_sources, second_sources = first.plan.get("sources", {}), second.plan.get("sources", {})
     details += [f"{name} is edited" for name, text in first_sources.items() if second_sources.get(name, text) != text]
     details += [f"[{name}]" for name in ("program", "server") if first.plan.get(name) != second.plan.get(name)]

@@ -21,7 +21,10 @@ OLDEST_FIRST, NEWEST_FIRST, BY_DEVICE, UNORDERED = 1.0, 2.0, 2.5, 4.0
 
 
 class Reading(NamedTuple):
-    """times_s: one for each line, from the earliest of them. order: one of the factors above."""
+    """One way to put a log's lines on a single time line.
+
+    times_s: one for each line, from the earliest of them. order: one of the factors above.
+    """
 
     times_s: tuple[float, ...]
     order: float

@@ -30,7 +30,10 @@ BEGINNING, END = "beginning", "end"
 
 @dataclass
 class FollowedFault:
-    """planned_s: when its switching began. due_end_s: when its duration is over; None until it has acted."""
+    """A fault whose end the probes still wait for.
+
+    planned_s: when its switching began. due_end_s: when its duration is over; None until it has acted.
+    """
 
     planned_s: float
     avoided_boards: Collection[str]

@@ -30,7 +30,9 @@ PERIOD_SHARE_OF_OUTAGE = 0.02
 
 
 class Edge(NamedTuple):
-    """noted_s: when it became known. acts_s: when the fault has acted, or else when it will have at the latest.
+    """A moment at which a fault acts or ends.
+
+    noted_s: when it became known. acts_s: when the fault has acted, or else when it will have at the latest.
 
     avoided_boards: those that the fault may keep from answering.
     """

@@ -39,7 +39,10 @@ FULL_WARNING = "its file system is full; delete some of your files from it"
 
 @dataclass(frozen=True)
 class Fitness:
-    """interpreter: as `sys.implementation` names it. files: "ok", "none" or "full". Both are empty if not known."""
+    """A board's answer to FITNESS_CODE.
+
+    interpreter: as `sys.implementation` names it. files: "ok", "none" or "full". Both are empty if not known.
+    """
 
     interpreter: str = ""
     files: str = ""

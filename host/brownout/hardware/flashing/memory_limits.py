@@ -68,7 +68,10 @@ TABLE_CODE_BYTES = 4864
 
 @dataclass(frozen=True)
 class MemoryFit:
-    """limits: what to add to config.json. spare_bytes: the heap that the worst case leaves; negative if it lacks."""
+    """The limits with which the firmware's worst case fits a board.
+
+    limits: what to add to config.json. spare_bytes: the heap that the worst case leaves; negative if it lacks.
+    """
 
     limits: Mapping[str, int]
     spare_bytes: int

@@ -23,7 +23,10 @@ MAX_WEIGHINGS = 1500  # of all boards together; weighing takes far longer than t
 
 
 class CostMeter:
-    """weighs_memory: False if the boards' state lies outside this process, as a program's does."""
+    """Records what simulated boards spend, as real ones report it.
+
+    weighs_memory: False if the boards' state lies outside this process, as a program's does.
+    """
 
     def __init__(self, engine: SimEngine, boards: Sequence[SimBoard], duration_s: float, weighs_memory: bool) -> None:
         self._engine, self._boards, self._weighs_memory = engine, boards, weighs_memory
