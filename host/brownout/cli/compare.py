@@ -15,6 +15,7 @@ from ..util.renamed_metrics import current_metric_name, former_metric_name
 from .common import PATH, json_option
 from .printing import align_columns, echo_line, print_result
 from .progress import LiveProgress
+from .screen import create_layout
 
 if TYPE_CHECKING:
     from ..checkers.analysis.groups import Groups
@@ -28,6 +29,9 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
     if text is not None and not re.fullmatch(r"[0-9]{1,6}(\.[0-9]+)? ?%?", text):
         raise click.BadParameter(f"{text!r}; allowed: a percentage, such as 20%")
     return None if text is None else float(text.removesuffix("%"))
+
+
+SPARE_COLUMNS = ("faults", "stretches", "shift", "p-value", "95 % interval")  # the least needed first
 
 
 @click.command()
@@ -149,6 +153,15 @@ def _comparison_to_json(
     return result
 
 
+def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
+    """Leaves out the least needed columns until the table fits a terminal. A pipe and the page get them all."""
+    for name in SPARE_COLUMNS:
+        if width is not None and name in rows[0] and max(map(len, align_columns(rows))) > width:
+            index = rows[0].index(name)
+            rows = [[*row[:index], *row[index + 1 :]] for row in rows]
+    return align_columns(rows)
+
+
 def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
     from ..checkers.analysis.compare import format_verdict_summary
     from ..output.report.comparison import comparison_tables, describe_method
@@ -165,7 +178,7 @@ def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lin
     lines += document["notes"]
     lines += ["runs with equal seeds are paired"] if any(row["paired"] for row in document["metrics"]) else []
     for table in comparison_tables({**document, "metrics": rows}):
-        lines += ["", *align_columns([table.header, *table.rows])]
+        lines += ["", *_fit_table([table.header, *table.rows], create_layout().width)]
     if hidden_count := len(document["metrics"]) - len(rows):
         moved_count = sum(row["moved"] for row in document["metrics"]) - sum(row["moved"] for row in rows)
         moved_text = f", {moved_count or 'none'} of them significant" if moved_count or not document["nights"] else ""

@@ -32,6 +32,7 @@ RARE_INTERVAL_S = 60.0
 HEALING_NOTICE = b"\nbrownout: interrupted; healing the faults (a second Ctrl-C quits at once)\n"
 CONCURRENCY_WINDOW_S = 2.0  # tasks that have reported within this time of each other run side by side
 MAX_TASKS_SHOWN = 4
+IDLE_TASK = "working"
 
 
 class TaskTimer:
@@ -54,7 +55,7 @@ class TaskTimer:
             self._running_tasks = {
                 name: times for name, times in self._running_tasks.items() if now_s - times[1] < CONCURRENCY_WINDOW_S
             }
-            self._idle_task = ("working", now_s)
+            self._idle_task = (IDLE_TASK, now_s)
             if not is_finished:
                 self._running_tasks[task] = started_s, now_s
 
@@ -107,6 +108,7 @@ class LiveProgress:
                 transient=True,  # the last screen is for the result
             )
             self._bars.start()
+            self._keep_one_row(self._bars)
         else:
             self._heartbeat_thread = threading.Thread(target=self._run_heartbeat, name="progress", daemon=True)
             self._heartbeat_thread.start()
@@ -118,6 +120,14 @@ class LiveProgress:
             return
         with self._bars_lock:
             self._report_as_bar(self._bars, what, done, total, note)
+            self._keep_one_row(self._bars)
+
+    def _keep_one_row(self, bars: RichProgress) -> None:
+        """Between two tasks, a row of its own shows that the command has not hung."""
+        if not self._bar_ids:
+            self._bar_ids[IDLE_TASK] = bars.add_task(IDLE_TASK, total=None, note="")
+        elif len(self._bar_ids) > 1 and IDLE_TASK in self._bar_ids:
+            bars.remove_task(self._bar_ids.pop(IDLE_TASK))
 
     def _report_as_bar(self, bars: RichProgress, what: str, done: int, total: int, note: str) -> None:
         """A task has a row for as long as it runs. One that has a single step shows no percentage."""

@@ -70,6 +70,8 @@ def find_hub_ports(
     if candidates and not (assume_yes or click.confirm(question, err=True)):
         finder.problems |= dict.fromkeys(candidates, "its port was not tried")
         candidates = {}
+    if candidates:
+        echo_line("switching each port off and on, which takes a few seconds for each board", err=True)
     hub_ports = {board: candidate for board, candidate in candidates.items() if finder.confirm(board, candidate)}
     for name in (board.name for board in boards):
         result = f"switched by {hub_ports[name]}" if name in hub_ports else f"no switch: {finder.problems[name]}"

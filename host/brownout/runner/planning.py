@@ -96,6 +96,8 @@ def _require_runnable(planned: PlannedRun) -> None:
             request.progress(note, 1, 1)
     if request.firmware is not None:
         _validate_firmware_folder(request.firmware, planned.rig)
+        if planned.rig.place.is_persistent:
+            request.progress(f"the boards get the firmware in {request.firmware}", 1, 1)
     if not planned.rig.place.imports_firmware:
         require_portable_protocols(planned.campaign)
     planned.subject.validate_plan(planned.plan, planned.rig, trust_switches=request.trust_switches)

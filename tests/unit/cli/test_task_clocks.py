@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from brownout.cli.progress import LiveProgress, TaskTimer
+from brownout.hardware.flashing.flash import _SlowBoardReporter
 
 
 def test_boards_have_separate_clocks() -> None:
@@ -64,4 +65,24 @@ def test_terminal_keeps_a_row_only_for_what_is_going_on(monkeypatch) -> None:
         for report in [("b1: reading", 1, 1), ("a warning", 1, 1), ("a warning", 1, 1), ("judging", 0, 1)]:
             progress(*report)
         assert [task.description for task in progress._bars.tasks] == ["judging"]
+        progress("judging", 1, 1)
+        assert [task.description for task in progress._bars.tasks] == ["working"]
     assert notes == ["a warning"]
+
+
+def test_each_step_of_a_slow_board_ends_although_it_changes_at_any_moment() -> None:
+    class HurriedSession:
+        steps = iter(["interrupting it", "interrupting it", "reading its files", "writing", "writing", "restarting"])
+
+        @property
+        def step(self):
+            return next(self.steps), 0, 0
+
+    is_open = {}
+    reporter = _SlowBoardReporter(lambda what, done, _total: is_open.update({what: not done}))
+    reporter._slow_at_s, reporter.sessions["b1"] = 0.0, HurriedSession()
+    for _ in range(3):
+        reporter.report_steps()
+    reporter.sessions.clear()
+    reporter.report_steps()
+    assert len(is_open) > 1 and not any(is_open.values())

@@ -160,12 +160,14 @@ class _SlowBoardReporter:
 
     def report_steps(self) -> None:
         slow_sessions = dict(self.sessions) if time.monotonic() > self._slow_at_s else {}
+        # Each step is read once, since its board may go on at any moment, and no step may be left without its end.
+        steps = {board: session.step for board, session in slow_sessions.items()}
         for board, reported_step in list(self._reported_steps.items()):
-            if board not in slow_sessions or reported_step != slow_sessions[board].step[0]:
+            if board not in steps or reported_step != steps[board][0]:
                 self._progress(f"{board}: {self._reported_steps.pop(board)}", 1, 1)
-        for board, session in slow_sessions.items():
-            self._reported_steps[board], done_file_count, total_file_count = session.step
-            self._progress(f"{board}: {self._reported_steps[board]}", done_file_count, total_file_count)
+        for board, (step, done_file_count, total_file_count) in steps.items():
+            self._reported_steps[board] = step
+            self._progress(f"{board}: {step}", done_file_count, total_file_count)
 
 
 def _describe_interrupted_board(target: FlashTarget, future: Future[FlashResult]) -> str:
