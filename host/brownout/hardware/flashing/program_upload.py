@@ -7,12 +7,10 @@ and raw-paste mode" in MicroPython's manual), and skips whatever is no answer. M
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import Protocol
 
 from mpremote.transport import TransportError
-
-if TYPE_CHECKING:
-    from .prompt import BufferedPort
 
 ASK_FOR_PASTE = b"\x05A\x01"
 CAN_PASTE, CANNOT_PASTE = b"R\x01", b"R\x00"
@@ -22,7 +20,19 @@ CHUNK_BYTES, CHUNK_INTERVAL_S = 256, 0.01  # without raw-paste mode, nothing say
 NOISY_TIMEOUT_S = 3.0  # a board that prints and does not answer has probably restarted
 
 
-def upload_program(port: BufferedPort, program: bytes, timeout_s: float, *, try_paste: bool) -> bool:
+class UploadPort(Protocol):
+    """A port whose unread bytes can be looked at."""
+
+    buffer: bytearray
+
+    def write(self, data: bytes, /) -> object: ...
+
+    def read(self, size: int, /) -> bytes: ...
+
+    def fill_until(self, is_done: Callable[[], bool], timeout_s: float, /) -> bool: ...
+
+
+def upload_program(port: UploadPort, program: bytes, timeout_s: float, *, try_paste: bool) -> bool:
     """Starts the program. Returns whether the board has raw-paste mode. timeout_s: for each answer."""
     if try_paste:
         port.write(ASK_FOR_PASTE)
@@ -37,7 +47,7 @@ def upload_program(port: BufferedPort, program: bytes, timeout_s: float, *, try_
     return False
 
 
-def _paste(port: BufferedPort, program: bytes, timeout_s: float) -> None:
+def _paste(port: UploadPort, program: bytes, timeout_s: float) -> None:
     window_bytes = free_bytes = int.from_bytes(port.read(2), "little")
     if not window_bytes:
         raise TransportError("its prompt takes no program")
@@ -55,7 +65,7 @@ def _paste(port: BufferedPort, program: bytes, timeout_s: float) -> None:
     _wait_for_answer(port, (END,), timeout_s)
 
 
-def _wait_for_answer(port: BufferedPort, answers: tuple[bytes, ...], timeout_s: float) -> bytes:
+def _wait_for_answer(port: UploadPort, answers: tuple[bytes, ...], timeout_s: float) -> bytes:
     """Returns the first of these answers to arrive, and drops what came before it."""
 
     def has_answer() -> bool:
