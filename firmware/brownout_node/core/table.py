@@ -56,7 +56,7 @@ class Table:
         if most_rows >= _LARGE_CACHE_ROWS:
             if -self.first_key not in cache:
                 cache[-self.first_key] = {}
-            cache[-self.first_key][record[self._key_field]] = self.row_of(slot, record)
+            cache[-self.first_key][record[self._key_field]] = self.row_of(slot, record)  # type: ignore[attr-defined]
 
     def find(self, key):
         """The slot of this key, or -1."""
@@ -82,7 +82,7 @@ class Table:
         if rows and key in rows:
             return rows[key]
         slot = self.find(key) if self._row_count else -1
-        return None if slot < 0 else self.row_of(slot, self.read(slot))
+        return None if slot < 0 else self.row_of(slot, self.read(slot))  # type: ignore[attr-defined]
 
     def __getitem__(self, key):
         row = self.get(key)

@@ -144,7 +144,12 @@ class ClosingExamination:
         self.wiped_boards = roles.wiped_boards.difference(cluster.lost_boards)
         self.has_converged = False
         lap_s = (len(plan.boards) - 1) * single_board_config(plan.timing).sync_period_ms / 1e3
-        self.sync_lap_s: float | None = lap_s if _syncs_in_laps(plan) else None
+        self._sync_lap_s = lap_s if _syncs_in_laps(plan) else None
+
+    @property
+    def sync_lap_s(self) -> float | None:
+        """No lap reaches a board that is lost, so the others rightly keep their deletions for it."""
+        return None if self._cluster.lost_boards else self._sync_lap_s
 
     def examine_protocols(self, models: ProtocolModels, has_converged: bool) -> None:
         """models: they have seen the operations that the workload no longer holds."""

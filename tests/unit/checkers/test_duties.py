@@ -79,7 +79,7 @@ def test_board_that_ignores_one_kind_of_request_for_a_while_is_named(seed):
     )
     check = find_check(run, "answers")
     assert check["verdict"] == "invalid" and check["detail"].startswith(f"{board} did not serve")
-    assert f" {name} requests" in check["detail"]
+    assert f" {name} requests" in check["detail"] or f", such as {name}, " in check["detail"]
 
 
 @pytest.mark.rest

@@ -118,7 +118,8 @@ def test_command_of_a_row_repeats_its_figures(folder):
             "bytes_per_decision",
             "repair_interval_ms",
         )
-        assert row[name] == pytest.approx(value, rel=0.1 * is_traffic), name
+        recorder_bytes = 512 if name == "memory_bytes" else 0  # a board that records holds the recorder's state too
+        assert row[name] == pytest.approx(value, rel=0.1 * is_traffic, abs=recorder_bytes or 1e-12), name
 
 
 def test_repair_interval_is_the_configured_period(folder):

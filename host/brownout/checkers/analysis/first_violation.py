@@ -74,8 +74,8 @@ def _describe_fault_context(run: Run, at_s: float) -> dict[str, Any]:
 
 
 def _format_fault_targets(planned_faults: Mapping[str, Mapping[str, Any]], outage: Any, run: Run) -> str:
-    # An isolation cuts links of all boards, but is aimed at a few.
-    boards = sorted(outage.applied.boards if outage.kind == "isolate" else outage.boards)
+    # A fault may cut links of all boards, although it is aimed at a few.
+    boards = sorted(outage.applied.boards or outage.boards)
     targets = describe_affected_boards(planned_faults.get(outage.fault, {}), boards, len(run.boards))
     return f"({targets})" if targets else ""
 

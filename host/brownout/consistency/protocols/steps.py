@@ -72,7 +72,6 @@ class Examiner(Protocol):
     is_night: the run was so long that a costly examination hardly adds to it.
     wiped_boards: those that have lost a journal in this run.
     has_converged: the boards' own reports say that they hold the same.
-    sync_lap_s: the time in which each board syncs its gossip store with every other; None if it need not.
     """
 
     is_brief: bool
@@ -80,7 +79,10 @@ class Examiner(Protocol):
     seed: int
     wiped_boards: frozenset[str]
     has_converged: bool
-    sync_lap_s: float | None
+
+    @property
+    def sync_lap_s(self) -> float | None:
+        """The time in which each board syncs its gossip store with every other; None if it need not, or cannot."""
 
     def run(self, scripts: Iterable[Script]) -> None:
         """Runs the scripts, several at a time. Does nothing once a step of the examination has failed."""

@@ -61,7 +61,8 @@ def find_other_reader(path: str) -> str:
         is_provider = device.startswith("/dev/pts/") and any(name.endswith("/ptmx") for name in open_files)
         if device in open_files and not is_provider and int(process.name) != os.getpid():
             with suppress(OSError):
-                return f"{(process / 'comm').read_text(errors='replace').strip()} (process {process.name})"
+                name = (process / "comm").read_text(encoding="utf-8", errors="replace").strip()
+                return f"{name} (process {process.name})"
     return ""
 
 

@@ -9,7 +9,6 @@ import asyncio
 import errno
 import os
 import select
-import termios
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -82,6 +81,8 @@ def open_port(path: str, baud_rate: int, *, keep_input: bool = False) -> serial.
     port = (InputKeepingSerial if keep_input else serial.Serial)(None, baud_rate, timeout=0, exclusive=True)
     port.port = path
     port.dtr, port.rts = control_line_states(path)  # pyserial sets DTR first, so a chip leaves reset with IO0 released
+    import termios  # Windows has none, and its simulator imports this module
+
     try:
         port.open()
     except (OSError, termios.error) as error:  # pyserial wraps only some errors of a port that goes away meanwhile

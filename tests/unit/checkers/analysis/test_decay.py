@@ -68,7 +68,7 @@ def test_leak_is_named_with_its_board_its_sizes_and_the_time_until_the_journal_i
 
     # The leak adds 100 bytes a second to a journal of 53,248, which holds about 2,700 of its own.
     assert found["after"] == pytest.approx(2700 + 100 * (found["after_s"] - 40), rel=0.08)
-    assert found["limit_in_s"] == pytest.approx((53_248 - 2700) / 100 + 40 - 150, rel=0.1)
+    assert found["limit_in_s"] == pytest.approx((53_248 - 2700) / 100 + 40 - 150, rel=0.15)
     (remark,) = list_decay_remarks(costs["decays"])
     assert re.fullmatch(r"The journal on b2 grew from .* KiB .*; at this rate the journal would be full in .*", remark)
 

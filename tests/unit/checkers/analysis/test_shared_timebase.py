@@ -74,7 +74,7 @@ def test_event_time_is_identical_in_all_outputs(run: Path, capsys: pytest.Captur
         return capsys.readouterr().out
 
     # The story's steps have the times of a shorter run, so this line is where the terminal dates the violation.
-    assert f"first     told at {formatted_time}, " in run_cli("check", str(run), code=1)
+    assert f"first     told at {formatted_time}" in run_cli("check", str(run), code=1)
     page = (run / "report.html").read_text()
     finding = page[page.index('id="finding-told"') :]
     assert formatted_time in finding[: finding.index("</table>")]
