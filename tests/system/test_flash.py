@@ -251,8 +251,8 @@ def test_busy_port_causes_no_reset(lab: LabUnderTest, firmware: Firmware) -> Non
 
 
 def fake_required_heap_kib(protocols: Sequence[str], *, frozen: bool, boards: int) -> int:
-    """60 KiB, 20 more for each protocol, 10 for each board; half of it where the firmware is frozen in."""
-    return (60 + 20 * len(protocols) + 10 * boards) // (2 if frozen else 1)
+    """60 KiB, 20 more for each protocol, 10 for each board and 30 for `byzantine`; half if it is frozen in."""
+    return (60 + 20 * len(protocols) + 10 * boards + 30 * ("byzantine" in protocols)) // (2 if frozen else 1)
 
 
 def test_small_heap_is_rejected_before_writing(lab: LabUnderTest, firmware: Firmware) -> None:
@@ -263,8 +263,8 @@ def test_small_heap_is_rejected_before_writing(lab: LabUnderTest, firmware: Firm
     )
     assert result.written == []
     assert str(result.error) == (
-        "board b1 has a heap of 221 KiB, and gossip, vote, membership, byzantine need 243 KiB on 3 boards, from files; "
-        "try an image with this firmware frozen in, which needs 122 KiB (docs/reference/images.md), "
+        "board b1 has a heap of 221 KiB, and gossip, vote, membership, byzantine need 286 KiB on 3 boards, from files; "
+        "try an image with this firmware frozen in, which needs 143 KiB (docs/reference/images.md), "
         "fewer protocols or another board"
     )
     assert (

@@ -34,9 +34,15 @@ for_s = 1.2
 
 
 def has_second_round_and_catch_up(history: History) -> bool:
-    """A height takes two rounds, and boards catch up."""
+    """A height takes two rounds, and boards catch up. Both rounds are quick, so a moved step precedes its votes."""
     decided = [event for event in history.events if event.kind == "decided"]
-    return any(event.fields["round"] == 1 for event in decided) and any(event.fields["caught_up"] for event in decided)
+    second = next((event for event in decided if event.fields["round"] == 1), None)
+    if second is None or not any(event.fields["caught_up"] for event in decided):
+        return False
+    height = second.fields["height"]
+    prevotes = [first_event(history.events, "prevoted", height=height, round=number) for number in (0, 1)]
+    first_round_ns = prevotes[1].received_ns - prevotes[0].received_ns
+    return first_round_ns < 300_000_000 and second.received_ns - prevotes[1].received_ns < 50_000_000
 
 
 @pytest.fixture(scope="module")

@@ -104,8 +104,9 @@ def _describe_faults(first: Setup, second: Setup) -> str:
         if detail := _contrast(first_values[name], second_values[name]):
             return f"{name} {detail}"
 
-    lengths_s = [[fault["for_s"] for fault in faults] for faults in plans]
-    pauses_s = [[later["at_s"] - earlier["at_s"] for earlier, later in pairwise(faults)] for faults in plans]
+    lengths_s = [[fault["for_s"] for fault in faults if fault.get("for_s")] for faults in plans]
+    starts_s = [[fault["at_s"] for fault in faults if fault.get("at_s") is not None] for faults in plans]
+    pauses_s = [[later_s - earlier_s for earlier_s, later_s in pairwise(times_s)] for times_s in starts_s]
     for words, (first_s, second_s) in (("lengths of", lengths_s), ("one every", pauses_s)):
         if first_s and second_s and _are_unlike(first_s, second_s):
             return f"{words} about {median(sorted(first_s)):.1f} s against {median(sorted(second_s)):.1f} s"

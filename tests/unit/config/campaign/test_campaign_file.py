@@ -16,6 +16,7 @@ from brownout.config.faults.kinds import KINDS, TRIGGERS
 from brownout.config.rig.file import load_rig
 from brownout.errors import UsageError
 from brownout.execution.cluster_state import TRIGGERS as RUNTIME_TRIGGERS
+from brownout.hardware.flashing.memory_limits import SMALL_LIMITS
 from brownout.util import resources
 from brownout.util.toml_reader import TomlTable, parse_toml, read_toml
 from brownout_node.core import config
@@ -70,7 +71,10 @@ def test_bundled_campaigns_cover_every_fault_group() -> None:
 
 def test_timings_and_triggers_match_their_implementations() -> None:
     config_keys = {row.split(":")[0] for row in config._DEFAULTS.split()}
-    assert {*TIMING_KEYS, *BOUND_KEYS} == config_keys - {"watchdog_ms", "flight"} | {"seed"}
+    flashed_keys = {*SMALL_LIMITS, "working_bytes", "batch_bytes"} - set(
+        BOUND_KEYS
+    )  # the flasher fits these to a board's memory
+    assert {*TIMING_KEYS, *BOUND_KEYS} == config_keys - {"watchdog_ms", "flight", *flashed_keys} | {"seed"}
     assert TRIGGERS == RUNTIME_TRIGGERS
 
 
