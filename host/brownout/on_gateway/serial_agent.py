@@ -73,9 +73,17 @@ def find_lock_holder(path):
     return 0
 
 
+def follow_links(path):
+    """Like os.path.realpath, which raises an error if a link vanishes while it is followed, as a port's may."""
+    try:
+        return os.path.realpath(path)
+    except OSError:
+        return path
+
+
 def find_opener(path):
     """A process that has this device open; 0 if none can be seen."""
-    device = os.path.realpath(path)
+    device = follow_links(path)
     for pid in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
             if any(os.readlink("/proc/%s/fd/%s" % (pid, name)) == device for name in os.listdir("/proc/%s/fd" % pid)):
@@ -96,7 +104,7 @@ def describe_busy_port(pid):
 
 def read_usb_identity(terminal_folder):
     """Returns ((vendor, product, serial number, interface), socket) of a terminal in sysfs; None if it is not USB."""
-    interface = os.path.realpath(os.path.join(terminal_folder, "device"))
+    interface = follow_links(os.path.join(terminal_folder, "device"))
     if ":" not in os.path.basename(interface):  # an adapter's driver puts one more folder below the interface
         interface = os.path.dirname(interface)
     usb_socket, values = os.path.dirname(interface), []
@@ -177,7 +185,7 @@ class GatewayPort:
         return PORT_OPENED
 
     def identify(self, path):
-        name = os.path.basename(os.path.realpath(path))
+        name = os.path.basename(follow_links(path))
         identity = USB_TERMINAL.match(name) and find_usb_identity(os.path.join(self.sysfs_tty_folder, name))
         return identity or (None, None)
 
@@ -200,7 +208,7 @@ class GatewayPort:
     def choose_identity(self):
         """A serial number of its own identifies a board in any socket. Without one, its socket has to do."""
         terminals = self.list_usb_terminals()
-        name = os.path.basename(os.path.realpath(self.device))
+        name = os.path.basename(follow_links(self.device))
         if name not in terminals:
             return None
         description, usb_socket = terminals.pop(name)
@@ -297,7 +305,7 @@ class GatewayPort:
 
     def read_usb_attribute(self, name):
         """Reads an attribute of the port's USB device; empty if there is none."""
-        terminal = os.path.basename(os.path.realpath(self.device))
+        terminal = os.path.basename(follow_links(self.device))
         try:
             with open("%s/%s/device/../%s" % (self.sysfs_tty_folder, terminal, name), encoding="utf-8") as file:
                 return file.read().strip()

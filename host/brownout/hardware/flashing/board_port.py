@@ -17,7 +17,7 @@ from pathlib import Path
 
 import serial
 
-from ...on_gateway.serial_agent import GatewayPort
+from ...on_gateway.serial_agent import GatewayPort, follow_links
 from ...util.serial_path import SerialPath, control_line_states
 
 PORT_ERRORS = (OSError, termios.error)  # pyserial lets the second through if a port goes away while it is set up
@@ -54,7 +54,7 @@ def classify_port_failure(port: serial.Serial, path: str) -> PortGoneError | Por
 
 def find_other_reader(path: str) -> str:
     """Names another process that has this port open. Returns "" if this user can see none."""
-    device = os.path.realpath(path)
+    device = follow_links(path)
     for process in PROCESSES_FOLDER.glob("[0-9]*"):
         open_files = _list_open_files(process)
         # Whoever provides a pseudo-terminal, such as a tunnel or a virtual board, keeps it open without reading it.

@@ -229,3 +229,15 @@ def test_only_one_picotool_runs_at_a_time(tmp_path, monkeypatch):
         chip_image.ImageTarget(f"b{number}", f"E6{number}", "rp2040", tmp_path / "image.uf2") for number in range(5)
     ]
     assert [result.error for result in chip_image.write_images(targets)] == [None] * 5
+
+
+def test_link_that_vanishes_while_it_is_followed_is_a_port_that_is_away(tmp_path, monkeypatch):
+    link, read_link = tmp_path / "b1", os.readlink
+    link.symlink_to("/dev/null")
+
+    def remove_and_read(path):
+        link.unlink(missing_ok=True)
+        return read_link(path)
+
+    monkeypatch.setattr(os, "readlink", remove_and_read)
+    assert PortTracker(str(link)).find_port() == ""
