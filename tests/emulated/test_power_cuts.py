@@ -257,7 +257,7 @@ class TestCPrograms:
         assert rerun_command.startswith("power-cuts setting.uf2 --promised")
         assert capsys.readouterr().out.startswith("found number ")
 
-    @pytest.mark.long
+    @pytest.mark.rest
     def test_search_needs_nothing_that_windows_lacks(self, tmp_path: Path) -> None:
         compile_image("settings", tmp_path, "-DKIND=PLAIN")
         ((exit_code, output),) = run_commands_as_on("win32", [["power-cuts", "settings.elf", "--jobs", "2"]], tmp_path)

@@ -80,18 +80,21 @@ def flash(
         results = (open_rig.uninstall_firmware if backwards else open_rig.flash)(
             progress, _selected_boards(open_rig, boards, where)
         )
-    lines = (f"{result.board:12} {_format_flash_result(result, backwards)}" for result in results)
+    name_width = max((len(result.board) for result in results), default=0)
+    lines = (f"{result.board:{name_width}}  {_format_flash_result(result, backwards)}" for result in results)
     print_result(as_json, [asdict(result) for result in results], lines)
 
 
 def _format_flash_result(result: FlashResult, is_uninstall: bool) -> str:
+    from ..hardware.flashing.releases import remove_build_date
+
     if is_uninstall:
         return f"{', '.join(result.given_back) or 'no file'} restored, {len(result.removed)} of brownout's removed"
     written_text = f"{format_count(len(result.written), 'file')} written" if result.written else "nothing to write"
     extra_text = f", {len(result.removed)} removed" if result.removed else ""
     extra_text += ", new journal" if result.genesis else ""
     files_text = f"{written_text}, {result.unchanged} unchanged{extra_text}"
-    return f"{files_text}, {result.duration_s:.2f} s; {result.version}{_format_memory(result)}"
+    return f"{files_text}, {result.duration_s:.2f} s; {remove_build_date(result.version)}{_format_memory(result)}"
 
 
 def _format_memory(result: FlashResult) -> str:
@@ -111,7 +114,7 @@ def _write_board_images(
     boards: tuple[str, ...], where: str | None, rig_name: str, folder: Path, block_count: int
 ) -> None:
     from ..hardware.flashing.board_image import JOURNAL_BLOCKS, build_journal_image, build_littlefs_image
-    from ..hardware.flashing.session import build_config_file
+    from ..hardware.flashing.build import build_config_file
     from ..util.atomic_write import write_bytes
 
     with open_rig_for_command(rig_name, read_only=True) as open_rig:

@@ -207,7 +207,7 @@ def _ask_for_wifi(ssid: str | None, boards: Sequence[PortIdentity], *, asks_for_
         return None
     if ssid is None and asks_for_network:
         prompt = "Wi-Fi network for the boards (2.4 GHz; none: press Enter)"
-        ssid = click.prompt(prompt, default="", show_default=False, err=True) or None
+        ssid = click.prompt(prompt, default="", show_default=False, err=True, value_proc=_check_typed_name) or None
     if ssid is None:
         return None
     password = os.environ.get(WIFI_PASSWORD_VARIABLE)
@@ -215,6 +215,13 @@ def _ask_for_wifi(ssid: str | None, boards: Sequence[PortIdentity], *, asks_for_
         prompt = f"password of {ssid} (none: press Enter)"
         password = click.prompt(prompt, default="", show_default=False, hide_input=True, err=True)
     return {"ssid": ssid, "password": password}
+
+
+def _check_typed_name(name: str) -> str:
+    """Makes the prompt ask again if a key such as an arrow has left its escape sequence in the name."""
+    if not name.isprintable():
+        raise click.UsageError(f"{name!r} has characters that cannot be printed, perhaps from an arrow key")
+    return name
 
 
 def _print_next_steps(identities: Sequence[PortIdentity], path: Path, *, has_only_listened: bool) -> None:

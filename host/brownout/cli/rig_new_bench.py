@@ -43,7 +43,9 @@ def choose_connections(
     boards, small_boards = [], []
     for number, identity in enumerate(identities, 1):
         is_serial = identity.model and not is_networked(identity, wifi)
-        boards.append(BoardSpec(f"b{number}", identity.model, identity.port, mesh="serial" if is_serial else "mqtt"))
+        mesh = "serial" if is_serial else "mqtt"
+        records_inputs = not identity.has_esp32_memory
+        boards.append(BoardSpec(f"b{number}", identity.model, identity.port, mesh=mesh, flight=records_inputs))
         if not is_serial and not identity.has_room_for_tls:
             small_boards.append(boards[-1])
     if not small_boards:

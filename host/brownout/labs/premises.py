@@ -38,11 +38,13 @@ from .lab import Lab
 from .readiness import WIFI_STATUS_ADVICE
 
 JOIN_TIMEOUT_S, CONNECT_TIMEOUT_S = 15, 5
-ANSWER_TIMEOUT_S = JOIN_TIMEOUT_S + CONNECT_TIMEOUT_S + 20  # looking up a name has no limit of its own
+ROUTE_TRIES, ROUTE_PAUSE_S = 3, 2  # a board that has just got power may have no route yet
+REACH_TIMEOUT_S = ROUTE_TRIES * (CONNECT_TIMEOUT_S + ROUTE_PAUSE_S)
+ANSWER_TIMEOUT_S = JOIN_TIMEOUT_S + REACH_TIMEOUT_S + 20  # looking up a name has no limit of its own
 REACH_ANSWER = re.compile(r"^(?:reached|wifi -?\d+|failed \S+ .*)$", re.MULTILINE)  # a timer may print around it
 # It runs on MicroPython and on a Pi's Python. It prints "reached", "wifi STATUS", or "failed ADDRESS REASON".
 REACH_PROGRAM = f"""
-import socket, time
+import errno, socket, time
 def reach(host, port, wifi):
     address = "-"
     try:
@@ -66,15 +68,18 @@ def reach(host, port, wifi):
             else:
                 return "wifi %d" % radio.status()
         address = radio.ifconfig()[0] if hasattr(radio, "ifconfig") else address
-    connection = socket.socket()
-    try:
-        connection.settimeout({CONNECT_TIMEOUT_S})
-        connection.connect(socket.getaddrinfo(host, port)[0][-1])
-        return "reached"
-    except OSError as error:
-        return "failed %s %s" % (address, error)
-    finally:
-        connection.close()
+    for tries_left in range({ROUTE_TRIES - 1}, -1, -1):
+        connection = socket.socket()
+        try:
+            connection.settimeout({CONNECT_TIMEOUT_S})
+            connection.connect(socket.getaddrinfo(host, port)[0][-1])
+            return "reached"
+        except OSError as error:
+            if error.errno != errno.EHOSTUNREACH or not tries_left:
+                return "failed %s %s" % (address, error)
+        finally:
+            connection.close()
+        time.sleep({ROUTE_PAUSE_S})
 """
 # Prints the type of the file system that has the folder $1, and whether it lives in memory or can only be read.
 DISK_SCRIPT = """
@@ -306,7 +311,7 @@ def _ask_board(rig: Rig, lab: Lab, board: BoardSpec, program: str) -> _Answer:
     try:
         if board.computer:
             with closing(open_gateway(rig.gateways[board.name])) as gateway:
-                result = gateway.run(["python3", "-IS", "-c", program], timeout_s=3 * CONNECT_TIMEOUT_S)
+                result = gateway.run(["python3", "-IS", "-c", program], timeout_s=REACH_TIMEOUT_S + 10)
             return _Answer(result.stdout.strip())
         output, error_output = execute_program(
             board.name,

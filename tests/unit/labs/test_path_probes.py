@@ -48,6 +48,20 @@ def test_periods_of_a_long_run_stay_few(pattern_ms):
     assert len(sum_up((pattern_ms * probe_count)[:probe_count]).list_periods()) < 90
 
 
+@pytest.mark.parametrize("seed", range(10))
+def test_idle_time_does_not_get_the_load_of_a_busy_one(seed):
+    draw = Random(seed)
+    busy_from_s, busy_for_s, core_count = draw.randint(0, 400), draw.randint(5, 100), draw.choice([1, 2, 4, 8])
+    log = DelayLog("east", PROXY_AND_BROKER, 30)
+    for at_s in range(600):
+        is_busy = busy_from_s <= at_s < busy_from_s + busy_for_s
+        load = core_count * (draw.uniform(1.1, 5) if is_busy else draw.random())
+        log.add(Probe(at_s * SECOND, SECOND // 2000, load))
+    busy_periods = [period for period in log.list_periods() if period.load > core_count]
+    busy_s = sum(period.until_ns - period.from_ns for period in busy_periods) / SECOND
+    assert busy_for_s - 1 <= busy_s <= busy_for_s + 22
+
+
 def make_report(now_s, answered=(), waiting_s=None, part=PROXY_AND_BROKER, **more):
     waiting = {} if waiting_s is None else {part: waiting_s}
     return {"now_s": now_s, "answered": {part: list(answered)}, "waiting": waiting, "load": 2.5, **more}

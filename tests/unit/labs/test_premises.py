@@ -99,3 +99,26 @@ def test_board_tells_how_far_it_gets(password, listens, expected):
         call = f"print(reach('127.0.0.1', {server.getsockname()[1]}, ['home', '{password}', 0]))"
         output = subprocess.check_output([find_micropython(), "-c", RADIO + premises.REACH_PROGRAM + call], text=True)
     assert output.startswith(expected)
+
+
+LATE_ROUTE = """
+import errno
+class late_socket:
+    failures_left = %d
+    getaddrinfo = lambda host, port: [[(host, port)]]
+    class socket:
+        def settimeout(self, seconds): pass
+        def close(self): pass
+        def connect(self, address):
+            late_socket.failures_left -= 1
+            if late_socket.failures_left >= 0:
+                raise OSError(errno.EHOSTUNREACH)
+sys.modules["socket"] = late_socket
+"""
+
+
+@pytest.mark.parametrize(("failure_count", "expected"), [(1, "reached"), (2, "reached"), (1000, "failed 192.0.2.50 ")])
+def test_board_that_has_just_started_gets_time_for_its_route(failure_count, expected):
+    call = "print(reach('127.0.0.1', 1883, ['home', 'right', 0]))"
+    program = RADIO + LATE_ROUTE % failure_count + premises.REACH_PROGRAM + call
+    assert subprocess.check_output([find_micropython(), "-c", program], text=True).startswith(expected)

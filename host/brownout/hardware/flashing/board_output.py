@@ -21,7 +21,14 @@ from brownout_node.transport.serial import HostDecoder
 
 from ...history.consoles import failures, symptoms, systems
 from ...history.consoles.lines import ConsoleLineReader
-from ...history.consoles.parser import BootStart, ConsoleCrash, ConsoleFinding, ConsoleParser, ResetReason
+from ...history.consoles.parser import (
+    BootStart,
+    ConsoleCrash,
+    ConsoleFinding,
+    ConsoleParser,
+    ResetReason,
+    is_crash_line,
+)
 from ...history.consoles.tracebacks import TRACEBACK_HEADER
 from ...util.terminal_escape import escape_for_terminal
 from ..gateway.debug_log import MASK, mask_secrets
@@ -250,6 +257,13 @@ def _choose_lines_around(lines: Sequence[str], index: int, findings: Sequence[Co
     # A traceback says what went wrong in its last line.
     if lines[index].startswith(TRACEBACK_HEADER):
         index = next((later for later in range(index + 1, boot_end) if not lines[later].startswith(" ")), index)
+
+    # After MicroPython's preface, a later line names the crash. The advice between the two is left out.
+    if lines[index].startswith(systems.CRASH_PREFACE):
+        following = range(index + 1, min(boot_end, index + 1 + systems.PREFACE_LINES))
+        if naming_index := next((later for later in following if is_crash_line(lines[later])), 0):
+            lines_without_preface = [*lines[boot_start:index], *lines[naming_index:boot_end]]
+            return _choose_lines_around(lines_without_preface, index - boot_start, ())
 
     # What a chip's ROM prints at every start says nothing, unless there is nothing else but the reason for the reset.
     candidates = [other for other in range(boot_start, boot_end) if not _is_routine_boot_line(lines[other])]

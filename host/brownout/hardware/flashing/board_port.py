@@ -10,7 +10,6 @@ get its old one. Must not open a port.
 from __future__ import annotations
 
 import os
-import termios
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -19,8 +18,8 @@ import serial
 
 from ...on_gateway.serial_agent import GatewayPort, follow_links
 from ...util.serial_path import SerialPath, control_line_states
+from ..transport.cable import PORT_ERRORS
 
-PORT_ERRORS = (OSError, termios.error)  # pyserial lets the second through if a port goes away while it is set up
 POLL_INTERVAL_S = 0.05
 HANG_UP_S = 0.05  # by then, the kernel has hung up a port whose device has gone
 PROCESSES_FOLDER = Path("/proc")

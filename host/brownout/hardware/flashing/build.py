@@ -28,7 +28,7 @@ from . import imports, syntax
 from .dead_code import remove_dead_code
 from .flash_program import WRITE_FILES_CODE
 from .imports import PACKAGE
-from .ownership import append_hash_line
+from .ownership import CONFIG_FILE, append_hash_line, encode_board_config
 from .short_names import shorten_names
 from .strip_schema import strip_schemas
 
@@ -89,6 +89,12 @@ class Firmware:
         for path in sorted(self.hashes):
             digest.update(path.encode() + b"\0" + bytes.fromhex(self.hashes[path]))
         return digest.hexdigest()[:16]
+
+
+def build_config_file(config: Mapping[str, object]) -> FirmwareFile:
+    """Returns a board's config.json. The same configuration always gives the same bytes."""
+    data = encode_board_config(config)
+    return FirmwareFile(CONFIG_FILE, data, hashlib.sha256(data).hexdigest())
 
 
 def build_firmware(

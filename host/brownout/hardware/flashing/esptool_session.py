@@ -18,8 +18,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+from ..transport.cable import PORT_ERRORS
 from .board_image import BLOCK_BYTES
-from .board_port import PORT_ERRORS, PortTracker
+from .board_port import PortTracker
 from .first_start import CONSOLE_BAUD_RATE, BoardConsole, watch_start
 from .partitions import (
     ESP32_IMAGE_OFFSETS,

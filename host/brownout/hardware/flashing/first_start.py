@@ -17,9 +17,9 @@ import serial
 
 from ...errors import RigError
 from ...history.consoles.systems import ROM_LINES
-from ..transport.cable import open_port
+from ..transport.cable import PORT_ERRORS, open_port
 from .board_output import MAKES_FILE_SYSTEM, MAX_OUTPUT_BYTES, BoardOutput, Trouble, make_line_safe, read_board_output
-from .board_port import GONE_ADVICE, PORT_ERRORS, PortSharedError, classify_port_failure, find_other_reader
+from .board_port import GONE_ADVICE, PortSharedError, classify_port_failure, find_other_reader
 from .install_advice import format_remedy_for_chip
 
 CONSOLE_BAUD_RATE = 115_200

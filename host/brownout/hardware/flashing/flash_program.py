@@ -147,7 +147,7 @@ def _about():
             lines.append("o 0")
     except (AttributeError, OSError):  # the image has no ROMFS; it is blank
         pass
-    return lines + ["r " + sys.version + "\n"]
+    return lines + ["v " + " ".join(map(str, sys.implementation.version)), "r " + sys.version + "\n"]
 def _order_x():
     _say("ok\n")
     raise SystemExit

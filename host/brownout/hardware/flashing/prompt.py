@@ -22,10 +22,9 @@ from mpremote.transport import TransportError
 from mpremote.transport_serial import SerialTransport
 
 from ...errors import RigError
-from ..transport.cable import open_port
+from ..transport.cable import PORT_ERRORS, open_port
 from .board_output import MAX_OUTPUT_BYTES, BoardOutput, make_line_safe, read_board_output
 from .board_port import (
-    PORT_ERRORS,
     PortGoneError,
     PortSharedError,
     PortTracker,

@@ -30,7 +30,7 @@ from ...errors import RigError
 from ...protocols.registry import DEFAULT_PROTOCOLS
 from . import romfs
 from .board_heap import BoardHeap, HeapEstimator, require_enough_heap
-from .build import ENTRY_FILES, Firmware, FirmwareFile
+from .build import ENTRY_FILES, Firmware, FirmwareFile, build_config_file
 from .flash_program import (
     COMMAND_LOOP_CODE,
     DISABLE_WATCHDOG_CODE,
@@ -50,7 +50,6 @@ from .ownership import (
     LEGACY_CA_FILE,
     MAX_STARTUP_FILE_BYTES,
     STARTUP_FILES,
-    encode_board_config,
     is_brownout_file,
     is_edited_copy,
     latest_backup_name,
@@ -58,6 +57,7 @@ from .ownership import (
     unused_backup_name,
 )
 from .prompt import BoardPrompt, UnresponsiveError
+from .releases import name_interpreter
 from .space import FILE_BLOCK_BYTES, required_free_bytes
 
 # the platform whose boards are processes: it has no soft reset, and starts no frozen main.py
@@ -117,12 +117,6 @@ class FlashResult:
     limits: dict[str, int] = field(default_factory=dict)  # the keys of config.json that fit the firmware to its memory
     spare_bytes: int | None = None  # the heap that is left in the worst case; negative if it lacks that much
     uncounted_protocols: list[str] = field(default_factory=list)  # those whose own state is not in that worst case
-
-
-def build_config_file(config: Mapping[str, Any]) -> FirmwareFile:
-    """Returns a board's config.json. The same configuration always gives the same bytes."""
-    data = encode_board_config(config)
-    return FirmwareFile(CONFIG_FILE, data, hashlib.sha256(data).hexdigest())
 
 
 @dataclass
@@ -261,6 +255,7 @@ class FlashSession:
             skipped_count += 1
             if skipped_count > MAX_SKIPPED_LINES:
                 raise self._unexpected_answer_error(line)
+        release: list[str] = []
         for _ in range(MAX_REPORT_LINES):
             line = self.prompt.read_line()
             tokens = line.split(" ")
@@ -281,8 +276,10 @@ class FlashSession:
                 self._rom_bytes = int(tokens[1])
             elif tokens[0] == "z" and len(tokens) == 3:
                 self.result.frozen = f"{tokens[1]}+{tokens[2]}"
+            elif tokens[0] == "v":
+                release = tokens[1:]
             elif tokens[0] == "r":
-                self.result.version = " ".join(tokens[1:]).split("; ")[-1]
+                self.result.version = name_interpreter(line[2:], release)
                 if LEGACY_CA_FILE in self._board_files and not self._is_named_by_config(LEGACY_CA_FILE):
                     del self._board_files[LEGACY_CA_FILE]  # it is the owner's
                 return

@@ -11,6 +11,7 @@ import os
 import select
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
@@ -27,6 +28,13 @@ from .bridge import BoardBridge
 from .outbox import Outbox
 from .pacing import RECEIPT, RECEIPT_BYTES, Pacer
 from .telemetry import Telemetry
+
+# pyserial lets the errors of termios through if a port goes away while it is set up.
+PORT_ERRORS: tuple[type[Exception], ...] = (OSError,)
+with suppress(ImportError):  # Windows has no termios, and its simulator imports this module
+    import termios
+
+    PORT_ERRORS += (termios.error,)
 
 FRAME_SEARCH_BYTES = 16_384
 ACKNOWLEDGE_AFTER_S = 0.25
@@ -81,11 +89,9 @@ def open_port(path: str, baud_rate: int, *, keep_input: bool = False) -> serial.
     port = (InputKeepingSerial if keep_input else serial.Serial)(None, baud_rate, timeout=0, exclusive=True)
     port.port = path
     port.dtr, port.rts = control_line_states(path)  # pyserial sets DTR first, so a chip leaves reset with IO0 released
-    import termios  # Windows has none, and its simulator imports this module
-
     try:
         port.open()
-    except (OSError, termios.error) as error:  # pyserial wraps only some errors of a port that goes away meanwhile
+    except PORT_ERRORS as error:
         reason = next(
             (reason for errnos, reason in OPEN_ERROR_ADVICE.items() if getattr(error, "errno", None) in errnos),
             f"cannot be opened: {error}",

@@ -10,12 +10,11 @@ from collections.abc import Callable
 
 from ..types import ConsoleReset, Crash
 from .parser import MAY_HAVE_CRASHED, ConsoleCrash, ConsoleParser, ResetReason
+from .systems import CRASH_PREFACE, PREFACE_LINES
 from .tracebacks import TracebackFinder
 
 BROWN_OUT, WATCHDOG, POWER_ON = "brown-out", "watchdog", "power"  # keys of systems.RESET_KINDS
 CONTEXT_LINES = 8  # of a native crash, before its message and after it
-# MicroPython on an ESP32 prints a dozen lines of advice before the line that names a crash.
-CRASH_PREFACE, PREFACE_LINES = "A fatal error occurred", 16
 MAX_RESETS = 1000  # a board in a boot loop reports one each second
 
 

@@ -17,6 +17,8 @@ LAB_RESTART = -2  # the virtual lab reruns a board's command; this comes before 
 
 BRACKET_PREFIXES = r"(?:\[[^\]]{1,40}\] ?){0,3}"  # [00:00:09.038,299] or [  372.381000] [CPU0] or [ALERT]
 ESP_TIME = r"\([\d:. -]+\)"  # time since the start, or time of day
+# MicroPython on an ESP32 prints a dozen lines of advice before the line that names a crash.
+CRASH_PREFACE, PREFACE_LINES = "A fatal error occurred", 16
 
 
 @dataclass(frozen=True)

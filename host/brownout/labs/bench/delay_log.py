@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
@@ -14,7 +15,7 @@ WINDOW_PROBES = 6  # about two seconds
 HITCH_FACTOR = 10  # a single late probe counts only if it takes this many times the bound, which is a whole timeout
 MAX_GAP_NS = 2_000_000_000  # probes that are further apart belong to different periods
 PERIOD_NS = 10_000_000_000
-NEGLIGIBLE_MS = 2.0  # neighbouring periods that are quicker than this become one
+NEGLIGIBLE_MS = 2.0  # neighbouring periods that are quicker than this become one, if their loads are alike
 PERIODS_PER_STEP = 50  # after every so many periods, the following ones are made longer
 STANDSTILL_NS = 2_000_000_000
 
@@ -105,13 +106,24 @@ class DelayLog:
             return
 
         # The last period is over. The trouble of a slow one may have begun just after the previous probe.
-        if len(periods) > 1 and all(not one.is_slow and one.mean_ms < NEGLIGIBLE_MS for one in periods[-2:]):
+        if len(periods) > 1 and _are_alike_and_quick(*periods[-2:]):
             periods[-2:] = [_join(periods[-2], last)]
         if 0 < gap_ns <= MAX_GAP_NS and last.is_slow:
             periods[-1] = replace(last, until_ns=new.from_ns)
         elif 0 < gap_ns <= MAX_GAP_NS:
             new = replace(new, from_ns=last.until_ns)
         periods.append(new)
+
+
+def _are_alike_and_quick(earlier: PathDelay, later: PathDelay) -> bool:
+    """A period keeps only its highest load, so a busy one would make an idle neighbour look busy too."""
+    is_quick = all(not period.is_slow and period.mean_ms < NEGLIGIBLE_MS for period in (earlier, later))
+    return is_quick and _count_needed_cores(earlier.load) == _count_needed_cores(later.load)
+
+
+def _count_needed_cores(load: float) -> int:
+    """The cores that would carry this load, rounded up to a power of two."""
+    return 1 << (max(1, math.ceil(load)) - 1).bit_length()
 
 
 def _join(earlier: PathDelay, later: PathDelay) -> PathDelay:

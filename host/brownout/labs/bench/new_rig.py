@@ -9,7 +9,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ...config.faults.kinds import BROKER_FAULTS
-from ...config.rig.boards import COMPUTER_MODEL, FIRST_LINK_PORT, BoardSpec, GatewaySpec, load_board_model
+from ...config.rig.boards import (
+    COMPUTER_MODEL,
+    FIRST_LINK_PORT,
+    VIRTUAL_MODEL,
+    BoardSpec,
+    GatewaySpec,
+    load_board_model,
+)
 from ...config.rig.usb_ports import can_reset_by_rts
 from ...config.rig.wired import desk_fault_support
 from ...contracts import Gateway, Support
@@ -134,6 +141,8 @@ def format_bench_rig_file(
     for board, mqtt_port in zip(boards, link_ports, strict=False):
         keys = {"name": board.name, "model": board.model or None, "gateway": gateway.name, "port": board.port}
         options = {"mesh": None if board.mesh == "mqtt" else board.mesh, "tls": None if board.tls else False}
+        if board.model == VIRTUAL_MODEL and not board.flight:  # it imitates an ESP32, for which that is the default
+            options["flight"] = False
         sections.append(
             format_table("[[board]]", keys | {"outlet": outlets.get(board.name), "mqtt_port": mqtt_port} | options)
         )

@@ -34,7 +34,7 @@ from ...contracts import Gateway
 from ...errors import RigError
 from ...hardware.flashing.board_heap import STOCK_ESP32_RAM_BYTES, BoardHeap, has_room_for_connection
 from ...hardware.flashing.board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, make_line_safe, read_board_output
-from ...hardware.flashing.board_port import PORT_ERRORS, PortGoneError, PortTracker, classify_port_failure
+from ...hardware.flashing.board_port import PortGoneError, PortTracker, classify_port_failure
 from ...hardware.flashing.console import describe_lost_connection
 from ...hardware.flashing.fitness import FITNESS_CODE, Fitness, read_fitness
 from ...hardware.flashing.install_advice import detect_esp32_model, format_install_advice, format_remedy
@@ -46,9 +46,9 @@ from ...hardware.flashing.prompt import (
     InterruptIgnoredError,
     NoPromptError,
 )
-from ...hardware.flashing.releases import OLDEST_LOADING_VERSION, describe_old_release, is_older_than
+from ...hardware.flashing.releases import OLDEST_LOADING_VERSION, describe_old_release, is_older_than, name_interpreter
 from ...hardware.gateway.connection import LocalGateway
-from ...hardware.transport.cable import open_port, require_local_port
+from ...hardware.transport.cable import PORT_ERRORS, open_port, require_local_port
 from ...on_gateway.serial_agent import GatewayPort
 from ...util.serial_path import SerialPath, control_line_states
 from ...util.toml_writer import format_table
@@ -59,12 +59,12 @@ IDENTIFY_SCRIPT = """
 import gc, json, sys
 from binascii import hexlify
 said = {"platform": sys.platform, "version": sys.version, "radio": False}
+said["release"] = list(sys.implementation.version)
 try:
     said["machine"] = sys.implementation._machine
-except AttributeError:  # before 1.19, whose sys.version does not name the release either
+except AttributeError:  # before 1.19
     import os
     said["machine"] = os.uname().machine
-    said["version"] = "MicroPython v%d.%d.%d" % tuple(sys.implementation.version[:3])
 said["heap"], said["bits"] = gc.mem_alloc() + gc.mem_free(), 64 if sys.maxsize >> 31 else 32
 try:
     import machine
@@ -115,6 +115,7 @@ class PortIdentity:
     is_foreign: bool = False  # it keeps its own firmware
     has_room_for_tls: bool = True
     has_room_for_wifi: bool = True  # beside the default protocols
+    has_esp32_memory: bool = False  # it is an ESP32, or a virtual board that imitates one
     output: BoardOutput = BoardOutput()  # what the board printed, if it has its own firmware or a trouble
     is_remote: bool = False
     fitness: Fitness = Fitness()
@@ -310,10 +311,11 @@ def _identify_by_description(
         model,
         bool(description["radio"]),
         str(description.get("id", "")),
-        str(description["version"]),
+        name_interpreter(str(description["version"]), description.get("release", ())),
         problem,
         has_room_for_tls=has_room_for_connection(heap, ram_bytes, tls=True),
         has_room_for_wifi=has_room_for_connection(heap, ram_bytes, tls=False),
+        has_esp32_memory=ram_bytes is not None,
         output=output,
         fitness=fitness,
     )

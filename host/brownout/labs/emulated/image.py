@@ -16,8 +16,7 @@ from typing import Any
 
 from ...errors import RigError, UsageError, extra_install_command
 from ...hardware.flashing.board_image import BLOCK_BYTES, JOURNAL_BLOCKS, build_journal_image, build_littlefs_image
-from ...hardware.flashing.build import Firmware
-from ...hardware.flashing.session import build_config_file
+from ...hardware.flashing.build import Firmware, build_config_file
 from ...hardware.flashing.uf2 import decode_uf2, validate_uf2
 
 FLASH_ADDRESS = 0x10000000

@@ -20,6 +20,7 @@ from brownout.hardware.flashing.board_output import MAX_QUOTED_LINES, Trouble, r
 from brownout.hardware.flashing.build import Firmware
 from brownout.hardware.flashing.flash import flash_boards
 from brownout.hardware.flashing.prompt import BoardPrompt
+from brownout.hardware.flashing.releases import name_interpreter
 from brownout.hardware.flashing.session import FlashTarget
 from brownout.history.consoles.lines import ConsoleLineReader
 from brownout.util.terminal_escape import CONTROL_SEQUENCE_PATTERN
@@ -166,6 +167,40 @@ def test_flash_that_fails_names_a_release_that_is_too_old(monkeypatch, minor):
         (result,) = flash_boards([flash_target(port, no_prompt_advice="Its image is X")])
     assert "ImportError: no module named 'machine'" in result.error
     assert ("1.24 or later is needed. Its image is X" in result.error) == (minor < 24)
+
+
+@pytest.mark.parametrize(
+    ("version", "release", "name"),
+    [
+        ("3.4.0; MicroPython v1.27.0 on 2025-12-09", (1, 27, 0, ""), "MicroPython v1.27.0 on 2025-12-09"),
+        ("3.4.0; MicroPython 8deecec6c9-dirty on 2026-08-24", (1, 29, 0, ""), "MicroPython v1.29.0 on 2026-08-24"),
+        (
+            "3.4.0; MicroPython 1a2b on 2026-05-01",
+            (1, 29, 0, "preview"),
+            "MicroPython v1.29.0-preview on 2026-05-01",
+        ),
+        ("3.4.0", (1, 18, 0), "MicroPython v1.18.0"),
+    ],
+)
+def test_interpreter_is_named_by_its_release(version, release, name):
+    assert name_interpreter(version, release) == name
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_native_crash_is_quoted_by_its_name_and_not_by_its_preface(seed):
+    draw = random.Random(seed)
+    name = draw.choice(
+        [
+            "Guru Meditation Error: Core  1 panic'ed (LoadProhibited). Exception was unhandled.",
+            "abort() was called at PC 0x400d1234 on core 1",
+        ]
+    )
+    preface = "A fatal error occurred. The crash dump printed below may be used to help"
+    advice = [f"advice {number}" for number in range(draw.randint(3, 13))]
+    report = [preface, *advice, name, "Backtrace: 0x400fad84:0x3ffcf030 0x400fafb4:0x3ffcf050", "Rebooting..."]
+    boot = ROM_START + "".join(f"{line}\r\n" for line in ["the last words", *report]).encode()
+    lines = read_board_output(boot * draw.randint(1, 4)).lines
+    assert lines[:2] == ("the last words", name)
 
 
 @pytest.mark.parametrize(
