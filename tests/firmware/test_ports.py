@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import ast
+import re
+
 import pytest
+from brownout.util import resources
 
 # A journal on the port's region that lives through reboots and through many times its size; then on a blank region.
 JOURNAL_SCRIPT = """
@@ -76,6 +80,9 @@ class Rom:
     def power_off():
         print("off")
         raise SystemExit
+    def reset(cause):
+        print("reset:", cause)
+        raise SystemExit
     def ticks_ms():
         return 1234
 sys.modules["brownout_rom"] = Rom
@@ -88,6 +95,22 @@ port.power_off()
 
 def test_unix_port_delegates_to_boot_rom(run_micropython):
     assert run_micropython(BOOT_ROM_SCRIPT) == "the journal cut 1234\noff\n"
+
+
+@pytest.mark.parametrize("port", ["unix", "esp32", "rp2"])
+def test_port_has_each_method_that_the_shell_may_call(port):
+    """The package's docstring lists them. Some are called only after minutes without a broker."""
+    folder = resources.firmware_directory() / "brownout_node/ports"
+    required_methods = set(re.findall(r"port\.(\w+)\(", (folder / "__init__.py").read_text(encoding="utf-8")))
+    modules = [port] if port == "unix" else [port, "chip"]
+    trees = [ast.parse((folder / f"{module}.py").read_text(encoding="utf-8")) for module in modules]
+    methods = {node.name for tree in trees for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)}
+    assert "stop_radio" in required_methods and required_methods - methods == set()
+
+
+def test_virtual_board_restarts_for_its_broker(run_micropython):
+    script = BOOT_ROM_SCRIPT.replace("port.power_off()", "port.stop_radio()\nport.restart_for_broker()")
+    assert run_micropython(script).endswith("reset: no broker\n")
 
 
 def test_pipe_console_caps_writes_and_detects_eof(micropython, run_micropython, tmp_path):

@@ -16,6 +16,7 @@ from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.heap_needs import NEEDS, required_heap_kib
 from brownout.history.consoles.tracebacks import TracebackFinder
 from brownout.history.folder import load_history
+from brownout.labs import testbed
 from brownout.util import resources
 from flash_helpers import MODEL, exec_on_board, flash_single_board, make_flash_target
 from patched_firmware import copy_and_patch_firmware
@@ -214,7 +215,12 @@ def run_and_collect_checks(
 
 
 @pytest.mark.long
-def test_event_backlog_leaves_wifi_memory_free(rig_file: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_event_backlog_leaves_wifi_memory_free(
+    rig_file: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Like real ESP32s, the boards do not record their inputs. With the recorder, `flash` warns that they may run out.
+    prepare_config = testbed.Testbed.prepare_board_config
+    monkeypatch.setattr(testbed.Testbed, "prepare_board_config", lambda *args: prepare_config(*args) | {"flight": 0})
     checks = run_and_collect_checks(EVENT_BACKLOG_CAMPAIGN, rig_file, capsys)
     assert checks["crashes"]["verdict"] == "valid", checks["crashes"]["detail"]
     (folder,) = (rig_file.parent / "runs").iterdir()

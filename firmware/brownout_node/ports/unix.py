@@ -131,6 +131,14 @@ class Port:
             raise OSError(12)
         return ()
 
+    def stop_radio(self):
+        """A board of the mock bench has Wi-Fi settings, but no radio of its own."""
+
+    def restart_for_broker(self):
+        if rom:
+            rom.reset("no broker")
+        sys.exit(1)
+
     async def connect_network(self, config):
         """join() for programs with asyncio."""
         self.join(config)

@@ -158,8 +158,9 @@ class OpenRig:
             capacity_text = describe_capacity({**targets[0].config, **shared_limits})
             options.get("progress", quiet)(f"the boards have memory for {capacity_text}", 1, 1)
         if short_boards := [result.board for result in results if result.may_run_out_of_memory]:
-            is_recording = any(target.config.get("flight") for target in targets if target.board in short_boards)
-            remedy = "`flight = false` in the rig file, or fewer protocols," if is_recording else "fewer protocols"
+            remedy = "fewer protocols"
+            if self.rig.boards and any(target.config.get("flight") for target in targets):
+                remedy += ", or `flight = false` in the rig file,"
             note = f"{', '.join(short_boards)}: may run out of memory under load; {remedy} would need less"
             options.get("progress", quiet)(note, 1, 1)
         raise_if_flash_failed(results)
