@@ -66,6 +66,8 @@ def check(run: Run) -> Check:
     )
     if record["leader_only"]:
         summary += f"; only one board at a time served {', '.join(record['leader_only'])}, as a leader would"
+    if run.lost_boards and any(name == "delete" for _board, name in served):
+        summary += "; not tested, because a board is lost: that deleted keys free their room"
     return findings.check(summary)
 
 

@@ -40,5 +40,5 @@ def describe_fault_timing(timing: dict[str, Any]) -> str:
             "boards lost power over " + ", ".join(f"{apart[fault] / 1000:.2f} s in {fault}" for fault in widest)
         )
     if timing.get("dated_within_ms", 0.0) >= UNCERTAIN_FROM_MS:
-        clauses.append(f"faults are dated to within {timing['dated_within_ms']:.0f} ms")
+        clauses.append(f"each fault's time is known to within {timing['dated_within_ms']:.0f} ms")
     return "".join(f"; {clause}" for clause in clauses)

@@ -56,6 +56,8 @@ def test_wedged_board_comes_back_and_still_counts_as_lost(lost_count, verdict):
 def test_dead_board_gets_only_a_few_cycles():
     document, (absence,) = run_night(Mishap(BOARD_DIES, 2), duration_s=130)
     assert (document["verdict"], len(absence["power_cycles_ns"])) == ("valid", MAX_POWER_CYCLES)
+    (examination,) = (check for check in document["checks"] if check["name"] == "examination")
+    assert "not tested, because a board is lost" in examination["detail"]
 
 
 def test_run_waits_for_all_its_boards():
