@@ -17,6 +17,7 @@ from mutants import read_mutant
 from patched_firmware import copy_firmware_with_bug
 
 SEEDS = (1, 2, 3)
+CHECKS_OF_CLIENTS = ("linearizability", "examination")  # their evidence is what the clients saw
 BOARDS = {"b1", "b2", "b3", "b4", "b5"}
 
 
@@ -48,6 +49,6 @@ def test_campaign_finds_bug_within_three_runs(name: str, tmp_path: Path) -> None
     for check in violated_checks:
         board_steps = [step for step in check["evidence"] if step.get("board") in BOARDS]
         assert board_steps, f"{check['name']} names no board: {check['evidence']}"
-        kind = "operation" if check["name"] == "linearizability" else "step"  # that check sees only the clients
+        kind = "operation" if check["name"] in CHECKS_OF_CLIENTS else "step"
         assert any(kind in step for step in board_steps), f"{check['name']} names no {kind}: {board_steps}"
         assert any(board in check["detail"] for board in BOARDS), check["detail"]
