@@ -10,6 +10,9 @@ only after the last page. If the peer lacks updates, it pulls in turn. Between m
 the pages of one vector. Items after a gap, which no vector covers, are added four at a time: live ones while the states
 differ, and tombstones always, since the digest leaves them out.
 
+Such items may hide fetched updates, of which a puller keeps only config.hidden_updates. With more, it takes all items
+but not the vector, until the gap is filled or those keys are written again. The stores still become equal meanwhile.
+
 With `catch_up_early`, a board that has a reason does not wait for the period. It sends its vector to several peers as a
 "comparison", a SYNC of exchange 0. Only those that are ahead answer, and without items, so that a slow board is not
 flooded. The board pulls from the first of them, and then once more from the last. Those that are behind pull from it.
@@ -230,7 +233,7 @@ class Repair:
         self._exchange = self._exchange % (1 << 28) + 1
         if self._gossip.horizon:
             self._exchange |= _HAS_HORIZON
-        digest = None if self._is_reply else self._gossip.digest()
+        digest = None if self._is_reply and not self._missed_slots else self._gossip.digest()
         # If all boards have lost their journals, none answers, and each has to hear from all the others.
         is_stranded = self._attempts > 1 and self._gossip.empty_peers and not self._gossip.ready
         to = schema.ALL if is_stranded else self._peer
@@ -265,7 +268,8 @@ class Repair:
                 self._note_fetched(update)
         self._attempts = 0
         self._is_reply = True
-        if has_advanced and not is_last:
+        # A repair that cannot count asks once more, for items after a gap: the next one would be just as long.
+        if has_advanced and (self._missed_slots or not is_last):
             self._send_sync()
         else:
             self._peer = None

@@ -114,6 +114,54 @@ def test_full_gossip_stores_merge_and_empty_in_bounded_steps(seed):
     assert cluster.most_records <= 3 * SMALL_LIMITS["step_rows"]
 
 
+def hide_updates_behind_those_of_a_dead_writer(seed, limits):
+    """Returns a cluster in which board 2 lacks updates of board 1, and holds more newer ones than a repair can keep.
+
+    The newer ones are those of board 3, which is off. No vector covers them, since its first update reached nobody.
+    Board 2 has also missed some of them, which only a repair can bring.
+    """
+    draw = random.Random(seed)
+    cluster = GossipCluster(draw.randint(3, 5), seed, protocols=["gossip"], latency_ms=(1, 10), **limits)
+    keys = [f"k{number}" for number in range(draw.randint(limits["hidden_updates"] + 4, 30))]
+    missed_keys = draw.sample(keys, 3)
+    cluster.isolate(2)
+    for key in keys:
+        cluster.write(1, key, "o" * draw.choice((1, 64)))
+    cluster.require_eventually(lambda: all(cluster.read(3, key) for key in keys), 60_000)
+
+    cluster.drop = lambda sent, _target: sent.kind == schema.REPAIR
+    cluster.isolate(3)
+    cluster.write(3, "lost", "lost")
+    cluster.run(3000)
+    for key in keys:
+        cluster.heal()
+        if key in missed_keys:
+            cluster.isolate(2)
+        cluster.write(3, key, "new")
+        cluster.run(2000)
+    cluster.power_off(3)
+    cluster.heal()
+    cluster.drop = None
+    return cluster, keys
+
+
+@pytest.mark.parametrize("limits", [SMALL_LIMITS, LARGE_LIMITS], ids=["small", "large"])
+@pytest.mark.parametrize("seed", range(quick_or_long(3, 40)))
+def test_stores_converge_while_updates_of_a_dead_writer_hide_many_others(seed, limits):
+    cluster, keys = hide_updates_behind_those_of_a_dead_writer(seed, limits)
+    cluster.write(1, "later", "of 1")
+    cluster.write(2, "also later", "of 2")
+    cluster.require_eventually(cluster.has_converged, 120_000)
+    assert all(cluster.values_on_boards(key) == {"new"} for key in keys)
+
+    # Once the writer is back, the vectors agree too, or else no tombstone could be dropped.
+    cluster.power_on(3)
+    cluster.require_eventually(cluster.has_converged, 60_000)
+    for key in [*keys, "lost", "later", "also later"]:
+        cluster.delete(1, key)
+    cluster.require_eventually(lambda: not any(cluster.gossip(board).items for board in cluster.boards), 120_000)
+
+
 @pytest.mark.parametrize("seed", range(quick_or_long(1, 10)))
 def test_journal_with_the_compact_index_holds_what_was_appended(seed):
     draw = random.Random(seed)
