@@ -17,6 +17,7 @@ _OUTLINE_SPEC = "<HQ"  # twice the writer, plus 1 unless it is a tombstone; the 
 _OUTLINE_BYTES = const(10)
 _LARGE_CACHE_ROWS = const(32)
 _SLOT_COUNT = const(96)  # per bank of the gossip store; see gossip.py
+_FREE_TAG = b"\0"  # low slots are used first, so loops over a table skip the free ones at its end
 
 
 def _tag_of(key):
@@ -26,7 +27,7 @@ def _tag_of(key):
 class Table:
     """Slot n is the journal key `first_key` + n. Its record has the form `spec`, with the row's key at `key_field`.
 
-    A subclass provides __setitem__, which calls put(), and row_of(slot, record).
+    A subclass provides __setitem__, which chooses the row's slot and calls put().
     """
 
     def __init__(self, node, first_key, slot_count, spec, key_field):
@@ -37,6 +38,10 @@ class Table:
         self._key_field = key_field
         self._row_count = 0
         node.cached_records.pop(-first_key, None)  # it may hold the rows of an earlier table
+
+    def row_of(self, slot, record):
+        """What the table returns for a record."""
+        return record
 
     # native
     def read(self, slot):
@@ -56,7 +61,7 @@ class Table:
         if most_rows >= _LARGE_CACHE_ROWS:
             if -self.first_key not in cache:
                 cache[-self.first_key] = {}
-            cache[-self.first_key][record[self._key_field]] = self.row_of(slot, record)  # type: ignore[attr-defined]
+            cache[-self.first_key][record[self._key_field]] = self.row_of(slot, record)
 
     def find(self, key):
         """The slot of this key, or -1."""
@@ -71,9 +76,10 @@ class Table:
         return slot
 
     def put(self, slot, record):
+        """Sets a row. The slot must be free, or hold a row with the same key."""
         if not self.tags[slot]:
             self._row_count += 1
-        self.tags[slot] = _tag_of(record[self._key_field])
+            self.tags[slot] = _tag_of(record[self._key_field])
         self._cache(slot, record)
 
     # native
@@ -82,7 +88,7 @@ class Table:
         if rows and key in rows:
             return rows[key]
         slot = self.find(key) if self._row_count else -1
-        return None if slot < 0 else self.row_of(slot, self.read(slot))  # type: ignore[attr-defined]
+        return None if slot < 0 else self.row_of(slot, self.read(slot))
 
     def __getitem__(self, key):
         row = self.get(key)
@@ -105,7 +111,7 @@ class Table:
 
     def __iter__(self):
         """Yields the keys in the order of their slots. Rows may be removed meanwhile."""
-        for slot in range(len(self.tags)):
+        for slot in range(len(self.tags.rstrip(_FREE_TAG))):
             if self.tags[slot]:
                 record = self.read(slot)
                 self._cache(slot, record)
@@ -130,7 +136,7 @@ class ItemTable(Table):
 
     def outlines(self):
         """Yields the outline of each item, as gossip.py describes it, without reading the flash."""
-        for slot in range(3 * _SLOT_COUNT):
+        for slot in range(len(self.tags.rstrip(_FREE_TAG))):
             if self.tags[slot]:
                 marked_writer, number = struct.unpack_from(_OUTLINE_SPEC, self._outlines, _outline_offset(slot))
                 yield None, marked_writer & 1 or None, 0, marked_writer >> 1, number, slot
@@ -147,9 +153,6 @@ class BaseTable(Table):
     def __init__(self, items):
         super().__init__(items.node, schema.JOURNAL_ITEM + _SLOT_COUNT, 3 * _SLOT_COUNT, items.spec, 0)
         self._items = items
-
-    def row_of(self, slot, record):
-        return record
 
     def __setitem__(self, key, update):
         self.put(self._items.find(key), update)
