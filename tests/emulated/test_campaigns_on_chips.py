@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 from brownout import runner
+from brownout.cli import main
 from brownout.config.campaign.file import Campaign, load_campaign
 from brownout.config.campaign.fit import fit_campaign_to_rig
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.execution.session import RunSession
+from brownout.hardware.flashing.memory_limits import SHARED_LIMITS
 from brownout.labs.kinds import open_testbed
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout_node.transport import serial
@@ -46,6 +48,17 @@ def test_campaign_is_valid_and_deterministic(tmp_path: Path, name: str) -> None:
     first, second = (result.document for result in results)
     assert first["verdict"] == "valid", [check for check in first["checks"] if check["verdict"] != "valid"]
     assert first["trace_hash"] == second["trace_hash"]
+
+
+def test_chips_run_with_the_limits_of_a_flashed_pico_and_replay(tmp_path: Path) -> None:
+    rig = load_rig("chip").with_image(Path(os.environ[IMAGE_VARIABLE]))
+    runner.run(shortened_campaign("blackout"), rig, 1, tmp_path)
+    (manifest_path,) = tmp_path.rglob("manifest.json")
+    limits_by_board = json.loads(manifest_path.read_text())["memory_limits"]
+    assert sorted(limits_by_board) == ["b1", "b2", "b3"]
+    for limits in limits_by_board.values():
+        assert limits["cached_rows"] and set(limits).isdisjoint(SHARED_LIMITS)
+    assert main(["replay", str(manifest_path.parent)]) == 0
 
 
 def test_explore_finds_known_bug_on_chips(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ import shlex
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ FLASH_ADDRESS = 0x10000000
 RAM_ADDRESS = 0x20000000
 FLASH_BYTES = 2 * 1024 * 1024
 FILE_SYSTEM_BYTES = 1408 * 1024  # the file system at the end of a Pico's flash, as in MicroPython's RPI_PICO build
+PROMPT_TIMEOUT_S = 10.0  # of the chip's time
 DOWNLOAD_URL = "https://micropython.org/download/RPI_PICO/"
 ESP_HEADER_OFFSETS = (0, 0x1000, 0x2000)  # where an ESP32's application, or the boot loader of a merged image, begins
 # The chip's number in an image's header -> its emulator in Espressif's QEMU.
@@ -45,6 +47,20 @@ class ChipImage:
     @property
     def sha256(self) -> str:
         return hashlib.sha256(self.data).hexdigest()
+
+    @cached_property
+    def heap_bytes(self) -> int:
+        """The size of MicroPython's heap. A chip is started with this image and asked, as `flash` asks a board."""
+        from brownout_chip.prompt import Prompt, PromptError
+
+        chip = new_chip()
+        chip.write_flash(0, self.data)
+        chip.write_flash(FLASH_BYTES - FILE_SYSTEM_BYTES, build_littlefs_image({}, FILE_SYSTEM_BYTES // BLOCK_BYTES))
+        chip.power_on()
+        try:
+            return int(Prompt(chip, PROMPT_TIMEOUT_S).execute("import gc; print(gc.mem_alloc() + gc.mem_free())"))
+        except PromptError:
+            raise RigError(f"{self.path} shows no prompt of MicroPython; {DOWNLOAD_URL} has images") from None
 
 
 def new_chip(*arguments: Any) -> Any:

@@ -7,7 +7,7 @@ Must not judge, and all randomness must come from the plan's seed.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -18,7 +18,11 @@ from ...config.faults.kinds import TRAP_ACTIONS
 from ...config.rig.boards import load_board_model
 from ...config.rig.file import Rig
 from ...execution.recording.tap import HOST, RecordingWriter
+from ...hardware.flashing.board_heap import BoardHeap, require_enough_heap
 from ...hardware.flashing.build import build_firmware
+from ...hardware.flashing.heap_needs import heap_growth_kib, required_heap_kib
+from ...hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, choose_limits
+from ...hardware.flashing.session import INDEX_MODULE
 from ...protocols.registry import DEFAULT_PROTOCOLS
 from ..simulated.board import SimBoard
 from ..simulated.engine import SimEngine
@@ -32,6 +36,8 @@ from .lockstep import LockstepScheduler
 
 if TYPE_CHECKING:
     from .board import ChipBoard
+
+WORD_BITS = 32
 
 
 @cache
@@ -100,6 +106,7 @@ class ChipTestbed(SimTestbed):
             custom_protocols,
             tuple(plan.configuration.get("protocols", DEFAULT_PROTOCOLS)),
         )
+        self._limits_by_board: dict[str, Mapping[str, int]] = {}
         self.recording_writer: RecordingWriter | None = None
         if directory is not None:
             self.recording_writer = RecordingWriter(
@@ -111,16 +118,40 @@ class ChipTestbed(SimTestbed):
     def _make_world(self, *arguments: Any) -> SimWorld:
         return ChipWorld(self.recording_writer, self.plan, *arguments)
 
-    def _make_board(self, world: Any, _name: str, config: dict[str, Any], *_others: object) -> SimBoard:
+    def _make_board(self, world: Any, name: str, config: dict[str, Any], *_others: object) -> SimBoard:
         from .board import ChipBoard
 
         if self.clock_mhz:
             config = {**config, "clock_mhz": self.clock_mhz}
         if self.recording_writer is not None:
             config = {**config, "flight": 1}
+        if limits := self._choose_limits(name, config):
+            self._limits_by_board[name] = limits
+            config = {**config, **limits}
+        if self.recording_writer is not None:
             self.recording_writer.add_board(config)
         board = ChipBoard(world, config, self.image, self.firmware, self.plan.seed)
         return cast(SimBoard, board)  # it has everything that the world, testbed and switches use
+
+    def _choose_limits(self, name: str, config: Mapping[str, Any]) -> Mapping[str, int]:
+        """Returns the limits that `flash` gives a real Pico with this image. Raises RigError where that refuses one."""
+        if INDEX_MODULE not in self.firmware.hashes:  # the firmware of an earlier release has no such limits
+            return {}
+        protocols = config.get("protocols", DEFAULT_PROTOCOLS)
+        custom_bytes = sum(len(file.data) for file in self.firmware.custom_files)
+        heap_fit = require_enough_heap(
+            name,
+            BoardHeap(self.image.heap_bytes, WORD_BITS),
+            partial(required_heap_kib, custom_bytes=custom_bytes),
+            protocols,
+            len(config["roster"]),
+            ("", self.firmware.release),  # a chip always gets the firmware as files
+            has_recorder=bool(config.get("flight")),
+            tolerated_kib=heap_growth_kib(protocols),
+            has_machine_code=True,
+        )
+        fit = choose_limits(config, heap_fit.room_bytes, word_bits=WORD_BITS, is_esp32=False, may_lower_keys=True)
+        return fit.limits
 
     def _release_resources(self) -> None:
         self.world.lockstep.close()
@@ -132,6 +163,8 @@ class ChipTestbed(SimTestbed):
         image = {"name": self.image.path.name, "sha256": self.image.sha256}
         metadata = super().facts()
         del metadata["sim"]["image"]  # its path means nothing on another machine
+        if self._limits_by_board:
+            metadata[MEMORY_LIMITS_KEY] = self._limits_by_board
         return {**metadata, "firmware_flashed": flashed, "image": image}
 
     def last_facts(self) -> dict[str, Any]:
