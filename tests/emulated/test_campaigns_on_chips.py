@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import random
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.execution.session import RunSession
 from brownout.hardware.flashing.memory_limits import SHARED_LIMITS
+from brownout.history.folder import load_history
 from brownout.labs.kinds import open_testbed
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout_node.transport import serial
@@ -59,6 +61,25 @@ def test_chips_run_with_the_limits_of_a_flashed_pico_and_replay(tmp_path: Path) 
     for limits in limits_by_board.values():
         assert limits["cached_rows"] and set(limits).isdisjoint(SHARED_LIMITS)
     assert main(["replay", str(manifest_path.parent)]) == 0
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_stack_suffices_for_decisions_that_read_the_journal(tmp_path: Path, seed: int) -> None:
+    """There are more clients than sessions, and rows drop out of the cache. Long values take the longest way."""
+    draw = random.Random(seed)
+    tables = ['[campaign]\nname = "deep"\nduration_s = 5\nvoters = 1\n[workload]\n[bounds]\nsessions = 30\n']
+    for number in range(60):
+        operation = "put" if number < 36 else draw.choice(("put", "get", "get"))
+        key = str(number if number < 36 else draw.randrange(36)).ljust(32, "k")
+        tables.append(f'[[operation]]\nat_s = {0.07 * number:.2f}\nclient = {1 + number % 31}\nboards = ["b1"]')
+        tables.append(f'operation = "{operation}"\nkey = "{key}"')
+        if operation == "put":
+            tables.append(f'value = "{str(number).ljust(64, "v")}"')
+    (tmp_path / "deep.toml").write_text("\n".join(tables))
+    rig = load_rig("chip").with_image(Path(os.environ[IMAGE_VARIABLE]))
+    history = load_history(runner.run(load_campaign(str(tmp_path / "deep.toml")), rig, seed, tmp_path / "runs").folder)
+    assert [event.kind for event in history.events if event.kind in ("boot", "safe_mode", "degraded")] == ["boot"]
+    assert len({event.fields["client"] for event in history.events if event.kind == "applied"}) > 30
 
 
 def test_explore_finds_known_bug_on_chips(tmp_path: Path) -> None:

@@ -55,6 +55,7 @@ def pack(spec, fields):
     return pack_fields(_spec(spec), fields)
 
 
+# native
 def unpack(spec, data):
     """Decodes the output of pack() into a tuple."""
     parsed_spec = _spec(spec)

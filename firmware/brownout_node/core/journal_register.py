@@ -87,6 +87,7 @@ class JournalRegister(Register):
     def _free(self, table):
         return table.tags.find(b"\0")
 
+    # native
     def apply(self, height, command):
         result = super().apply(height, command)
         # The next command may read what this one has changed, so the records cannot wait for finish().

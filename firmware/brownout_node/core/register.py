@@ -86,6 +86,7 @@ class Register:
             return None
         return session[2:] if request == session[1] else ()
 
+    # native
     def apply(self, height, command):
         """Applies a decided command. Returns (status, result), or None for a duplicate or an expired session."""
         client, request, operation, key, value, expected = command

@@ -6,6 +6,9 @@ config.cached_rows records, so that keys in frequent use are not read from the f
 
 A table never writes. Whoever sets a row must persist its record before using any table again, since the cache may drop
 it at once. Results must not depend on what the cache holds.
+
+A decision reads rows at the end of the firmware's longest chain of calls, which nearly fills a Pico's stack. So these
+methods nest as little as they can. Machine code takes less stack, too.
 """
 
 import struct
@@ -63,6 +66,7 @@ class Table:
                 cache[-self.first_key] = {}
             cache[-self.first_key][record[self._key_field]] = self.row_of(slot, record)
 
+    # native
     def find(self, key):
         """The slot of this key, or -1."""
         tag = bytes((_tag_of(key),))
@@ -97,8 +101,11 @@ class Table:
         return row
 
     def pop(self, key):
-        row = self[key]
-        self.tags[self.find(key)] = 0
+        slot = self.find(key)
+        if slot < 0:
+            raise KeyError(key)
+        row = self.row_of(slot, self.read(slot))
+        self.tags[slot] = 0
         self._row_count -= 1
         self.node.cached_records.pop(-self.first_key, None)
         return row

@@ -17,7 +17,7 @@ LOAD_KIB = 6  # the part of that which an ESP32 under load, with events on its c
 RECORDER_KIB = 4  # the part of each row that records the board's inputs, which an ESP32 does only on request
 # An emulated ESP32 that is idle and connected holds this much less than its row, apart from what worst_case.py counts.
 IDLE_BELOW_NEED_KIB = 7
-MACHINE_CODE_KIB = 36  # what a Pico holds beyond its row, since parts of its firmware are machine code
+MACHINE_CODE_KIB = 38  # what a Pico holds beyond its row, since parts of its firmware are machine code
 
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.
