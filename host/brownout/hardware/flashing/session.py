@@ -27,10 +27,10 @@ from mpremote.transport import TransportError
 
 from ...config.rig.boards import VIRTUAL_MODEL, BoardModel, with_uart_window
 from ...errors import RigError
-from ...protocols.registry import DEFAULT_PROTOCOLS
 from . import romfs
-from .board_heap import BoardHeap, HeapEstimator, require_enough_heap
+from .board_heap import BoardHeap, HeapEstimator
 from .build import ENTRY_FILES, Firmware, FirmwareFile, build_config_file
+from .firmware_fit import fit_firmware
 from .flash_program import (
     COMMAND_LOOP_CODE,
     DISABLE_WATCHDOG_CODE,
@@ -43,8 +43,7 @@ from .flash_program import (
     RESET_CODE,
     WRITE_FILES_CODE,
 )
-from .heap_needs import heap_growth_kib
-from .memory_limits import choose_limits, list_uncounted_protocols
+from .memory_limits import list_uncounted_protocols
 from .ownership import (
     CONFIG_FILE,
     LEGACY_CA_FILE,
@@ -63,8 +62,6 @@ from .space import FILE_BLOCK_BYTES, required_free_bytes
 # the platform whose boards are processes: it has no soft reset, and starts no frozen main.py
 COMPUTER_PLATFORM = "unix"
 ESP32_PLATFORM = "esp32"
-# Firmware without this module is of an earlier release, and would ignore most of the limits that fit it to a board.
-INDEX_MODULE = "brownout_node/storage/compact_index.mpy"
 FROZEN_PATH = ".frozen/brownout_node"  # the path under which a board reports its frozen firmware
 DRAFT_PATH = "brownout_node.new"  # a file is written under this name and renamed once it is complete
 MAX_SKIPPED_LINES = 100  # the most lines of unrelated output that may precede the program's report
@@ -343,44 +340,30 @@ class FlashSession:
     def _fit_firmware_to_heap(self, estimate_heap_kib: HeapEstimator, reset: bool, *, is_new_cluster: bool) -> None:
         """Refuses a board with too little memory. For one that has only just enough, lowers the firmware's needs."""
         config = self.target.config
-        protocols = config.get("protocols", DEFAULT_PROTOCOLS)
         try:
-            fit = require_enough_heap(
+            code_fit, worst_case_fit = fit_firmware(
                 self.target.board,
                 self.heap,
+                self.target.firmware,
+                config,
                 estimate_heap_kib,
-                protocols,
-                len(config["roster"]),
-                (self.result.frozen, self.target.firmware.release),
-                config.get("mqtt"),
-                has_recorder=bool(config.get("flight")),
-                tolerated_kib=heap_growth_kib(protocols),
+                frozen_release=self.result.frozen,
                 has_machine_code=bool(self.target.model.architecture),
+                is_new_cluster=is_new_cluster,
             )
         except RigError:
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise
-        self.result.may_run_out_of_memory = fit.may_run_out
-        if not fit.has_line_numbers:
+        self.result.may_run_out_of_memory = code_fit.may_run_out
+        if not code_fit.has_line_numbers:
             self.target = replace(self.target, firmware=self.target.firmware.without_line_numbers())
             self.result.line_numbers = False
-        if INDEX_MODULE in self.target.firmware.hashes:
-            self._lower_limits(fit.room_bytes, is_new_cluster)
-
-    def _lower_limits(self, room_bytes: int, is_new_cluster: bool) -> None:
-        config = self.target.config
-        fit = choose_limits(
-            config,
-            room_bytes,
-            word_bits=self.heap.word_bits,
-            is_esp32=bool(self.heap.system_regions),
-            may_lower_keys=is_new_cluster,
-        )
-        self.target = replace(self.target, config={**config, **fit.limits})
-        self.result.limits = dict(fit.limits)
-        self.result.spare_bytes = fit.spare_bytes
-        self.result.uncounted_protocols = list_uncounted_protocols(config)
-        self.result.may_run_out_of_memory |= fit.spare_bytes < 0
+        if worst_case_fit is not None:
+            self.target = replace(self.target, config={**config, **worst_case_fit.limits})
+            self.result.limits = dict(worst_case_fit.limits)
+            self.result.spare_bytes = worst_case_fit.spare_bytes
+            self.result.uncounted_protocols = list_uncounted_protocols(config)
+            self.result.may_run_out_of_memory |= worst_case_fit.spare_bytes < 0
 
     def _require_enough_space(self, stale_paths: Sequence[str], files: Sequence[FirmwareFile], reset: bool) -> None:
         """Refuses an update that would not fit, because unlike a first flash it cannot be undone."""

@@ -17,12 +17,13 @@ from ...config.campaign.planner import Plan
 from ...config.faults.kinds import TRAP_ACTIONS
 from ...config.rig.boards import load_board_model
 from ...config.rig.file import Rig
+from ...errors import RigError
 from ...execution.recording.tap import HOST, RecordingWriter
-from ...hardware.flashing.board_heap import BoardHeap, require_enough_heap
+from ...hardware.flashing.board_heap import BoardHeap
 from ...hardware.flashing.build import build_firmware
-from ...hardware.flashing.heap_needs import heap_growth_kib, required_heap_kib
-from ...hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, choose_limits
-from ...hardware.flashing.session import INDEX_MODULE
+from ...hardware.flashing.firmware_fit import fit_firmware
+from ...hardware.flashing.heap_needs import required_heap_kib
+from ...hardware.flashing.memory_limits import MEMORY_LIMITS_KEY
 from ...protocols.registry import DEFAULT_PROTOCOLS
 from ..simulated.board import SimBoard
 from ..simulated.engine import SimEngine
@@ -134,24 +135,17 @@ class ChipTestbed(SimTestbed):
         return cast(SimBoard, board)  # it has everything that the world, testbed and switches use
 
     def _choose_limits(self, name: str, config: Mapping[str, Any]) -> Mapping[str, int]:
-        """Returns the limits that `flash` gives a real Pico with this image. Raises RigError where that refuses one."""
-        if INDEX_MODULE not in self.firmware.hashes:  # the firmware of an earlier release has no such limits
-            return {}
-        protocols = config.get("protocols", DEFAULT_PROTOCOLS)
+        """Returns the limits that `flash` gives a real Pico with this image."""
         custom_bytes = sum(len(file.data) for file in self.firmware.custom_files)
-        heap_fit = require_enough_heap(
-            name,
-            BoardHeap(self.image.heap_bytes, WORD_BITS),
-            partial(required_heap_kib, custom_bytes=custom_bytes),
-            protocols,
-            len(config["roster"]),
-            ("", self.firmware.release),  # a chip always gets the firmware as files
-            has_recorder=bool(config.get("flight")),
-            tolerated_kib=heap_growth_kib(protocols),
-            has_machine_code=True,
-        )
-        fit = choose_limits(config, heap_fit.room_bytes, word_bits=WORD_BITS, is_esp32=False, may_lower_keys=True)
-        return fit.limits
+        estimate_heap_kib = partial(required_heap_kib, custom_bytes=custom_bytes)
+        try:
+            heap = BoardHeap(self.image.heap_bytes, WORD_BITS)
+            fit = fit_firmware(
+                name, heap, self.firmware, config, estimate_heap_kib, has_machine_code=True, is_new_cluster=True
+            )
+        except RigError:  # an emulated chip is never refused: the run shows what becomes of it
+            return {}
+        return {} if fit.worst_case is None else fit.worst_case.limits
 
     def _release_resources(self) -> None:
         self.world.lockstep.close()

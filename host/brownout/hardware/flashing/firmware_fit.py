@@ -1,0 +1,65 @@
+"""Holds the firmware's needs against one board's heap, for the flasher and for emulated chips alike.
+
+board_heap.py decides whether a board is accepted, and memory_limits.py which limits it gets. Must not talk to a board.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from ...protocols.registry import DEFAULT_PROTOCOLS
+from .board_heap import BoardHeap, HeapEstimator, HeapFit, require_enough_heap
+from .build import Firmware
+from .heap_needs import heap_growth_kib
+from .memory_limits import MemoryFit, choose_limits
+
+# Firmware without this module is of an earlier release, and would ignore most of the limits that fit it to a board.
+INDEX_MODULE = "brownout_node/storage/compact_index.mpy"
+
+
+class FirmwareFit(NamedTuple):
+    """How the firmware's code fits a board, and how its worst case does. The second is None if it has no limits."""
+
+    code: HeapFit
+    worst_case: MemoryFit | None
+
+
+def fit_firmware(
+    board: str,
+    heap: BoardHeap,
+    firmware: Firmware,
+    config: Mapping[str, Any],
+    estimate_heap_kib: HeapEstimator,
+    *,
+    frozen_release: str = "",
+    has_machine_code: bool,
+    is_new_cluster: bool,
+) -> FirmwareFit:
+    """Raises RigError if the board has too little memory for the code.
+
+    config: the board's config.json. frozen_release: the firmware that its image has frozen in.
+    """
+    protocols = config.get("protocols", DEFAULT_PROTOCOLS)
+    code_fit = require_enough_heap(
+        board,
+        heap,
+        estimate_heap_kib,
+        protocols,
+        len(config["roster"]),
+        (frozen_release, firmware.release),
+        config.get("mqtt"),
+        has_recorder=bool(config.get("flight")),
+        tolerated_kib=heap_growth_kib(protocols),
+        has_machine_code=has_machine_code,
+    )
+    if INDEX_MODULE not in firmware.hashes:
+        return FirmwareFit(code_fit, None)
+    worst_case_fit = choose_limits(
+        config,
+        code_fit.room_bytes,
+        word_bits=heap.word_bits,
+        is_esp32=bool(heap.system_regions),
+        may_lower_keys=is_new_cluster,
+    )
+    return FirmwareFit(code_fit, worst_case_fit)
