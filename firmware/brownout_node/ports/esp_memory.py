@@ -6,8 +6,9 @@ So before the heap grows, the system's share is split off in small pieces. The s
 and after that the heap can take only one piece at a time. The flasher's board_heap.py predicts all this.
 
 The heap must never give a piece back. MicroPython mistakes an area for empty if its only live object fills just its
-first block, and returns it with the object in it (`last_used_block == 0` in py/gc.c). So each piece holds a "pin", an
-object of several blocks that is never freed. The pieces that the worst case needs are taken and pinned during the boot.
+first block, and returns it with the object in it (`last_used_block == 0` in py/gc.c). So each piece holds a "pin":
+two blocks or more that are never freed. The pieces that the worst case needs are taken and pinned during the boot. The
+heap cannot be kept from taking another, so each tick looks for one, and tries to pin it until that has succeeded.
 """
 
 import _thread
@@ -31,12 +32,14 @@ _MAX_PIECES = const(6)
 _MIN_SYSTEM_BYTES = 22 * 1024 * (10 if sys.maxsize >> 31 else 7) // 7  # a virtual board has more of everything
 _BLOCK_BYTES = 32 if sys.maxsize >> 31 else 16  # the heap's unit of allocation
 _PIN_INTERVAL_BLOCKS = const(256)  # a piece has more blocks than this
-_UNFILLED_BLOCKS = const(48)  # left free while pinning, so that the heap does not grow again
+_PIECE_SPAN_BYTES = 7680 * (10 if sys.maxsize >> 31 else 7) // 7  # no piece is larger
 _RESERVED_SOCKETS = const(2)  # left available for the broker connection and for probing another broker
 
 separators = None  # what divide() returned
 _pins = []
-_pinned_heap_bytes = 0  # the size of the heap when it was last pinned
+_pinned_heap_bytes = 0  # the size of the heap when all of it was last pinned
+_bookmark = None  # the block that was then the heap's last free one; what follows it is new
+_early_pins = None  # those of an attempt that may have missed a piece
 
 
 def free():
@@ -71,22 +74,55 @@ def _measure_heap():
     return gc.mem_alloc() + free_bytes, free_bytes
 
 
-def pin_new_pieces():
-    """Pins what the heap has taken since the last call. It also grows if its free blocks are too scattered."""
-    global _pinned_heap_bytes
-    # A piece that was filled within one tick had no room for a pin. If that one goes, its successor must be noticed.
-    if abs(_measure_heap()[0] - _pinned_heap_bytes) < _MAX_PACKET_BYTES:
-        return
+def _true_heap_bytes():
+    return sorted([_measure_heap()[0] for _ in range(5)])[2]  # the median is a true one
+
+
+def _walk_free_blocks(heap_bytes, bookmark_id=0):
+    # Allocates each free block, which MicroPython does in the order of its areas, and then frees those not returned.
+    # Returns the last block, the bookmark's block if that was free, a chain of pins after it, and how far they reach.
+    block = bookmark = pins = None
+    position = first_id = 0  # of the blocks after the bookmark
+    if bookmark_id:
+        gc.collect()  # frees the bookmark, and nothing else is allocated before the walk
+    gc.disable()  # otherwise blocks that have been passed would become free again
+    try:
+        for blocks_left in range((heap_bytes - gc.mem_alloc()) // _BLOCK_BYTES, 0, -1):
+            block = (pins,)  # one block
+            if bookmark:
+                first_id = first_id or id(block)
+                if position % _PIN_INTERVAL_BLOCKS < 2 or 1 < blocks_left < 4:
+                    pins = block
+                position += 1
+            elif id(block) == bookmark_id:
+                bookmark = block
+    finally:
+        gc.enable()
     gc.collect()
-    heap_bytes, free_bytes = sorted([_measure_heap() for _ in range(5)])[2]  # the median is a true one
-    new_blocks = (heap_bytes - _pinned_heap_bytes) // _BLOCK_BYTES
-    _pinned_heap_bytes = heap_bytes
-    # MicroPython fills its oldest area first. So once the older areas are full of fillers, a pin lands in a new one.
-    fillers = None
-    for blocks_left in range(free_bytes // _BLOCK_BYTES if new_blocks > 0 else 0, _UNFILLED_BLOCKS, -1):
-        if blocks_left < new_blocks and blocks_left % _PIN_INTERVAL_BLOCKS == _UNFILLED_BLOCKS + 1:
-            _pins.append((None, None, None, blocks_left))
-        fillers = (fillers,)  # one block
+    return block, bookmark, pins, abs(id(block) - first_id) if position > 2 else 0
+
+
+def pin_new_pieces():
+    """Pins what the heap has taken since the boot. A piece that has no room for a pin is tried again at each call."""
+    global _pinned_heap_bytes, _bookmark, _early_pins
+    if _measure_heap()[0] < _pinned_heap_bytes + _MAX_PACKET_BYTES:
+        return
+    heap_bytes = _true_heap_bytes()
+    new_bytes = heap_bytes - _pinned_heap_bytes
+    if new_bytes < _MAX_PACKET_BYTES:
+        return
+
+    # The next collection must not be the one that gives the new piece back, so its last free block is held meanwhile.
+    guard = _walk_free_blocks(heap_bytes)[0]
+    bookmark_id = id(_bookmark)
+    _bookmark = None
+    last_block, _bookmark, _early_pins, reach_bytes = _walk_free_blocks(heap_bytes, bookmark_id)
+
+    # If there are several new pieces, then pins that are close together may all be in the same one.
+    if _bookmark is None or reach_bytes > (_PIECE_SPAN_BYTES if new_bytes > _PIECE_SPAN_BYTES else 0):
+        _pins.append((_early_pins, guard))
+        _bookmark = last_block
+        _pinned_heap_bytes = heap_bytes
 
 
 def take_pieces(needed_bytes):
@@ -94,7 +130,7 @@ def take_pieces(needed_bytes):
 
     Returns how many written segments the system then has room for.
     """
-    global _pinned_heap_bytes
+    global _pinned_heap_bytes, _bookmark
     gc.collect()
     _pinned_heap_bytes, free_bytes = _measure_heap()  # what it has taken so far holds code, and so needs no pin
     fillers = []
@@ -110,6 +146,7 @@ def take_pieces(needed_bytes):
         _pins.append(pin)
         free_bytes += heap_bytes - _pinned_heap_bytes
         _pinned_heap_bytes = heap_bytes
+    _bookmark = _walk_free_blocks(_true_heap_bytes())[0]
     return MAX_SEGMENTS if free() >= _MIN_SYSTEM_BYTES + _PIECE_BYTES else _FEWER_SEGMENTS
 
 

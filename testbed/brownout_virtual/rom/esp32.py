@@ -313,6 +313,8 @@ class GcModule:
     """The module `gc`, excluding the boot ROM's own memory."""
 
     collect = collect
+    disable = gc.disable
+    enable = gc.enable
 
     def mem_alloc():
         return gc.mem_alloc() - _rom_bytes
