@@ -305,6 +305,34 @@ report()
     assert [line.rpartition(": ")[2] for line in lines if "restarting" in line] == ["restarting the radio"]
 
 
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    ("range_ms", "separator_count", "restart_count"), [((50, 200), 3, 0), ((400, 1400), 0, 0), ((1800, 2500), 0, 1)]
+)
+def test_board_makes_room_if_no_packet_fits(
+    run_micropython: ScriptRunner, seed: int, range_ms: tuple[int, int], separator_count: int, restart_count: int
+) -> None:
+    """The longer the shortage lasts, the more the board gives up: nothing, its separators, its connection."""
+    draw = random.Random(seed)
+    start_ms, largest_bytes = draw.randint(3000, 6000), draw.randint(2048, 2559)
+    end_ms = start_ms + draw.randint(*range_ms)
+    script = f"""
+import io
+from brownout_node.ports import esp_memory
+esp_memory.separators = [io.BytesIO() for _ in range(3)]
+esp_memory._largest_free_block = lambda: {largest_bytes} if {start_ms} <= Link.now_ms < {end_ms} else 7168
+esp_memory._measure_heap = lambda: (0, 0)
+Port.memory = esp_memory
+board = boot(protocols=[], tick_ms=50)
+run(board, {end_ms + 2000})
+report(connected=board._mqtt.connected, separators=len(esp_memory.separators))
+"""
+    lines, results = run_board_script(run_micropython, "esp32", script)
+    restarts = [line for line in lines if "restarting" in line]
+    assert restarts == ["brownout: no room for a packet: restarting the radio"] * restart_count
+    assert results == {"connected": True, "separators": separator_count}
+
+
 @pytest.mark.parametrize(
     ("setup", "restarts"),
     [

@@ -23,7 +23,11 @@ from ..core import const
 
 # Each written TCP segment holds 1,536 bytes until it is acknowledged. After a lost packet, lwIP also keeps four later
 # ones, of 1,728 bytes each. Unless there is still room to receive one packet and to send one, neither is ever freed.
+# With Wi-Fi CSI a packet takes 2,496 bytes, and a board that has the heap for the worst case may lack that room.
 MAX_SEGMENTS = 4
+_CSI_PACKET_BYTES = const(2560)  # the smallest free block into which such a packet is sure to fit
+_SHORT_TICKS = const(6)  # after so many without room for a packet, the separators are given up
+_DEAF_TICKS = const(32)  # and after so many, the connection
 _FEWER_SEGMENTS = const(2)  # if the system has less than a piece beyond _MIN_SYSTEM_BYTES
 _MAX_PACKET_BYTES = const(2048)  # size of the largest packet; with less free memory, packets are dropped silently
 _PIECE_BYTES = const(6912)  # holds four packets, and exceeds the minimum stack size of a thread
@@ -40,6 +44,7 @@ _pins = []
 _pinned_heap_bytes = 0  # the size of the heap when all of it was last pinned
 _bookmark = None  # the block that was then the heap's last free one; what follows it is new
 _early_pins = None  # those of an attempt that may have missed a piece
+_received_count = _deaf_ticks = 0
 
 
 def free():
@@ -64,6 +69,20 @@ def is_short():
 def was_short():
     """Whether memory is short now or has been since boot. A collection can free a heap area just after a failure."""
     return is_short() or least() < _MAX_PACKET_BYTES
+
+
+def has_gone_deaf(received_count):
+    """Called at each tick. Makes room if no message comes and no packet fits. True once, if that has not helped."""
+    global _received_count, _deaf_ticks
+    is_deaf = received_count == _received_count and _largest_free_block() < _CSI_PACKET_BYTES
+    _received_count = received_count
+    _deaf_ticks = _deaf_ticks + 1 if is_deaf else 0
+
+    # The separators' memory, joined to what is left of each piece, has room for the lost packet when it is sent again.
+    # They are kept until now, because a growing heap takes two free pieces at once if nothing is between them.
+    while separators and _deaf_ticks == _SHORT_TICKS:
+        separators.pop().close()
+    return _deaf_ticks == _DEAF_TICKS
 
 
 def _measure_heap():
@@ -159,7 +178,7 @@ def prepare(document):
 
 
 def divide():
-    """Splits 7 KB pieces off the free memory. Returns the sockets that separate them: keep these, but never use them.
+    """Splits 7 KB pieces off the free memory. Returns the sockets that separate them, which must not be used.
 
     Each piece is the stack of a thread, with a socket allocated after it. All threads run until the last socket exists.
     Otherwise the allocator would put a socket into a piece that is already free, where it would separate nothing.
