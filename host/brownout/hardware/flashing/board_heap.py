@@ -6,7 +6,7 @@ Must not know what protocols need (heap_needs.py does), or talk to a board.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from ...errors import RigError
@@ -183,82 +183,118 @@ def require_enough_heap(
     has_machine_code: whether parts of its firmware are compiled to that, as on a Pico.
     """
     frozen_release, target_release = releases
-    frozen = bool(frozen_release) and frozen_release == target_release
-    tls_kib = TLS_KIB if mqtt_settings and mqtt_settings.get("tls") else 0
-    shares_system_memory = bool(heap.system_regions and mqtt_settings)
-    reserved_kib = heap.scale_to_word_size(CONNECTION_KIB + tls_kib)
-    files_kib = estimate_heap_kib(protocols, frozen=False, boards=board_count)
-    frozen_kib = estimate_heap_kib(protocols, frozen=True, boards=board_count)
-
-    def required_kib(frozen: bool, has_line_numbers: bool = False) -> int:
-        if frozen:
-            kib = frozen_kib
-        elif heap.uses_romfs:
-            kib = frozen_kib + round(ROMFS_HEAP_FRACTION * (files_kib - frozen_kib))
-        elif has_line_numbers:
-            kib = files_kib
-        else:
-            kib = files_kib - round(LINE_NUMBERS_FRACTION * max(0, files_kib - frozen_kib))
-        return heap.scale_to_word_size(kib + (0 if shares_system_memory else tls_kib))
-
-    def free_system_bytes(frozen: bool, has_line_numbers: bool = False, waived_kib: int = 0) -> int:
-        # The heap grows only for what the board holds under load, which is less than the estimate with its margin.
-        unused_kib = SPARE_KIB - LOAD_KIB + (0 if has_recorder else RECORDER_KIB)
-        held_kib = required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(unused_kib + waived_kib)
-        return heap.free_system_bytes(held_kib * 1024, is_divided=not tls_kib)
-
-    def has_enough_memory(
-        frozen: bool, has_line_numbers: bool = False, spare_kib: int = 0, waived_kib: int = 0
-    ) -> bool:
-        if required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(waived_kib) > heap.size_kib:
-            return False
-        demand_kib = reserved_kib + heap.scale_to_word_size(spare_kib)
-        return not shares_system_memory or free_system_bytes(frozen, has_line_numbers, waived_kib) >= demand_kib * 1024
-
-    def find_room_bytes(has_line_numbers: bool) -> int:
-        unused_kib = SPARE_KIB + IDLE_BELOW_NEED_KIB + (0 if has_recorder else RECORDER_KIB)
-        unused_kib -= MACHINE_CODE_KIB if has_machine_code and not frozen else 0
-        idle_bytes = (required_kib(frozen, has_line_numbers) - heap.scale_to_word_size(unused_kib)) * 1024
-        if not shares_system_memory:
-            return heap.size_bytes - idle_bytes
-        system_bytes = heap.scale_to_word_size(MIN_SYSTEM_KIB + BOOT_SYSTEM_KIB + tls_kib) * 1024
-        return heap.find_largest_heap_bytes(system_bytes, is_divided=not tls_kib) - idle_bytes
-
-    if has_enough_memory(frozen):
-        is_comfortable = has_enough_memory(frozen, has_line_numbers=True, spare_kib=COMFORTABLE_SPARE_KIB)
+    is_frozen = bool(frozen_release) and frozen_release == target_release
+    needs = _HeapNeeds(
+        heap,
+        files_kib=estimate_heap_kib(protocols, frozen=False, boards=board_count),
+        frozen_kib=estimate_heap_kib(protocols, frozen=True, boards=board_count),
+        is_frozen=is_frozen,
+        tls_kib=TLS_KIB if mqtt_settings and mqtt_settings.get("tls") else 0,
+        shares_system_memory=bool(heap.system_regions and mqtt_settings),
+        has_recorder=has_recorder,
+        has_machine_code=has_machine_code,
+    )
+    if needs.are_met():
+        is_comfortable = replace(needs, has_line_numbers=True).are_met(spare_kib=COMFORTABLE_SPARE_KIB)
         # Leaving the line numbers out saves nothing where the code runs from the flash.
-        has_line_numbers = frozen or heap.uses_romfs or is_comfortable
-        spare_bytes = (
-            free_system_bytes(frozen, has_line_numbers) - reserved_kib * 1024 if shares_system_memory else None
-        )
-        return HeapFit(has_line_numbers, spare_bytes, room_bytes=find_room_bytes(has_line_numbers))
-    if not frozen and has_enough_memory(frozen, waived_kib=tolerated_kib):
-        return HeapFit(heap.uses_romfs, None, may_run_out=True, room_bytes=find_room_bytes(heap.uses_romfs))
-    remedies = ["fewer protocols", "another board"]
-    if shares_system_memory:
-        remedies.insert(1, 'its cable instead of Wi-Fi (mesh = "serial")')
-    if tls_kib:
-        remedies.insert(0, "`tls = false` in its [[board]] (docs/concepts/security.md)")
-    if not frozen and has_enough_memory(True):
-        remedies.insert(
-            0,
-            f"an image with this firmware frozen in, which needs {required_kib(True)} KiB (docs/reference/images.md)",
-        )
-    release_note = (
-        f"; its image has firmware {frozen_release} frozen in, and this is {target_release}"
-        if frozen_release and not frozen
-        else ""
-    )
-    if required_kib(frozen) <= heap.size_kib:
-        capacity_text = (
-            f"would keep {free_system_bytes(frozen) // 1024} KiB for Wi-Fi and MQTT,"
-            f" which need {reserved_kib} and share memory with the heap"
-        )
-    else:
-        capacity_text = f"has a heap of {heap.size_kib} KiB"
-    source_text = "" if frozen else ", from ROMFS" if heap.uses_romfs else ", from files"
+        needs = replace(needs, has_line_numbers=is_frozen or heap.uses_romfs or is_comfortable)
+        spare_bytes = needs.free_system_bytes() - needs.reserved_kib * 1024 if needs.shares_system_memory else None
+        return HeapFit(needs.has_line_numbers, spare_bytes, room_bytes=needs.find_room_bytes())
+    if not is_frozen and needs.are_met(waived_kib=tolerated_kib):
+        return HeapFit(heap.uses_romfs, None, may_run_out=True, room_bytes=needs.find_room_bytes())
+
+    source_text = "" if is_frozen else ", from ROMFS" if heap.uses_romfs else ", from files"
+    if frozen_release and not is_frozen:
+        source_text += f"; its image has firmware {frozen_release} frozen in, and this is {target_release}"
+    required_kib = replace(needs, has_line_numbers=True).required_kib
+    remedies = needs.list_remedies()
     raise RigError(
-        f"board {board} {capacity_text},"
-        f" and {', '.join(protocols)} need {required_kib(frozen, has_line_numbers=True)} KiB on {board_count} boards"
-        f"{source_text}{release_note}; try {', '.join(remedies[:-1])} or {remedies[-1]}"
+        f"board {board} {needs.describe_capacity()}, and {', '.join(protocols)} need {required_kib} KiB"
+        f" on {board_count} boards{source_text}; try {', '.join(remedies[:-1])} or {remedies[-1]}"
     )
+
+
+@dataclass(frozen=True)
+class _HeapNeeds:
+    """What one build of the firmware needs on one board.
+
+    files_kib, frozen_kib: the heap that its protocols need on 32 bits, as files and frozen into the image.
+    shares_system_memory: whether it is an ESP32 on Wi-Fi, whose heap grows into the memory of its connection.
+    """
+
+    heap: BoardHeap
+    files_kib: int
+    frozen_kib: int
+    is_frozen: bool
+    tls_kib: int
+    shares_system_memory: bool
+    has_recorder: bool
+    has_machine_code: bool
+    has_line_numbers: bool = False
+
+    @property
+    def required_kib(self) -> int:
+        code_kib = self.files_kib - self.frozen_kib
+        if self.is_frozen:
+            kib = self.frozen_kib
+        elif self.heap.uses_romfs:
+            kib = self.frozen_kib + round(ROMFS_HEAP_FRACTION * code_kib)
+        elif self.has_line_numbers:
+            kib = self.files_kib
+        else:
+            kib = self.files_kib - round(LINE_NUMBERS_FRACTION * max(0, code_kib))
+        return self.heap.scale_to_word_size(kib + (0 if self.shares_system_memory else self.tls_kib))
+
+    @property
+    def reserved_kib(self) -> int:
+        """The system memory that the connection needs."""
+        return self.heap.scale_to_word_size(CONNECTION_KIB + self.tls_kib)
+
+    def _subtract_unused_kib(self, unused_kib: int) -> int:
+        """The required KiB without these, and without the recorder's if the board has none."""
+        unused_kib += 0 if self.has_recorder else RECORDER_KIB
+        return self.required_kib - self.heap.scale_to_word_size(unused_kib)
+
+    def free_system_bytes(self, waived_kib: int = 0) -> int:
+        # The heap grows only for what the board holds under load, which is less than the estimate with its margin.
+        held_kib = self._subtract_unused_kib(SPARE_KIB - LOAD_KIB + waived_kib)
+        return self.heap.free_system_bytes(held_kib * 1024, is_divided=not self.tls_kib)
+
+    def are_met(self, spare_kib: int = 0, waived_kib: int = 0) -> bool:
+        """spare_kib: further system memory that must stay free. waived_kib: the heap that the board may lack."""
+        if self.required_kib - self.heap.scale_to_word_size(waived_kib) > self.heap.size_kib:
+            return False
+        demand_kib = self.reserved_kib + self.heap.scale_to_word_size(spare_kib)
+        return not self.shares_system_memory or self.free_system_bytes(waived_kib) >= demand_kib * 1024
+
+    def find_room_bytes(self) -> int:
+        """The heap that is left for the stores and queues, beside the idle firmware."""
+        machine_code_kib = MACHINE_CODE_KIB if self.has_machine_code and not self.is_frozen else 0
+        idle_bytes = self._subtract_unused_kib(SPARE_KIB + IDLE_BELOW_NEED_KIB - machine_code_kib) * 1024
+        if not self.shares_system_memory:
+            return self.heap.size_bytes - idle_bytes
+        system_bytes = self.heap.scale_to_word_size(MIN_SYSTEM_KIB + BOOT_SYSTEM_KIB + self.tls_kib) * 1024
+        return self.heap.find_largest_heap_bytes(system_bytes, is_divided=not self.tls_kib) - idle_bytes
+
+    def describe_capacity(self) -> str:
+        if self.required_kib > self.heap.size_kib:
+            return f"has a heap of {self.heap.size_kib} KiB"
+        return (
+            f"would keep {self.free_system_bytes() // 1024} KiB for Wi-Fi and MQTT,"
+            f" which need {self.reserved_kib} and share memory with the heap"
+        )
+
+    def list_remedies(self) -> list[str]:
+        remedies = []
+        frozen_needs = replace(self, is_frozen=True)
+        if not self.is_frozen and frozen_needs.are_met():
+            remedies.append(
+                f"an image with this firmware frozen in, which needs {frozen_needs.required_kib} KiB"
+                " (docs/reference/images.md)"
+            )
+        if self.tls_kib:
+            remedies.append("`tls = false` in its [[board]] (docs/concepts/security.md)")
+        remedies.append("fewer protocols")
+        if self.shares_system_memory:
+            remedies.append('its cable instead of Wi-Fi (mesh = "serial")')
+        return [*remedies, "another board"]
