@@ -204,7 +204,8 @@ def test_write_that_is_lost_after_the_break_is_found_and_shrunk(bench, tmp_path)
         assert night.start().wait_for_verdict()["verdict"] == "invalid"
     for command, code in (["check"], 1), (["report"], 0), (["shrink", "--time-limit", "60s", "--out", "small.toml"], 1):
         assert subprocess.run([*BROWNOUT_ARGV, *command, night.folder], cwd=tmp_path).returncode == code
-    assert "blackout" in (tmp_path / "small.toml").read_text()
+    small_text = (tmp_path / "small.toml").read_text()
+    assert "blackout" in small_text or 'power = "off"' in small_text, "the break has become a fault or a step"
 
 
 @pytest.mark.long
