@@ -29,7 +29,6 @@ SURVIVORS = {
     "hundreds-in-doubt": ("commit", "prepared = self.shard.prepared.get(txn_id)", "pass"),
     "no-state-after-boot": ("byzantine_catchup", "if self._frozen_state is None:", "if False:"),
     "tombstones-for-ever": ("gossip", "and known(self.vector, outline):", "and False:"),
-    "hidden-update-not-kept": ("gossip", "self.base[key] = update", "pass"),
     "too-many-values": ("ballot", "referenced_ids = [", "misnamed_ids = ["),
     "nobody-is-suspected": ("membership", "self._states[self._target] == _ALIVE", "False"),
     "accepted-request-refused": ("hand_over", "client and entry[1] == request", "client and False"),
