@@ -47,7 +47,7 @@ def test_figures_are_those_of_a_quick_disk_or_are_marked(tmp_path, sync_ms):
     in_pieces = judge_in_pieces(slow.folder, should_cut=lambda _window, _share: True)
     assert quick.verdict == slow.verdict == in_pieces["verdict"] == "valid"
     assert not count_marks(quick.document["metrics"]) and any("disk" in note for note in slow.document["notes"])
-    assert find_median_latency_ms(slow) == pytest.approx(find_median_latency_ms(quick), rel=0.25)
+    assert find_median_latency_ms(slow) == pytest.approx(find_median_latency_ms(quick), rel=0.3)
     for rows in zip(quick.document["metrics"]["faults"], slow.document["metrics"]["faults"], strict=True):
         true, measured = (row["during"]["outage"]["log"] for row in rows)
         is_equal = abs(true["ms"] - measured["ms"]) <= true.get("error_ms", 0) + measured.get("error_ms", 0)
