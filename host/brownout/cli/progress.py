@@ -33,6 +33,7 @@ HEALING_NOTICE = b"\nbrownout: interrupted; healing the faults (a second Ctrl-C 
 CONCURRENCY_WINDOW_S = 2.0  # tasks that have reported within this time of each other run side by side
 MAX_TASKS_SHOWN = 4
 IDLE_TASK = "working"
+UNBREAKABLE_SPACE = "\N{NO-BREAK SPACE}"
 
 
 class TaskTimer:
@@ -207,13 +208,19 @@ class LiveProgress:
 
 
 def fit_line(text: str, width: int) -> str:
-    """Fits a line of columns to a terminal: first by narrowing the gaps, then by breaking it between words."""
+    """Fits a line of columns to a terminal: first by narrowing the gaps, then by breaking it between columns or words."""
     if len(text) <= width:
         return text
-    text = re.sub(" {3,}", "  ", text)
-    return textwrap.fill(
-        text, width, subsequent_indent=" " * min(10, width // 4), break_on_hyphens=False, break_long_words=False
+    # A short column stays in one piece, so that no figure is parted from its name or its unit.
+    columns = [
+        column.replace(" ", UNBREAKABLE_SPACE) if len(column) <= width // 2 else column
+        for column in re.split(" {2,}", text)
+    ]
+    indent = " " * min(10, width // 4)
+    fitted = textwrap.fill(
+        "  ".join(columns), width, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False
     )
+    return fitted.replace(UNBREAKABLE_SPACE, " ")
 
 
 @contextmanager

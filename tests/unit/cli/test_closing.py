@@ -130,6 +130,15 @@ def test_news_line_breaks_between_words() -> None:
         )
 
 
+@pytest.mark.parametrize("width", range(50, 100, 3))
+def test_news_line_keeps_each_figure_in_one_piece(width: int) -> None:
+    columns = ["00:00:07", "f02 cut b3 b4", "boot 2.34 ± 0.78 s", "catch-up 253 ± 63 ms", "left nobody behind"]
+    columns += ["spread ≤ 36 ms", "valid so far"]
+    lines = fit_line("   ".join(columns), width).split("\n")
+    assert len(lines) > 1 and max(map(len, lines)) <= width
+    assert [column for line in lines for column in line.strip().split("  ")] == columns
+
+
 def test_only_marks_that_occur_are_explained() -> None:
     assert explain_marks(["f01 cut   1.20 s   300 ms"]) == ""
     assert [part[0] for part in explain_marks(["f01 cut   > 1.20 s   300 ms?"]).split("; ")] == [">", "?"]
