@@ -162,6 +162,25 @@ def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
     if _is_within_error(figure[statistic], figure):
         bound, marks = _find_known_bound(figure[statistic], figure)
         return mark_figure(format_number(bound, 3), marks)
+    return _format_estimate(figure, statistic, digits)
+
+
+def format_figure_with_interval(figure: Figures, statistic: str) -> str:
+    """Like `format_figure`, with the interval of the runs if they have one: `170 [150, 210]`."""
+    text = format_figure(figure, statistic, 3)
+    if figure["low"] is None:
+        return text
+    # An upper bound is shown only if it holds for the whole interval, which then adds nothing to it.
+    if _is_within_error(figure[statistic], figure) and not figure.get("more_than"):
+        bound, _ = _find_known_bound(figure[statistic], figure)
+        if figure["high"] is not None and figure["high"] <= bound:
+            return text
+        text = _format_estimate(figure, statistic, 3)
+    high = "∞" if figure["high"] is None else format_number(figure["high"], 3)
+    return f"{text} [{format_number(figure['low'], 3)}, {high}]"
+
+
+def _format_estimate(figure: Figures, statistic: str, digits: int) -> str:
     text, error = format_number(figure[statistic], digits), pick_shown_error(figure, statistic)
     return mark_figure(text + (f" ± {min(error, math.floor(figure[statistic]))}" if error else ""), figure)
 

@@ -16,7 +16,7 @@ from ...checkers.analysis.run_summary import metric_label
 from ...checkers.asked_for import describe_demand_counts
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...util.plurals import format_count
-from .convergence import NO_VALUE, Table, format_figure, format_number, name_figure
+from .convergence import NO_VALUE, Table, format_figure_with_interval, format_number, name_figure
 
 MAX_COLUMN_VALUES = 4  # a key with more values goes into the rows of a table
 KEY_LABELS = {"timing.gossip_fanout": "fan-out"}
@@ -242,10 +242,7 @@ def _format_cell(cell: Cell, name: str, seed_count: int, statistic: str, verdict
     text, figure = NO_VALUE, cell.get(STATISTIC_TABLES[statistic], {}).get(name)
     remarks = list(verdict_remarks)
     if figure:
-        text = format_figure(figure, statistic, 3)
-        if figure["low"] is not None:
-            high = "∞" if figure["high"] is None else format_number(figure["high"], 3)
-            text += f" [{format_number(figure['low'], 3)}, {high}]"
+        text = format_figure_with_interval(figure, statistic)
         if one_count := cell.get("ones", {}).get(name):
             remarks.insert(0, f"1 in {one_count} of {figure['count']} runs")
         remarks += [f"from {figure['count']} of the runs"] if figure["count"] < seed_count else []

@@ -21,7 +21,13 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.workload import WorkloadPlan
 from brownout.execution.load.onset_pace import Edge, OnsetPace
 from brownout.history.types import CHANGES, FaultStage
-from brownout.output.report.convergence import describe_headline_figures, fault_table, format_figure, format_time
+from brownout.output.report.convergence import (
+    describe_headline_figures,
+    fault_table,
+    format_figure,
+    format_figure_with_interval,
+    format_time,
+)
 from known_stalls import MANNERS, SOAK_LOAD, START_S, Draw, Stall, format_fault, simulate_draw
 from register_nodes import write_node_campaign
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
@@ -185,6 +191,22 @@ def test_printed_time_holds_what_is_known_and_has_no_larger_error():
             if text.startswith("≤"):
                 assert 1 - 1e-9 <= numbers[0] / (time["ms"] + time["error_ms"]) <= 1.5, (time, text)
             assert numbers[-1] <= numbers[0], (time, text)
+
+
+def test_bound_of_several_runs_is_never_below_their_interval():
+    random = Random(1)
+    bound_count = 0
+    for _ in range(2000):
+        low, middle, high = sorted(10 ** random.uniform(0, 3) for _ in range(3))
+        figure = {"median": middle, "low": low, "high": high, "error_ms": 10 ** random.uniform(0, 3)}
+        text = format_figure_with_interval(figure, "median")
+        numbers = [float(word) for word in re.findall(r"[\d.]+", text)]
+        if text.startswith("≤"):
+            bound_count += 1
+            assert len(numbers) == 1 and numbers[0] >= high, (figure, text)
+        else:
+            assert [numbers[0], *numbers[-2:]] == pytest.approx([middle, low, high], rel=0.01), (figure, text)
+    assert 200 < bound_count < 1800
 
 
 @pytest.mark.parametrize(("kind", "is_anybody_behind"), [("duplicate", False), ("isolate", True)])
