@@ -208,7 +208,7 @@ class LiveProgress:
 
 
 def fit_line(text: str, width: int) -> str:
-    """Fits a line of columns to a terminal: first by narrowing the gaps, then by breaking it between columns or words."""
+    """Fits a line of columns to a terminal: it narrows the gaps, and then breaks it between columns or words."""
     if len(text) <= width:
         return text
     # A short column stays in one piece, so that no figure is parted from its name or its unit.
