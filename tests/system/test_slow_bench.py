@@ -48,7 +48,10 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
         assert "the campaign stood still for" in faults["detail"]
         off_ns = sorted(entry["at_ns"] for entry in truth.power_changes if not entry["has_power"])
         apart_ms = faults["metrics"]["cuts_apart_ms"]["f01"]
-        assert apart_ms == pytest.approx((off_ns[2] - off_ns[0]) / 1e6, abs=faults["metrics"]["dated_within_ms"])
+        # Each board's cut is known only to within its own interval, which a busy machine widens.
+        cuts = [change for change in truth.figures.run.outages[0].changes if change.is_taken]
+        widest_ms = max(cut.latest_ns - cut.earliest_ns for cut in cuts) / 1e6
+        assert apart_ms == pytest.approx((off_ns[2] - off_ns[0]) / 1e6, abs=widest_ms)
         assert f"boards lost power over {apart_ms / 1000:.2f} s in f01" in faults["detail"]
 
         # A run that ended in order leaves nothing on the gateway that would switch boards on later.
