@@ -32,6 +32,7 @@ PROMPT_TIMEOUT_S = 30.0  # includes making the file system, and the time for som
 PORT_TIMEOUT_S = 10.0  # a chip's own USB port disappears while the chip restarts
 RECOVERY_S = 3.0  # a board that has failed to start several times may still succeed, as its supply settles
 WRITE_TIMEOUT_S = 1.0  # a chip that does not read its own USB port would block a write for ever
+OPEN_ERRORS: tuple[type[Exception], ...] = (RigError, *PORT_ERRORS)
 
 ASK_FOR_BANNER, INTERRUPT, SOFT_RESET = b"\x02", b"\x03", b"\x04"
 ROM_IS_DONE = b"entry 0x"  # an ESP32's ROM hands over to the image
@@ -95,7 +96,7 @@ class BoardConsole:
                 port = open_port(path, CONSOLE_BAUD_RATE)
                 port.write_timeout = WRITE_TIMEOUT_S
                 return port
-        except (RigError, *PORT_ERRORS) as error:
+        except OPEN_ERRORS as error:
             self._refusal = str(error) if Path(path).exists() else ""
         return None
 
