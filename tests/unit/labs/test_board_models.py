@@ -62,7 +62,7 @@ class PromptBoard:
         self._modules = {
             "sys": SimpleNamespace(
                 platform=load_board_model(model).platform,
-                implementation=SimpleNamespace(_machine=machine),
+                implementation=SimpleNamespace(_machine=machine, version=(1, 27, 0, "")),
                 version="3.4.0; MicroPython v1.27.0 on 2025-12-09",
                 maxsize=2**31 - 1,
             ),
