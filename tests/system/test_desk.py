@@ -165,7 +165,7 @@ def test_give_back_restores_owner_files(ports_dir: Path, tmp_path: Path) -> None
         prompt.exec("with open('main.py', 'w') as file: file.write('print(21.5)')")
     flash_result = run_brownout(tmp_path, "flash", "--rig", "rig.toml")
     assert "b1: its own main.py is kept there as main.py.before" in flash_result.stderr
-    assert "b1           main.py restored" in run_brownout(tmp_path, "flash", "--rig", "rig.toml", "--give-back").stdout
+    assert "b1  main.py restored" in run_brownout(tmp_path, "flash", "--rig", "rig.toml", "--give-back").stdout
     with BoardPrompt("b1", str(ports_dir / "b1")) as prompt:
         assert prompt.exec("import os; print(os.listdir(), open('main.py').read())") == b"['main.py'] print(21.5)\n"
         prompt.exec("os.remove('main.py')")
