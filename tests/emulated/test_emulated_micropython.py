@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import struct
 from pathlib import Path
 
 import pytest
@@ -40,7 +41,10 @@ def test_micropython_boots_and_executes_code() -> None:
         prompt.execute("import machine; print(machine.unique_id())")
         == b"b'\\x01\\x02\\x03\\x04\\x05\\x06\\x07\\x08'\r\n"
     )
-    assert prompt.execute("print(10 / 4, 2 ** 0.5, int(-7.9), 1e-7, 355 // -113)") == b"2.5 1.4142135 -7 1e-07 -4\r\n"
+    assert prompt.execute("print(10 / 4, int(-7.9), 1e-7, 355 // -113)") == b"2.5 -7 1e-07 -4\r\n"
+    # Releases of MicroPython print an inexact float with different numbers of digits, so its bits are compared.
+    code = "import struct; print(struct.pack('<f', 2 ** 0.5).hex())"
+    assert prompt.execute(code).strip() == struct.pack("<f", 2**0.5).hex().encode()
     code = "import hashlib; print(hashlib.sha256(b'abc' * 1000).digest().hex())"
     assert prompt.execute(code).strip() == hashlib.sha256(b"abc" * 1000).hexdigest().encode()
     with pytest.raises(PromptError, match="ZeroDivisionError"):
