@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -402,6 +403,31 @@ def test_boot_rom_uses_little_heap(lab: LabUnderTest) -> None:
     used_bytes = int(lab.run_mpremote("counter", "exec", "import gc; gc.collect(); print(gc.mem_alloc())"))
     # 1,000 of it for faults of clocks and memory; an empty interpreter takes 2,000,
     assert used_bytes < 12_000  # a mounted LittleFS 2,600, what mpremote sent 300
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_end_of_pressure_frees_the_heap_despite_a_stale_pointer(
+    lab: LabUnderTest, prompt: HostSerialPort, seed: int
+) -> None:
+    """MicroPython's collector keeps an object alive if any word, even a leftover one, holds its address."""
+
+    def measure_free_kib() -> int:
+        # The ROM acts on a request when the board reads its clock.
+        return int(run_at_prompt(prompt, "_ = brownout_rom.ticks_ms(); _ = gc.collect(); gc.mem_free() // 1024"))
+
+    draw = random.Random(seed)
+    run_at_prompt(prompt, "import gc")
+    free_before_kib = measure_free_kib()
+    lab.labctl_json("memory", "press", str(draw.randint(20, 60)), "flash")
+    assert measure_free_kib() < free_before_kib - 100
+
+    # A variable that points into the ROM's chain of blocks stands in for such a word. The ROM's names are shortened,
+    # so the chain is found by its place in a list.
+    link = "[one[2] for one in brownout_rom.__dict__.values() if type(one) is list and type(one[2]) is not int][0]"
+    link += "[1]" * draw.randint(0, 40)
+    assert run_at_prompt(prompt, f"stale = {link}; len(stale[0])") == "1024"
+    lab.labctl_json("memory", "release", "flash")
+    assert measure_free_kib() > free_before_kib - 10
 
 
 # Cable.

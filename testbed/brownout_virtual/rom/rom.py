@@ -249,12 +249,15 @@ def press(file):
     if _control_buffer[25] != _heap_pressure[0]:
         _heap_pressure[0] = _control_buffer[25]
         _heap_pressure[1] = _control_buffer[24]
-        _heap_pressure[2] = None
+        # The collector takes any leftover word for a pointer. One that points into the chain of blocks would keep
+        # all the rest of it alive, so each link is taken apart.
+        while _heap_pressure[2]:
+            _heap_pressure[2] = _heap_pressure[2].pop()
         _heap_pressure[3] = 0
         gc.collect()
     try:
         while _heap_pressure[1] and gc.mem_free() > _heap_pressure[1] * 1024:
-            _heap_pressure[2] = (bytearray(1024), _heap_pressure[2])
+            _heap_pressure[2] = [bytearray(1024), _heap_pressure[2]]
             _heap_pressure[3] += 1
     except MemoryError:
         return  # the rest is in smaller blocks
