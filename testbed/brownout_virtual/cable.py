@@ -144,9 +144,13 @@ class Cable:
             self.plug()
 
     def _update_port_symlink(self) -> None:
+        target = Path(os.ttyname(self._port_slave)) if self.plugged and self._is_powered else None
+        # A link that is right already must stay, or a host that opens the port during a restart may find none.
+        if self.link.is_symlink() and self.link.readlink() == target:
+            return
         self.link.unlink(missing_ok=True)
-        if self.plugged and self._is_powered:
-            self.link.symlink_to(os.ttyname(self._port_slave))
+        if target is not None:
+            self.link.symlink_to(target)
 
     # The board's side.
 

@@ -217,6 +217,15 @@ def test_each_power_cycle_is_counted(lab: LabUnderTest) -> None:
     assert lab.power_state("counter")["starts"] == start_count + 5
 
 
+def test_port_is_never_missing_while_the_board_restarts(lab: LabUnderTest, prompt: HostSerialPort) -> None:
+    """A link that was removed and made again, however quickly, would have a later date."""
+    link = lab.directory / "serial" / "flash"
+    made_ns, start_count = link.lstat().st_mtime_ns, lab.power_state("flash")["starts"]
+    prompt.write(b"brownout_rom.reset()\r")
+    wait_until(lambda: lab.power_state("flash")["starts"] > start_count, "the board restarts")
+    assert link.lstat().st_mtime_ns == made_ns
+
+
 def test_reset_needs_power(lab: LabUnderTest) -> None:
     lab.labctl_json("power", "off", "boots")
     initial_state = lab.power_state("counter")
