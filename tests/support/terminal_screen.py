@@ -78,17 +78,21 @@ def closing_lines(lines: list[str]) -> list[str]:
     return text[news.end() if news else 0 :].split("\n")
 
 
-def run_known_bug(name: str, folder: Path) -> list[str]:
-    """Runs the seed that finds the bug on a terminal, and returns the lines. The run is saved in `folder`/runs."""
+def run_known_bug(name: str, folder: Path, chosen_seed: int | None = None) -> list[str]:
+    """Runs a seed that finds the bug on a terminal, and returns the lines. The run is saved in `folder`/runs.
+
+    Without `chosen_seed`, the seed comes from the page of known bugs, which `make mutants` rewrites.
+    """
     mutant = mutants.read_mutant(name)
     copy_firmware_with_bug(folder / "bug", name)
     own_campaign = mutants.CAMPAIGNS_FOLDER / f"{mutant.campaign}.toml"
     if own_campaign.exists():
         (folder / own_campaign.name).write_text(own_campaign.read_text())
     campaign = own_campaign.name if own_campaign.exists() else mutant.campaign
-    seed = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text())[name].split("|")[-2].strip()
+    page_seed = mutants.parse_table_rows(mutants.MUTANTS_PAGE.read_text())[name].split("|")[-2].strip()
+    seed = page_seed if chosen_seed is None else str(chosen_seed)
     exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
-    if exit_code != 1:  # the page of known bugs is older than the search
+    if exit_code != 1:  # the seed is older than the search
         seed = str(mutants.hunt_until_confirmed(mutant, 10_000, 240).seeds)
         exit_code, lines = run_on_terminal("explore", campaign, "--seed", seed, "--firmware", "bug", folder=folder)
     assert exit_code == 1, lines

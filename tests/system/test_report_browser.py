@@ -271,25 +271,19 @@ MISPLACED_LABELS = """(() => {
 @pytest.mark.system
 @pytest.mark.needs("chromium")
 @pytest.mark.parametrize(
-    ("bug", "labels"),
+    ("bug", "seed", "labels"),
     [
-        ("lock-not-persisted", ("precommitted A", "cut: b2", "booted with no lock")),
-        ("quorum-of-the-living", ("split: b1 b5 / b2 b3 b4", "decided A at height")),
-        ("stale-read", ("clients", "put k0", "get k0", "no value")),
-        (
-            "idle-voter-never-polls",
-            (
-                "at the limit, b2 lags",
-                "behind b3",
-            ),
-        ),
+        ("lock-not-persisted", 7, ("precommitted A", "cut: b2", "booted with no lock")),
+        ("quorum-of-the-living", 13, ("split: b1 b5 / b2 b3 b4", "decided A at height")),
+        ("stale-read", 8, ("clients", "put k0", "get k0", "no value")),
+        ("idle-voter-never-polls", 29, ("at the limit, b2 lags", "behind b3")),
     ],
 )
 def test_picture_of_the_bug_opens_the_report(
-    browser: Browser, tmp_path: Path, bug: str, labels: tuple[str, ...]
+    browser: Browser, tmp_path: Path, bug: str, seed: int, labels: tuple[str, ...]
 ) -> None:
-    """This is the picture of the check's evidence, as a run on boards has it."""
-    run_known_bug(bug, tmp_path)
+    """This is the picture of the check's evidence, as a run on boards has it. The labels depend on the seed."""
+    run_known_bug(bug, tmp_path, seed)
     folder = max((tmp_path / "runs").iterdir())
     (folder / "causes.json").unlink(missing_ok=True)
     run_with_firmware(None, "report", str(folder), folder=tmp_path)
