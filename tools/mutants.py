@@ -175,7 +175,7 @@ def shrink_and_measure(
 ) -> tuple[int, ...]:
     """Returns (boards, faults, operations) of the smallest campaign, or () if the violation depends on chance."""
     from brownout.errors import UsageError
-    from brownout.search import shrink
+    from brownout.search.shrink import shrink
     from brownout.shrinking.explicit import FailedRun
 
     run = FailedRun(plan.to_document(), noise, simulated.history, tuple(shrink.violated_checks(simulated)))

@@ -696,8 +696,8 @@ def replace_marked_table(page: str, name: str, new_table: str) -> str:
 
 
 def metrics_page() -> str:
-    from brownout.checkers.analysis.kind_metrics import KIND_METRICS
-    from brownout.checkers.analysis.run_summary import METRIC_LABELS, METRICS_WITH_MEAN, metric_label
+    from brownout.measuring.comparing.run_summary import METRIC_LABELS, METRICS_WITH_MEAN, metric_label
+    from brownout.measuring.metrics.kind_metrics import KIND_METRICS
 
     rows = [(inline_code(name), metric_label(name)) for name in METRIC_LABELS]
     operation_meaning = (
@@ -706,7 +706,7 @@ def metrics_page() -> str:
     )
     rows.append((inline_code("operation_NAME_ms"), operation_meaning))
     return (
-        f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/checkers/analysis/run_summary.py`.\n\n"
+        f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/measuring/comparing/run_summary.py`.\n\n"
         "These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`.\n"
         "[Convergence figures](../concepts/convergence.md) defines the main ones. A run has many\n"
         "updates, faults and operations, so it gives many samples of each duration. A metric in ms is the\n"

@@ -13,7 +13,7 @@ from typing import Any
 import cbor2
 import pytest
 from brownout.checkers import telemetry
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.hardware.transport.telemetry import Telemetry
 from brownout.history.types import History
 from brownout_node.core import codec, schema

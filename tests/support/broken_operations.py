@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import cache, partial
 from typing import NamedTuple
 
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.labs.simulated.runs import Simulated
 from brownout.labs.simulated.transcript import BoardFactories
 from brownout.protocols.registry import DEFAULT_PROTOCOLS, OPERATION_IDS, PROTOCOLS, custom_protocols

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from brownout.checkers import check_history
 from brownout.config.campaign.shared_state import StateSign
 from brownout.history.types import FaultRecord, FaultStage
+from brownout.verdicts import check_history
 from outage_script import OutageScript
 
 COLOUR = StateSign(line=r"^colour (?P<value>\S+)(?: in (?P<key>\S+))?")

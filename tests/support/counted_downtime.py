@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from math import inf
 
-from brownout.checkers.analysis.figures import measure_run
+from brownout.measuring.metrics.figures import measure_run
 
 WRITES = ("put", "cas", "add")
 

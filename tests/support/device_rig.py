@@ -20,13 +20,13 @@ from brownout.history.types import Crash
 from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import VirtualTimeTestbed
-from brownout.subjects.own_firmware.lab.field_outages import FaultTargets
 from brownout.subjects.own_firmware.lab.health import HealthCheckMixin
 from brownout.subjects.own_firmware.lab.observer import BoardObserver
 from brownout.subjects.own_firmware.lab.session import OutageSession
 from brownout.subjects.own_firmware.lab.switches import ObservedBroker, ObservedLink, ObservedPower
 from brownout.subjects.own_firmware.lab.trials import split_into_trials
-from brownout.subjects.own_firmware.lab.wizard import build_campaign
+from brownout.subjects.own_firmware.wizard.field_outages import FaultTargets
+from brownout.subjects.own_firmware.wizard.wizard import build_campaign
 from device_model import BUGS, DEFAULT_VALUES, STORAGE_BUGS, ConsoleModel, DeviceModel, FirmwareModel
 from device_session import ANSWERS, LISTENING_BUGS, SESSION_BUGS
 

@@ -5,11 +5,11 @@ from random import Random
 from typing import NamedTuple
 
 from brownout import load_campaign, plan, simulate
-from brownout.checkers.analysis.costs import FIGURES, measure_costs
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.config.campaign.fit import with_duration
 from brownout.labs.simulated.board import SimBoard
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.measuring.degradation.costs import FIGURES, measure_costs
 from brownout_node.core import codec, schema
 from sim_runner import SIM_RIG
 

@@ -3,8 +3,8 @@
 import math
 from random import Random
 
-from brownout.checkers.analysis.distribution import Duration
-from brownout.checkers.analysis.fault_summary import FIGURES, name_key
+from brownout.checkers.analysis.stats.distribution import Duration
+from brownout.measuring.metrics.fault_summary import FIGURES, name_key
 
 NIGHT_S = 8 * 3600
 USUAL_MS = {"booting_ms": 900, "connecting_ms": 1500, "exchanging_ms": 300, "log downtime": 400}

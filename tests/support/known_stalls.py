@@ -16,7 +16,7 @@ from statistics import median
 from typing import NamedTuple
 
 import simulated_mishaps as unlucky
-from brownout import checkers
+from brownout import verdicts
 from brownout.execution.session import RunSession
 from brownout.hardware.transport.host_lag import HostLagMonitor
 from brownout.history.path_delays import PathDelay
@@ -203,7 +203,7 @@ def find_true_downtime_ms(draw):
 def measure_downtime(seed):
     """Returns the draw, the stated downtime, and whether the truth lies within its error."""
     draw = draw_downtime(seed)
-    (row,) = checkers.check_history(simulate_draw(draw, seed))["metrics"]["faults"]
+    (row,) = verdicts.check_history(simulate_draw(draw, seed))["metrics"]["faults"]
     stated = row["during"]["outage"]["log"] or {"ms": 0.0}
     is_right = abs(stated["ms"] - find_true_downtime_ms(draw)) <= stated.get("error_ms", 0) + STEP_S * 1e3
     return draw, stated, is_right
@@ -235,7 +235,7 @@ def draw_onset(seed):
 def measure_onset(seed):
     """Returns the draw, the stated onset downtime, and whether the truth lies within its error."""
     draw = draw_onset(seed)
-    (row,) = checkers.check_history(simulate_draw(draw, seed))["metrics"]["faults"]
+    (row,) = verdicts.check_history(simulate_draw(draw, seed))["metrics"]["faults"]
     stated, (stall,) = row["onset_downtime"], draw.stalls
     # A board that has queued requests looks at them again only after a step.
     true_ms = stall.for_s * 1e3, (stall.for_s + STEP_S * (stall.manner == "queue")) * 1e3
@@ -295,7 +295,7 @@ def is_beyond_limit(draw):
 def judge_deadline(seed):
     """Returns the draw, and the contents of verdict.json."""
     draw = draw_deadline(seed)
-    return draw, checkers.check_history(simulate_draw(draw, seed))
+    return draw, verdicts.check_history(simulate_draw(draw, seed))
 
 
 def print_downtimes(count):

@@ -7,13 +7,13 @@ from pathlib import Path
 from random import Random
 
 from brownout import load_campaign
-from brownout.checkers.streaming.lookout import Lookout
 from brownout.config.campaign.planner import plan
 from brownout.config.faults.kinds import BYZANTINE_KINDS, CABLE_KINDS, SITE_KINDS
 from brownout.execution.session import RunSession
 from brownout.history.folder import RunFolder, read_gaps, read_manifest_and_plan
 from brownout.history.reader import RecordReader
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.verdicts.streaming.lookout import Lookout
 from generated_faults import SIM_KINDS, draw_fault, protocols_for
 from sim_runner import SIM_RIG, parse_campaign_text
 

@@ -3,9 +3,9 @@
 import json
 from collections import Counter
 
-from brownout.checkers.analysis.figures import measure_run
 from brownout.history.folder import load_history
 from brownout.history.types import observed_changes
+from brownout.measuring.metrics.figures import measure_run
 
 IN_FLIGHT_NS = 150_000_000  # what a message that has passed the rule may still take to reach its board
 MIN_SILENCE_NS = 300_000_000  # the mock logs no shorter ones

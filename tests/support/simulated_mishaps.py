@@ -13,7 +13,7 @@ from random import Random
 from typing import NamedTuple
 
 import greenlet
-from brownout import checkers
+from brownout import checkers, verdicts
 from brownout.config.campaign.planner import plan
 from brownout.errors import RigError
 from brownout.execution.session import RunSession
@@ -204,7 +204,7 @@ def add_standstills(history, *spans_s):
 
 def judge_mishaps(campaign_text, *mishaps, seed=1):
     """Returns the contents of verdict.json."""
-    return checkers.check_history(simulate_mishaps(make_plan(campaign_text, seed), *mishaps))
+    return verdicts.check_history(simulate_mishaps(make_plan(campaign_text, seed), *mishaps))
 
 
 def generate_night_text(seed):

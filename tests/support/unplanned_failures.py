@@ -11,7 +11,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from brownout.checkers import check_history
 from brownout.config.campaign.fit import fit_campaign_to_rig
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import Rig
@@ -19,6 +18,7 @@ from brownout.execution.session import RunSession
 from brownout.labs.kinds import open_testbed
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.verdicts import check_history
 from patched_firmware import copy_and_patch_firmware
 from sim_runner import parse_campaign_text
 

@@ -8,8 +8,8 @@ from collections import defaultdict
 from statistics import median
 from typing import NamedTuple
 
-from brownout.checkers.analysis.figures import measure_run
 from brownout.history.folder import load_history
+from brownout.measuring.metrics.figures import measure_run
 from true_figures import Truth
 
 SURELY_STORED_NS = 1_000_000_000

@@ -10,7 +10,6 @@ import pytest
 from bench_failures import active_link_faults, inject_bench_failure, nftables_elements
 from broken_equipment import break_operation
 from brownout import load_campaign, load_rig, plan
-from brownout.checkers import check_history
 from brownout.contracts import quiet
 from brownout.errors import RigError
 from brownout.hardware.gateway.connection import open_gateway
@@ -18,6 +17,7 @@ from brownout.labs.run_part import RunPart, RunSetup
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.on_gateway.links.rule import LinkRule
 from brownout.subjects.servers.session import ServerSession
+from brownout.verdicts import check_history
 from campaign_process import CampaignProcess
 from mqtt_helpers import wait_until
 from namespace_bench import NamespaceBench

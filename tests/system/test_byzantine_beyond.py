@@ -13,8 +13,8 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.rig.file import load_rig
 from brownout.labs.simulated.runs import simulate
 from brownout.search.explore import explore_seeds
-from brownout.search.failure_oracle import rig_for_attempt
-from brownout.search.shrink import shrink_run, violated_checks
+from brownout.search.shrink.failure_oracle import rig_for_attempt
+from brownout.search.shrink.shrink import shrink_run, violated_checks
 from brownout.search.swarm import draw_swarm_run
 from brownout.shrinking.explicit import read_failed_run
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from brownout.checkers.analysis.run_database import RunDatabase
 from brownout.cli.benchmarks.clocks import BOOT_STARTS_QUERY, compare_readings_with_estimates, run_with_clock_readings
+from brownout.measuring.metrics.run_database import RunDatabase
 
 CAMPAIGN = """
 [campaign]

@@ -12,7 +12,7 @@ from random import Random
 
 import malformed_telemetry
 import pytest
-from brownout import checkers
+from brownout import verdicts
 from brownout.hardware.transport.cables import SerialHub
 from brownout.hardware.transport.events import EventError, decode_events
 from brownout.hardware.transport.telemetry import Telemetry
@@ -60,7 +60,7 @@ class TelemetrySink:
         assert [event.sequence for event in history.events if event.boot == VALID_BOOT_ID] == list(
             range(1, valid_count + 1)
         )
-        checks = {check["name"]: check for check in checkers.check_run_folder(self.folder.path)["checks"]}
+        checks = {check["name"]: check for check in verdicts.check_run_folder(self.folder.path)["checks"]}
         assert checks["telemetry"]["metrics"]["malformed"] == self.telemetry.malformed_count > 0
 
 

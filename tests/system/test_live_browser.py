@@ -20,10 +20,10 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from brownout.checkers import check_run_folder
 from brownout.labs.simulated.runs import Simulated
 from brownout.output.live.serve import RELOAD_GRACE_S
 from brownout.output.report import write_report
+from brownout.verdicts import check_run_folder
 from browser import Browser
 from cli_runner import BROWNOUT_ARGV
 from eventful_runs import build_eventful_history, write_run_folder

@@ -10,7 +10,7 @@ from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.under_test import UnderTest
 from brownout.config.rig.file import load_rig
 from brownout.config.rig.health_checks import RUNNING_SIGN
-from brownout.subjects.own_firmware.lab.surveyor import survey_project
+from brownout.subjects.own_firmware.wizard.surveyor import survey_project
 from cli_runner import run_brownout_json, run_in_process
 from program_boards import run_program
 
@@ -458,6 +458,6 @@ def test_endless_printing_is_named(tmp_path, monkeypatch):
 
 
 def test_spent_budget_ends_the_command(tmp_path, monkeypatch):
-    monkeypatch.setattr("brownout.subjects.own_firmware.lab.project_trial.BUDGET_S", 0.0)
+    monkeypatch.setattr("brownout.subjects.own_firmware.wizard.project_trial.BUDGET_S", 0.0)
     result = accept_defaults(tmp_path, monkeypatch, "while True: pass")
     assert (result.returncode, "--listen, which has no such limit" in result.stderr) == (4, True)

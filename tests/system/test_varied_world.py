@@ -11,8 +11,8 @@ from brownout.config.faults.outage_kinds import PROJECT_KINDS, group_into_outage
 from brownout.errors import RigError
 from brownout.search.outage_variations import draw_outage_campaign
 from brownout.subjects.own_firmware.checks.explanations import RETURN_REMEDY
-from brownout.subjects.own_firmware.lab.wizard import format_campaign_file
 from brownout.subjects.own_firmware.lab.world import ProjectWorld
+from brownout.subjects.own_firmware.wizard.wizard import format_campaign_file
 from cli_runner import run_brownout_json, run_in_process
 
 pytestmark = pytest.mark.rest

@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 from brownout import run_study
-from brownout.checkers.analysis.confidence import mean_interval
-from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.run_summary import summarise_mean
+from brownout.checkers.analysis.stats.confidence import mean_interval
+from brownout.checkers.analysis.stats.distribution import Figure
+from brownout.measuring.comparing.run_summary import summarise_mean
 from brownout.util import resources
 
 PAPERS = Path(__file__).with_name("papers")

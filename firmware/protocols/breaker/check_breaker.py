@@ -5,9 +5,9 @@ It must not expect a board to open its breaker if the board may not have noticed
 
 from itertools import pairwise
 
-from brownout.checkers.analysis.boots import Boot, Outage
-from brownout.checkers.analysis.link_faults import CUT
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.boots import Boot, Outage
+from brownout.checkers.analysis.timeline.link_faults import CUT
 from brownout.checkers.evidence import Findings
 from brownout.checkers.membership import detection_bound_ns
 from brownout.config.faults.kinds import POWERS_OFF, kinds_where

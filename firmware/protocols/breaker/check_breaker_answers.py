@@ -5,8 +5,8 @@ log is rebuilt from the heights that some boot reported completely. Whether the 
 checked here.
 """
 
-from brownout.checkers.analysis.applied_log import rebuild_log
-from brownout.checkers.analysis.run import STATUS_NAMES, Run
+from brownout.checkers.analysis.run.applied_log import rebuild_log
+from brownout.checkers.analysis.run.run import STATUS_NAMES, Run
 from brownout.checkers.evidence import Findings
 from brownout.history.finding_kinds import FindingKind
 from brownout.history.types import BoardEvent, Operation, Outcome

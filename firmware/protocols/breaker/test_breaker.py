@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols import check_breaker as checker
 from brownout.history.types import Outcome, Verdict
 from brownout_node.core import breaker, schema

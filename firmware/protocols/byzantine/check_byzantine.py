@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Any
 
 from brownout.checkers.agreement import compare_applied_commands, group_applied_by_height
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.evidence import Findings, check_field_agreement, step
 from brownout.config.faults.kinds import BYZANTINE_KINDS
 from brownout.history.types import BoardEvent, Check, FaultStage

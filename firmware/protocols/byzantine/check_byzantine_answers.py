@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from brownout.checkers.agreement import AppliedByHeight
-from brownout.checkers.analysis.run import STATUS_NAMES, Run
+from brownout.checkers.analysis.run.run import STATUS_NAMES, Run
 from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Operation, Outcome
 from brownout.protocols.registry import OPERATIONS

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
-from brownout.checkers.analysis.boots import Boot
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.boots import Boot
 from brownout.checkers.evidence import Findings
 from brownout.checkers.vote_index import VoteIndex, VoteSlot
 from brownout.history.finding_kinds import FindingKind

@@ -1,7 +1,7 @@
 """The check of byzantine agreement passes a run with a malicious board, and fails each breach among honest ones."""
 
 import pytest
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols import check_byzantine as byzantine
 from brownout.history.types import Check, Operation, Verdict
 from history_builder import HistoryBuilder, assert_invalid, assert_valid, assert_verdict, event_matcher

@@ -2,7 +2,7 @@
 
 import pytest
 from altered_histories import find_matching_history, first_event, with_altered_event
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.evidence import Findings
 from brownout.checkers.of_protocols import check_byzantine_steps
 from brownout.history.types import Check, History, Verdict

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
 
-from brownout.checkers.analysis.interval_index import RunningMaximum
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.stats.interval_index import RunningMaximum
 from brownout.checkers.evidence import Findings, operation, step
 from brownout.consistency.protocols.commit import parse_transfer
 from brownout.history.finding_kinds import FindingKind

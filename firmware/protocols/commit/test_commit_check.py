@@ -2,7 +2,7 @@
 
 import pytest
 from brownout.checkers import validity
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols import check_commit as commit
 from brownout.history.types import Check, Operation, Outcome, Verdict
 from brownout_node.core import schema

@@ -7,8 +7,8 @@ of them. It must not require a hand-over to succeed, which needs a quorum and an
 
 from dataclasses import dataclass, field
 
-from brownout.checkers.analysis.boots import Boot
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.boots import Boot
 from brownout.checkers.evidence import Findings
 from brownout.checkers.wrong_views import iter_absences
 from brownout.config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where

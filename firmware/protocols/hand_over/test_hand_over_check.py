@@ -4,14 +4,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout.checkers.analysis.failover import failover_metrics, measure_failovers
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols import check_hand_over as checker
 from brownout.config.campaign.file import parse_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.errors import UsageError
 from brownout.history.types import BoardEvent, Verdict
+from brownout.measuring.metrics.failover import failover_metrics, measure_failovers
 from brownout.output.report import write_report
 from brownout.util.toml_reader import TomlTable
 from eventful_runs import write_run_folder

@@ -10,9 +10,9 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
-from brownout.checkers.analysis.gossip_spread import SpreadMeter
-from brownout.checkers.analysis.mirror_holdings import build_mirror_holdings
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.holdings.gossip_spread import SpreadMeter
+from brownout.checkers.analysis.holdings.mirror_holdings import build_mirror_holdings
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.convergence import check_convergence, check_every_stretch, last_boot_digests
 from brownout.checkers.evidence import Findings
 from brownout.checkers.gossip_reads import CLOCK_ERROR_NS

@@ -9,8 +9,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
-from brownout.checkers.analysis.boots import Boot
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.boots import Boot
 from brownout.checkers.evidence import Findings, step
 from brownout.checkers.gossip_reads import CLOCK_ERROR_NS
 from brownout.consistency.protocols.values import parse_integer

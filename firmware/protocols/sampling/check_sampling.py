@@ -9,7 +9,7 @@ union bound for `beta` such results in a row, over all polls that the boards rep
 import math
 from collections import defaultdict
 
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.convergence import last_boot_digests
 from brownout.checkers.evidence import Findings
 from brownout.history.types import BoardEvent, Check

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any
 
-from brownout.checkers.analysis.boots import Boot
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.boots import Boot
 from brownout.checkers.evidence import Findings, step
 from brownout.history.types import BoardEvent, Check
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from brownout.checkers import majority, recovery, voting
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols import check_stake as stake
 from brownout.history.types import Check, Verdict
 from history_builder import HistoryBuilder, assert_invalid, assert_valid

@@ -7,9 +7,9 @@ block still counts as a violation: it means that the campaign's partitions were 
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
-from brownout.checkers.analysis.boots import Boot
-from brownout.checkers.analysis.mishaps import STALL_KINDS
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.boots import Boot
+from brownout.checkers.analysis.timeline.mishaps import STALL_KINDS
 from brownout.checkers.evidence import Findings
 from brownout.history.finding_kinds import FindingKind
 from brownout.history.types import BoardEvent, Check, Operation, Outcome, Verdict

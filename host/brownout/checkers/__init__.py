@@ -11,28 +11,19 @@ from dataclasses import replace
 from functools import partial
 from importlib import import_module
 from operator import or_
-from pathlib import Path
 from types import ModuleType
-from typing import Any, cast
+from typing import cast
 
 from ..config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Needs, select_protocol_rows, select_rows
 from ..history.evidence_types import with_types
 from ..history.finding_kinds import FindingKind, Remedy
-from ..history.folder import VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
-from ..history.integrity import read_verdict
 from ..history.types import Check, History, Verdict
-from ..history.verdict import CheckDocument, FirstFinding, VerdictDocument
-from ..protocols.code_ban import ban_check_files
+from ..history.verdict import CheckDocument, FirstFinding
 from . import crashes, telemetry, workload
-from .analysis import compute_coverage, compute_metrics
-from .analysis.delays import describe_marks
-from .analysis.figures import RunFigures
-from .analysis.first_violation import describe_first_violation
-from .analysis.mishaps import suggest_remedy_for
-from .analysis.run import Run
-from .analysis.timebase import CAMPAIGN_CLOCK, TimeConverter
-from .analysis.verdict_part import VerdictPart
+from .analysis.run.run import Run
+from .analysis.run.verdict_part import VerdictPart
+from .analysis.timeline.mishaps import suggest_remedy_for
 from .asked_for import require_what_was_asked_for
 from .evidence import summarise_check
 from .order import drop_doubts_beside_violation
@@ -176,64 +167,6 @@ def _run_applicable_checks(run: Run) -> list[Check]:
     return run_rows((row for row in find_rows(run) if run.piece.is_whole or row.needs is Needs.PIECE), run)
 
 
-@disable_gc()
-def check_history(history: History) -> VerdictDocument:
-    """Checks a history and returns the contents of verdict.json."""
-    run = Run(history)
-    return VerdictPart.of(run.subject).judge(run) or build_verdict(history, run_checks(history, run), run)
-
-
-@disable_gc()
-def build_verdict(history: History, checks: list[Check], run: Run | None = None) -> VerdictDocument:
-    """Builds the contents of verdict.json from the results of `run_checks`."""
-    indexed_run = run or Run(history)
-    manifest = indexed_run.manifest
-    time_converter = indexed_run.times
-    subject = VerdictPart.of(indexed_run.subject)
-    check_documents = time_converter.convert_times(
-        [check_to_json(check, include_findings=subject.lists_every_finding) for check in checks]
-    )
-    document: VerdictDocument = {
-        "verdict": str(overall_verdict(checks)),
-        "campaign": manifest.campaign,
-        "seed": manifest.seed,
-        "rung": manifest.rung,  # the kind of rig: sim, chip, virtual or bench
-        "checks": check_documents,
-        "first": describe_first_violation(lambda: indexed_run, check_documents),
-        "metrics": build_metrics(RunFigures(indexed_run)),
-        "coverage": compute_coverage(history),
-        "clock": CAMPAIGN_CLOCK,
-    }
-    # How much was judged concerns the whole run, so it stands beside the verdict and not among one check's metrics.
-    for check_document in check_documents:
-        metrics = check_document["metrics"] if check_document["name"] == "faults" else {}
-        if "judged" in metrics:
-            document["judged"] = metrics.pop("judged")
-        if "mishaps" in metrics:
-            document["mishaps"] = metrics.pop("mishaps")
-    add_warnings(document, checks)
-    if not indexed_run.timeline.delays.is_empty and (note := describe_marks(document["metrics"])):
-        document["notes"] = [*document.get("notes", ()), note]
-    subject.add_to_verdict(document, indexed_run, checks)
-    if manifest.untested_edit:
-        document["notes"] = [*document.get("notes", ()), f"warning: {manifest.untested_edit}"]
-    if manifest.trace_hash is not None:
-        document["trace_hash"] = manifest.trace_hash
-    return document
-
-
-def add_warnings(document: VerdictDocument, checks: Iterable[Check]) -> None:
-    for check in checks:
-        for warning in check.warnings:
-            document.setdefault("notes", []).append(f"warning: {warning}")
-
-
-def build_metrics(figures: RunFigures) -> dict[str, Any]:
-    """The `metrics` of verdict.json."""
-    metrics: dict[str, Any] = figures.run.times.convert_times(compute_metrics(figures.run.history, figures))
-    return metrics
-
-
 def check_to_json(check: Check, *, include_findings: bool = False) -> CheckDocument:
     """One check, in the form that it has in verdict.json.
 
@@ -278,30 +211,3 @@ def overall_verdict(checks: list[Check]) -> Verdict:
     if Verdict.INVALID in verdicts:
         return Verdict.INVALID
     return Verdict.VALID if all(verdict == Verdict.VALID for verdict in verdicts) else Verdict.UNKNOWN
-
-
-def load_verdict(folder: Path) -> VerdictDocument:
-    """Reads a run's verdict.json, or judges the run if there is none. Executes nothing from the folder.
-
-    Earlier releases counted times from the start of the record; these are converted to the campaign's clock.
-    """
-    if not (folder / VERDICT).exists():
-        with ban_check_files():
-            return _judge_folder(folder)
-    document = read_verdict(folder)
-    if "clock" not in document:
-        document = TimeConverter(load_history(folder)).convert_times(document)
-        document["clock"] = CAMPAIGN_CLOCK
-    return document
-
-
-def check_run_folder(folder: Path) -> VerdictDocument:
-    """Loads a run's folder, judges it, and writes its verdict.json."""
-    document = _judge_folder(folder)
-    RunFolder(folder).write_verdict(document)
-    return document
-
-
-def _judge_folder(folder: Path) -> VerdictDocument:
-    document: VerdictDocument = import_module(f"{__name__}.streaming.stored").judge_folder(folder)
-    return document

@@ -18,9 +18,9 @@ from typing import Any
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent, Check
 from ..util.plurals import format_count
-from .analysis.boots import Boot
-from .analysis.run import Run
-from .analysis.totals import MAX_RECENT_HEIGHTS, count_heights
+from .analysis.run.run import Run
+from .analysis.stats.totals import MAX_RECENT_HEIGHTS, count_heights
+from .analysis.timeline.boots import Boot
 from .evidence import Findings, check_field_agreement
 
 WRONG = (

@@ -16,8 +16,8 @@ from ..consistency.protocols.model import Circumstances, Cluster, Report, ignore
 from ..history.piece import FOREVER_NS, STATE_PREFIX
 from ..history.types import Check, Operation
 from ..util.plurals import format_count, inflect
-from .analysis.circumstances import RunCircumstances
-from .analysis.run import Run
+from .analysis.run.circumstances import RunCircumstances
+from .analysis.run.run import Run
 from .evidence import Findings
 from .gossip_reads import compare_reads_with_events
 from .service import report_silent_boards

@@ -17,8 +17,8 @@ from ..history.types import Check, Verdict
 from ..protocols.check_file import ALWAYS, CHECK, EVENTUALLY, read_check_file
 from ..protocols.hooks import OBSERVED_EVENT
 from ..util.plurals import format_count, join_names
-from .analysis.run import Run
-from .analysis.verdict_part import Demand, VerdictPart
+from .analysis.run.run import Run
+from .analysis.run.verdict_part import Demand, VerdictPart
 
 OWN_CHECK = ""  # stands for check(run), which chooses its own name
 MODEL_CHECK = "{model}"  # stands for the check that has the name of the workload's model

@@ -8,7 +8,7 @@ from __future__ import annotations
 from ..history.finding_kinds import FindingKind
 from ..history.types import Check, Operation, Outcome
 from ..util.plurals import format_count
-from .analysis.run import Run
+from .analysis.run.run import Run
 from .evidence import Findings
 
 WRONG = "the share of operations that succeeded without a retry at another board is below the campaign's `availability`"

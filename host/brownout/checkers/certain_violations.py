@@ -24,7 +24,7 @@ from random import Random
 
 from ..history.observation_reports import LeftOutError, ReportedObservation
 from ..protocols.observation_rules import ObservationRules
-from .analysis.reported_states import ReportedStates, StateChange
+from .analysis.run.reported_states import ReportedStates, StateChange
 from .rule_memory import snapshot_memory
 
 MAX_COMBINATIONS = 512  # of states, for one instant

@@ -12,13 +12,13 @@ from itertools import takewhile
 
 from ..history.finding_kinds import FindingKind, Remedy
 from ..history.types import BoardEvent
-from .analysis.board_lives import NEVER_NS
-from .analysis.gossip_spread import SpreadMeter
-from .analysis.holdings import Update
-from .analysis.interval_index import Span
-from .analysis.run import Run
-from .analysis.store_holdings import read_item
-from .analysis.stretches import overlaps_of
+from .analysis.holdings.gossip_spread import SpreadMeter
+from .analysis.holdings.holdings import Update
+from .analysis.holdings.store_holdings import read_item
+from .analysis.run.run import Run
+from .analysis.stats.interval_index import Span
+from .analysis.timeline.board_lives import NEVER_NS
+from .analysis.timeline.stretches import overlaps_of
 from .evidence import EvidenceSource, Findings, deadline
 
 DIGEST_KINDS = frozenset({"digest"})

@@ -16,10 +16,10 @@ from typing import Any
 from ..config.faults.kinds import SUPPLY, TRAP, kinds_where
 from ..history.finding_kinds import FindingKind, Rule
 from ..history.types import Check
-from .analysis.mishaps import MishapKind
-from .analysis.run import Run
-from .analysis.unplanned import DEGRADING_KINDS, SELF_RECOVERY_GRACE_NS
-from .analysis.verdict_part import VerdictPart
+from .analysis.run.run import Run
+from .analysis.run.verdict_part import VerdictPart
+from .analysis.timeline.mishaps import MishapKind
+from .analysis.timeline.unplanned import DEGRADING_KINDS, SELF_RECOVERY_GRACE_NS
 from .evidence import Findings
 
 WRONG = (

@@ -26,8 +26,8 @@ from ..protocols.observation_rules import (
 )
 from ..protocols.reach import watch_variables
 from ..protocols.registry import error_location
-from .analysis.own_metrics import is_number
-from .analysis.run import Run
+from .analysis.run.own_metrics import is_number
+from .analysis.run.run import Run
 from .dropped_findings import watch_findings
 from .eventually import EventualityJudge
 from .evidence import Findings

@@ -14,11 +14,11 @@ from ..history.finding_kinds import FindingKind, Remedy
 from ..history.types import Check
 from ..protocols.programs.protocol import PROGRAM
 from ..util.plurals import format_count, inflect
-from .analysis.divergence import Divergence
-from .analysis.interval_index import subtract_spans
-from .analysis.reported_holdings import HELD_KIND
-from .analysis.run import Run
-from .analysis.stretches import overlaps_of
+from .analysis.holdings.divergence import Divergence
+from .analysis.holdings.reported_holdings import HELD_KIND
+from .analysis.run.run import Run
+from .analysis.stats.interval_index import subtract_spans
+from .analysis.timeline.stretches import overlaps_of
 from .convergence import check_every_stretch, recorded_until_ns
 from .evidence import Findings, deadline
 

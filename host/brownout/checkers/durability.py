@@ -17,8 +17,8 @@ from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS
 from ..util.plurals import format_count
-from .analysis.run import STATUS_NAMES, Run, implied_next_height
-from .analysis.store_holdings import LINEAGE_SHIFT
+from .analysis.holdings.store_holdings import LINEAGE_SHIFT
+from .analysis.run.run import STATUS_NAMES, Run, implied_next_height
 from .evidence import Findings, deadline, operation
 from .gossip_store import (
     GossipItem,

@@ -29,10 +29,10 @@ from ..protocols.check_file import EVENTUALLY
 from ..protocols.observation_rules import ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
-from .analysis.interval_index import Span, subtract_spans
-from .analysis.reported_states import LOST_TAIL_NS, StateChange, read_reported_states
-from .analysis.run import Run
-from .analysis.stretches import overlaps_of
+from .analysis.run.reported_states import LOST_TAIL_NS, StateChange, read_reported_states
+from .analysis.run.run import Run
+from .analysis.stats.interval_index import Span, subtract_spans
+from .analysis.timeline.stretches import overlaps_of
 from .evidence import Findings, deadline
 from .invariants import report_unclear_results
 from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt

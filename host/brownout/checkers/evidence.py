@@ -18,8 +18,8 @@ from ..history.piece import Piece
 from ..history.types import BoardEvent, Check, FaultRecord, Operation, Verdict
 from ..history.verdict import FindingDocument
 from ..util.plurals import format_count
-from .analysis.own_metrics import Measure, make_measure, make_series
-from .analysis.run import Run
+from .analysis.run.own_metrics import Measure, make_measure, make_series
+from .analysis.run.run import Run
 from .dropped_findings import choose_result_class, is_called_by_user, note_read, note_recorded
 from .finding import Diagnosis, count_findings, format_others
 from .finding import Finding as Finding

@@ -10,8 +10,8 @@ from ..config.faults.kinds import kinds_where
 from ..history.finding_kinds import FindingKind
 from ..history.types import CLOSING, EXAMINATION_KEY, FORGOTTEN_KEY, Check, Operation
 from ..util.plurals import format_count
-from .analysis.interval_index import duration_excluding_ns
-from .analysis.run import Run
+from .analysis.run.run import Run
+from .analysis.stats.interval_index import duration_excluding_ns
 from .evidence import Findings
 
 WRONG = (

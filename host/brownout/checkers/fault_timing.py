@@ -5,8 +5,8 @@ from __future__ import annotations
 from operator import or_
 from typing import Any
 
-from .analysis.distribution import UNCERTAIN_FROM_MS, round_error
-from .analysis.run import Run
+from .analysis.run.run import Run
+from .analysis.stats.distribution import UNCERTAIN_FROM_MS, round_error
 
 MIN_NOTED_WAIT_S = 0.5
 

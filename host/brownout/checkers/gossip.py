@@ -9,9 +9,9 @@ from itertools import pairwise, product
 
 from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check
-from .analysis.gossip_spread import SpreadMeter
-from .analysis.run import Run
-from .analysis.stretches import overlaps_of
+from .analysis.holdings.gossip_spread import SpreadMeter
+from .analysis.run.run import Run
+from .analysis.timeline.stretches import overlaps_of
 from .convergence import check_convergence, check_every_stretch, check_spread_deadline, pair_bound_ns, recorded_until_ns
 from .evidence import Findings, deadline, step
 from .gossip_store import UPDATE_KINDS, GossipItem, gossip_digests, iter_board_updates, reconstruct_store

@@ -14,8 +14,8 @@ from brownout_node.core.schema import JOURNAL_MISSING
 
 from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Operation, Outcome
-from .analysis.boots import Boot
-from .analysis.run import Run
+from .analysis.run.run import Run
+from .analysis.timeline.boots import Boot
 from .evidence import Findings, step
 from .gossip_store import UPDATE_KINDS
 

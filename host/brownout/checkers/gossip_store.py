@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ..history.types import BoardEvent
-from .analysis.run import Run
+from .analysis.run.run import Run
 from .convergence import last_boot_digests
 
 GossipItem = tuple[int, int, BoardEvent]  # stamp, writer, and the event with which the board got the update

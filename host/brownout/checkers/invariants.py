@@ -21,8 +21,8 @@ from ..protocols.hooks import OBSERVED_EVENT, find_hook_use
 from ..protocols.observation_rules import ALLOWED_RESULTS, ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
-from .analysis.reported_states import ReportedStates, read_reported_states
-from .analysis.run import Run
+from .analysis.run.reported_states import ReportedStates, read_reported_states
+from .analysis.run.run import Run
 from .certain_violations import Failure, ViolationSearch, iter_rule_arguments, sort_changes
 from .evidence import Findings
 from .rule_replay import USE_SIMULATOR, always_needs_measures

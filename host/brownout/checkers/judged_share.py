@@ -15,10 +15,17 @@ from typing import Any
 from ..history.piece import STATE_PREFIX
 from ..history.types import Check
 from ..util.plurals import format_count, inflect
-from .analysis.board_lives import NEVER_NS
-from .analysis.interval_index import duration_excluding_ns
-from .analysis.mishaps import SET_ASIDE_KINDS, STALL_KINDS, UNEXPLAINED_KINDS, Mishap, MishapKind, suggest_remedy_for
-from .analysis.run import Run
+from .analysis.run.run import Run
+from .analysis.stats.interval_index import duration_excluding_ns
+from .analysis.timeline.board_lives import NEVER_NS
+from .analysis.timeline.mishaps import (
+    SET_ASIDE_KINDS,
+    STALL_KINDS,
+    UNEXPLAINED_KINDS,
+    Mishap,
+    MishapKind,
+    suggest_remedy_for,
+)
 from .evidence import Finding, Findings
 
 PLANNED_FAULT_COUNT_KEY = "fault_count"  # in the plan of a piece, which lists only the faults of its own time

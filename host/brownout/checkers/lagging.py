@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent
-from .analysis.run import HEIGHT_KINDS, Run, implied_next_height
+from .analysis.run.run import HEIGHT_KINDS, Run, implied_next_height
 from .evidence import Findings, deadline
 from .quorums import QuorumTimeline
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ..config.campaign.network import LISTED, NETWORK_KEY, abbreviate_boards
 from ..history.finding_kinds import Remedy
-from .analysis.run import Run
-from .analysis.run_index import POWER_OFF_KINDS
+from .analysis.run.run import Run
+from .analysis.timeline.run_index import POWER_OFF_KINDS
 from .evidence import Findings
 
 MIN_CHANCE = 1e-8  # links that lose no message, although that is less likely than this, do not work

@@ -21,8 +21,8 @@ from ..history.finding_kinds import FindingKind
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS
-from .analysis.run import Run
-from .analysis.stretches import overlaps_of
+from .analysis.run.run import Run
+from .analysis.timeline.stretches import overlaps_of
 from .evidence import Findings, step
 from .gossip_store import GossipItem, iter_board_updates
 

@@ -11,8 +11,8 @@ from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check
 from ..util.plurals import format_count
 from . import durability, register
-from .analysis.run import Run
-from .analysis.verdict_part import EVENT
+from .analysis.run.run import Run
+from .analysis.run.verdict_part import EVENT
 from .evidence import Findings
 from .watched_run import describe_undeclared_name
 

@@ -14,10 +14,10 @@ from ..history.manifest import MessageStorm
 from ..history.types import Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from ..util.plurals import format_count, join_names
-from .analysis.board_lives import NEVER_NS
-from .analysis.interval_index import Span, duration_excluding_ns, subtract_spans
-from .analysis.run import Run, implied_next_height
-from .analysis.waiting import find_served_try_ns, list_tries
+from .analysis.run.run import Run, implied_next_height
+from .analysis.service.waiting import find_served_try_ns, list_tries
+from .analysis.stats.interval_index import Span, duration_excluding_ns, subtract_spans
+from .analysis.timeline.board_lives import NEVER_NS
 from .evidence import Findings, step
 
 WRONG = (

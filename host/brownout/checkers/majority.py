@@ -25,9 +25,9 @@ from ..history.types import Check, Operation, Outcome, Verdict
 from ..protocols.operations import LOG_OPERATIONS
 from ..protocols.registry import HUB, MAJORITY
 from ..util.plurals import format_count, join_names
-from .analysis.mishaps import STALL_KINDS
-from .analysis.run import Run
-from .analysis.waiting import LOG, REFUSALS, find_last_failure_ns
+from .analysis.run.run import Run
+from .analysis.service.waiting import LOG, REFUSALS, find_last_failure_ns
+from .analysis.timeline.mishaps import STALL_KINDS
 from .evidence import Findings, deadline
 from .lagging import report_lagging_voters
 from .liveness import SINGLE_BOARD_OPERATIONS, select_writes

@@ -19,14 +19,14 @@ from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check, FaultStage
 from ..util.plurals import format_count, inflect
 from . import wrong_views
-from .analysis.boots import Outage
-from .analysis.distribution import Duration
-from .analysis.excuses import FAULTS, find_noise_end_ns
-from .analysis.run import Run
-from .analysis.run_index import POWER_OFF_KINDS
-from .analysis.totals import gather_durations
-from .analysis.unplanned import CLOCK_KINDS
-from .analysis.views import RESEND_NS
+from .analysis.run.run import Run
+from .analysis.stats.distribution import Duration
+from .analysis.stats.totals import gather_durations
+from .analysis.timeline.boots import Outage
+from .analysis.timeline.excuses import FAULTS, find_noise_end_ns
+from .analysis.timeline.run_index import POWER_OFF_KINDS
+from .analysis.timeline.unplanned import CLOCK_KINDS
+from .analysis.timeline.views import RESEND_NS
 from .evidence import Findings
 
 WRONG = (

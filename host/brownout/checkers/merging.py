@@ -10,7 +10,7 @@ from dataclasses import fields, replace
 from typing import Any
 
 from ..history.types import Check, Verdict
-from .analysis.own_metrics import combine_measures, find_common_value
+from .analysis.run.own_metrics import combine_measures, find_common_value
 from .evidence import Findings
 
 Combiner = Callable[[Sequence[Any]], Any]  # from a metric's values in the parts that have it, to that of the run

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from ..history.finding_kinds import FindingKind
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent
-from .analysis.boots import Boot
-from .analysis.run import Run
+from .analysis.run.run import Run
+from .analysis.timeline.boots import Boot
 from .evidence import Findings
 from .quorums import QuorumTimeline
 

@@ -14,7 +14,7 @@ from ..history.manifest import StepsRecord, WaitRecord
 from ..history.types import Check, Verdict
 from ..history.verdict import LEFT_STEPS_KEY
 from ..util.plurals import format_count, join_names
-from .analysis.run import Run
+from .analysis.run.run import Run
 from .evidence import Findings
 
 NOT_REACHED = "the script's conditions were not reached"

@@ -19,9 +19,9 @@ from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check, FaultRecord, FaultStage, Operation
 from ..protocols.operations import LOG_OPERATIONS
 from ..util.plurals import format_count
-from .analysis.boots import Boot
-from .analysis.interval_index import RunningMaximum
-from .analysis.run import HEIGHT_KINDS, JOURNAL_FAULT_KINDS, VOTE_KINDS, Run, implied_next_height
+from .analysis.run.run import HEIGHT_KINDS, JOURNAL_FAULT_KINDS, VOTE_KINDS, Run, implied_next_height
+from .analysis.stats.interval_index import RunningMaximum
+from .analysis.timeline.boots import Boot
 from .evidence import Findings, step
 
 WRONG = (

@@ -11,11 +11,11 @@ from functools import cache
 from itertools import permutations
 
 from ..protocols.registry import ALL_VOTERS, HUB
-from .analysis.boots import Boot
-from .analysis.interval_index import IntervalIndex
-from .analysis.link_faults import HOST, Link
-from .analysis.run import Run, implied_next_height
-from .analysis.stretches import overlaps_of
+from .analysis.run.run import Run, implied_next_height
+from .analysis.stats.interval_index import IntervalIndex
+from .analysis.timeline.boots import Boot
+from .analysis.timeline.link_faults import HOST, Link
+from .analysis.timeline.stretches import overlaps_of
 
 Neighbours = Mapping[str, frozenset[str]]  # board -> itself, and those with which it has a link in both directions
 

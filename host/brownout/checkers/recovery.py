@@ -13,8 +13,8 @@ from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check, Operation
 from ..protocols.operations import LOG_OPERATIONS
 from ..util.plurals import format_count, inflect
-from .analysis.boots import Boot
-from .analysis.run import VOTE_KINDS, Run
+from .analysis.run.run import VOTE_KINDS, Run
+from .analysis.timeline.boots import Boot
 from .evidence import Findings, operation
 from .voting import may_have_lost_admission_event
 

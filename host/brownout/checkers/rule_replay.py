@@ -19,8 +19,8 @@ from ..protocols.check_file import ALWAYS
 from ..protocols.hooks import OBSERVED_EVENT
 from ..protocols.observation_rules import ObservationRules
 from ..protocols.reach import watch_variables
-from .analysis.reported_states import read_reported_states
-from .analysis.run import Run
+from .analysis.run.reported_states import read_reported_states
+from .analysis.run.run import Run
 from .certain_violations import iter_rule_arguments, sort_changes
 from .evidence import Findings
 

@@ -1,7 +1,7 @@
 """Runs the checks a second time where the timeline shows that their first result may mislead.
 
-- A deadline counts only the time in which the boards could have worked (analysis/timeline.py). But some excuses are
-  doubtful (analysis/doubtful_excuses.py), so the checks are repeated without them. What fails only then is `unknown`,
+- A deadline counts only the time in which the boards could have worked (analysis/timeline/). But some excuses are
+  doubtful (doubtful_excuses.py), so the checks are repeated without them. What fails only then is `unknown`,
   and firmware that overloads its surroundings gains nothing by that. Lost data stays `invalid`, and so does a
   contradiction, since no check excuses one that holds at any speed.
 - What a board does after the lab has changed its files proves nothing. So a check stays `invalid` only if it is also
@@ -19,9 +19,9 @@ from ..history.absences import LAB_FAILURE_KEY
 from ..history.finding_kinds import FindingKind
 from ..history.in_progress import list_operations_until
 from ..history.types import EXAMINATION_KEY, Check, History, Verdict
-from .analysis.board_lives import NEVER_NS
-from .analysis.doubtful_excuses import DoubtfulExcuse, list_doubtful_excuses
-from .analysis.run import Run
+from .analysis.run.doubtful_excuses import DoubtfulExcuse, list_doubtful_excuses
+from .analysis.run.run import Run
+from .analysis.timeline.board_lives import NEVER_NS
 from .crashes import describe_repeated_boot
 
 RunChecks = Callable[[Run], list[Check]]

@@ -26,11 +26,11 @@ from ..history.piece import STATE_PREFIX
 from ..history.types import CLOSING, Operation
 from ..protocols.registry import MAJORITY
 from ..util.plurals import format_count, join_names
-from .analysis.board_lives import NEVER_NS
-from .analysis.link_faults import HOST
-from .analysis.run import Run
-from .analysis.stretches import overlaps_of
-from .analysis.waiting import ATTEMPT_NS
+from .analysis.run.run import Run
+from .analysis.service.waiting import ATTEMPT_NS
+from .analysis.timeline.board_lives import NEVER_NS
+from .analysis.timeline.link_faults import HOST
+from .analysis.timeline.stretches import overlaps_of
 from .evidence import Findings, deadline
 from .quorums import QuorumTimeline
 

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent
-from .analysis.applied_log import LogEntry, rebuild_log
-from .analysis.run import Run
+from .analysis.run.applied_log import LogEntry, rebuild_log
+from .analysis.run.run import Run
 from .evidence import Findings
 
 STATE_KEY = f"{STATE_PREFIX}sessions"

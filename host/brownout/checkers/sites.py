@@ -12,9 +12,9 @@ from ..config.rig.sites import CABLE, Sites
 from ..history.finding_kinds import FindingKind
 from ..history.types import Check
 from ..util.plurals import format_times
-from .analysis.boots import Boot, Outage
-from .analysis.excuses import FAULTS
-from .analysis.run import Run
+from .analysis.run.run import Run
+from .analysis.timeline.boots import Boot, Outage
+from .analysis.timeline.excuses import FAULTS
 from .evidence import Findings
 
 WRONG = (

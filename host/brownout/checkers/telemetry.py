@@ -20,13 +20,13 @@ from ..history.finding_kinds import Remedy
 from ..history.types import BOOT_SERIES_GAP, BoardEvent, Check, Gap, Outcome
 from ..protocols.registry import PROTOCOLS
 from ..util.plurals import format_count, inflect
-from .analysis.boots import Boot
-from .analysis.excuses import FAULTS
-from .analysis.interval_index import Span
-from .analysis.mishaps import ABSENCE_KINDS, STALL_KINDS, is_outage_of_own_gateway
-from .analysis.run import Run
-from .analysis.run_index import POWER_OFF_KINDS
-from .analysis.views import RESEND_NS
+from .analysis.run.run import Run
+from .analysis.stats.interval_index import Span
+from .analysis.timeline.boots import Boot
+from .analysis.timeline.excuses import FAULTS
+from .analysis.timeline.mishaps import ABSENCE_KINDS, STALL_KINDS, is_outage_of_own_gateway
+from .analysis.timeline.run_index import POWER_OFF_KINDS
+from .analysis.timeline.views import RESEND_NS
 from .evidence import Findings, step
 from .judged_share import unjudged_percent
 

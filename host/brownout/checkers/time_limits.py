@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from .analysis.interval_index import Span, find_end_excluding_ns, subtract_spans
+from .analysis.stats.interval_index import Span, find_end_excluding_ns, subtract_spans
 
 
 class Spell(NamedTuple):

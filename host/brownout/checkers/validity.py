@@ -13,8 +13,8 @@ from brownout_node.core import schema
 from ..history.types import BoardEvent, Check, Operation, Outcome
 from ..protocols.registry import OPERATIONS
 from ..util.plurals import format_count
-from .analysis.run import STATUS_NAMES, Run
-from .analysis.store_holdings import LINEAGE_SHIFT
+from .analysis.holdings.store_holdings import LINEAGE_SHIFT
+from .analysis.run.run import STATUS_NAMES, Run
 from .evidence import Findings
 from .sessions import report_expired_clients_served
 

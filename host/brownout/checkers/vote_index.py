@@ -14,9 +14,9 @@ from math import inf
 from typing import Any
 
 from ..history.types import BoardEvent
-from .analysis.clocks import EventTimeBounds, first_send_times
-from .analysis.run import Run
-from .analysis.unplanned import CLOCK_KINDS
+from .analysis.run.run import Run
+from .analysis.timeline.clocks import EventTimeBounds, first_send_times
+from .analysis.timeline.unplanned import CLOCK_KINDS
 
 VoteSlot = tuple[Any, int, int]  # which step, height, round
 ANY_VALUE = object()  # any value, or none

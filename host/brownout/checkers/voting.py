@@ -13,8 +13,8 @@ from ..history.types import BoardEvent, Check, FaultStage
 from ..protocols.registry import filter_protocols
 from ..util.plurals import format_count
 from . import voting_steps
-from .analysis.boots import Boot
-from .analysis.run import VOTE_KINDS, Run, implied_next_height
+from .analysis.run.run import VOTE_KINDS, Run, implied_next_height
+from .analysis.timeline.boots import Boot
 from .evidence import Findings, step
 
 WRONG = (

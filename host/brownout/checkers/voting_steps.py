@@ -15,8 +15,8 @@ from math import inf
 from typing import Any
 
 from ..history.types import BoardEvent
-from .analysis.boots import Boot
-from .analysis.run import VOTE_KINDS, Run
+from .analysis.run.run import VOTE_KINDS, Run
+from .analysis.timeline.boots import Boot
 from .evidence import EvidenceSource, Findings, step
 from .vote_index import ANY_VALUE, VoteIndex, VoteSlot
 

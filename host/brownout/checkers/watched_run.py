@@ -7,8 +7,8 @@ from difflib import get_close_matches
 from typing import Any
 
 from ..history.types import BoardEvent, Operation
-from .analysis.run import Run
-from .analysis.verdict_part import EVENT, OPERATION, VerdictPart
+from .analysis.run.run import Run
+from .analysis.run.verdict_part import EVENT, OPERATION, VerdictPart
 from .dropped_findings import is_called_by_user
 
 # These members describe the campaign and its faults. Any other may hand on what the boards did.

@@ -16,8 +16,8 @@ from ..history.finding_kinds import FindingKind
 from ..history.stored_plan import StoredPlan
 from ..history.types import Check, History, Operation
 from ..util.plurals import format_count
-from .analysis.run import Run
-from .analysis.stretches import overlaps_of
+from .analysis.run.run import Run
+from .analysis.timeline.stretches import overlaps_of
 from .evidence import Findings
 
 

@@ -14,11 +14,11 @@ from brownout_node.core import schema
 from ..history.finding_kinds import FindingKind
 from ..history.piece import STATE_PREFIX
 from ..history.types import BoardEvent
-from .analysis.board_lives import DEGRADED_KINDS, NEVER_NS, Uptime
-from .analysis.interval_index import Span
-from .analysis.link_faults import Link
-from .analysis.run import Run
-from .analysis.stretches import overlaps_of
+from .analysis.run.run import Run
+from .analysis.stats.interval_index import Span
+from .analysis.timeline.board_lives import DEGRADED_KINDS, NEVER_NS, Uptime
+from .analysis.timeline.link_faults import Link
+from .analysis.timeline.stretches import overlaps_of
 from .evidence import Findings, deadline
 
 ViewChanges = Mapping[tuple[str, str], Sequence[BoardEvent]]  # (observer, subject) -> its events, in its own order

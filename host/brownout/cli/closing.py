@@ -285,7 +285,7 @@ def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int
 
 def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_faults: int) -> list[Line]:
     """The medians of each kind of fault, the slowest case and the remarks; if there is room, the slowest faults too."""
-    from ..checkers.analysis.fault_summary import list_slowest
+    from ..measuring.metrics.fault_summary import list_slowest
     from ..output.report import convergence, recovery_text, remarks
 
     has_room = max_faults >= MAX_FAULTS_SHOWN

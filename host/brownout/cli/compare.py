@@ -18,8 +18,8 @@ from .progress import LiveProgress
 from .screen import create_layout
 
 if TYPE_CHECKING:
-    from ..checkers.analysis.groups import Groups
     from ..contracts import Progress
+    from ..measuring.comparing.groups import Groups
     from .compare_gate import GateResult
 
 RUNS_FOLDER = Path("runs")
@@ -96,10 +96,10 @@ def compare(
     studies, each study is a group. If you name one study that varies a single setting, each value of that setting is a
     group.
     """
-    from ..checkers.analysis.compare import compare_groups, select_main_rows
-    from ..checkers.analysis.compare_nights import are_nights
-    from ..checkers.analysis.groups import select_metrics
-    from ..checkers.analysis.night_limits import hold_against_limit
+    from ..measuring.comparing.compare import compare_groups, select_main_rows
+    from ..measuring.comparing.compare_nights import are_nights
+    from ..measuring.comparing.groups import select_metrics
+    from ..measuring.comparing.night_limits import hold_against_limit
     from ..output.report.comparison import write_comparison
     from .compare_gate import judge_comparison
 
@@ -127,7 +127,7 @@ def _read_groups(
     paths: Sequence[Path], key: str | None, asked_names: Sequence[str], shows_all: bool, progress: Progress
 ) -> Groups:
     """Long nights are analysed again only if the user asks for metrics that their verdicts lack."""
-    from ..checkers.analysis.groups import read_groups
+    from ..measuring.comparing.groups import read_groups
 
     groups = read_groups(paths, key, progress, is_thorough=shows_all)
     if shows_all or groups.differences is None:  # studies are always read in full
@@ -163,7 +163,7 @@ def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
 
 
 def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
-    from ..checkers.analysis.compare import format_verdict_summary
+    from ..measuring.comparing.compare import format_verdict_summary
     from ..output.report.comparison import comparison_tables, describe_method
     from ..output.report.comparison_text import describe_no_change, list_changes, list_difference_lines
     from ..output.report.convergence import MARKS_NOTE

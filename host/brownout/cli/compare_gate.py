@@ -6,10 +6,9 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ..checkers.analysis.compare import explain_doubt, explain_inconclusive, find_regressions, is_worse, read_sides
-from ..checkers.analysis.compare_nights import find_sample_key
-from ..checkers.analysis.costs import BOARD_METRICS
-from ..checkers.analysis.night_limits import (
+from ..measuring.comparing.compare import explain_doubt, explain_inconclusive, find_regressions, is_worse, read_sides
+from ..measuring.comparing.compare_nights import find_sample_key
+from ..measuring.comparing.night_limits import (
     CANNOT_BE_TOLD,
     LOOKS_WORSE,
     NOT_MEASURED,
@@ -17,7 +16,8 @@ from ..checkers.analysis.night_limits import (
     hold_against_limit,
     list_doubts,
 )
-from ..checkers.analysis.run_setups import select_unlike
+from ..measuring.comparing.run_setups import select_unlike
+from ..measuring.degradation.costs import BOARD_METRICS
 from ..output.report.comparison_text import STRETCH_FIGURE_WORDS, name_row, name_row_in_words
 from ..output.report.cost_text import format_roughly
 from ..util.plurals import join_names

@@ -13,7 +13,7 @@ from .common import NEW_FILE, TimeParamType, bench_rig_option
 
 if TYPE_CHECKING:
     from ..config.rig.file import Rig
-    from ..subjects.own_firmware.lab.trial_run import TrialOptions
+    from ..subjects.own_firmware.wizard.trial_run import TrialOptions
 
 DEFAULT_LISTEN_S = 15.0
 DEFAULT_VALUE = click.core.ParameterSource.DEFAULT
@@ -149,7 +149,7 @@ def outage(
     """
     from ..config.rig.file import load_rig
     from ..labs.virtual import VirtualSpec
-    from ..subjects.own_firmware.lab.wizard import PatternOptions
+    from ..subjects.own_firmware.wizard.wizard import PatternOptions
     from . import new_outage_real, new_outage_virtual
     from .new_outage_steps import CampaignOptions, parse_rig_text
 
@@ -217,7 +217,7 @@ def _refuse_virtual_board_options(certificate: Path | None, board_count: int | N
 def _make_trial_options(listen_s: float, works: str | None, certificate: Path | None, key: Path | None) -> TrialOptions:
     """How virtual boards are started and listened to."""
     from ..config.campaign.under_test import UnderTest
-    from ..subjects.own_firmware.lab.trial_run import TrialOptions
+    from ..subjects.own_firmware.wizard.trial_run import TrialOptions
 
     if (certificate is None) != (key is None):
         raise UsageError("--certificate and --key must be given together")

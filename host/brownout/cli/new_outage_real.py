@@ -11,9 +11,9 @@ from ..config.rig.ledger import read_set_aside_boards
 from ..errors import RigError, UsageError
 from ..labs.desk import DeskSpec, ports
 from ..labs.desk.lab import has_reset_pin
-from ..subjects.own_firmware.lab import listening, wizard
-from ..subjects.own_firmware.lab.field_outages import FaultTargets
-from ..subjects.own_firmware.lab.listening import OutputCapture
+from ..subjects.own_firmware.wizard import listening, wizard
+from ..subjects.own_firmware.wizard.field_outages import FaultTargets
+from ..subjects.own_firmware.wizard.listening import OutputCapture
 from ..util.atomic_write import write_text
 from ..util.plurals import format_count
 from ..util.toml_writer import format_table

@@ -10,16 +10,7 @@ from pathlib import Path
 
 from ..config.rig.file import Rig, parse_rig
 from ..config.rig.health_checks import RUNNING_SIGN
-from ..subjects.own_firmware.lab.field_outages import (
-    MAX_WATCHED_KEEP_ALIVE_S,
-    FaultTargets,
-    find_holding_time_s,
-    find_watching_time_s,
-)
 from ..subjects.own_firmware.lab.health import describe_unsupported_protocol
-from ..subjects.own_firmware.lab.listening import OutputCapture
-from ..subjects.own_firmware.lab.storage_patterns import describe_stored_value_coverage
-from ..subjects.own_firmware.lab.wizard import Interview, PatternOptions, interview_user
 from ..subjects.own_firmware.projects.imitated_links import (
     ESP_NOW,
     IMITATED_LINK_NOTE,
@@ -28,6 +19,15 @@ from ..subjects.own_firmware.projects.imitated_links import (
     WEB,
     list_imitated_links,
 )
+from ..subjects.own_firmware.wizard.field_outages import (
+    MAX_WATCHED_KEEP_ALIVE_S,
+    FaultTargets,
+    find_holding_time_s,
+    find_watching_time_s,
+)
+from ..subjects.own_firmware.wizard.listening import OutputCapture
+from ..subjects.own_firmware.wizard.storage_patterns import describe_stored_value_coverage
+from ..subjects.own_firmware.wizard.wizard import Interview, PatternOptions, interview_user
 from ..util.toml_reader import TomlTable, parse_toml
 from .printing import echo_line, format_shell_command
 

@@ -18,16 +18,17 @@ from ..config.rig.health_checks import BoardOverrides
 from ..contracts import Support
 from ..errors import NotSimulatedError, UsageError
 from ..labs.virtual import VirtualSpec
-from ..subjects.own_firmware.lab import command_for_search, wizard
-from ..subjects.own_firmware.lab.cluster_interview import limit_election
-from ..subjects.own_firmware.lab.cluster_suggestions import do_clients_talk
-from ..subjects.own_firmware.lab.field_outages import FaultTargets
-from ..subjects.own_firmware.lab.listening import OutputCapture
-from ..subjects.own_firmware.lab.obstacles import HEARS_ITSELF_NOTE
-from ..subjects.own_firmware.lab.project_trial import try_project
-from ..subjects.own_firmware.lab.storage_patterns import captured_keys
-from ..subjects.own_firmware.lab.trial_run import TrialOptions, try_virtual_boards
+from ..subjects.own_firmware.lab import command_for_search
 from ..subjects.own_firmware.projects.project import Project, list_roles, load_project
+from ..subjects.own_firmware.wizard import wizard
+from ..subjects.own_firmware.wizard.cluster_interview import limit_election
+from ..subjects.own_firmware.wizard.cluster_suggestions import do_clients_talk
+from ..subjects.own_firmware.wizard.field_outages import FaultTargets
+from ..subjects.own_firmware.wizard.listening import OutputCapture
+from ..subjects.own_firmware.wizard.obstacles import HEARS_ITSELF_NOTE
+from ..subjects.own_firmware.wizard.project_trial import try_project
+from ..subjects.own_firmware.wizard.storage_patterns import captured_keys
+from ..subjects.own_firmware.wizard.trial_run import TrialOptions, try_virtual_boards
 from ..util.atomic_write import write_text
 from ..util.toml_reader import read_toml
 from ..util.toml_writer import format_table

@@ -8,14 +8,14 @@ from itertools import islice, takewhile
 from pathlib import Path
 from typing import Any
 
-from ..checkers import load_verdict
-from ..checkers.analysis import transcript
-from ..checkers.analysis.timebase import campaign_start_ns
+from ..checkers.analysis.run import transcript
+from ..checkers.analysis.timeline.timebase import campaign_start_ns
 from ..errors import UsageError
 from ..execution.recording.transcript import NOTE, READ, TRANSCRIPT_FILE, WROTE, TranscriptLine
 from ..history.folder import load_history
 from ..history.manifest import Manifest
 from ..subject_table import find_subject
+from ..verdicts import load_verdict
 from .printing import echo_line, print_json
 
 DIRECTION_KEYS = {READ: "input", WROTE: "effect", NOTE: "note"}

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from ..config.rig.file import Rig
     from ..history.verdict import CheckDocument
     from ..output.story import Story
-    from ..search.shrink import ShrinkResult
+    from ..search.shrink.shrink import ShrinkResult
     from ..shrinking.explicit import FailedRun
 
     RunOnRig = Callable[[Campaign, int], list[CheckDocument]]  # takes a seed
@@ -172,8 +172,8 @@ class _ShrinkJob:
 
     def run(self, check: str | None, time_limit_s: float, run_on_rig: RunOnRig) -> ShrinkResult:
         from ..config.rig.file import load_rig
-        from ..search.reproduce.on_rig import RigOracle
-        from ..search.shrink import NotReproducedError, choose_check, shrink_on_rig, shrink_run
+        from ..search.shrink.reproduce.on_rig import RigOracle
+        from ..search.shrink.shrink import NotReproducedError, choose_check, shrink_on_rig, shrink_run
 
         recorded_run, target, deadline_s = self._recorded_run, self._target, time.monotonic() + time_limit_s
         with LiveProgress() as progress:
@@ -367,9 +367,9 @@ def _format_longer_command(run: Path, options: Mapping[str, object], spent_s: fl
 def _print_story_of(campaign: Campaign, failed_run: Path, max_lines: int) -> None:
     """Simulates the result once more, and tells how it fails, unless the failed run has told that in fewer steps."""
     from .. import runner as runner
-    from ..checkers import load_verdict
     from ..config.rig.file import load_rig
     from ..output.story import read_story
+    from ..verdicts import load_verdict
     from .closing import print_story
 
     # The result is written by now, so a simulation that cannot run only leaves out the story.

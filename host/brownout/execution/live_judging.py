@@ -1,6 +1,6 @@
 """Has a run judged while it goes on: tells the judging processes how far the record is, and passes on their news.
 
-The processes are checkers/streaming/worker.py. The run never waits for them. Must not judge.
+The processes are verdicts/streaming/worker.py. The run never waits for them. Must not judge.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ NewsListener = Callable[[Mapping[str, Any]], None]
 PROGRESS_INTERVAL_S = 1.0
 MAX_UNMENTIONED_DELAY_S = 30.0
 CAUGHT_UP_DELAY_S = 5.0
-WORKER_MODULE = "brownout.checkers.streaming.worker"
+WORKER_MODULE = "brownout.verdicts.streaming.worker"
 
 
 class LiveJudging:

@@ -1,6 +1,6 @@
 """The stretch of a run that is being judged, and the totals of the stretches before it.
 
-A long run is judged piece by piece (checkers/streaming/). The History of a piece reaches beyond it on both sides, so a
+A long run is judged piece by piece (verdicts/streaming/). The History of a piece reaches beyond it on both sides, so a
 check counts and reports only what falls into the piece. A short run is one piece, which has everything.
 """
 

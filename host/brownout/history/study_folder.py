@@ -42,7 +42,7 @@ class RunRow:
     is_expected: it is valid, or violates only checks that its campaign `expects` it to.
     folder: relative to the study's; empty if the run has none.
     expected: for each check that its campaign `expects` to fail, whether it did.
-    details: metric -> its unit, direction, distribution or series; see checkers/analysis/own_metrics.py.
+    details: metric -> its unit, direction, distribution or series; see checkers/analysis/run/own_metrics.py.
     """
 
     seed: int

@@ -7,23 +7,23 @@ from collections.abc import Iterable, Mapping
 from operator import or_
 from typing import Any
 
-from ...history.stored_plan import StoredPlan
-from ...history.types import FaultStage, History
-from ...protocols.registry import vote_steps_by_event
-from ...protocols.votes import DECISION, HEIGHT_SUBJECT
-from .anomalies import anomaly_metrics
-from .costs import measure_costs
-from .delays import summarise_path_delays
-from .distribution import Duration, summarise_durations
-from .failover import failover_metrics
-from .figures import RunFigures, measure_run
-from .node_traffic import node_metrics
-from .overall import add_up_overall
-from .recovery import time_recoveries
-from .reroutes import reroute_metrics
-from .slow_cases import MAX_FAULTS_IN_ORDER, note_slow_cases
-from .totals import count_heights, gather_durations
-from .trend import measure_trend
+from ..checkers.analysis.run.anomalies import anomaly_metrics
+from ..checkers.analysis.stats.distribution import Duration, summarise_durations
+from ..checkers.analysis.stats.totals import count_heights, gather_durations
+from ..checkers.analysis.timeline.delays import summarise_path_delays
+from ..history.stored_plan import StoredPlan
+from ..history.types import FaultStage, History
+from ..protocols.registry import vote_steps_by_event
+from ..protocols.votes import DECISION, HEIGHT_SUBJECT
+from .degradation.costs import measure_costs
+from .degradation.slow_cases import MAX_FAULTS_IN_ORDER, note_slow_cases
+from .degradation.trend import measure_trend
+from .metrics.failover import failover_metrics
+from .metrics.figures import RunFigures, measure_run
+from .metrics.node_traffic import node_metrics
+from .metrics.overall import add_up_overall
+from .metrics.recovery import time_recoveries
+from .metrics.reroutes import reroute_metrics
 
 __all__ = ["compute_coverage", "compute_metrics"]
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from ..checkers.analysis.run import Run
+from ..checkers.analysis.run.run import Run
 from ..history.stored_plan import StoredPlan
 from ..history.verdict import CheckDocument, VerdictDocument
 from ..subject_table import SubjectPart

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from .. import checkers
+from .. import verdicts
 from ..config.campaign.planner import Plan, can_follow_steps
 from ..config.rig.file import Rig
 from ..errors import RigError, TerminationInterrupt
@@ -99,10 +99,10 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
 
 
 def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None, verdict: VerdictDocument) -> None:
-    from ..checkers.analysis.reported_causes import find_reported_causes
-    from ..checkers.streaming.stored import is_long_run
+    from ..checkers.analysis.run.reported_causes import find_reported_causes
     from ..history.folder import load_history
     from ..shrinking.causes import add_last_changes, find_causes
+    from ..verdicts.streaming.stored import is_long_run
 
     causes = find_causes(plan, rig, noise, verdict, read_json_object(folder, MANIFEST))
     has_steps = causes is not None and "shrunk" in causes
@@ -132,7 +132,7 @@ def _describe_healing(session: BaseSession, interrupt: KeyboardInterrupt) -> str
 
 def _write_verdict(folder: Path, judging: LiveJudging | None) -> VerdictDocument:
     is_judged = judging is not None and judging.wait_for_verdict()
-    return checkers.load_verdict(folder) if is_judged else checkers.check_run_folder(folder)
+    return verdicts.load_verdict(folder) if is_judged else verdicts.check_run_folder(folder)
 
 
 def check_and_write_report(folder: Path, judging: LiveJudging | None = None) -> VerdictDocument:

@@ -14,9 +14,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 
-from ..checkers.analysis.distribution import percentile
-from ..checkers.analysis.figures import measure_run
-from ..checkers.analysis.latency import operation_latencies_ms
+from ..checkers.analysis.service.latency import operation_latencies_ms
+from ..checkers.analysis.stats.distribution import percentile
 from ..config.campaign.plan_file import read_plan
 from ..config.campaign.planner import Plan
 from ..config.faults.kinds import KINDS
@@ -27,6 +26,7 @@ from ..history.folder import load_history
 from ..history.types import History
 from ..labs.simulated import SimSpec, require_sim_spec
 from ..labs.simulated.runs import simulate
+from ..measuring.metrics.figures import measure_run
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
 from ..util.toml_reader import TomlTable
 from ..util.toml_writer import format_table

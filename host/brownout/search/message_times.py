@@ -11,7 +11,7 @@ from typing import Any
 from brownout_node.core import schema
 from brownout_node.core.node import Node
 
-from ..checkers.analysis.timebase import TimeConverter
+from ..checkers.analysis.timeline.timebase import TimeConverter
 from ..errors import UsageError
 from ..execution.recording.recording import read_recording
 from ..history.types import History

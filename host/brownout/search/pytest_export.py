@@ -18,7 +18,7 @@ from ..errors import require_writable_file
 from ..shrinking.explicit import read_failed_run
 from ..util.earlier_files import write_and_keep_earlier
 from .regression import regression_seeds
-from .shrink import ShrinkResult, shrink_run
+from .shrink.shrink import ShrinkResult, shrink_run
 
 DEFAULT_TIME_LIMIT_S = 120.0
 

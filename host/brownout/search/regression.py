@@ -14,7 +14,7 @@ from ..config.campaign.file import load_campaign
 from ..config.campaign.planner import plan
 from ..config.rig.file import load_rig
 from ..labs.simulated.runs import simulate
-from .failure_oracle import SEED_COUNT, rig_for_attempt
+from .shrink.failure_oracle import SEED_COUNT, rig_for_attempt
 
 
 def regression_seeds(seed: int) -> list[int]:

@@ -10,7 +10,7 @@
     narration.py  tells the steps that are left, and what follows them; missed_messages.py adds what did not arrive
     hidden_steps.py  picks the inputs that it tells although they change no value
     rounds.py     words heartbeats and the like as one line; abridging.py picks from steps that are too many to tell
-    causes.py     does all that for the story of a run; search/reproduce/by_steps.py does it for `shrink`
+    causes.py     does all that for the story of a run; search/shrink/reproduce/by_steps.py does it for `shrink`
     without_steps.py  finds the needed faults and the last changes, for a story that has no steps
     explicit.py   turns a run into a campaign that names its faults and requests; breaks.py helps with a resumed one
 

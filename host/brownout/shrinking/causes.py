@@ -12,7 +12,7 @@ from io import StringIO
 from typing import Any
 
 from ..checkers import check_to_json, find_violated_check
-from ..checkers.analysis.timebase import TIME_KEYS, TimeConverter
+from ..checkers.analysis.timeline.timebase import TIME_KEYS, TimeConverter
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan, can_follow_steps
 from ..config.rig.file import Rig, load_rig

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from ..checkers.analysis.timebase import TimeConverter
+from ..checkers.analysis.timeline.timebase import TimeConverter
 from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.ineffective import list_unread_settings
 from ..config.campaign.workload import WorkloadPlan

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ..checkers import find_violated_check
-from ..checkers.analysis.timebase import TimeConverter
+from ..checkers.analysis.timeline.timebase import TimeConverter
 from ..checkers.evidence import summarise_check
 from ..config.campaign.check_table import LEADING_ROWS, TRAILING_ROWS
 from ..config.campaign.file import Campaign

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 from ..checkers import evidence, find_violated_check
-from ..checkers.analysis.reported_causes import read_differences
-from ..checkers.analysis.run import Run
+from ..checkers.analysis.run.reported_causes import read_differences
+from ..checkers.analysis.run.run import Run
 from ..config.campaign.planner import Plan
 from ..config.rig.file import Rig
 from ..errors import RigError, UsageError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from brownout.checkers import voting
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.history.types import Verdict
 from history_builder import booted_builder
 

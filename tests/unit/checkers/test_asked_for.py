@@ -5,12 +5,13 @@ import sys
 
 import pytest
 from brownout import Run, load_rig, read_campaign, run
-from brownout.checkers import asked_for, check_history, run_checks
+from brownout.checkers import asked_for, run_checks
 from brownout.config.campaign.file import list_campaign_tables
 from brownout.config.campaign.shared_state import STATE_KEYS
 from brownout.protocols.check_file import read_check_file
 from brownout.subjects.own_firmware.checks import demands
 from brownout.subjects.servers.verdict import CONSISTENCY_DEMAND
+from brownout.verdicts import check_history
 from cli_runner import run_brownout
 from namespace_bench import TIMEOUT_S, NamespaceBench
 from server_runs import format_small_campaign

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from brownout import Run, plan, read_campaign, simulate
 from brownout.checkers import invariants
-from brownout.checkers.analysis.timebase import MAX_TRANSIT_NS
+from brownout.checkers.analysis.timeline.timebase import MAX_TRANSIT_NS
 from brownout.checkers.rule_memory import snapshot_memory
 from brownout.history.observation_reports import WITH_MASKS
 from brownout.history.types import BOOT_TIMES_KEY

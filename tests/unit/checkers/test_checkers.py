@@ -14,10 +14,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout import checkers
+from brownout import checkers, verdicts
 from brownout.checkers import (
     agreement,
-    check_history,
     crashes,
     durability,
     faults,
@@ -30,8 +29,9 @@ from brownout.checkers import (
     validity,
     voting,
 )
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.history.types import Check, FaultStage, Gap, Outcome, Verdict
+from brownout.verdicts import check_history
 from brownout_node.core import schema
 from eventful_runs import write_run_folder
 from history_builder import (
@@ -154,7 +154,7 @@ def test_run_loads_only_its_protocols_and_checkers() -> None:
 def test_check_run_writes_verdict_file(tmp_path: Path) -> None:
     history = build_healthy_run().history()
     folder = write_run_folder(history, tmp_path)
-    verdict = checkers.check_run_folder(folder)
+    verdict = verdicts.check_run_folder(folder)
     assert verdict == check_history(history)
     assert (folder / "verdict.json").exists()
 

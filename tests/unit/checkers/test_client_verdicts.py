@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 from brownout import load_campaign, runner
-from brownout.checkers import check_history
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.execution.load.requests import FINAL_READ_RETRY_S
 from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
 from brownout.history.types import CLOSING, WITNESS
+from brownout.verdicts import check_history
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 
 

@@ -11,9 +11,9 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from brownout import checkers
+from brownout import verdicts
 from brownout.checkers import gossip, liveness, majority, membership
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols import check_breaker as breaker
 from brownout.checkers.of_protocols import check_hand_over as hand_over
 from brownout.checkers.of_protocols import check_mirror as mirror
@@ -177,13 +177,13 @@ def test_starvation_never_excuses_safety_violation() -> None:
     builder.alter_events(
         lambda event: event.board == "b2" and event.kind == "decided" and event.fields["height"] == 3, value_id="00"
     )
-    verdict = checkers.check_history(builder.history(processor=starvation_manifest((0, builder.now_ns))))
+    verdict = verdicts.check_history(builder.history(processor=starvation_manifest((0, builder.now_ns))))
     assert verdict["verdict"] == "invalid"
 
 
 def test_total_starvation_time_is_reported() -> None:
     builder = build_healthy_run()
-    verdict = checkers.check_history(
+    verdict = verdicts.check_history(
         builder.history(processor=starvation_manifest((0, 2 * SECOND_NS), (3 * SECOND_NS, 4 * SECOND_NS)))
     )
     assert verdict["verdict"] == "valid"
@@ -197,13 +197,13 @@ def test_unstarted_run_has_no_valid_checks(has_started: bool) -> None:
     )
     if has_started:
         history.manifest["began_ns"] = SECOND_NS
-    verdict = checkers.check_history(history)
+    verdict = verdicts.check_history(history)
     assert verdict["verdict"] == "unknown"
-    verdicts = {check["name"]: check["verdict"] for check in verdict["checks"]}
+    by_check = {check["name"]: check["verdict"] for check in verdict["checks"]}
     if has_started:
-        assert "valid" in verdicts.values()
+        assert "valid" in by_check.values()
     else:
-        assert verdicts == {"telemetry": "unknown"}
+        assert by_check == {"telemetry": "unknown"}
         check = verdict["checks"][0]
         assert check["detail"] == "the run never began: board b1 has power, but no boot event came"
         assert check["evidence"] == [{"said": "its log ends with:", "evidence_type": "note"}]
@@ -220,6 +220,6 @@ def test_progress_that_starved_boards_made_counts() -> None:
 
 def test_stall_of_starved_boards_is_unknown() -> None:
     builder = build_run_with_isolated_board()
-    verdict = checkers.check_history(builder.history(processor=starvation_manifest((0, builder.now_ns))))
+    verdict = verdicts.check_history(builder.history(processor=starvation_manifest((0, builder.now_ns))))
     (check,) = [check for check in verdict["checks"] if check["name"] == "majority"]
     assert check["verdict"] == "unknown" and "the host was too slow" in check["detail"]

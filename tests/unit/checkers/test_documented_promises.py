@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import pytest
 from brownout.checkers import select_checks
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from brownout.protocols.votes import parse_literal_assignments
 from brownout.util import resources

@@ -6,8 +6,8 @@ from dataclasses import asdict, replace
 from typing import Any
 
 import pytest
-from brownout.checkers import check_history
 from brownout.history.types import History, InfrastructureFailure
+from brownout.verdicts import check_history
 from history_builder import SECOND_NS, build_healthy_run
 
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from brownout import checkers
-from brownout.checkers.analysis.run import Run
+from brownout import verdicts
+from brownout.checkers.analysis.run.run import Run
 from brownout.history.types import BoardEvent, History, Operation, Outcome
 from brownout.labs.simulated.runs import Simulated
 from history_builder import booted_builder
@@ -65,7 +65,7 @@ def test_truncated_valid_run_is_never_invalid(name: str, simulated_run: Callable
     rng = Random(name)
     for at_ns in [start_ns, start_ns + 700 * NS_PER_MS, *(rng.randrange(start_ns, ended_ns) for _ in range(6))]:
         for startup_delay_ns in (0, 60_000 * NS_PER_MS):  # a busy machine takes a minute to flash
-            verdict = checkers.check_history(truncated_history(history, at_ns, startup_delay_ns))
+            verdict = verdicts.check_history(truncated_history(history, at_ns, startup_delay_ns))
             failed_checks = [check for check in verdict["checks"] if check["verdict"] == "invalid"]
             assert not failed_checks, (at_ns, startup_delay_ns, failed_checks)
             assert verdict["verdict"] == "unknown"

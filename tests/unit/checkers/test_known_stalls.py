@@ -6,12 +6,12 @@ from statistics import median
 
 import known_stalls
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.execution.session import RunSession
 from brownout.history.finding_kinds import Remedy
 from brownout.history.folder import RunFolder
 from brownout.output.report.outage_text import list_outage_sentences
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from known_stalls import BROKER_FLOOD, FLOOD, MANNERS, PROBED_LOAD, Draw, Stall, format_fault, simulate_draw
 from sim_runner import SIM_RIG
 from simulated_mishaps import BROKER_STALL, HOST_STALL, Mishap

@@ -4,7 +4,7 @@ from functools import cache
 
 import pytest
 from brownout.checkers import gossip, membership
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.evidence import Findings
 from brownout.history.types import Verdict
 from history_builder import HistoryBuilder

@@ -9,9 +9,10 @@ from random import Random
 
 import pytest
 from brownout import Run, plan, read_campaign, simulate
-from brownout.checkers import check_history, custom, eventually, invariants
+from brownout.checkers import custom, eventually, invariants
 from brownout.history.observation_reports import WITH_MASKS
 from brownout.history.rule_calls import RuleCallLog, iter_logged_calls
+from brownout.verdicts import check_history
 from sim_runner import SIM_RIG
 
 # Each board counts to 2, and falls back to 1.

@@ -10,11 +10,11 @@ from random import Random
 
 import pytest
 from brownout.checkers import majority
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.quorums import QuorumTimeline
 from brownout.errors import UsageError
 from brownout.history.types import Check, History, Operation, Verdict
+from brownout.measuring.metrics.figures import measure_run
 from brownout.protocols.registry import PROGRESS_NEEDS
 from sim_runner import find_check, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long

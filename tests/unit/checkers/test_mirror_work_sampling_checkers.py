@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 import pytest
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols import check_mirror as mirror
 from brownout.checkers.of_protocols import check_sampling as sampling
 from brownout.checkers.of_protocols import check_work as work

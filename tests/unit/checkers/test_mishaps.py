@@ -9,10 +9,7 @@ from random import Random
 
 import pytest
 import simulated_mishaps
-from brownout.checkers import check_history
-from brownout.checkers.analysis.run import Run
-from brownout.checkers.streaming.lookout import Lookout
-from brownout.checkers.streaming.stored import judge_in_pieces
+from brownout.checkers.analysis.run.run import Run
 from brownout.errors import RigError, UsageError
 from brownout.execution.cluster_state import ClusterState
 from brownout.execution.session import RunSession
@@ -21,6 +18,9 @@ from brownout.history.reader import RecordReader
 from brownout.history.types import BoardEvent
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.util.clock import WallClock
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.lookout import Lookout
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from brownout_node.core import schema
 from patched_firmware import copy_and_patch_firmware, copy_firmware_with_bug
 from sim_runner import SIM_RIG

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from brownout.checkers import select_checks
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols.check_work import block_work
 from brownout.history.types import Check, FaultStage, Gap, Verdict
 from brownout.protocols.registry import PROTOCOLS

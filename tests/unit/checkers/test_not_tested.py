@@ -7,9 +7,9 @@ from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
-from brownout.checkers import check_history
 from brownout.history.folder import load_history
 from brownout.history.types import FaultStage, check_status
+from brownout.verdicts import check_history
 from cli_runner import run_brownout
 from outage_script import OutageScript
 

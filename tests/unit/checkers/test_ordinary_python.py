@@ -1,7 +1,7 @@
 """A check file is ordinary Python: it passes sound boards, and fails those with a bug, however it says so."""
 
 import pytest
-from brownout.checkers import check_history
+from brownout.verdicts import check_history
 from cli_runner import run_brownout, run_brownout_json
 from peak_protocol import NO_LEVEL_FALLS, write_peak
 from sim_runner import find_check, run_on_sim

@@ -5,13 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from brownout.checkers import check_history, recovery
-from brownout.checkers.analysis.run import Run
+from brownout.checkers import recovery
+from brownout.checkers.analysis.run.run import Run
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.history.types import Check, Verdict
 from brownout.labs.simulated.runs import simulate
+from brownout.verdicts import check_history
 from history_builder import HistoryBuilder, booted_builder
 
 MAJORITY_LOST_CAMPAIGN = """

@@ -1,11 +1,11 @@
 """A board that starts twice with one boot number is named, and nobody is blamed for the events that this mixes up."""
 
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.history.events import MQTT, SERIAL, EventArrivalTracker
 from brownout.history.folder import load_history
 from brownout.labs.simulated.transcript import BoardFactories
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from brownout_node.core.node import Node
 from long_campaigns import cut_at_random, look_out, record_run
 

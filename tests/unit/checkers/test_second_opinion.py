@@ -5,7 +5,7 @@ from functools import cache
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.second_opinion import run_excusing_surroundings
 from brownout.history.finding_kinds import FindingKind, Remedy
 from brownout.history.host_lag import FLOOD_MESSAGES_PER_S, FLOODS_KEY, HOST_LAG_KEY, LATE_KEY

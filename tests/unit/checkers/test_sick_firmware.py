@@ -3,10 +3,10 @@
 from random import Random
 
 import pytest
-from brownout.checkers import check_history
 from brownout.execution.session import RunSession
 from brownout.history.consoles.replica_console import ReplicaConsole
 from brownout.labs.simulated.runs import InMemoryRunRecorder
+from brownout.verdicts import check_history
 from brownout_node.core import schema
 from generated_faults import SIM_KINDS, draw_fault, protocols_for, sites_for
 from sim_runner import SIM_RIG

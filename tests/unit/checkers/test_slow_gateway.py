@@ -10,13 +10,10 @@ from random import Random
 
 import pytest
 import slow_gateway
-from brownout.checkers import check_history, overall_verdict, run_checks
-from brownout.checkers.analysis.delays import GATEWAY, Delay, Delays
-from brownout.checkers.analysis.distribution import Duration, summarise_durations
-from brownout.checkers.analysis.run import Run
-from brownout.checkers.streaming.gateway_warning import warn_of_slow_gateway
-from brownout.checkers.streaming.mishap_news import MishapNews
-from brownout.checkers.streaming.stored import judge_in_pieces
+from brownout.checkers import overall_verdict, run_checks
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.stats.distribution import Duration, summarise_durations
+from brownout.checkers.analysis.timeline.delays import GATEWAY, Delay, Delays
 from brownout.config.campaign.fit import slow_down_campaign
 from brownout.config.campaign.message_rate import LESS_LOAD_ADVICE
 from brownout.config.campaign.planner import plan
@@ -29,6 +26,10 @@ from brownout.history.types import InfrastructureFailure
 from brownout.labs.bench.outages import PROXY_LABEL
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.on_gateway.path_probe import PROXY_AND_BROKER, SERIAL_AGENT
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.gateway_warning import warn_of_slow_gateway
+from brownout.verdicts.streaming.mishap_news import MishapNews
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from long_campaigns import cut_at_random
 from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG, parse_campaign_text

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from altered_histories import find_matching_history, first_event, with_altered_event
 from brownout.checkers import voting
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.history.types import Check, FaultRecord, FaultStage, History, Verdict
 
 CAMPAIGN = """

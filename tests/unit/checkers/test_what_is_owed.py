@@ -8,13 +8,13 @@ from functools import partial
 from random import Random
 
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.analysis.link_faults import HOST
-from brownout.checkers.analysis.run import Run
-from brownout.checkers.streaming.stored import judge_in_pieces
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.link_faults import HOST
 from brownout.config.campaign.record_size import can_judge_in_pieces
 from brownout.history.folder import load_history, read_manifest_and_plan
 from brownout.labs.simulated.transcript import BoardFactories
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from brownout_node.core import schema
 from brownout_node.core.node import Node
 from long_campaigns import cut_at_random, look_out, record_run

@@ -1,12 +1,12 @@
 """What the terminal and `--notify` say of a run that is going on."""
 
 from brownout import load_campaign
-from brownout.checkers.analysis.run_database import RunDatabase
-from brownout.checkers.analysis.run_metrics import compute_samples_and_analysis
 from brownout.cli.news import NewsPrinter
 from brownout.execution.session import RunSession
 from brownout.history.folder import RunFolder
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.measuring.metrics.run_database import RunDatabase
+from brownout.measuring.metrics.run_metrics import compute_samples_and_analysis
 from sim_runner import SIM_RIG
 from simulated_mishaps import make_plan
 

@@ -13,11 +13,11 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from brownout.checkers.streaming import stored
 from brownout.cli import COMMAND_LOCATIONS, brownout
 from brownout.cli.export import EXPORTER_MODULES
 from brownout.cli.run import REPORT_FORMATS
 from brownout.history.integrity import CHECKSUMS_KEY
+from brownout.verdicts.streaming import stored
 from cli_runner import BROWNOUT_ARGV, run_brownout
 
 MARK = 'open("MARKER", "w").close()\n'

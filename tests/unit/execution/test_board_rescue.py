@@ -3,7 +3,7 @@
 from functools import partial
 
 import pytest
-from brownout import checkers
+from brownout import verdicts
 from brownout.errors import RigError
 from brownout.execution.board_rescue import MAX_POWER_CYCLES
 from brownout.execution.session import RunSession
@@ -43,7 +43,7 @@ def run_night(*mishaps, duration_s=25, lost_count=1, wedged=()):
     session = RunSession(run_plan, SIM_RIG, record, testbed)
     session.watch.has_real_boards = True
     session.run()
-    return checkers.check_history(record.history()), session.manifest["absences"]
+    return verdicts.check_history(record.history()), session.manifest["absences"]
 
 
 @pytest.mark.parametrize(("lost_count", "verdict"), [(0, "unknown"), (1, "valid")])

@@ -13,12 +13,12 @@ from typing import Protocol
 import pytest
 from broken_equipment import break_operation
 from brownout import plan
-from brownout.checkers import check_history
 from brownout.errors import RigError
 from brownout.execution.session import RunSession
 from brownout.labs.metering import CurrentRecorder
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.verdicts import check_history
 from device_rig import DeviceRig, generate_firmware, judge_outage_run, load_virtual_rig
 from generated_faults import draw_fault, protocols_for, sites_for
 from sim_runner import SIM_RIG, parse_campaign_text

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from brownout.checkers import check_history
 from brownout.config.campaign.planner import plan
 from brownout.config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED
 from brownout.config.rig.file import load_rig
@@ -22,6 +21,7 @@ from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.tasks import VirtualClock
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.verdicts import check_history
 from sim_runner import parse_campaign_text
 
 pytestmark = pytest.mark.rest

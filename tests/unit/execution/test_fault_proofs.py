@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 from brownout import load_campaign, plan
-from brownout.checkers import check_history
-from brownout.checkers.analysis.figures import measure_run
 from brownout.config.campaign.fit import with_duration
 from brownout.config.campaign.plan_file import read_plan
 from brownout.history.types import NOTHING_TO_ACT_ON
 from brownout.labs.simulated.board import SimBoard
 from brownout.labs.simulated.conditions import SimConditions
+from brownout.measuring.metrics.figures import measure_run
+from brownout.verdicts import check_history
 from brownout_node.core import schema
 from counted_downtime import assert_downtimes_are_counted
 from observed_runs import observe_run

@@ -7,14 +7,14 @@ from pathlib import Path
 
 import brownout
 import pytest
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.run_summary import summarise_run
 from brownout.cli import main
 from brownout.config.campaign.link_file import read_link_file
 from brownout.config.campaign.network import Network
 from brownout.config.campaign.outage_file import read_outage_file
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import UsageError
+from brownout.measuring.comparing.run_summary import summarise_run
+from brownout.measuring.metrics.figures import measure_run
 from generated_networks import draw_network_campaign
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim, verdicts_by_check
 from thoroughness import quick_or_long

@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from brownout import load_rig, plan, simulate
-from brownout.checkers.analysis.figures import measure_run
 from brownout.execution.faults.recovery_wait import RecoveryWait
 from brownout.history.types import BoardEvent
+from brownout.measuring.metrics.figures import measure_run
 from sim_runner import SIM_RIG, parse_campaign_text
 
 SECOND = 10**9

@@ -6,12 +6,12 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from brownout.checkers import check_run_folder
-from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.config.rig.ledger import SafetySpec, WearLedger
 from brownout.history.checkpoint import read_checkpoint
 from brownout.history.folder import MANIFEST, read_events, read_faults, read_json_object, read_operations, sort_events
 from brownout.history.reopening import mend_tentatively, undo_closing
+from brownout.verdicts import check_run_folder
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from brownout_node.core import codec
 from brownout_node.core.register import Register
 from night_bench import read_files

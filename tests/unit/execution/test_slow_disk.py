@@ -1,9 +1,9 @@
 """The host's disk stays out of the figures, or is named as their cause. It never makes sound firmware invalid."""
 
 import pytest
-from brownout.checkers.analysis.delays import DISK, count_marks
-from brownout.checkers.streaming.stored import judge_in_pieces
+from brownout.checkers.analysis.timeline.delays import DISK, count_marks
 from brownout.history.folder import MANIFEST, read_json_object, read_operations
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from simulated_breaks import drive_bench
 
 NIGHT = """

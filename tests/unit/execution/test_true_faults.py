@@ -9,7 +9,7 @@ import os
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.run_index import RunIndex
+from brownout.checkers.analysis.timeline.run_index import RunIndex
 from brownout.config.faults import kinds
 from brownout.history.types import NOTHING_TO_ACT_ON, UNDONE_NS, FaultStage
 from generated_faults import SIM_KINDS, draw_fault, protocols_for, sites_for

@@ -11,8 +11,6 @@ from random import Random
 import cbor2
 import duckdb
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.streaming.window import RunWindow
 from brownout.cli import main
 from brownout.config.campaign.planner import plan
 from brownout.hardware.transport.events import EventError, decode_events
@@ -25,6 +23,8 @@ from brownout.history.reader import Recorded
 from brownout.history.types import BoardEvent, Gap, History
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.protocols.registry import EVENTS as ROWS
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.window import RunWindow
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 

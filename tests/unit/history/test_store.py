@@ -11,11 +11,11 @@ from typing import Any
 import duckdb
 import pytest
 import tickets
-from brownout.checkers import check_run_folder
 from brownout.errors import UsageError
 from brownout.history.folder import RunFolder, create_events_view, load_history, read_faults, sort_events
 from brownout.history.types import BoardEvent, FaultRecord, FaultStage, Gap, Operation, Outcome
 from brownout.history.writer import EventWriter, encode_event_lines
+from brownout.verdicts import check_run_folder
 from hypothesis import example, given
 from hypothesis import strategies as st
 

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import duckdb
 import pytest
-from brownout.checkers.analysis.run_database import RunDatabase
 from brownout.errors import UsageError
 from brownout.history import table_files
 from brownout.history.folder import RunFolder, load_history
 from brownout.history.types import BoardEvent
+from brownout.measuring.metrics.run_database import RunDatabase
 
 # A folder's name, and that of another which DuckDB would take for it or with it.
 CONFUSABLE_NAMES = [

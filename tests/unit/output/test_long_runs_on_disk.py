@@ -9,15 +9,15 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from brownout.checkers.analysis.long_run_summary import summarise_long_run
-from brownout.checkers.analysis.stored_metrics import read_run_metrics
-from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.execution.recording import on_disk, recording, stream
 from brownout.history.folder import RunFolder
+from brownout.measuring.comparing.long_run_summary import summarise_long_run
+from brownout.measuring.comparing.stored_metrics import read_run_metrics
 from brownout.output.export import shiviz
 from brownout.output.replay.engine import RunReplay
 from brownout.output.replay.stepper import ReplayStepper
 from brownout.output.replay.verdict import replay_summary
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from long_campaigns import cut_at_random
 
 CAMPAIGN = """

@@ -4,11 +4,11 @@ import json
 from dataclasses import replace
 
 from brownout import plan, read_campaign, simulate
-from brownout.checkers import check_history
-from brownout.checkers.analysis.reported_causes import find_reported_causes
+from brownout.checkers.analysis.run.reported_causes import find_reported_causes
 from brownout.history.causes import CAUSES_FILE
 from brownout.history.observation_reports import WITH_MASKS
 from brownout.output.story import tell_story
+from brownout.verdicts import check_history
 from sim_runner import SIM_RIG
 
 # b1 forgets its level in a restart, and then takes the lead that b2 has. `notes` is too large to be reported.

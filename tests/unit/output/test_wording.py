@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from brownout import checkers
+from brownout import checkers, verdicts
 from brownout.checkers.evidence import Findings
 from brownout.checkers.finding import Diagnosis
 from brownout.history.types import Gap, History
@@ -22,7 +22,7 @@ campaign = { name = "gaps", duration_s = 1, voters = 3 }
 
 
 def summarise(history):
-    verdict = checkers.check_history(history)
+    verdict = verdicts.check_history(history)
     boards, rows = list(history.board_names().values()), [verdict["verdict"]]
     rows += [(row["outage"], row["result"], row["detail"].rpartition("; ")[2]) for row in verdict.get("outages", ())]
     for check in verdict["checks"]:

@@ -9,8 +9,8 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.labs.simulated.transcript import BoardFactories
 from brownout.protocols.registry import MESSAGE_IDS
 from brownout.search.explore import plan_seed
-from brownout.search.failure_oracle import FailureOracle
-from brownout.search.shrink import _measure_size
+from brownout.search.shrink.failure_oracle import FailureOracle
+from brownout.search.shrink.shrink import _measure_size
 from brownout.shrinking.explicit import FailedRun, make_exact_campaign
 from brownout_node.core import codec
 from brownout_node.core.node import Node

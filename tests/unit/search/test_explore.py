@@ -12,7 +12,7 @@ from random import Random
 
 import pytest
 from brownout.checkers import majority
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.cli.explore import print_exploration_result
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan

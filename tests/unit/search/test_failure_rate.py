@@ -6,9 +6,9 @@ from random import Random
 import brownout
 import pytest
 from brownout.config.campaign.toml_format import format_campaign
-from brownout.search.failure_oracle import FailureOracle
-from brownout.search.failure_rate import MISS_CHANCE, FreshSeeds, choose_repeat
-from brownout.search.shrink import ShrinkResult, count_failures_of_faults
+from brownout.search.shrink.failure_oracle import FailureOracle
+from brownout.search.shrink.failure_rate import MISS_CHANCE, FreshSeeds, choose_repeat
+from brownout.search.shrink.shrink import ShrinkResult, count_failures_of_faults
 from sim_runner import SIM_RIG, run_on_sim
 
 # The check fails just if the seed lets the fault hit b1.

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from brownout.config.campaign.file import Campaign, FaultSpec, load_campaign
-from brownout.search.reductions import try_dropping_one_fault
+from brownout.search.shrink.reductions import try_dropping_one_fault
 
 TRY_COUNT = 5
 WINDOW_S = 0.04  # within which power has to fail

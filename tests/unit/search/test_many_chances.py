@@ -7,9 +7,9 @@ from brownout import load_rig, plan, read_campaign
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.labs.simulated.counterpart import list_simulated_violations
 from brownout.labs.simulated.rig_model import RigModel
-from brownout.search.failure_oracle import FailureOracle
-from brownout.search.reproduce.aim import aim_at_rig
-from brownout.search.shrink import _is_miss_noticed
+from brownout.search.shrink.failure_oracle import FailureOracle
+from brownout.search.shrink.reproduce.aim import aim_at_rig
+from brownout.search.shrink.shrink import _is_miss_noticed
 from sim_runner import SIM_RIG, run_on_sim
 
 pytestmark = pytest.mark.rest

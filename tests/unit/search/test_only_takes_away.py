@@ -15,10 +15,10 @@ from brownout.errors import UsageError
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.output.story import read_story
 from brownout.output.story.faults import list_fault_spans
-from brownout.search.failure_oracle import violated_checks
-from brownout.search.fault_lengths import has_longer_faults
-from brownout.search.reproduce.drafts import iter_drafts
-from brownout.search.shrink import shrink_run
+from brownout.search.shrink.failure_oracle import violated_checks
+from brownout.search.shrink.fault_lengths import has_longer_faults
+from brownout.search.shrink.reproduce.drafts import iter_drafts
+from brownout.search.shrink.shrink import shrink_run
 from brownout.shrinking.absences import list_off_spans
 from brownout.shrinking.explicit import FailedRun
 from brownout.shrinking.recording import Recording

@@ -4,7 +4,6 @@ import re
 from random import Random
 
 import pytest
-from brownout.checkers import check_history
 from brownout.config.campaign.board_settings import BOUND_KEYS
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
@@ -18,6 +17,7 @@ from brownout.protocols.operations import OperationContext
 from brownout.protocols.registry import check_options, operation_definition
 from brownout.search.swarm import draw_swarm_run
 from brownout.shrinking.explicit import FailedRun, make_explicit_campaign
+from brownout.verdicts import check_history
 from brownout_node.core import codec, schema
 from brownout_node.core.config import Config
 from brownout_node.core.errors import MessageError

@@ -16,11 +16,11 @@ from brownout.on_gateway.links.rule import LinkRule
 from brownout.on_gateway.links.rules import RuleBook
 from brownout.protocols.registry import MESSAGE_IDS
 from brownout.search.calibrate import format_saved_delays
-from brownout.search.failure_oracle import violated_checks
-from brownout.search.reproduce.model_oracle import ModelOracle
-from brownout.search.reproduce.needs import PRECISION, find_needed_speed
-from brownout.search.reproduce.rig_times import model_rig
-from brownout.search.shrink import shrink_run
+from brownout.search.shrink.failure_oracle import violated_checks
+from brownout.search.shrink.reproduce.model_oracle import ModelOracle
+from brownout.search.shrink.reproduce.needs import PRECISION, find_needed_speed
+from brownout.search.shrink.reproduce.rig_times import model_rig
+from brownout.search.shrink.shrink import shrink_run
 from brownout.shrinking.explicit import FailedRun
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
 from patched_firmware import copy_firmware_with_bug, run_with_firmware

@@ -12,9 +12,9 @@ from brownout.cli import main
 from brownout.config.campaign.led_steps import Leading, Step
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.labs.simulated.network import NetworkNoise
-from brownout.search.failure_oracle import violated_checks
-from brownout.search.reproduce.on_rig import iter_scripts
-from brownout.search.shrink import shrink_run
+from brownout.search.shrink.failure_oracle import violated_checks
+from brownout.search.shrink.reproduce.on_rig import iter_scripts
+from brownout.search.shrink.shrink import shrink_run
 from brownout.shrinking.explicit import FailedRun
 from brownout.shrinking.recording import Recording
 from sim_runner import SIM_RIG, find_check, run_on_sim

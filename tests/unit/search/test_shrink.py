@@ -26,9 +26,9 @@ from brownout.history.folder import load_history
 from brownout.history.types import Outcome
 from brownout.labs.simulated.network import AffectedMessage, NetworkNoise
 from brownout.labs.simulated.runs import Simulated
-from brownout.search.failure_oracle import REQUIRED_FAILURE_RATE, FailureOracle
-from brownout.search.reductions import stretch_campaign
-from brownout.search.shrink import CampaignShrinker, campaign_size, shrink_run
+from brownout.search.shrink.failure_oracle import REQUIRED_FAILURE_RATE, FailureOracle
+from brownout.search.shrink.reductions import stretch_campaign
+from brownout.search.shrink.shrink import CampaignShrinker, campaign_size, shrink_run
 from brownout.search.swarm import draw_swarm_run
 from brownout.shrinking.explicit import FailedRun, make_explicit_campaign, noise_to_faults, read_failed_run
 from brownout.util import resources

@@ -10,7 +10,7 @@ from brownout.cli.shrink import _verify_on_rig
 from brownout.config.campaign.file import FaultSpec
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import RigError
-from brownout.search.reproduce.on_rig import RigOracle, RigShrinker, keep_faults_in_less_time
+from brownout.search.shrink.reproduce.on_rig import RigOracle, RigShrinker, keep_faults_in_less_time
 from sim_runner import SIM_RIG, parse_campaign_text
 
 FAULTS = tuple(FaultSpec(str(number), "cut", 2.0 + 3 * number, 1.0, select=("b1",)) for number in range(24))

@@ -20,8 +20,8 @@ from brownout.errors import UsageError
 from brownout.history.types import Check, Verdict
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.search.explore import plan_seed
-from brownout.search.failure_oracle import violated_checks
-from brownout.search.shrink import shrink_run
+from brownout.search.shrink.failure_oracle import violated_checks
+from brownout.search.shrink.shrink import shrink_run
 from brownout.shrinking.endings import Draft, iter_drafts
 from brownout.shrinking.explicit import FailedRun
 from brownout.shrinking.recording import Recording

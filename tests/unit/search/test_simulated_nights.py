@@ -3,9 +3,9 @@
 from itertools import combinations, product
 
 import pytest
-from brownout.checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
-from brownout.checkers.analysis.groups import FOLDER, group_run_folders
 from brownout.contracts import quiet
+from brownout.measuring.comparing.compare import compare_groups, explain_inconclusive, find_regressions
+from brownout.measuring.comparing.groups import FOLDER, group_run_folders
 from cli_runner import run_brownout, run_brownout_json
 
 PROTOCOL = '''

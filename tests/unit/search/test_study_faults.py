@@ -11,8 +11,9 @@ from statistics import fmean, median
 
 import pytest
 from brownout import run_study
-from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.stored_metrics import (
+from brownout.checkers.analysis.stats.distribution import Figure
+from brownout.cli import main
+from brownout.measuring.comparing.stored_metrics import (
     EARLIER_SUMMARY_NOTE,
     LATE_DATES_NOTE,
     LOWER_MEDIAN_NOTE,
@@ -22,7 +23,6 @@ from brownout.checkers.analysis.stored_metrics import (
     read_row_metrics,
     read_run_metrics,
 )
-from brownout.cli import main
 from brownout.output.report.study import draw_metric_charts
 
 pytestmark = pytest.mark.xdist_group("study of faults")

@@ -18,13 +18,13 @@ from xml.etree import ElementTree
 import pytest
 from bench_files import FULL_BENCH_RIG
 from brownout import RigError, UsageError, load_campaign, read_study
-from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.run_summary import metric_label, summarise_runs
-from brownout.checkers.analysis.stored_metrics import read_run_metrics
+from brownout.checkers.analysis.stats.distribution import Figure
 from brownout.config.campaign.settings import format_setting_value, load_campaign_with_settings, parse_settings
 from brownout.config.campaign.sweep import SweepSpec
 from brownout.history.study_folder import ResultStore
 from brownout.labs.bench.budgets import require_study_budget
+from brownout.measuring.comparing.run_summary import metric_label, summarise_runs
+from brownout.measuring.comparing.stored_metrics import read_run_metrics
 from brownout.search.sweep.grid import plan_study
 from brownout.search.sweep.runs import execute_runs, list_missing_runs
 from brownout.util import resources

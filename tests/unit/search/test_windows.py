@@ -16,8 +16,8 @@ from brownout.config.campaign.plan_file import read_plan
 from brownout.config.campaign.workload import PlannedOperation
 from brownout.errors import UsageError
 from brownout.history.types import FaultStage
-from brownout.search.shrink import shrink_run
-from brownout.search.windows import cut_window, iter_windows
+from brownout.search.shrink.shrink import shrink_run
+from brownout.search.shrink.windows import cut_window, iter_windows
 from brownout.shrinking.explicit import make_explicit_campaign, read_failed_run
 
 RIG = load_rig("sim")

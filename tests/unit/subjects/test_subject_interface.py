@@ -9,8 +9,8 @@ from importlib.util import find_spec
 import grimp
 import pytest
 from brownout import load_campaign, load_rig
-from brownout.checkers.analysis.state_part import StatePart
-from brownout.checkers.analysis.verdict_part import VerdictPart
+from brownout.checkers.analysis.holdings.state_part import StatePart
+from brownout.checkers.analysis.run.verdict_part import VerdictPart
 from brownout.config.campaign.check_table import ChecksPart
 from brownout.config.campaign.file import CampaignPart, parse_campaign
 from brownout.config.campaign.plan_file import read_plan
@@ -48,7 +48,7 @@ def test_only_commands_and_runner_import_a_subject():
         package = f"brownout.subjects.{folder}"
         modules = {package, *graph.find_descendants(package)}
         importers = set().union(*map(graph.find_modules_that_directly_import, modules)) - modules
-        assert {module for module in importers if module.split(".")[1] not in ("cli", "runner", "compat")} == set()
+        assert {module for module in importers if module.split(".")[1] not in ("cli", "runner")} == set()
 
 
 @pytest.mark.parametrize("part", PARTS)

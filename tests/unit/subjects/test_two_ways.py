@@ -5,14 +5,14 @@ from random import Random
 
 import brownout
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.steps import move_steps
 from brownout.history.folder import load_history
 from brownout.subjects.own_firmware.checks.trial_metrics import COMBINERS_BY_CHECK
 from brownout.subjects.own_firmware.lab.inputs import iter_due_inputs
 from brownout.subjects.own_firmware.lab.trials import select_outage, split_into_trials
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from long_campaigns import iter_differences, look_out
 from peak_protocol import write_peak
 from sim_runner import SIM_RIG, run_on_sim

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from ... import load_rig, plan, simulate
-from ...checkers.analysis.distribution import percentile
-from ...checkers.analysis.fault_summary import list_median_writes
-from ...checkers.analysis.figures import measure_run
+from ...checkers.analysis.stats.distribution import percentile
 from ...config.campaign.file import Campaign, parse_campaign
 from ...errors import RigError
+from ...measuring.metrics.fault_summary import list_median_writes
+from ...measuring.metrics.figures import measure_run
 from ...util.toml_reader import TomlTable
 from .measurements import Measurement
 

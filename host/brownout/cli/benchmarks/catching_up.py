@@ -13,8 +13,8 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ... import load_campaign, load_rig, plan, simulate
-from ...checkers.analysis.distribution import percentile
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.distribution import percentile
 from ...config.campaign.file import Campaign, parse_campaign
 from ...config.rig.sim_timing import SimSettings
 from ...errors import RigError

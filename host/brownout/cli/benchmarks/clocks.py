@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ... import load_campaign, load_rig, plan
-from ...checkers.analysis.clocks import ClockWindow
-from ...checkers.analysis.run_database import RunDatabase
+from ...checkers.analysis.timeline.clocks import ClockWindow
 from ...execution.session import RunSession
 from ...history.folder import RunFolder
 from ...labs.kinds import open_testbed
 from ...labs.testbed import Testbed
 from ...labs.virtual.switches import VirtualConditions
+from ...measuring.metrics.run_database import RunDatabase
 from .measurements import Measurement, SampleSummary
 from .workbench import Workbench
 

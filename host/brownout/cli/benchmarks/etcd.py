@@ -13,15 +13,15 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.groups import FOLDER, Trial, read_groups
-from ...checkers.analysis.kind_metrics import name_kind_metric
-from ...checkers.analysis.run_index import timing_setting
-from ...checkers.analysis.run_summary import summarise_runs
-from ...checkers.analysis.servers_beside_log import CALM_WRITE, LOG_CATCH_UP
+from ...checkers.analysis.timeline.run_index import timing_setting
 from ...config.campaign.file import Campaign
 from ...config.campaign.settings import apply_settings
 from ...config.rig.file import load_rig
 from ...errors import RigError
+from ...measuring.comparing.groups import FOLDER, Trial, read_groups
+from ...measuring.comparing.run_summary import summarise_runs
+from ...measuring.comparing.servers_beside_log import CALM_WRITE, LOG_CATCH_UP
+from ...measuring.metrics.kind_metrics import name_kind_metric
 from ...output.report.convergence import NO_VALUE, format_figure, format_number
 from ...runner import run
 from ...subjects.servers.catch_up import MARKER_INTERVAL_S

@@ -13,7 +13,7 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from ...checkers.analysis.distribution import percentile
+from ...checkers.analysis.stats.distribution import percentile
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from ... import load_rig, plan, simulate
-from ...checkers.analysis.distribution import percentile
+from ...checkers.analysis.stats.distribution import percentile
 from ...config.campaign.file import parse_campaign
 from ...errors import RigError
 from ...history.types import Operation, Outcome

@@ -28,8 +28,8 @@ TIMEOUT_S = 600.0
 TIMING_SCRIPT = """
 import json, sys, time
 from pathlib import Path
-from brownout.checkers.analysis.run_metrics import analyse_run
-from brownout.checkers.analysis.run_database import RunDatabase
+from brownout.measuring.metrics.run_metrics import analyse_run
+from brownout.measuring.metrics.run_database import RunDatabase
 from brownout.checkers import check_run_folder
 from brownout.output.report import write_report
 from brownout.util.peak_memory import read_peak_memory_kib

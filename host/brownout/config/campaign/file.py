@@ -71,7 +71,7 @@ MAX_MAELSTROM_NODES = 60  # Maelstrom nodes do not run Brownout's firmware, so i
 
 
 def _parse_register_ranges(checks: TomlTable, name: str) -> dict[str, tuple[int, int]]:
-    """Reads [checks.ranges], the allowed values of each register; see checkers/analysis/anomalies.py."""
+    """Reads [checks.ranges], the allowed values of each register; see checkers/analysis/run/anomalies.py."""
     table = checks.get_table(name)
     if len(table.values) > MAX_KEYS:
         raise UsageError(

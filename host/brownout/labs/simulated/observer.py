@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from brownout_node.core import codec, recorder, schema
 from brownout_node.core.errors import MessageError
 
-from ...checkers.analysis.observed_series import SeriesRecorder
+from ...checkers.analysis.run.observed_series import SeriesRecorder
 from ...errors import UsageError
 from ...history.manifest import ObservedChangeEntry, ObservedRun
 from ...history.observation_log import ObservationLog

@@ -16,7 +16,18 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
+from ...checkers.analysis.run.own_metrics import HIGHER, LOWER
+from ...checkers.analysis.stats.confidence import (
+    CONFIDENCE,
+    MIN_VALUES,
+    compare_medians,
+    estimate_paired_shift,
+    round_significant,
+)
+from ...checkers.analysis.stats.permutation import compute_p_values
 from ...contracts import Progress, quiet
+from ..degradation.costs import HIGHER_IS_BETTER
+from ..metrics.kind_metrics import NIGHT_METRICS, divide_by_kind, list_kind_metrics
 from .compare_nights import (
     FAULTS,
     MAY_BE_LONGER,
@@ -26,19 +37,8 @@ from .compare_nights import (
     describe_nights,
     find_sample_key,
 )
-from .confidence import (
-    CONFIDENCE,
-    MIN_VALUES,
-    compare_medians,
-    estimate_paired_shift,
-    round_significant,
-)
-from .costs import HIGHER_IS_BETTER
 from .groups import Groups, Trial, group_run_folders
-from .kind_metrics import NIGHT_METRICS, divide_by_kind, list_kind_metrics
 from .night_limits import find_negligible_change, is_mean_worse
-from .own_metrics import HIGHER, LOWER
-from .permutation import compute_p_values
 from .run_setups import select_unlike
 from .run_summary import MAIN_METRICS, summarise_runs
 

@@ -12,12 +12,12 @@ from collections.abc import Mapping, Sequence
 from statistics import fmean, median
 from typing import Any
 
-from .confidence import CONFIDENCE, MIN_VALUES, round_significant
-from .dependence import estimate_shift, leads_at_the_ends
-from .distribution import Duration, Figure, does_error_matter, duration_percentile
+from ...checkers.analysis.stats.confidence import CONFIDENCE, MIN_VALUES, round_significant
+from ...checkers.analysis.stats.dependence import estimate_shift, leads_at_the_ends
+from ...checkers.analysis.stats.distribution import Duration, Figure, does_error_matter, duration_percentile
+from ..degradation.slow_cases import MAX_FAULTS_IN_ORDER
+from ..metrics.kind_metrics import list_kind_metrics
 from .groups import Groups, Trial
-from .kind_metrics import list_kind_metrics
-from .slow_cases import MAX_FAULTS_IN_ORDER
 
 FAULTS, STRETCHES = "faults", "stretches"  # the keys under which a row has its samples
 MAY_BE_LONGER = "may_be_much_longer"  # the key of a median that unfinished cases could raise by much

@@ -6,13 +6,13 @@ board that could not answer. Only stored_metrics.py shows these.
 
 from __future__ import annotations
 
-from .confidence import round_significant
-from .distribution import Duration, Figure
-from .fault_figures import CATCH_UPS, DOWNTIMES
-from .fault_summary import name_key
-from .figures import RunFigures
-from .kind_metrics import LATER_METRICS, list_kind_metrics, summarise_samples
-from .waiting import Waits
+from ...checkers.analysis.service.waiting import Waits
+from ...checkers.analysis.stats.confidence import round_significant
+from ...checkers.analysis.stats.distribution import Duration, Figure
+from ..metrics.fault_figures import CATCH_UPS, DOWNTIMES
+from ..metrics.fault_summary import name_key
+from ..metrics.figures import RunFigures
+from ..metrics.kind_metrics import LATER_METRICS, list_kind_metrics, summarise_samples
 
 METRICS = frozenset(
     (

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ...checkers.analysis.stats.confidence import MIN_VALUES
+from ...checkers.analysis.stats.distribution import Figure
 from ...contracts import Progress
 from ...errors import RigError, UsageError
 from ...history.folder import MANIFEST, read_json_object
@@ -15,9 +17,7 @@ from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.study_folder import FAILED, FIRMWARE, SUMMARY, is_study_folder, read_study
 from ...util.renamed_metrics import current_metric_name
 from ...util.toml_reader import spelling_hint
-from .confidence import MIN_VALUES
-from .distribution import Figure
-from .kind_metrics import FaultSamples, list_kind_metrics
+from ..metrics.kind_metrics import FaultSamples, list_kind_metrics
 from .run_setups import Difference, Setup, list_differences
 from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics

@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from ...checkers.analysis.stats.distribution import Figure, pick_statistic
 from ...config.campaign.record_size import fits_in_memory
 from ...history.folder import count_events
 from ...history.integrity import VERDICT, read_verdict
-from .costs import summarise_costs
-from .distribution import Figure, pick_statistic
-from .kind_metrics import summarise_faults
+from ..degradation.costs import summarise_costs
+from ..metrics.kind_metrics import summarise_faults
 from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
 
 MEMORY_FACTOR = 2  # the analysis also holds an index of the messages, and tables of the events

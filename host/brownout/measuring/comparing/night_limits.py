@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from ...checkers.analysis.run.own_metrics import HIGHER
+from ...checkers.analysis.stats.dependence import Shift, estimate_shift, leads_at_the_ends
+from ..metrics.kind_metrics import list_kind_metrics
 from .compare_nights import FAULTS, NEGLIGIBLE_MS, RISEN_MEAN, STRETCHES, find_sample_key
-from .dependence import Shift, estimate_shift, leads_at_the_ends
-from .kind_metrics import list_kind_metrics
-from .own_metrics import HIGHER
 
 NO_WORSE, WORSE, CANNOT_BE_TOLD = "no worse", "worse", "cannot be told"
 LOOKS_WORSE, TOO_FEW, NOT_MEASURED = "looks worse", "too few", "not measured"  # why a figure stands in the way

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple, TypedDict
 
+from ...checkers.analysis.stats.confidence import median
+from ...checkers.analysis.stats.dependence import estimate_shift
+from ...checkers.analysis.stats.rank_test import MIN_RATIO
 from ...history.runs import firmware_digests, firmware_name
 from ...protocols.registry import DEFAULT_PROTOCOLS
 from ...util.plurals import format_count, join_names
-from .confidence import median
-from .dependence import estimate_shift
-from .rank_test import MIN_RATIO
 
 FIRMWARE = "firmware"  # the one aspect that is under test; all others are part of the measurement
 MAX_NAMED_KEYS = 4

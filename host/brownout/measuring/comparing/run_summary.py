@@ -12,16 +12,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from statistics import fmean, median_low
 from typing import Any
 
+from ...checkers.analysis.run.own_metrics import Measure, pick_quantiles
+from ...checkers.analysis.stats.confidence import mean_interval, median_interval, round_significant
+from ...checkers.analysis.stats.distribution import Duration, Figure, bound_percentile_errors, duration_percentile
 from ...history.study_folder import FIXED_COLUMNS
 from ...util.renamed_metrics import current_metric_name, former_metric_name
-from .confidence import mean_interval, median_interval, round_significant
-from .costs import measure_costs, summarise_costs
-from .distribution import Duration, Figure, bound_percentile_errors, duration_percentile
+from ..degradation.costs import measure_costs, summarise_costs
+from ..metrics.figures import STALENESS_DELAYS_MS, RunFigures
+from ..metrics.kind_metrics import LATER_METRICS, label_kind_metric, list_kind_metrics, summarise_faults
+from ..metrics.node_traffic import node_metrics
 from .earlier_summaries import list_earlier_samples
-from .figures import STALENESS_DELAYS_MS, RunFigures
-from .kind_metrics import LATER_METRICS, label_kind_metric, list_kind_metrics, summarise_faults
-from .node_traffic import node_metrics
-from .own_metrics import Measure, pick_quantiles
 
 # What a study or a comparison shows first, after the metrics of the user's own check.
 MAIN_METRICS = ("spread_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
 from ...config.faults.kinds import KINDS
-from .kind_metrics import name_kind_metric
+from ..metrics.kind_metrics import name_kind_metric
 from .stored_metrics import StoredMetrics
 
 Value = TypeVar("Value")

@@ -17,18 +17,19 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from ...checkers.analysis.run.own_metrics import SAMPLE_COUNT
+from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
+from ...checkers.analysis.timeline.run_index import FLAPPING_LINK_KINDS
 from ...history.folder import MANIFEST, VERDICT, read_json_object
 from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
 from ...subject_table import find_subject
 from ...util.renamed_metrics import avoid_own_names, current_metric_name
-from .costs import measure_costs
-from .distribution import UNKNOWN_ERROR, Figure
+from ..degradation.costs import measure_costs
+from ..metrics.kind_metrics import FaultSamples, list_fault_samples, list_kind_metrics
+from ..metrics.run_database import RunDatabase
+from ..metrics.traffic import measure_traffic
 from .earlier_summaries import is_fault_summary, summarise_as_earlier
-from .kind_metrics import FaultSamples, list_fault_samples, list_kind_metrics
 from .long_run_summary import name_main_downtime, summarise_long_run, summarise_verdict
-from .own_metrics import SAMPLE_COUNT
-from .run_database import RunDatabase
-from .run_index import FLAPPING_LINK_KINDS
 from .run_summary import (
     LowerMedians,
     list_lower_medians,
@@ -37,7 +38,6 @@ from .run_summary import (
     read_own_metrics,
     summarise_run,
 )
-from .traffic import measure_traffic
 
 # The metrics that count from the beginning or the end of a fault.
 DATED_METRICS = frozenset(

@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 
 from brownout_node.storage.journal import Journal
 
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.service.waiting import GOSSIP, LOG
+from ...checkers.analysis.stats.distribution import Duration
+from ...checkers.analysis.stats.interval_index import Span, subtract_spans
 from ...hardware.flashing.board_image import BLOCK_BYTES, JOURNAL_BLOCKS
 from ...history.cost_readings import CostReading, iter_simulated_readings, read_metrics_event
 from ...history.piece import STATE_PREFIX
-from .distribution import Duration
-from .interval_index import Span, subtract_spans
-from .run import Run
-from .waiting import GOSSIP, LOG
 
 LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY = "latency", "spread", "messages", "erases", "journal", "memory"
 TIME, UPTIME = "time", "uptime"

@@ -8,9 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, TypedDict
 
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.service.waiting import GOSSIP, LOG
+from ...checkers.analysis.stats.confidence import round_significant
+from ...checkers.analysis.stats.distribution import Figure
+from ...checkers.analysis.stats.rank_test import MAX_CHANCE, MIN_GROUP_SIZE
 from ...config.rig.boards import load_board_model
 from ...errors import UsageError
-from .confidence import round_significant
 from .cost_series import TIMES, CostSeries, list_cost_series
 from .cost_table import (
     ERASES,
@@ -28,11 +32,7 @@ from .cost_table import (
     gather_costs,
 )
 from .decay import Decay, find_decays, find_middle_s
-from .distribution import Figure
-from .rank_test import MAX_CHANCE, MIN_GROUP_SIZE
-from .run import Run
 from .trend import MIN_DURATION_S
-from .waiting import GOSSIP, LOG
 
 FIGURES = (LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY)
 # A figure of single boards -> the metric under which that of the costliest board is compared.

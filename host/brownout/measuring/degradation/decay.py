@@ -15,9 +15,9 @@ from collections.abc import Iterator, Sequence
 from statistics import NormalDist, fmean
 from typing import NamedTuple
 
+from ...checkers.analysis.stats.rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
 from .cost_series import SIZES, CostSeries, Point, count_items
 from .cost_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, TIME
-from .rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
 
 # The least rise that is worth a remark. Times and memory vary more on boards than in the simulator.
 MIN_RISES = {MESSAGES: 1.0, ERASES: 60.0, JOURNAL: 1024.0, MEMORY: 4096.0, LATENCY: 10.0, SPREAD: 10.0}

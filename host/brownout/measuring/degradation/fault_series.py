@@ -9,8 +9,8 @@ from collections.abc import Iterator, Sequence
 from statistics import median
 from typing import NamedTuple
 
-from .distribution import Duration
-from .fault_summary import RECOVERY, RECOVERY_PARTS, FaultRow, group_by_kind, read_sample
+from ...checkers.analysis.stats.distribution import Duration
+from ..metrics.fault_summary import RECOVERY, RECOVERY_PARTS, FaultRow, group_by_kind, read_sample
 
 DOWNTIMES = ("log downtime", "gossip downtime")
 OUTAGE_SHARE = 0.8  # a downtime that is this share of its fault's length has lasted as long as the fault

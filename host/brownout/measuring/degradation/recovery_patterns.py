@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator, Sequence
 from statistics import NormalDist, median
 from typing import NamedTuple
 
-from .distribution import UNKNOWN_ERROR, Duration, duration_percentile
+from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Duration, duration_percentile
+from ...checkers.analysis.stats.rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
+from ..metrics.fault_summary import FaultRow
 from .fault_series import Case, Series, list_series, merge_kinds
-from .fault_summary import FaultRow
-from .rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
 
 BOARD, DRIFT, STRETCH, LENGTH = "board", "drift", "stretch", "length"  # what a figure can depend on
 MIN_DIFFERENCE_MS = 100.0

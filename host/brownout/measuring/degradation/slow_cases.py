@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from .fault_summary import RECOVERY, FaultRow, list_slowest, read_sample
-from .run import Run
+from ...checkers.analysis.run.run import Run
+from ..metrics.fault_summary import RECOVERY, FaultRow, list_slowest, read_sample
 
 MAX_FAULTS_IN_ORDER = 10  # a run with more has them summarised, and its slowest cases shown
 MAX_CASES, MAX_BOARDS = 5, 8

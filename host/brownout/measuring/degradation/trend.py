@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
-from .distribution import duration_percentile, duration_to_json
-from .figures import RunFigures
-from .waiting import LOG
+from ...checkers.analysis.service.waiting import LOG
+from ...checkers.analysis.stats.distribution import duration_percentile, duration_to_json
+from ..metrics.figures import RunFigures
 
 MIN_DURATION_S = 90  # a shorter campaign has no trend
 MAX_PERIODS, MIN_PERIOD_S = 96, 10

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+from ...checkers.analysis.stats.confidence import round_significant
 from ...history.integrity import POWER, translate_read_errors, verify_checksums
-from .confidence import round_significant
 from .run_database import RunDatabase
 from .tables import board_metrics
 

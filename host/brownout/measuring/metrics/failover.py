@@ -22,14 +22,14 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
+from ...checkers.analysis.stats.distribution import Duration, summarise_distribution, summarise_durations
+from ...checkers.analysis.stats.interval_index import IntervalIndex, RunningMaximum
+from ...checkers.analysis.timeline.run_index import timing_setting
 from ...config.faults.kinds import SPARED, kinds_where
 from ...history.manifest import Manifest
 from ...history.stored_plan import StoredPlan
 from ...history.types import BoardEvent, FaultRecord, FaultStage, History, Operation, observed_changes
 from ...protocols.operations import LOG_OPERATIONS
-from .distribution import Duration, summarise_distribution, summarise_durations
-from .interval_index import IntervalIndex, RunningMaximum
-from .run_index import timing_setting
 
 FAILOVER_KINDS = kinds_where(lambda kind: kind.measures_failover)
 

@@ -13,12 +13,20 @@ from __future__ import annotations
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from ...checkers.analysis.holdings.gossip_spread import SpreadMeter
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.run.verdict_part import VerdictPart
+from ...checkers.analysis.service.waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
+from ...checkers.analysis.stats.distribution import Duration, duration_percentile
+from ...checkers.analysis.stats.interval_index import Span
+from ...checkers.analysis.timeline.board_lives import CONNECTED_KINDS, NEVER_NS
+from ...checkers.analysis.timeline.boots import Outage
+from ...checkers.analysis.timeline.link_faults import CUT
+from ...checkers.analysis.timeline.mishaps import is_stall_of_host
+from ...checkers.analysis.timeline.views import ViewChange
 from ...config.campaign.workload import AFTERMATH_S
 from ...config.faults.kinds import CANDIDATES, SPARED
 from ...history.fault_dates import Dated
-from .board_lives import CONNECTED_KINDS, NEVER_NS
-from .boots import Outage
-from .distribution import Duration, duration_percentile
 from .fault_summary import (
     CUT_SHORT,
     CUT_SHORT_KEY,
@@ -31,15 +39,7 @@ from .fault_summary import (
     name_key,
     name_longest_part,
 )
-from .gossip_spread import SpreadMeter
-from .interval_index import Span
-from .link_faults import CUT
-from .mishaps import is_stall_of_host
 from .recovery import measure_boots, measure_joins
-from .run import Run
-from .verdict_part import VerdictPart
-from .views import ViewChange
-from .waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
 
 DOWNTIMES = {LOG: "log downtime", GOSSIP: "gossip downtime"}
 CATCH_UPS = ("store catch-up", "log catch-up", "own catch-up")

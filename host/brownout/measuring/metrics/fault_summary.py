@@ -17,8 +17,8 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
-from .confidence import median_interval
-from .distribution import Duration, summarise_durations
+from ...checkers.analysis.stats.confidence import median_interval
+from ...checkers.analysis.stats.distribution import Duration, summarise_durations
 
 FaultRow = Mapping[str, Any]
 DurationJson = Mapping[str, Any]

@@ -14,28 +14,35 @@ from functools import cached_property
 from itertools import chain
 from typing import Any, Final
 
+from ...checkers.analysis.holdings.divergence import Divergence
+from ...checkers.analysis.holdings.gossip_spread import UNCERTAIN_FROM_SHARE, Spread
+from ...checkers.analysis.holdings.holdings import LOG_KEY, Holdings
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.service.client_request import Request
+from ...checkers.analysis.service.latency import DecisionTiming, measure_vote_delays_ms, time_decisions
+from ...checkers.analysis.service.waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
+from ...checkers.analysis.stats import theory
+from ...checkers.analysis.stats.confidence import round_significant
+from ...checkers.analysis.stats.distribution import (
+    CERTAIN_KEY,
+    Duration,
+    duration_percentile,
+    duration_to_json,
+    round_error,
+    summarise_durations,
+)
+from ...checkers.analysis.timeline.boots import Outage
+from ...checkers.analysis.timeline.link_faults import SLOWED
+from ...checkers.analysis.timeline.views import Suspicion
 from ...config.campaign.network import Network
 from ...config.campaign.workload import AFTERMATH_S
 from ...history.types import History
-from . import theory
-from .boots import Outage
-from .client_request import Request
-from .confidence import round_significant
-from .distribution import CERTAIN_KEY, Duration, duration_percentile, duration_to_json, round_error, summarise_durations
-from .divergence import Divergence
 from .failover import FailOver, measure_failovers
 from .fault_figures import DOWNTIMES, FaultFigures
 from .fault_row import MeasuredFault, Time, Views
 from .fault_summary import ONSET_DOWNTIME
-from .gossip_spread import UNCERTAIN_FROM_SHARE, Spread
-from .holdings import LOG_KEY, Holdings
 from .kind_metrics import list_metric_samples
-from .latency import DecisionTiming, measure_vote_delays_ms, time_decisions
 from .leaders import measure_leader_changes
-from .link_faults import SLOWED
-from .run import Run
-from .views import Suspicion
-from .waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
 
 STALENESS_DELAYS_MS = (10, 100, 1000)
 MAX_ROUNDS = 23

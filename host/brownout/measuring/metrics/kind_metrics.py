@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
+from ...checkers.analysis.stats.distribution import Duration, Figure, duration_percentile
 from ...config.faults.kinds import KINDS
-from .distribution import Duration, Figure, duration_percentile
 from .fault_summary import FIGURES, FaultRow, group_by_kind, list_median_writes, list_samples, name_key
 
 # The metric of all faults -> the name and the label of the same metric for one kind.

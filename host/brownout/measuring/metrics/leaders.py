@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from ...checkers.analysis.holdings.state_part import StatePart, Term
+from ...checkers.analysis.run.run import Run
 from ...protocols.programs.lines import LEADS_EVENT
 from ...protocols.votes import parse_literal_assignments
 from .failover import FAILOVER_KINDS, FailOver, longest_gap_ms
-from .run import Run
-from .state_part import StatePart, Term
 
 
 def measure_leader_changes(run: Run) -> list[FailOver]:

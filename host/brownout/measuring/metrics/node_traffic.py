@@ -10,13 +10,13 @@ from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Any
 
+from ...checkers.analysis.stats.distribution import summarise_distribution
 from ...consistency.workloads import MODELS
 from ...consistency.workloads.model import ok_operations
 from ...consistency.workloads.set import SET, parse_element_spans
 from ...history.manifest import Manifest
 from ...history.stored_plan import StoredPlan
 from ...history.types import History, Operation
-from .distribution import summarise_distribution
 
 NODE_MESSAGES_KEY = "node_messages"  # manifest key: how many the nodes sent to each other or exchanged with services
 

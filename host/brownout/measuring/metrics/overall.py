@@ -6,10 +6,10 @@ from itertools import chain
 from operator import or_
 from typing import Any
 
-from .distribution import TOUCHED_BY_KEY, summarise_durations
+from ...checkers.analysis.holdings.gossip_spread import UNCERTAIN_FROM_SHARE
+from ...checkers.analysis.stats.distribution import TOUCHED_BY_KEY, summarise_durations
+from ...checkers.analysis.stats.totals import add_up_stretches, gather_durations
 from .figures import STALENESS_DELAYS_MS, RunFigures
-from .gossip_spread import UNCERTAIN_FROM_SHARE
-from .totals import add_up_stretches, gather_durations
 
 
 def add_up_overall(figures: RunFigures) -> dict[str, Any]:

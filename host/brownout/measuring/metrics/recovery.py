@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any
 
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.service.waiting import LOG
+from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Duration, round_error
+from ...checkers.analysis.timeline.board_lives import CONNECTED_KINDS, date_boot, date_join, iter_power_returns
+from ...checkers.analysis.timeline.boots import Outage
 from ...history.absences import list_overdue_boards
 from ...history.fault_dates import Dated
-from .board_lives import CONNECTED_KINDS, date_boot, date_join, iter_power_returns
-from .boots import Outage
-from .distribution import UNKNOWN_ERROR, Duration, round_error
-from .run import Run
-from .waiting import LOG
 
 
 @dataclass(frozen=True)

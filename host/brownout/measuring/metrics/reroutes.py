@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+from ...checkers.analysis.stats.distribution import summarise_distribution
 from ...config.faults.kinds import SITE_KINDS, kind_named
 from ...config.rig.sites import Sites
 from ...history.stored_plan import StoredPlan
 from ...history.types import BoardEvent, FaultRecord, History
-from .distribution import summarise_distribution
 from .failover import applied_faults_with_heal_times, first_decision_per_height, log_answer_times_ns, longest_gap_ms
 
 REROUTE_FAULT_KINDS = SITE_KINDS

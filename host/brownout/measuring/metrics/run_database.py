@@ -12,6 +12,9 @@ from typing import Any
 
 from brownout_node.core.config import Config
 
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline import clocks
+from ...checkers.analysis.timeline.clock_faults import find_clock_changes
 from ...history import table_files
 from ...history.examination import examination_start_ns
 from ...history.folder import OPERATIONS, create_events_view, load_history, read_manifest_and_plan
@@ -20,10 +23,7 @@ from ...history.table_files import Connection
 from ...history.types import BOOT_TIMES_KEY, History
 from ...protocols.registry import single_board_config, vote_steps_by_event
 from ...protocols.votes import step_sql_expressions
-from . import clocks
-from .clock_faults import find_clock_changes
 from .figures import RunFigures, measure_run
-from .run import Run
 
 LOADED_KINDS = ("boot", "file", "described", "safe_mode", "lost_events")
 MEMORY_LIMIT = "500MB"

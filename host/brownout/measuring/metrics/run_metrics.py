@@ -8,12 +8,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from ...checkers.analysis.stats import theory
+from ...checkers.analysis.stats.confidence import round_significant
+from ...checkers.analysis.stats.distribution import Duration, Figure, duration_percentile, pick_statistic
+from ...checkers.analysis.timeline import clocks
 from ...history.gc_tuning import disable_gc
 from ...history.verdict import VerdictDocument
 from ...util.renamed_metrics import with_former_names
-from . import clocks, energy, theory
-from .confidence import round_significant
-from .distribution import Duration, Figure, duration_percentile, pick_statistic
+from . import energy
 from .figures import RunFigures
 from .run_database import RunDatabase
 from .traffic import measure_traffic

@@ -18,6 +18,8 @@ import cbor2
 from brownout_node.core import schema
 from brownout_node.storage.journal import crc32
 
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.confidence import round_significant
 from ...execution.recording import tap
 from ...execution.recording.contents import read_boot_and_sequence
 from ...execution.recording.recording import packing_width
@@ -26,8 +28,6 @@ from ...history.examination import examination_start_ns
 from ...history.integrity import FLIGHT_BOARDS, FLIGHT_TAP, verify_checksums
 from ...protocols.registry import MESSAGES, PROTOCOLS, filter_protocols, vote_steps_by_event
 from ...protocols.votes import DECISION
-from .confidence import round_significant
-from .run import Run
 from .run_database import RunDatabase
 
 # Message kind -> index of the field that lists its updates.

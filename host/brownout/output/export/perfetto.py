@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.run_database import RunDatabase
+from ...measuring.metrics.run_database import RunDatabase
 from ...util.atomic_write import replace_atomically
 from .table import open_frugal_database
 

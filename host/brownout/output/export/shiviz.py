@@ -17,7 +17,7 @@ from itertools import count, groupby
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.causality import cause_key, event_key
+from ...checkers.analysis.run.causality import cause_key, event_key
 from ...history.examination import examination_start_ns
 from ...history.folder import PLAN, count_events, load_history, read_json_object, sort_events
 from ...history.piece import FOREVER_NS

@@ -11,9 +11,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ...checkers.analysis.run_database import RunDatabase
-from ...checkers.analysis.timebase import campaign_start_ns
+from ...checkers.analysis.timeline.timebase import campaign_start_ns
 from ...history import table_files
+from ...measuring.metrics.run_database import RunDatabase
 from ...util.atomic_write import replace_atomically
 
 COLUMNS = "at_ns, bound_ns, board, boot, sequence, now_ms, kind, fields, received_ns, channel"

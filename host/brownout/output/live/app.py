@@ -24,10 +24,10 @@ from starlette.responses import FileResponse, HTMLResponse, JSONResponse, PlainT
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from ...checkers.analysis.compare import compare_runs
 from ...errors import RigError, UsageError
 from ...history import folder
 from ...history.runs import summarize_campaigns
+from ...measuring.comparing.compare import compare_runs
 from ..report import comparison, templates
 from . import guard, metrics
 from .control import RigControl

@@ -14,7 +14,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import generate_latest
 from prometheus_client.registry import Collector
 
-from ...checkers.analysis.distribution import does_error_matter
+from ...checkers.analysis.stats.distribution import does_error_matter
 from .follow import RunFollower
 from .time_series import LATENCY_BOUNDS_MS
 

@@ -13,10 +13,9 @@ from typing import Any
 
 from brownout_node.core import schema
 
-from ...checkers.analysis.fault_summary import pick_headline_figures
-from ...checkers.analysis.first_violation import describe_affected_boards
-from ...checkers.analysis.run_index import TRIGGERED_POWER_OFF_KINDS
-from ...checkers.analysis.store_holdings import StoreContents, read_item
+from ...checkers.analysis.holdings.store_holdings import StoreContents, read_item
+from ...checkers.analysis.run.first_violation import describe_affected_boards
+from ...checkers.analysis.timeline.run_index import TRIGGERED_POWER_OFF_KINDS
 from ...config.faults.kinds import HOST, POWERS_OFF, SITE_KINDS, kinds_where
 from ...config.faults.kinds import KINDS as FAULT_KINDS
 from ...config.faults.planned import PlannedFault, link_rules
@@ -27,6 +26,7 @@ from ...history.folder import parse_fault
 from ...history.stored_plan import StoredPlan
 from ...history.types import DIGEST_CHANGES_KEY, NOT_TESTED, FaultRecord, FaultStage, check_status
 from ...history.verdict import CheckDocument, VerdictDocument
+from ...measuring.metrics.fault_summary import pick_headline_figures
 from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...protocols.votes import VoteStep
 from ...subject_table import find_subject

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from ...checkers.analysis.timebase import TimeConverter
+from ...checkers.analysis.timeline.timebase import TimeConverter
 from ...errors import UsageError
 from ...execution.recording.contents import MissingMessageError
 from ...execution.recording.recording import Recording

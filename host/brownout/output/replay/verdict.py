@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
-from ... import checkers
+from ... import verdicts
 from ...execution.recording.recording import Recording
 from ...hardware.transport.events import decode_events
 from ...history.types import BoardEvent
@@ -46,7 +46,7 @@ def _find_violated_checks(recording: Recording, replay: RunReplay, *, has_differ
     if has_differences:
         return None
     return [
-        check["name"] for check in checkers.load_verdict(recording.folder)["checks"] if check["verdict"] == "invalid"
+        check["name"] for check in verdicts.load_verdict(recording.folder)["checks"] if check["verdict"] == "invalid"
     ]
 
 
@@ -55,7 +55,7 @@ def violated_checks(recording: Recording, replay: RunReplay) -> list[str]:
     history = recording.history
     replayed_events = _index_replayed_events(replay)
     events = [_substitute_replayed_event(event, replayed_events) for event in history.events]
-    verdict = checkers.check_history(replace(history, events=events))
+    verdict = verdicts.check_history(replace(history, events=events))
     return [check["name"] for check in verdict["checks"] if check["verdict"] == "invalid"]
 
 

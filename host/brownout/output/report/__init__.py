@@ -9,18 +9,18 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from ...checkers import build_metrics, load_verdict
-from ...checkers.analysis import energy
-from ...checkers.analysis.latency import VOTE_DELAY_NAMES
-from ...checkers.analysis.run_database import RunDatabase
-from ...checkers.analysis.run_metrics import compute_samples_and_analysis
-from ...checkers.streaming.stored import is_long_run, load_current_verdict
+from ...checkers.analysis.service.latency import VOTE_DELAY_NAMES
 from ...history.folder import REPORT, read_manifest_and_plan
 from ...history.gc_tuning import disable_gc
 from ...history.verdict import VerdictDocument
+from ...measuring.metrics import energy
+from ...measuring.metrics.run_database import RunDatabase
+from ...measuring.metrics.run_metrics import compute_samples_and_analysis
 from ...protocols.registry import filter_protocols
 from ...subject_table import find_subject
 from ...util.atomic_write import write_text
+from ...verdicts import build_metrics, load_verdict
+from ...verdicts.streaming.stored import is_long_run, load_current_verdict
 from ..report_part import ReportPart
 from ..story import tell_story
 from . import convergence, curves, diagram, long_run, page, timelines, transcript

@@ -15,13 +15,13 @@ from typing import Any
 
 from markupsafe import Markup
 
-from ...checkers.analysis.compare import format_verdict_summary as summarize_verdicts
-from ...checkers.analysis.compare import is_tested, read_sides
-from ...checkers.analysis.compare_nights import FAULTS, find_sample_key
-from ...checkers.analysis.kind_metrics import NIGHT_METRICS, list_kind_metrics
-from ...checkers.analysis.own_metrics import HIGHER
-from ...checkers.analysis.run_summary import metric_sort_key
+from ...checkers.analysis.run.own_metrics import HIGHER
 from ...errors import UsageError
+from ...measuring.comparing.compare import format_verdict_summary as summarize_verdicts
+from ...measuring.comparing.compare import is_tested, read_sides
+from ...measuring.comparing.compare_nights import FAULTS, find_sample_key
+from ...measuring.comparing.run_summary import metric_sort_key
+from ...measuring.metrics.kind_metrics import NIGHT_METRICS, list_kind_metrics
 from ...util.atomic_write import write_text
 from ...util.plurals import format_count
 from . import curves, svg, templates

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ...checkers.analysis.compare import read_sides
-from ...checkers.analysis.compare_nights import FAULTS, RISEN_MEAN, STRETCHES, find_sample_key
-from ...checkers.analysis.kind_metrics import KIND_PHRASES, list_kind_metrics
-from ...checkers.analysis.night_limits import find_negligible_change, is_mean_worse
-from ...checkers.analysis.own_metrics import HIGHER
-from ...checkers.analysis.run_summary import metric_label
+from ...checkers.analysis.run.own_metrics import HIGHER
+from ...measuring.comparing.compare import read_sides
+from ...measuring.comparing.compare_nights import FAULTS, RISEN_MEAN, STRETCHES, find_sample_key
+from ...measuring.comparing.night_limits import find_negligible_change, is_mean_worse
+from ...measuring.comparing.run_summary import metric_label
+from ...measuring.metrics.kind_metrics import KIND_PHRASES, list_kind_metrics
 from .convergence import format_ms, format_number, format_time, mark_figure
 from .cost_text import format_bytes
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from .time_format import format_timestamp
 
 CONTEXT_S = 2.0  # console output shown before and after a finding

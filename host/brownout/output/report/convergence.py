@@ -1,6 +1,6 @@
 """Shows the convergence figures: the chart of each board's lag, and the tables that page, Markdown and terminal share.
 
-Takes its numbers from checkers/analysis/figures.py. Must not compute any, and must not judge.
+Takes its numbers from measuring/metrics/figures.py. Must not compute any, and must not judge.
 """
 
 from __future__ import annotations
@@ -12,8 +12,12 @@ from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
-from ...checkers.analysis.distribution import MAX_ERROR_SHARE, pick_statistic
-from ...checkers.analysis.fault_summary import (
+from ...checkers.analysis.holdings.holdings import Holdings
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.distribution import MAX_ERROR_SHARE, pick_statistic
+from ...checkers.analysis.timeline.judged_time import JudgedTime
+from ...measuring.degradation.slow_cases import MAX_FAULTS_IN_ORDER
+from ...measuring.metrics.fault_summary import (
     CUT_SHORT,
     CUT_SHORT_KEY,
     FIGURES,
@@ -26,11 +30,7 @@ from ...checkers.analysis.fault_summary import (
     rank_worst_first,
     summarise_by_kind,
 )
-from ...checkers.analysis.figures import ALL_PHASES
-from ...checkers.analysis.holdings import Holdings
-from ...checkers.analysis.judged_time import JudgedTime
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.slow_cases import MAX_FAULTS_IN_ORDER
+from ...measuring.metrics.figures import ALL_PHASES
 from ...util.plurals import format_count
 from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale

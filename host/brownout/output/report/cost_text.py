@@ -1,6 +1,6 @@
 """Says in words what the boards have spent and what has decayed, for the page, the terminal and the live news.
 
-Takes the metric `costs` of a verdict (checkers/analysis/costs.py). Must not compute a figure itself.
+Takes the metric `costs` of a verdict (measuring/degradation/costs.py). Must not compute a figure itself.
 """
 
 from __future__ import annotations
@@ -9,17 +9,8 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
-from ...checkers.analysis.cost_table import (
-    ERASES,
-    JOURNAL,
-    LATENCY,
-    MEMORY,
-    MESSAGES,
-    RECEIVED,
-    SPREAD,
-    UPTIME,
-)
-from ...checkers.analysis.waiting import GOSSIP, LOG
+from ...checkers.analysis.service.waiting import GOSSIP, LOG
+from ...measuring.degradation.cost_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, RECEIVED, SPREAD, UPTIME
 from ...util.plurals import join_names
 from .convergence import format_ms
 

@@ -15,11 +15,11 @@ from typing import Any
 
 from markupsafe import Markup
 
-from ...checkers.analysis.distribution import percentile
-from ...checkers.analysis.energy import PowerSample
-from ...checkers.analysis.figures import RunFigures
-from ...checkers.analysis.latency import VOTE_DELAY_NAMES
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.service.latency import VOTE_DELAY_NAMES
+from ...checkers.analysis.stats.distribution import percentile
+from ...measuring.metrics.energy import PowerSample
+from ...measuring.metrics.figures import RunFigures
 from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 from .timelines import draw_fault_shading, run_time_scale

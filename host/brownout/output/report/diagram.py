@@ -13,9 +13,9 @@ import zlib
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any
 
-from ...checkers.analysis.causality import cause_key, event_key
-from ...checkers.analysis.run_database import RunDatabase
+from ...checkers.analysis.run.causality import cause_key, event_key
 from ...history.evidence_types import EvidenceType, evidence_type
+from ...measuring.metrics.run_database import RunDatabase
 from ...protocols.registry import PROTOCOLS, client_request_event_names, filter_protocols
 from ...protocols.votes import DECISION
 from .time_format import chart_time_range_ns

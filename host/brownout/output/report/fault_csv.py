@@ -7,8 +7,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.distribution import TOUCHED_BY_KEY
-from ...checkers.analysis.fault_summary import (
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.distribution import TOUCHED_BY_KEY
+from ...history.study_folder import FAULTS_CSV, write_table
+from ...measuring.metrics.fault_summary import (
     CUT_SHORT_KEY,
     FIGURES,
     MAIN_FIGURES,
@@ -20,8 +22,6 @@ from ...checkers.analysis.fault_summary import (
     name_key,
     read_state,
 )
-from ...checkers.analysis.run import Run
-from ...history.study_folder import FAULTS_CSV, write_table
 from .timelines import fault_rows
 
 CURRENT_COLUMNS = {f"{name_key(name)}_ms": read for name, read in MAIN_FIGURES.items()}

@@ -10,17 +10,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers import build_metrics, load_verdict
-from ...checkers.analysis.run_database import RunDatabase
-from ...checkers.analysis.run_metrics import analyse_run, outline_analysis
-from ...checkers.streaming.stored import is_long_run, load_current_verdict
 from ...config.campaign.record_size import fits_in_memory
 from ...execution.recording import rerun_command
 from ...history.folder import MANIFEST, REPORT, count_events, read_json_object
 from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
 from ...history.verdict import LEFT_STEPS_KEY, OutageRow, VerdictDocument
+from ...measuring.metrics.run_database import RunDatabase
+from ...measuring.metrics.run_metrics import analyse_run, outline_analysis
 from ...util.renamed_metrics import current_metric_name
+from ...verdicts import build_metrics, load_verdict
+from ...verdicts.streaming.stored import is_long_run, load_current_verdict
 from ..story import Story, read_story
 from . import convergence, evidence
 from .cost_text import describe_spending, list_decay_remarks

@@ -11,11 +11,11 @@ from typing import Any
 
 from markupsafe import Markup
 
-from ...checkers.analysis.fault_summary import pick_headline_figures
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...history.folder import read_faults, read_manifest_and_plan
 from ...history.types import History
 from ...history.verdict import VerdictDocument
+from ...measuring.metrics.fault_summary import pick_headline_figures
 from ..story import Story, tell_story
 from . import convergence, page, svg, timelines
 from .chart_files import LINE, Chart, Legend, write_chart_files

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from markupsafe import Markup
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...history import table_files
 from ...history.folder import create_events_view
 from ...protocols.registry import vote_steps_by_event

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...history.types import Outcome
 from ...util.plurals import format_count
 from .time_format import format_duration

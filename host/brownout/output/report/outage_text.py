@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ...checkers.analysis.distribution import duration_to_json
-from ...checkers.analysis.fault_figures import DOWNTIMES
-from ...checkers.analysis.fault_summary import read_sample
-from ...checkers.analysis.waiting import GOSSIP, NOTABLE_OUTAGE_NS
+from ...checkers.analysis.service.waiting import GOSSIP, NOTABLE_OUTAGE_NS
+from ...checkers.analysis.stats.distribution import duration_to_json
+from ...measuring.metrics.fault_figures import DOWNTIMES
+from ...measuring.metrics.fault_summary import read_sample
 from ...util.plurals import format_count
 from .convergence import format_time
 from .recovery_text import name_fault

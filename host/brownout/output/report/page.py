@@ -9,16 +9,16 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.distribution import summarise_durations
-from ...checkers.analysis.figures import RunFigures
-from ...checkers.analysis.first_violation import violation_time_s
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.run_database import RunDatabase
-from ...checkers.analysis.tables import BOARD_METRIC_NAMES, board_metrics, count_events_by_board
+from ...checkers.analysis.run.first_violation import violation_time_s
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.distribution import summarise_durations
 from ...execution.recording import rerun_command
 from ...history.in_progress import is_run_in_progress
 from ...history.types import History, check_status
 from ...history.verdict import VerdictDocument
+from ...measuring.metrics.figures import RunFigures
+from ...measuring.metrics.run_database import RunDatabase
+from ...measuring.metrics.tables import BOARD_METRIC_NAMES, board_metrics, count_events_by_board
 from ...util.plurals import format_count
 from ..report_part import ReportPart
 from ..story import Story
@@ -39,7 +39,7 @@ VERDICT_SENTENCES = {
     "unknown": "No violation was found, but the record is too incomplete to rule one out.",
 }
 MOCK_BENCH_SENTENCE = " This bench is a mock, so its figures are not those of real boards."
-# The next height of each boot; the SQL equivalent of `implied_next_height` in checkers/analysis/run.py.
+# The next height of each boot; the SQL equivalent of `implied_next_height` in checkers/analysis/run/run.py.
 NEXT_HEIGHTS_QUERY = """
 SELECT board, boot, max(CASE WHEN kind = 'boot' OR kind LIKE '%standing' THEN CAST(fields->>'next_height' AS BIGINT)
     WHEN kind LIKE '%decided' THEN CAST(fields->>'height' AS BIGINT) + 1

@@ -12,8 +12,10 @@ from typing import Any
 
 from markupsafe import Markup
 
-from ...checkers.analysis.distribution import Duration, does_error_matter
-from ...checkers.analysis.fault_summary import (
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.distribution import Duration, does_error_matter
+from ...measuring.degradation.slow_cases import MAX_FAULTS_IN_ORDER
+from ...measuring.metrics.fault_summary import (
     MEASURED,
     NOT_JUDGED,
     NOTHING,
@@ -27,8 +29,6 @@ from ...checkers.analysis.fault_summary import (
     read_state,
     summarise_figure,
 )
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.slow_cases import MAX_FAULTS_IN_ORDER
 from ...util.plurals import format_count
 from . import recovery_text, svg, timelines
 from .chart_files import BOX, DOT, LINE, Chart, Legend

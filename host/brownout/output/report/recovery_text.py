@@ -1,14 +1,14 @@
 """Says in words how fast the boards recovered from a run's faults, for the page and for the terminal.
 
-Takes its numbers from the table of faults (checkers/analysis/fault_summary.py). Must not measure.
+Takes its numbers from the table of faults (measuring/metrics/fault_summary.py). Must not measure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ...checkers.analysis.distribution import duration_to_json
-from ...checkers.analysis.fault_summary import (
+from ...checkers.analysis.stats.distribution import duration_to_json
+from ...measuring.metrics.fault_summary import (
     CUT_SHORT,
     NOT_JUDGED,
     NOTHING,

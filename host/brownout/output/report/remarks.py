@@ -1,16 +1,15 @@
 """Says in words what stands out among a run's faults, for the page and for the terminal.
 
-Takes the patterns from checkers/analysis/recovery_patterns.py. Must not look for any itself.
+Takes the patterns from measuring/degradation/recovery_patterns.py. Must not look for any itself.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ...checkers.analysis.distribution import Duration
-from ...checkers.analysis.fault_series import Case, Series
-from ...checkers.analysis.fault_summary import RECOVERY, RECOVERY_PARTS, FaultRow
-from ...checkers.analysis.recovery_patterns import (
+from ...checkers.analysis.stats.distribution import Duration
+from ...measuring.degradation.fault_series import Case, Series
+from ...measuring.degradation.recovery_patterns import (
     BOARD,
     DRIFT,
     STRETCH,
@@ -20,6 +19,7 @@ from ...checkers.analysis.recovery_patterns import (
     find_median_length_ms,
     find_patterns,
 )
+from ...measuring.metrics.fault_summary import RECOVERY, RECOVERY_PARTS, FaultRow
 from .convergence import format_ms, format_time
 from .recovery_text import name_fault, name_kind
 

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.kind_metrics import divide_by_kind, list_kind_metrics
-from ...checkers.analysis.run_summary import metric_label
 from ...history.folder import REPORT
 from ...history.study_folder import BOARDS, RIG
+from ...measuring.comparing.run_summary import metric_label
+from ...measuring.metrics.kind_metrics import divide_by_kind, list_kind_metrics
 from ...util.atomic_write import write_text
 from ...util.renamed_metrics import current_metric_name, former_metric_name
 from . import templates

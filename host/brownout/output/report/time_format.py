@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...history.types import Verdict
 from ...history.verdict import OutageRow
 from ...util.durations import format_duration as format_duration

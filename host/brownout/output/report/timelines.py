@@ -14,16 +14,16 @@ from typing import Any
 
 from markupsafe import Markup
 
-from ...checkers.analysis.boots import Outage
-from ...checkers.analysis.first_violation import describe_affected_boards
-from ...checkers.analysis.judged_time import JudgedTime
-from ...checkers.analysis.mishaps import STALL_KINDS
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.run_database import RunDatabase
-from ...checkers.analysis.run_index import BROKER_KINDS, POWER_OFF_KINDS
+from ...checkers.analysis.run.first_violation import describe_affected_boards
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline.boots import Outage
+from ...checkers.analysis.timeline.judged_time import JudgedTime
+from ...checkers.analysis.timeline.mishaps import STALL_KINDS
+from ...checkers.analysis.timeline.run_index import BROKER_KINDS, POWER_OFF_KINDS
 from ...config.faults.kinds import CABLE_KINDS, FLICKER_KINDS
 from ...history.evidence_types import EvidenceType, evidence_type
 from ...history.types import FaultRecord, FaultStage, Operation, Outcome
+from ...measuring.metrics.run_database import RunDatabase
 from ...protocols.votes import DECISION, PROPOSAL, ordered_vote_names
 from ..story.clock import RunClock
 from . import svg

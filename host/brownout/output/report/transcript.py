@@ -9,8 +9,8 @@ from collections import deque
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis import transcript
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run import transcript
+from ...checkers.analysis.run.run import Run
 from ...execution.recording.transcript import NOTE, TRANSCRIPT_FILE, TranscriptLine
 from ...history.verdict import VerdictDocument
 

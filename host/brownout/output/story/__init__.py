@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.first_violation import rank_violation
+from ...checkers.analysis.run.first_violation import rank_violation
 from ...history import stored_sentences
 from ...history.causes import Causes, ShrunkSteps
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type

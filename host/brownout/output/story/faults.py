@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ...checkers.analysis.first_violation import describe_affected_boards
+from ...checkers.analysis.run.first_violation import describe_affected_boards
 from ...config.faults.kinds import KINDS, OFF_WHEN_TRIGGERED, POWERS_OFF
 from ...history.evidence_types import EvidenceType, evidence_type
 from ...history.fault_dates import date_beginning, date_end

@@ -13,7 +13,7 @@ from typing import Any
 
 from brownout_node.core import schema
 
-from ...checkers.analysis.run import STATUS_NAMES
+from ...checkers.analysis.run.run import STATUS_NAMES
 from ...history.evidence_types import MARK_KEYS
 from ...protocols.registry import OPERATIONS
 

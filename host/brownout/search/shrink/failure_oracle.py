@@ -9,13 +9,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from ..checkers import is_check_violated
-from ..config.campaign.file import Campaign
-from ..config.campaign.planner import plan
-from ..config.rig.file import Rig
-from ..errors import RigError, UsageError
-from ..labs.simulated import require_sim_spec
-from ..labs.simulated.runs import Simulated, simulate
+from ...checkers import is_check_violated
+from ...config.campaign.file import Campaign
+from ...config.campaign.planner import plan
+from ...config.rig.file import Rig
+from ...errors import RigError, UsageError
+from ...labs.simulated import require_sim_spec
+from ...labs.simulated.runs import Simulated, simulate
 
 SEED_COUNT = 5  # tries per campaign, each with its own seed
 REQUIRED_FAILURE_RATE = 0.8  # the fraction of tries that must fail, provided that the original campaign fails as often

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection
 from itertools import count, islice
 from typing import NamedTuple
 
-from ..checkers import is_check_violated
-from ..config.campaign.file import MAX_REPEAT, Campaign
-from ..config.campaign.planner import plan
-from ..config.rig.file import Rig
-from ..errors import RigError, UsageError
-from ..labs.simulated.runs import simulate
+from ...checkers import is_check_violated
+from ...config.campaign.file import MAX_REPEAT, Campaign
+from ...config.campaign.planner import plan
+from ...config.rig.file import Rig
+from ...errors import RigError, UsageError
+from ...labs.simulated.runs import simulate
 
 FIRST_FRESH_SEED = 1001
 RUN_COUNT = 30

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import permutations, product
 
-from ..config.campaign.file import Campaign, FaultSpec
-from ..config.faults.kinds import FOR_GOOD, KINDS, LINK_KINDS
+from ...config.campaign.file import Campaign, FaultSpec
+from ...config.faults.kinds import FOR_GOOD, KINDS, LINK_KINDS
 
 ROUNDING_S = 0.0015  # times are written in milliseconds
 SILENCING_KINDS = ("isolate", "split", "one_way")

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ..config.campaign.file import FaultSpec
-from ..config.campaign.steps import list_busy_spans, retime_events
-from ..util.ddmin import minimal_failing_subset
+from ...config.campaign.file import FaultSpec
+from ...config.campaign.steps import list_busy_spans, retime_events
+from ...util.ddmin import minimal_failing_subset
 from .reductions import remove_board
 from .shrinker import CampaignShrinker
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import partial
 from random import Random
 
-from ..config.campaign.file import Campaign, FaultSpec
-from ..config.campaign.ineffective import list_unread_settings
+from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.ineffective import list_unread_settings
 from .reductions import find_effect_time_s, shorter_faults, simpler_faults, truncate_campaign
 from .shrinker import CampaignShrinker, campaign_size
 

@@ -21,17 +21,17 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import takewhile
 
-from ..checkers.analysis.first_violation import rank_violation
-from ..config.campaign.file import Campaign
-from ..config.campaign.plan_file import read_plan
-from ..config.campaign.planner import Plan, can_follow_steps, plan
-from ..config.rig.file import Rig
-from ..errors import RigError, UsageError
-from ..labs.simulated import require_sim_spec
-from ..labs.simulated.counterpart import has_counterpart
-from ..labs.simulated.network import NetworkNoise
-from ..labs.simulated.runs import Simulated, simulate
-from ..shrinking.explicit import (
+from ...checkers.analysis.run.first_violation import rank_violation
+from ...config.campaign.file import Campaign
+from ...config.campaign.plan_file import read_plan
+from ...config.campaign.planner import Plan, can_follow_steps, plan
+from ...config.rig.file import Rig
+from ...errors import RigError, UsageError
+from ...labs.simulated import require_sim_spec
+from ...labs.simulated.counterpart import has_counterpart
+from ...labs.simulated.network import NetworkNoise
+from ...labs.simulated.runs import Simulated, simulate
+from ...shrinking.explicit import (
     FailedRun,
     find_planned_time_s,
     make_exact_campaign,
@@ -40,8 +40,8 @@ from ..shrinking.explicit import (
     name_boards_for_rig,
     noise_to_faults,
 )
-from ..shrinking.shrinker import ENDING_SEEDS
-from ..util.plurals import format_count
+from ...shrinking.shrinker import ENDING_SEEDS
+from ...util.plurals import format_count
 from .failure_oracle import REQUIRED_FAILURE_RATE, SEED_COUNT, FailureOracle, ShrinkTimeLimitError, violated_checks
 from .failure_rate import FailureCount, FreshSeeds, choose_repeat
 from .outage_shrinker import OutageShrinker

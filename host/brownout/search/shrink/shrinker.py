@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from ..config.campaign.check_table import SAFETY_CHECKS
-from ..config.campaign.file import Campaign, FaultSpec
-from ..config.campaign.shared_state import BoardInput
-from ..config.campaign.workload import PlannedOperation
-from ..util.ddmin import minimal_failing_subset
+from ...config.campaign.check_table import SAFETY_CHECKS
+from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.shared_state import BoardInput
+from ...config.campaign.workload import PlannedOperation
+from ...util.ddmin import minimal_failing_subset
 from .failure_oracle import FailureOracle
 from .fault_lengths import has_longer_faults, keep_fault_lengths
 from .reductions import (

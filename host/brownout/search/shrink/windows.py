@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from ..config.campaign.file import Campaign
-from ..config.campaign.steps import cut_steps
-from ..config.faults.kinds import FOR_GOOD
+from ...config.campaign.file import Campaign
+from ...config.campaign.steps import cut_steps
+from ...config.faults.kinds import FOR_GOOD
 from .reductions import truncate_campaign
 
 FIRST_WIDTH_S = 60.0

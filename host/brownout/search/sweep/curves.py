@@ -9,9 +9,9 @@ from math import isfinite
 from statistics import median
 from typing import Any
 
-from ...checkers.analysis.confidence import median_interval
-from ...checkers.analysis.distribution import Figure, percentile
-from ...checkers.analysis.own_metrics import pick_quantiles
+from ...checkers.analysis.run.own_metrics import pick_quantiles
+from ...checkers.analysis.stats.confidence import median_interval
+from ...checkers.analysis.stats.distribution import Figure, percentile
 from ...history.study_folder import RunRow
 
 DISTRIBUTION, SERIES = "distribution", "series"

@@ -12,7 +12,6 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
-from ...checkers.analysis.run_summary import METRIC_LABELS, metric_label
 from ...config.campaign.file import Campaign, CampaignPart, find_campaign_file
 from ...config.campaign.fit import fit_campaign_to_rig
 from ...config.campaign.ineffective import list_ineffective_settings
@@ -26,6 +25,7 @@ from ...execution.recording.firmware import PACKAGE
 from ...execution.recording.rerun_command import format_command, rerun_argv
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
+from ...measuring.comparing.run_summary import METRIC_LABELS, metric_label
 from ...util import resources
 from ...util.toml_reader import TomlTable, spelling_hint
 from .theory import apply_formulas

@@ -20,20 +20,8 @@ from brownout_node.core import schema
 from brownout_node.core.node import Node
 
 from ... import checkers, runner
-from ...checkers.analysis.earlier_summaries import summarise_as_earlier
-from ...checkers.analysis.figures import RunFigures
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.run_database import RunDatabase
-from ...checkers.analysis.run_summary import (
-    LowerMedians,
-    list_distributions,
-    list_lower_medians,
-    list_own_lower_medians,
-    read_own_metrics,
-    summarise_run,
-)
-from ...checkers.analysis.state_part import StatePart
-from ...checkers.analysis.traffic import MessageTally, measure_costs, measure_traffic
+from ...checkers.analysis.holdings.state_part import StatePart
+from ...checkers.analysis.run.run import Run
 from ...checkers.asked_for import collect_demands, list_missing_tests
 from ...checkers.expected_violations import CheckResults, find_expected_violations, list_surprises
 from ...config.campaign.planner import Plan
@@ -49,6 +37,18 @@ from ...history.types import History
 from ...labs.run_part import RunPart
 from ...labs.simulated.runs import simulate
 from ...labs.simulated.transcript import BoardFactories
+from ...measuring.comparing.earlier_summaries import summarise_as_earlier
+from ...measuring.comparing.run_summary import (
+    LowerMedians,
+    list_distributions,
+    list_lower_medians,
+    list_own_lower_medians,
+    read_own_metrics,
+    summarise_run,
+)
+from ...measuring.metrics.figures import RunFigures
+from ...measuring.metrics.run_database import RunDatabase
+from ...measuring.metrics.traffic import MessageTally, measure_costs, measure_traffic
 from ...output.report.fault_csv import list_fault_lines
 from ...protocols.programs.journal_store import STORE_ADDRESS
 from ...protocols.registry import single_board_config

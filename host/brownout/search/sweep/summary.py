@@ -11,10 +11,8 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from ...checkers.analysis.confidence import round_significant
-from ...checkers.analysis.distribution import Figure
-from ...checkers.analysis.kind_metrics import list_kind_metrics
-from ...checkers.analysis.run_summary import MAIN_METRICS, metric_label, metric_sort_key, summarise_mean, summarise_runs
+from ...checkers.analysis.stats.confidence import round_significant
+from ...checkers.analysis.stats.distribution import Figure
 from ...checkers.asked_for import DemandCounts
 from ...checkers.expected_violations import merge_outcomes
 from ...config.campaign.fit import fit_campaign_to_rig
@@ -40,6 +38,14 @@ from ...history.study_folder import (
     write_run_tables,
     write_table,
 )
+from ...measuring.comparing.run_summary import (
+    MAIN_METRICS,
+    metric_label,
+    metric_sort_key,
+    summarise_mean,
+    summarise_runs,
+)
+from ...measuring.metrics.kind_metrics import list_kind_metrics
 from ...output.report.fault_csv import list_fault_columns
 from ...util.atomic_write import write_text
 from ...util.renamed_metrics import avoid_own_names, current_metric_name, with_former_names

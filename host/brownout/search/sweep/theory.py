@@ -1,4 +1,4 @@
-"""Says what the user's formulas, and those in checkers/analysis/theory.py, predict for the metrics of a cell.
+"""Says what the user's formulas, and those in checkers/analysis/stats/theory.py, predict for the metrics of a cell.
 
 A prediction is left out if the campaign has a fault that its model does not know. Must not look at results.
 """
@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from math import prod
 from typing import Any
 
-from ...checkers.analysis import theory
+from ...checkers.analysis.stats import theory
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.formula import FormulaError, evaluate_formula
 from ...config.campaign.settings import parse_setting_quantity

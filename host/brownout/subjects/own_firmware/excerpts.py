@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...history.consoles.tracebacks import LAB_FRAME
 from ...history.types import BoardEvent
 from ...output.report.time_format import format_duration, format_timestamp

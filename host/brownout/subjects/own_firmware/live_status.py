@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ...checkers import check_to_json, run_checks
-from ...checkers.analysis.timebase import TimeConverter
+from ...checkers.analysis.timeline.timebase import TimeConverter
 from ...history.folder import load_history
 from ...history.stored_plan import StoredPlan
 from ...history.verdict import CheckDocument

@@ -12,7 +12,7 @@ from typing import Any
 
 from markupsafe import Markup
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...history.evidence_types import with_types
 from ...history.folder import TRIALS_KEY, load_history
 from ...history.stored_plan import StoredPlan

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ...checkers import build_verdict
-from ...checkers.analysis.distribution import Duration
-from ...checkers.analysis.gossip_spread import SpreadMeter
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.run_index import RunIndex
-from ...checkers.analysis.state_part import StatePart, Term
-from ...checkers.analysis.timeline import Timeline
-from ...checkers.analysis.verdict_part import Demand, VerdictPart
+from ...checkers.analysis.holdings.gossip_spread import SpreadMeter
+from ...checkers.analysis.holdings.state_part import StatePart, Term
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.run.verdict_part import Demand, VerdictPart
+from ...checkers.analysis.stats.distribution import Duration
+from ...checkers.analysis.timeline.run_index import RunIndex
+from ...checkers.analysis.timeline.timeline import Timeline
 from ...config.faults.kinds import ROAMING
 from ...history.fault_dates import Dated
 from ...history.finding_kinds import Remedy
@@ -19,6 +18,7 @@ from ...history.folder import TRIALS_KEY
 from ...history.manifest import CrashEntry
 from ...history.types import Check, Verdict
 from ...history.verdict import VerdictDocument
+from ...verdicts import build_verdict
 from .checks import agreement, kind_results, power_cuts, provisions, trial_verdicts
 from .checks.bench_outages import doubt_findings_after_outages
 from .checks.blind_spots import BlindSpots

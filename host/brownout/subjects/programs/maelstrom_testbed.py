@@ -17,13 +17,13 @@ from typing import Any, Self, cast
 
 from brownout_node.core import codec, schema
 
-from ...checkers.analysis.node_traffic import NODE_MESSAGES_KEY
 from ...config.campaign.planner import Plan
 from ...errors import RigError
 from ...history.events import SERIAL
 from ...history.types import Crash
 from ...labs.simulated.board import PoweredBoard, SimBoard
 from ...labs.simulated.world import SimWorld
+from ...measuring.metrics.node_traffic import NODE_MESSAGES_KEY
 from ...on_gateway.links.rules import HOST
 from ...protocols.programs.command import Program
 from ...protocols.programs.exit_reason import StderrLog

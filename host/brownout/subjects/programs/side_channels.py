@@ -11,9 +11,9 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import cache
 
-from ...checkers.analysis.link_faults import CUT, Link
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.timeline import Period
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline.link_faults import CUT, Link
+from ...checkers.analysis.timeline.timeline import Period
 from ...checkers.evidence import Findings
 from ...config.faults.kinds import PAIR_CUT_KINDS
 from ...consistency.workloads import MODELS

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.verdict_part import VerdictPart
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.run.verdict_part import VerdictPart
 from ...checkers.evidence import Findings
 from ...history.manifest import CrashEntry
 from .side_channels import report_side_channel

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.verdict_part import OPERATION, VerdictPart
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.run.verdict_part import OPERATION, VerdictPart
 from ...config.campaign.planner import load_custom_code
 from ...history.types import Outcome
 from ...protocols import registry

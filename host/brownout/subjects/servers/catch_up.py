@@ -19,8 +19,8 @@ from ...history.piece import FOREVER_NS
 from ...history.types import Operation
 
 if TYPE_CHECKING:
-    from ...checkers.analysis.distribution import Duration
-    from ...checkers.analysis.run import Run
+    from ...checkers.analysis.run.run import Run
+    from ...checkers.analysis.stats.distribution import Duration
 
 MARKER_KEY = "brownout-marker"
 MARKER_INTERVAL_S = 0.2
@@ -63,7 +63,7 @@ _markers_by_run: WeakKeyDictionary[Run, MarkerHistory] = WeakKeyDictionary()
 
 def measure_catch_up(run: Run, recovered_ns: int) -> Duration | None:
     """As for any other subject, a board counts only for as long as it runs."""
-    from ...checkers.analysis.distribution import Duration
+    from ...checkers.analysis.stats.distribution import Duration
 
     if run not in _markers_by_run:
         _markers_by_run[run] = MarkerHistory(all_operations(run.history))

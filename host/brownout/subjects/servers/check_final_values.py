@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...checkers.evidence import Findings
 from ...consistency.workloads.model import (
     WorkloadProblem,

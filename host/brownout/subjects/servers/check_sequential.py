@@ -11,7 +11,7 @@ import json
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...checkers.evidence import Findings
 from ...consistency.linearizability.formats import HistoryFormatError
 from ...consistency.transactions.client_operations import describe_anomalies

@@ -16,8 +16,8 @@ from functools import cache
 from itertools import permutations
 from typing import NamedTuple
 
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.stretches import overlaps_of
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline.stretches import overlaps_of
 from ...checkers.evidence import Findings, deadline
 from ...checkers.majority import MIN_STALLED_WRITES
 from ...checkers.quorums import QuorumTimeline

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from html import escape
 
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
 from ...output.report_part import ReportPart
 from .subject import Servers
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ...checkers.analysis.distribution import Duration
-from ...checkers.analysis.run import Run
-from ...checkers.analysis.verdict_part import Demand, VerdictPart
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.run.verdict_part import Demand, VerdictPart
+from ...checkers.analysis.stats.distribution import Duration
 from ...checkers.asked_for import LET_CLIENTS_WORK
 from ...checkers.evidence import Findings
 from ...history.fault_dates import Dated

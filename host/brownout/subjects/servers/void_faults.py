@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ...checkers.analysis.boots import Outage
-from ...checkers.analysis.run import Run
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline.boots import Outage
 from ...checkers.evidence import Findings
 from ...config.faults.kinds import FOLLOWER, RUN_TIME_SELECTORS
 from ...history.examination import all_operations

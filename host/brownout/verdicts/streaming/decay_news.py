@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..analysis.cost_series import list_cost_series
-from ..analysis.cost_table import gather_costs
-from ..analysis.costs import is_followed, list_decays
-from ..analysis.rank_test import MAX_CHANCE
-from ..analysis.run import Run
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.rank_test import MAX_CHANCE
+from ...measuring.degradation.cost_series import list_cost_series
+from ...measuring.degradation.cost_table import gather_costs
+from ...measuring.degradation.costs import is_followed, list_decays
 
 MIN_PAUSE_S, LOOK_COUNT = 30.0, 60  # between two tests, and in a whole run
 # A night is tested many times before its end, and each time is a further chance of a false alarm.

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from math import ceil
 
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.interval_index import duration_excluding_ns, merge_spans
 from ...config.campaign.board_settings import find_tolerated_delay_ms
 from ...config.campaign.fit import TIME_KEYS
 from ...config.campaign.message_rate import FACTOR_STEP, LESS_LOAD_ADVICE, MAX_FACTOR
 from ...history.absences import GATEWAY_AWAY
 from ...history.path_delays import PathDelay
-from ..analysis.interval_index import duration_excluding_ns, merge_spans
-from ..analysis.run import Run
 
 FIRST_LOOK_S, LAST_LOOK_S = 60.0, 600.0  # in the campaign's time; earlier, one hitch would be too large a share
 # Boards bear a delay that is a little too long. It is a danger if it is frequent, and at times half of their timeouts.

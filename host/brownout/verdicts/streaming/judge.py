@@ -14,6 +14,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from ...checkers import check_to_json, run_checks
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.stats.interval_index import find_end_excluding_ns
+from ...checkers.analysis.timeline.unplanned import SELF_RECOVERY_GRACE_NS
+from ...checkers.convergence import pair_bound_ns
+from ...checkers.lagging import catch_up_bound_ns
+from ...checkers.membership import detection_bound_ns, revival_bound_ns
+from ...checkers.merging import check_from_json, merge_checks
 from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS
 from ...execution.survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
 from ...history.absences import ABSENCES_KEY, EQUIPMENT_FAILURES_KEY, LAB_FAILURE_KEY, read_absences
@@ -23,14 +31,7 @@ from ...history.piece import FOREVER_NS, Piece
 from ...history.stored_plan import StoredPlan
 from ...history.types import EXAMINATION_KEY, IN_PROGRESS_KEY, Gap, History, Verdict
 from ...history.verdict import FirstViolation
-from .. import build_verdict, check_to_json, run_checks
-from ..analysis.interval_index import find_end_excluding_ns
-from ..analysis.run import Run
-from ..analysis.unplanned import SELF_RECOVERY_GRACE_NS
-from ..convergence import pair_bound_ns
-from ..lagging import catch_up_bound_ns
-from ..membership import detection_bound_ns, revival_bound_ns
-from ..merging import check_from_json, merge_checks
+from .. import build_verdict
 from .window import RunWindow
 
 SLACK_NS = 3_000_000_000

@@ -14,23 +14,27 @@ from functools import partial
 from itertools import pairwise
 from typing import Any
 
+from ...checkers import check_to_json, run_checks, run_rows
+from ...checkers.analysis.run.first_violation import (
+    describe_affected_boards,
+    describe_first_violation,
+    violation_time_s,
+)
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline.boots import Boot, Outage
+from ...checkers.analysis.timeline.excuses import FAULTS
+from ...checkers.analysis.timeline.mishaps import STALL_KINDS
+from ...checkers.convergence import last_heard_ns
+from ...checkers.second_opinion import run_excusing_surroundings
 from ...config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Holds, Needs, select_rows
 from ...config.campaign.record_size import WINDOW_EVENTS, can_judge_in_pieces, has_lasting_faults
 from ...config.campaign.workload import AFTERMATH_S
 from ...history.gc_tuning import disable_gc
 from ...history.piece import STATE_PREFIX, Piece
 from ...history.types import Check, FaultStage, Verdict
+from ...measuring.metrics.fault_summary import pick_headline_figures
+from ...measuring.metrics.figures import DURING, RunFigures
 from ...protocols.operations import LOG_OPERATIONS
-from .. import check_to_json, run_checks, run_rows
-from ..analysis.boots import Boot, Outage
-from ..analysis.excuses import FAULTS
-from ..analysis.fault_summary import pick_headline_figures
-from ..analysis.figures import DURING, RunFigures
-from ..analysis.first_violation import describe_affected_boards, describe_first_violation, violation_time_s
-from ..analysis.mishaps import STALL_KINDS
-from ..analysis.run import Run
-from ..convergence import last_heard_ns
-from ..second_opinion import run_excusing_surroundings
 from .decay_news import DecayNews
 from .judge import MAX_RESEND_NS, SLACK_NS, PieceCutter
 from .mishap_news import MishapNews

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline.board_lives import NEVER_NS
+from ...checkers.analysis.timeline.mishaps import ABSENCE_KINDS, STALL_KINDS, Mishap, MishapKind
+from ...checkers.judged_share import describe_shortfall, explain_if_never_allowed, list_unexplained, mishap_to_json
 from ...history.path_delays import RECORD_LAG_NS
 from ...history.types import Check, Verdict
 from ...util.plurals import format_count
-from ..analysis.board_lives import NEVER_NS
-from ..analysis.mishaps import ABSENCE_KINDS, STALL_KINDS, Mishap, MishapKind
-from ..analysis.run import Run
-from ..judged_share import describe_shortfall, explain_if_never_allowed, list_unexplained, mishap_to_json
 from .gateway_warning import warn_of_slow_gateway
 
 ONGOING_NS = 1_000_000_000  # a stall that reaches this near to the end of the record has not ended

@@ -7,6 +7,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
+from ...checkers import check_to_json, find_rows, overall_verdict, require_tests, run_rows
+from ...checkers.analysis.run.first_violation import describe_first_violation
+from ...checkers.analysis.run.run import Run
+from ...checkers.merging import check_from_json
+from ...checkers.second_opinion import run_excusing_surroundings
 from ...config.campaign.check_table import Needs
 from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS, can_judge_in_pieces
 from ...contracts import Progress, quiet
@@ -26,22 +31,9 @@ from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader
 from ...history.types import IN_PROGRESS_KEY
 from ...history.verdict import VerdictDocument
+from ...measuring.metrics.node_traffic import node_metrics
 from ...protocols.code_ban import ban_check_files
-from .. import (
-    add_warnings,
-    check_history,
-    check_to_json,
-    find_rows,
-    load_verdict,
-    overall_verdict,
-    require_tests,
-    run_rows,
-)
-from ..analysis.first_violation import describe_first_violation
-from ..analysis.node_traffic import node_metrics
-from ..analysis.run import Run
-from ..merging import check_from_json
-from ..second_opinion import run_excusing_surroundings
+from .. import add_warnings, check_history, load_verdict
 from .judge import Judge, choose_first, is_piece_full
 from .window import RunWindow
 

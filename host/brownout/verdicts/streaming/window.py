@@ -11,6 +11,13 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from ...checkers.analysis.holdings.reported_holdings import HELD_KIND
+from ...checkers.analysis.run.run import Run, implied_next_height
+from ...checkers.analysis.timeline.boots import Boot
+from ...checkers.analysis.timeline.unplanned import CLOCK_KINDS, MIN_METRICS_EVENTS
+from ...checkers.gossip_store import UPDATE_KINDS
+from ...checkers.judged_share import PLANNED_FAULT_COUNT_KEY
+from ...checkers.register import select_lasting_operations
 from ...config.faults.kinds import OFF_WHEN_TRIGGERED, kind_named
 from ...history.events import decode_omitted_events
 from ...history.examination import split_off_examination
@@ -31,13 +38,6 @@ from ...history.types import (
     fault_end_ns,
 )
 from ...protocols.operations import LOG_OPERATIONS
-from ..analysis.boots import Boot
-from ..analysis.reported_holdings import HELD_KIND
-from ..analysis.run import Run, implied_next_height
-from ..analysis.unplanned import CLOCK_KINDS, MIN_METRICS_EVENTS
-from ..gossip_store import UPDATE_KINDS
-from ..judged_share import PLANNED_FAULT_COUNT_KEY
-from ..register import select_lasting_operations
 
 # Of these kinds, the latest event of a boot is kept for each value of the field.
 STATE_FIELDS = {

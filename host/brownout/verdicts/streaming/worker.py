@@ -1,6 +1,6 @@
 """A process that judges a run while its host records it. It reads only the folder, so it cannot delay the run.
 
-    python -m brownout.checkers.streaming.worker lookout|judge FOLDER
+    python -m brownout.verdicts.streaming.worker lookout|judge FOLDER
 
 Both append their news to news.jsonl. The judge also writes verdict.json, once the host has closed the run and said so
 on its standard input. Either ends as soon as that input does.

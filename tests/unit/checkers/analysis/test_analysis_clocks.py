@@ -10,9 +10,8 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.clocks import EventTimeBounds
-from brownout.checkers.analysis.confidence import compare_medians, median_interval
-from brownout.checkers.analysis.run_database import RunDatabase
+from brownout.checkers.analysis.stats.confidence import compare_medians, median_interval
+from brownout.checkers.analysis.timeline.clocks import EventTimeBounds
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
@@ -20,6 +19,7 @@ from brownout.execution.session import RunSession
 from brownout.history.types import BOOT_TIMES_KEY, BoardEvent, History, Operation, Outcome
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.measuring.metrics.run_database import RunDatabase
 from eventful_runs import write_run_folder
 from executed_lines import count_executed_lines
 from hypothesis import given

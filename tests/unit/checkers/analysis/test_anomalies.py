@@ -8,8 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.analysis.anomalies import (
+from brownout.checkers.analysis.run.anomalies import (
     CONTRADICTING_VOTES,
     DIVERGENT_DIGEST,
     OUT_OF_RANGE,
@@ -23,6 +22,7 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import UsageError
 from brownout.history.types import BoardEvent
 from brownout.labs.simulated.runs import Simulated
+from brownout.verdicts import check_history
 from eventful_runs import write_run_folder
 from history_builder import MILLISECOND_NS, HistoryBuilder, booted_builder, build_healthy_run
 from sim_runner import parse_campaign_text

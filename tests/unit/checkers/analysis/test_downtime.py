@@ -8,12 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 from brownout import load_campaign
-from brownout.checkers.analysis.downtime import ServiceReach
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.timeline import Period
-from brownout.checkers.analysis.waiting import Request, Waits
+from brownout.checkers.analysis.service.downtime import ServiceReach
+from brownout.checkers.analysis.service.waiting import Request, Waits
+from brownout.checkers.analysis.timeline.timeline import Period
 from brownout.config.campaign.fit import with_duration
 from brownout.history.fault_dates import Dated
+from brownout.measuring.metrics.figures import measure_run
 from counted_downtime import assert_downtimes_are_counted
 from register_nodes import write_node_campaign
 from sim_runner import parse_campaign_text, run_on_sim

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from brownout.checkers.analysis.first_violation import describe_affected_boards, describe_first_violation
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.first_violation import describe_affected_boards, describe_first_violation
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.evidence import Findings
 from history_builder import booted_builder
 

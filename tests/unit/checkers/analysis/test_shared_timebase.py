@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout import checkers
-from brownout.checkers.analysis.run_database import RunDatabase
+from brownout import checkers, verdicts
 from brownout.cli import main
 from brownout.history.folder import load_history
+from brownout.measuring.metrics.run_database import RunDatabase
 from brownout.output.report import diagram
 
 pytestmark = pytest.mark.rest
@@ -119,6 +119,6 @@ def test_old_verdict_is_converted_to_campaign_time(run: Path) -> None:
     assert evidence_entry(legacy)["at_s"] > evidence_entry(current)["at_s"] + 0.1
     try:
         path.write_text(json.dumps(legacy))
-        assert checkers.load_verdict(run)["checks"] == current["checks"]
+        assert verdicts.load_verdict(run)["checks"] == current["checks"]
     finally:
         path.write_text(json.dumps(current))

@@ -5,8 +5,8 @@ from random import Random
 from statistics import mean
 
 import pytest
-from brownout.checkers.analysis import theory
-from brownout.checkers.analysis.confidence import compare_medians, median_interval
+from brownout.checkers.analysis.stats import theory
+from brownout.checkers.analysis.stats.confidence import compare_medians, median_interval
 
 
 @pytest.mark.parametrize(("running_count", "fanout", "loss"), [(64, 2, 0.0), (64, 2, 0.6), (40, 3, 0.2)])

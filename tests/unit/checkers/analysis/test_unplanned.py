@@ -5,16 +5,17 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from brownout.checkers import check_history, crashes, faults, liveness
-from brownout.checkers.analysis.anomalies import find_anomalies
-from brownout.checkers.analysis.run import Run
-from brownout.checkers.analysis.unplanned import POWER_LOSS, RESTART, SILENCE, UnplannedIncident
+from brownout.checkers import crashes, faults, liveness
+from brownout.checkers.analysis.run.anomalies import find_anomalies
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.timeline.unplanned import POWER_LOSS, RESTART, SILENCE, UnplannedIncident
 from brownout.config.rig.file import load_rig
 from brownout.history.consoles.lines import ConsoleLineReader
 from brownout.history.consoles.parser import ConsoleParser
 from brownout.history.consoles.replica_console import ReplicaConsole
 from brownout.history.consoles.tracebacks import TracebackFinder
 from brownout.history.types import Verdict
+from brownout.verdicts import check_history
 from history_builder import SECOND_NS, HistoryBuilder, build_healthy_run
 from simulated_ports import LOADS, POWER_ON, READ_ERROR, ROM_WATCHDOG, format_rom_start
 from unplanned_failures import assert_power_losses_are_reported, simulate_unplanned_failures

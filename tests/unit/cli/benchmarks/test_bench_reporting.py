@@ -6,9 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from brownout.checkers.analysis.run_database import RunDatabase
-from brownout.checkers.analysis.run_metrics import analyse_run
 from brownout.cli.benchmarks.reporting import write_repeated_run
+from brownout.measuring.metrics.run_database import RunDatabase
+from brownout.measuring.metrics.run_metrics import analyse_run
 
 
 @pytest.mark.rest

@@ -2,11 +2,11 @@
 
 import pytest
 from brownout import load_rig, plan
-from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.groups import Trial
+from brownout.checkers.analysis.stats.distribution import Figure
 from brownout.cli.benchmarks import etcd
 from brownout.cli.benchmarks.workbench import Workbench
 from brownout.contracts import quiet
+from brownout.measuring.comparing.groups import Trial
 from brownout.subjects.servers.scaffold import create_starter_server
 
 

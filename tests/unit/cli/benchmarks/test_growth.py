@@ -12,7 +12,7 @@ from types import CodeType
 from typing import Any
 
 import pytest
-from brownout import checkers
+from brownout import verdicts
 from brownout.cli.benchmarks.checking import generate_history
 from brownout.cli.benchmarks.long_runs import write_repeated_run
 from brownout.config.campaign.file import load_campaign
@@ -68,7 +68,7 @@ def test_run_checking_scales_linearly(tmp_path: Path) -> None:
     for scale in (2, 2 * SCALE_FACTOR):  # where a run is told again, boards start anew, and that is looked into
         repeated = load_history(write_repeated_run(original, tmp_path / str(scale), scale * event_count))
         with count_executed_lines() as line_counts:
-            verdict = checkers.check_history(repeated)
+            verdict = verdicts.check_history(repeated)
         assert verdict["verdict"] == "valid"
         profiles.append(line_counts)
     assert_linear_growth(*profiles)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import cbor2
 import pytest
 from brownout.checkers import crashes
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.config.campaign.file import Campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig

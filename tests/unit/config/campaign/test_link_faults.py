@@ -6,7 +6,6 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 import pytest
-from brownout.checkers import check_history
 from brownout.config.campaign.planner import Plan, plan
 from brownout.config.rig.file import load_rig
 from brownout.contracts import LinkCount
@@ -16,6 +15,7 @@ from brownout.history.types import FaultRecord, FaultStage
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout.on_gateway.links.rule import LinkRule
+from brownout.verdicts import check_history
 from sim_runner import parse_campaign_text
 
 SIM_RIG = load_rig("sim")

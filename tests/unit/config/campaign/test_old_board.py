@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 from brownout import load_campaign, plan
-from brownout.checkers.analysis.failover import measure_failovers
 from brownout.config.campaign.fit import with_duration
 from brownout.config.campaign.old_board import choose_old_board
+from brownout.measuring.metrics.failover import measure_failovers
 from sim_runner import SIM_RIG, run_on_sim
 
 SOAK = load_campaign("soak")

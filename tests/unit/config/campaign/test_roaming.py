@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 from bench_files import FULL_BENCH_RIG as BENCH
-from brownout.checkers import check_history
 from brownout.config.campaign.file import Campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import Rig, load_rig, read_rig
@@ -19,6 +18,7 @@ from brownout.history.types import FaultRecord, FaultStage
 from brownout.labs.simulated.runs import InMemoryRunRecorder, simulate
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout.on_gateway.links.rule import LinkRule
+from brownout.verdicts import check_history
 from sim_runner import parse_campaign_text
 
 pytestmark = pytest.mark.rest

@@ -9,9 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.analysis.reroutes import reroute_metrics
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.sites import check as check_sites
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.plan_file import read_plan
@@ -25,10 +23,12 @@ from brownout.labs.simulated import SimSpec
 from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.network import SimNetwork
 from brownout.labs.simulated.runs import Simulated
+from brownout.measuring.metrics.reroutes import reroute_metrics
 from brownout.output.report import write_report
 from brownout.output.report.formats import render_report
 from brownout.search.swarm import draw_swarm_run
 from brownout.util.toml_reader import TomlTable, parse_toml
+from brownout.verdicts import check_history
 from brownout_node.core.config import Config
 from brownout_node.transport.routes import STEADY, Routes
 from eventful_runs import write_run_folder

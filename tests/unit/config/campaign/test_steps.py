@@ -10,9 +10,9 @@ from brownout.config.campaign.shared_state import BoardInput
 from brownout.config.campaign.steps import list_step_times, move_steps, stretch_campaign
 from brownout.config.campaign.under_test import UnderTest
 from brownout.config.campaign.waits import Wait
-from brownout.search.reductions import hurry_campaign, shift_events_earlier, truncate_campaign
-from brownout.search.reproduce.on_rig import _iter_stretches
-from brownout.search.windows import Window, cut_window
+from brownout.search.shrink.reductions import hurry_campaign, shift_events_earlier, truncate_campaign
+from brownout.search.shrink.reproduce.on_rig import _iter_stretches
+from brownout.search.shrink.windows import Window, cut_window
 from brownout.subjects.own_firmware.lab.trials import split_into_trials
 from sim_runner import parse_campaign_text
 

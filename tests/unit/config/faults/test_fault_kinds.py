@@ -12,13 +12,14 @@ from pathlib import Path
 import brownout
 import pytest
 from brownout.checkers import crashes, promises, sites, voting
-from brownout.checkers.analysis import failover, reroutes, run, run_index, unplanned
+from brownout.checkers.analysis.run import run
+from brownout.checkers.analysis.timeline import run_index, unplanned
 from brownout.checkers.of_protocols import check_breaker as breaker
-from brownout.compat import left
 from brownout.config.faults import kinds
 from brownout.config.faults.kinds import KINDS
 from brownout.execution.faults import injector, links
 from brownout.labs.bench import budgets
+from brownout.measuring.metrics import failover, reroutes
 from brownout.subjects.own_firmware.checks import lockstep, reconnects, work_timeline
 
 POWER_OFF_KINDS = (
@@ -49,14 +50,12 @@ KIND_SETS = (
     (run.JOURNAL_FAULT_KINDS, "wipe restore bitrot worn"),
     (promises.CLEAN_POWER_OFF_KINDS, "cut cycle blackout cut_mid_write trap"),
     (voting.PROVEN_OFF_KINDS, "cut cycle blackout cut_mid_write wipe restore upgrade"),
-    (left.AWAY_KINDS, POWER_OFF_KINDS.replace("uptime cut_new_file", "isolate roaming")),
     (sites.WITHHOLDING_KINDS, "drop hold"),
     (breaker.SEPARATING_FAULT_KINDS, "isolate split roaming pause"),
     (failover.FAILOVER_KINDS, "cut cycle"),
     (reroutes.REROUTE_FAULT_KINDS, "broker bridge uplink"),
     (tuple(filter(links.blocks_all_messages, KINDS)), "isolate split one_way"),
     (frozenset(budgets.SINGLE_CUT_KINDS), "cut cycle blackout upgrade wipe restore cut_mid_write trap"),
-    (left.POWER, "cut cycle power_flap blackout reset cut_mid_write"),
     (kinds.FLICKER_KINDS, "power_flap"),
     (promises.ROTTING_KINDS, "bitrot"),
     (crashes.LASTING_DAMAGE_KINDS, "sag bitrot worn"),
@@ -69,11 +68,6 @@ KIND_SETS = (
         unplanned.REBOOTING_KINDS,
         f"{POWER_OFF_KINDS} full worn pressure unplug retained_command pause silent_visitor age",
     ),
-    (left.CABLE, "unplug"),
-    (left.ONE_BROKER, "broker_kill broker_stall"),
-    (left.BROKERS, "broker_kill broker_stall broker bridge uplink"),
-    (left.STORAGE, "wipe restore"),
-    (left.STORAGE_BY_JIG, "wipe"),
 )
 
 

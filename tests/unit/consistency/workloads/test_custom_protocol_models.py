@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from brownout import UsageError, load_rig, plan, read_campaign, simulate
-from brownout.checkers import check_history
 from brownout.search.explore import explore_seeds
+from brownout.verdicts import check_history
 from simulated_mishaps import add_standstills
 from thoroughness import quick_or_long
 

@@ -6,9 +6,9 @@ import json
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.node_traffic import stable_latencies_ms
 from brownout.consistency.workloads.kafka import KAFKA, check_kafka_logs
 from brownout.history.types import Operation, Outcome
+from brownout.measuring.metrics.node_traffic import stable_latencies_ms
 
 LOST, REFUSED = "lost", "refused"
 KafkaStep = tuple[str, object, object]  # operation, what was asked, the answer

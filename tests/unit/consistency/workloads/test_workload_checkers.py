@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 from brownout.checkers import workload
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.consistency.workloads.set import _find_invalid_reads
 from brownout.consistency.workloads.set import count_element_occurrences as elements_of
 from brownout.history.types import Check, Operation, Outcome, Verdict

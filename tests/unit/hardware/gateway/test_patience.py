@@ -5,7 +5,7 @@ from functools import partial
 from random import Random
 
 import pytest
-from brownout import checkers
+from brownout import verdicts
 from brownout.errors import GatewayToolError, RigError
 from brownout.execution.session import RunSession
 from brownout.hardware.gateway import patience
@@ -59,7 +59,7 @@ def run_behind_weak_gateway(seed):
 @pytest.mark.repeats(keep=2)
 def test_run_recovers_from_drawn_reboots(seed):
     machine, history = run_behind_weak_gateway(seed)
-    document = checkers.check_history(history)
+    document = verdicts.check_history(history)
     assert history.manifest["finished"] and "unhealed" not in history.manifest
     assert not history.manifest["absences"]
     assert document["verdict"] != "invalid" and document["judged"]["faults"] >= 1

@@ -6,13 +6,13 @@ from copy import deepcopy
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.compare import compare_groups
-from brownout.checkers.analysis.dependence import leads_at_the_ends
-from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.groups import Groups, Trial
-from brownout.checkers.analysis.kind_metrics import list_fault_samples, summarise_faults
-from brownout.checkers.analysis.run_setups import Setup, list_differences
+from brownout.checkers.analysis.stats.dependence import leads_at_the_ends
+from brownout.checkers.analysis.stats.distribution import Figure
 from brownout.cli.compare_gate import judge_comparison
+from brownout.measuring.comparing.compare import compare_groups
+from brownout.measuring.comparing.groups import Groups, Trial
+from brownout.measuring.comparing.run_setups import Setup, list_differences
+from brownout.measuring.metrics.kind_metrics import list_fault_samples, summarise_faults
 from brownout.output.report.comparison import write_comparison
 from brownout.output.report.comparison_text import list_changes
 from drawn_decays import plan_soak

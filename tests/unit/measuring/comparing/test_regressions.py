@@ -6,11 +6,11 @@ import re
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
-from brownout.checkers.analysis.confidence import estimate_paired_shift
-from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.groups import Groups, Trial
-from brownout.checkers.analysis.permutation import compute_p_values
+from brownout.checkers.analysis.stats.confidence import estimate_paired_shift
+from brownout.checkers.analysis.stats.distribution import Figure
+from brownout.checkers.analysis.stats.permutation import compute_p_values
+from brownout.measuring.comparing.compare import compare_groups, explain_inconclusive, find_regressions
+from brownout.measuring.comparing.groups import Groups, Trial
 from cli_runner import run_brownout, run_brownout_json
 
 pytestmark = pytest.mark.rest

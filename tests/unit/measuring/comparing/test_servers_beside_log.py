@@ -4,10 +4,10 @@ import json
 
 import duckdb
 import pytest
-from brownout.checkers.analysis.compare import compare_groups, select_main_rows
-from brownout.checkers.analysis.groups import read_groups
-from brownout.checkers.analysis.servers_beside_log import SERVER_NOTE
 from brownout.contracts import quiet
+from brownout.measuring.comparing.compare import compare_groups, select_main_rows
+from brownout.measuring.comparing.groups import read_groups
+from brownout.measuring.comparing.servers_beside_log import SERVER_NOTE
 
 SERVER_MANIFEST = {"server": {"start": "./start.sh", "client": "client.py"}}
 SERVER_METRICS = {"calm_write_ms": 6.0, "store_catch_up_ms": 900.0, "store_catch_up_after_split_ms": 900.0}

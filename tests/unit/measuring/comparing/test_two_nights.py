@@ -4,11 +4,11 @@ import re
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.compare import compare_groups, explain_inconclusive, find_regressions
-from brownout.checkers.analysis.dependence import choose_block_length, estimate_shift, estimate_variance_of_mean
-from brownout.checkers.analysis.distribution import Figure
-from brownout.checkers.analysis.groups import Groups, Trial
-from brownout.checkers.analysis.kind_metrics import list_fault_samples, summarise_faults
+from brownout.checkers.analysis.stats.dependence import choose_block_length, estimate_shift, estimate_variance_of_mean
+from brownout.checkers.analysis.stats.distribution import Figure
+from brownout.measuring.comparing.compare import compare_groups, explain_inconclusive, find_regressions
+from brownout.measuring.comparing.groups import Groups, Trial
+from brownout.measuring.metrics.kind_metrics import list_fault_samples, summarise_faults
 from brownout.output.report.comparison import comparison_tables, write_comparison
 from drawn_nights import draw_night
 

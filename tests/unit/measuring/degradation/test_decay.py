@@ -5,19 +5,27 @@ import subprocess
 from random import Random
 
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.analysis.cost_series import list_cost_series
-from brownout.checkers.analysis.cost_table import COUNT, REQUESTS, SECONDS, TIME, CostTable, SeriesKey, list_bin_edges_s
-from brownout.checkers.analysis.costs import measure_costs
-from brownout.checkers.analysis.decay import find_decays as find_series_decays
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.history.folder import load_history
 from brownout.labs.simulated import cost_meter
 from brownout.labs.simulated.runs import simulate
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.measuring.degradation.cost_series import list_cost_series
+from brownout.measuring.degradation.cost_table import (
+    COUNT,
+    REQUESTS,
+    SECONDS,
+    TIME,
+    CostTable,
+    SeriesKey,
+    list_bin_edges_s,
+)
+from brownout.measuring.degradation.costs import measure_costs
+from brownout.measuring.degradation.decay import find_decays as find_series_decays
 from brownout.output.live.state import LiveState
 from brownout.output.live.terminal import _render_heading
 from brownout.output.report.cost_text import describe_spending, list_decay_remarks
+from brownout.verdicts import check_history
 from cli_runner import run_brownout
 from drawn_decays import Decay, draw_decay, find_decays, is_named, plan_soak, simulate_night
 from long_campaigns import look_out, record_run

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 from brownout import open_tables
-from brownout.checkers.analysis import compute_coverage, compute_metrics
-from brownout.checkers.analysis.distribution import percentile, summarise_distribution
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.latency import operation_latencies_ms
-from brownout.checkers.analysis.recovery import time_recoveries
-from brownout.checkers.analysis.run import Run
-from brownout.checkers.analysis.tables import board_metrics, count_events_by_board
+from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.analysis.service.latency import operation_latencies_ms
+from brownout.checkers.analysis.stats.distribution import percentile, summarise_distribution
 from brownout.history.folder import load_history
+from brownout.measuring.metrics.figures import measure_run
+from brownout.measuring.metrics.recovery import time_recoveries
+from brownout.measuring.metrics.tables import board_metrics, count_events_by_board
+from brownout.measuring.verdict_metrics import compute_coverage, compute_metrics
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import HistoryBuilder, booted_builder, build_healthy_run, event_matcher
 from hypothesis import given

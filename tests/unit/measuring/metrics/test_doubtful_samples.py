@@ -3,7 +3,7 @@
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.distribution import (
+from brownout.checkers.analysis.stats.distribution import (
     STATISTICS,
     Duration,
     percentile,

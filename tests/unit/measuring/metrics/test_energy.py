@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from brownout.checkers.analysis.run_database import RunDatabase
-from brownout.checkers.analysis.run_metrics import analyse_run
+from brownout.measuring.metrics.run_database import RunDatabase
+from brownout.measuring.metrics.run_metrics import analyse_run
 from brownout.output.report import write_report
 from eventful_runs import write_run_folder
 from history_builder import booted_builder

@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.analysis import compute_metrics
-from brownout.checkers.analysis.failover import failover_metrics, longest_gap_ms, measure_failovers, propose_timeout_ms
 from brownout.history.folder import VERDICT
 from brownout.history.types import History
+from brownout.measuring.metrics.failover import failover_metrics, longest_gap_ms, measure_failovers, propose_timeout_ms
+from brownout.measuring.verdict_metrics import compute_metrics
 from brownout.output.report import write_report
+from brownout.verdicts import check_history
 from eventful_runs import write_run_folder
 from history_builder import MILLISECOND_NS, HistoryBuilder, booted_builder
 from observed_runs import observe_run

@@ -10,16 +10,16 @@ from statistics import median
 
 import pytest
 from brownout import run
-from brownout.checkers import check_run_folder
-from brownout.checkers.analysis.fault_summary import summarise_by_kind
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.run_metrics import analyse_figures
-from brownout.checkers.analysis.run_summary import summarise_run
-from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.history.folder import load_history
 from brownout.history.types import FaultStage
+from brownout.measuring.comparing.run_summary import summarise_run
+from brownout.measuring.metrics.fault_summary import summarise_by_kind
+from brownout.measuring.metrics.figures import measure_run
+from brownout.measuring.metrics.run_metrics import analyse_figures
 from brownout.output.report.convergence import lag_chart
 from brownout.output.report.timelines import run_time_scale
+from brownout.verdicts import check_run_folder
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 from simulated_breaks import drive_bench
 from simulated_mishaps import SECOND

@@ -7,9 +7,9 @@ from random import Random
 from statistics import median
 
 import pytest
-from brownout.checkers.analysis.distribution import Duration, duration_percentile, percentile
-from brownout.checkers.analysis.figures import measure_run
+from brownout.checkers.analysis.stats.distribution import Duration, duration_percentile, percentile
 from brownout.history.folder import load_history
+from brownout.measuring.metrics.figures import measure_run
 from brownout.output.report.convergence import format_time
 from brownout.output.report.timelines import fault_rows
 from brownout.output.story.faults import list_fault_spans

@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 import pytest
-from brownout.checkers.analysis.delays import convert_path_delays
-from brownout.checkers.analysis.figures import measure_run
+from brownout.checkers.analysis.timeline.delays import convert_path_delays
 from brownout.history.path_delays import PathDelay
+from brownout.measuring.metrics.figures import measure_run
 from brownout.on_gateway.path_probe import PROXY_AND_BROKER, SERIAL_AGENT
 from sim_runner import parse_campaign_text, run_on_sim
 

@@ -3,7 +3,8 @@
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.delays import (
+from brownout.checkers.analysis.stats.distribution import Duration, percentile, pick_statistic, summarise_durations
+from brownout.checkers.analysis.timeline.delays import (
     CAUSES,
     DISK,
     GATEWAY,
@@ -14,7 +15,6 @@ from brownout.checkers.analysis.delays import (
     convert_processor_waits,
     describe_marks,
 )
-from brownout.checkers.analysis.distribution import Duration, percentile, pick_statistic, summarise_durations
 from brownout.history.path_delays import PathDelay
 from brownout.on_gateway.path_probe import PROXY_AND_BROKER
 

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from brownout.checkers.analysis.run_database import RunDatabase
-from brownout.checkers.analysis.run_metrics import analyse_run, metric_samples
 from brownout.labs.simulated.runs import Simulated
+from brownout.measuring.metrics.run_database import RunDatabase
+from brownout.measuring.metrics.run_metrics import analyse_run, metric_samples
 from eventful_runs import write_run_folder
 from history_builder import booted_builder
 

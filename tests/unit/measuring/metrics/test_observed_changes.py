@@ -4,8 +4,8 @@ from dataclasses import asdict, replace
 
 import pytest
 from brownout import load_campaign, load_rig, plan, simulate
-from brownout.checkers.analysis.figures import measure_run
 from brownout.history.types import CHANGES, FaultStage, ObservedChange
+from brownout.measuring.metrics.figures import measure_run
 
 
 @pytest.fixture(scope="module")

@@ -9,18 +9,17 @@ from statistics import median
 import known_stalls
 import pytest
 from brownout import plan
-from brownout.checkers import check_history
-from brownout.checkers.analysis.distribution import Duration
-from brownout.checkers.analysis.fault_summary import (
+from brownout.checkers.analysis.stats.distribution import Duration
+from brownout.config.campaign.toml_format import format_campaign
+from brownout.config.campaign.workload import WorkloadPlan
+from brownout.execution.load.onset_pace import Edge, OnsetPace
+from brownout.history.types import CHANGES, FaultStage
+from brownout.measuring.metrics.fault_summary import (
     MEDIAN_INTERVAL_KEY,
     ONSET_DOWNTIME,
     pick_headline_figures,
     summarise_figure,
 )
-from brownout.config.campaign.toml_format import format_campaign
-from brownout.config.campaign.workload import WorkloadPlan
-from brownout.execution.load.onset_pace import Edge, OnsetPace
-from brownout.history.types import CHANGES, FaultStage
 from brownout.output.report.convergence import (
     describe_headline_figures,
     fault_table,
@@ -28,6 +27,7 @@ from brownout.output.report.convergence import (
     format_figure_with_interval,
     format_time,
 )
+from brownout.verdicts import check_history
 from known_stalls import MANNERS, SOAK_LOAD, START_S, Draw, Stall, format_fault, simulate_draw
 from register_nodes import write_node_campaign
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim

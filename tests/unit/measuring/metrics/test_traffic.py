@@ -9,9 +9,6 @@ from pathlib import Path
 
 import pytest
 from brownout import runner
-from brownout.checkers.analysis.run_database import RunDatabase
-from brownout.checkers.analysis.run_metrics import analyse_run
-from brownout.checkers.analysis.traffic import measure_traffic, summarise_message
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
@@ -20,6 +17,9 @@ from brownout.execution.recording.tap import HOST, RecordingWriter
 from brownout.execution.session import EXAMINING
 from brownout.labs.simulated.runs import simulate
 from brownout.labs.simulated.transcript import TranscriptRecorder, received_messages
+from brownout.measuring.metrics.run_database import RunDatabase
+from brownout.measuring.metrics.run_metrics import analyse_run
+from brownout.measuring.metrics.traffic import measure_traffic, summarise_message
 from brownout.protocols import registry
 from brownout_node.core import codec, recorder, schema
 from brownout_node.storage.journal import crc32
@@ -122,7 +122,7 @@ def test_message_names_come_from_recording(
 def test_large_run_is_extrapolated_from_sampled_boards(
     recorded_run: tuple[Path, dict[str, bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("brownout.checkers.analysis.traffic.MAX_RECORDING_BYTES", 10)
+    monkeypatch.setattr("brownout.measuring.metrics.traffic.MAX_RECORDING_BYTES", 10)
     with RunDatabase(recorded_run[0]) as database:
         counts = measure_traffic(database)
     assert counts is not None

@@ -23,14 +23,14 @@ from statistics import fmean, median
 
 import pytest
 from brownout import load_campaign
-from brownout.checkers import build_metrics
-from brownout.checkers.analysis.clocks import estimate_boot_clock, first_send_times
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.run_metrics import analyse_figures
-from brownout.checkers.analysis.run_summary import summarise_run
+from brownout.checkers.analysis.timeline.clocks import estimate_boot_clock, first_send_times
+from brownout.measuring.comparing.run_summary import summarise_run
+from brownout.measuring.metrics.figures import measure_run
+from brownout.measuring.metrics.run_metrics import analyse_figures
 from brownout.output.report.formats import render_report
 from brownout.protocols.skeleton import create_starter_protocol
 from brownout.util.renamed_metrics import FORMER_METRIC_NAMES
+from brownout.verdicts import build_metrics
 from generated_networks import draw_network_campaign
 from observed_runs import draw_kinds, generate_campaign, observe_run
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim

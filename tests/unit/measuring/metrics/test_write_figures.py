@@ -6,8 +6,8 @@ from random import Random
 from statistics import median
 
 import pytest
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.run_summary import summarise_run
+from brownout.measuring.comparing.run_summary import summarise_run
+from brownout.measuring.metrics.figures import measure_run
 from sim_runner import parse_campaign_text, run_on_sim
 
 CAMPAIGN = """

@@ -125,7 +125,7 @@ def test_exported_history_keeps_verdict(tmp_path: Path, history: History, exit_c
 
 
 def _check_results(folder: Path) -> list[dict[str, Any]]:
-    from brownout.checkers import check_history
+    from brownout.verdicts import check_history
 
     return list(check_history(load_history(folder))["checks"])
 

@@ -18,7 +18,6 @@ from typing import Any
 
 import pytest
 from brownout import plan
-from brownout.checkers import check_run_folder
 from brownout.cli import main
 from brownout.config.faults.kinds import KINDS as FAULT_KINDS
 from brownout.errors import UsageError
@@ -33,6 +32,7 @@ from brownout.output.live.time_series import TimeSeries
 from brownout.output.live.viewer_queue import ViewerQueue
 from brownout.protocols.registry import EVENTS, PROTOCOLS
 from brownout.util.atomic_write import write_text
+from brownout.verdicts import check_run_folder
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import HistoryBuilder, booted_builder, event_matcher
 from live_runs import LiveRunWriter, merge_live_update

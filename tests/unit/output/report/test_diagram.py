@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout.checkers.analysis.run_database import RunDatabase
+from brownout.measuring.metrics.run_database import RunDatabase
 from brownout.output.report import write_report
 from brownout.output.report.diagram import build_diagram_data, pack_for_embedding
 from eventful_runs import build_eventful_history, write_run_folder

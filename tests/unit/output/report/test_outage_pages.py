@@ -10,12 +10,12 @@ from io import StringIO
 from pathlib import Path
 
 import pytest
-from brownout.checkers import check_run_folder
 from brownout.history.folder import VERDICT, RunFolder
 from brownout.history.runs import summarize_campaigns, summarize_runs
 from brownout.output.live.state import LiveState
 from brownout.output.live.terminal import render_dashboard
 from brownout.output.report import write_report
+from brownout.verdicts import check_run_folder
 from eventful_runs import write_run_folder
 from outage_nights import BACKTRACE, script_outage_night
 from outage_script import OutageScript

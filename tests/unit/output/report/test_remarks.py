@@ -1,7 +1,7 @@
 """What is planted in a drawn night is named, in whichever figure it lies, and a plain night gets no remark."""
 
 import pytest
-from brownout.checkers.analysis.fault_summary import RECOVERY_PARTS
+from brownout.measuring.metrics.fault_summary import RECOVERY_PARTS
 from brownout.output.report.remarks import list_remarks
 from drawn_nights import PLANTS, SLOW_BOARD, USUAL_MS, draw_night
 

@@ -7,14 +7,14 @@ from html.parser import HTMLParser
 from pathlib import Path
 
 import pytest
-from brownout.checkers import check_run_folder
-from brownout.checkers.analysis.run_database import RunDatabase
-from brownout.checkers.analysis.run_metrics import analyse_run
 from brownout.history.types import FaultStage
+from brownout.measuring.metrics.run_database import RunDatabase
+from brownout.measuring.metrics.run_metrics import analyse_run
 from brownout.output.report import diagram, templates, write_report
 from brownout.output.report.convergence import format_time
 from brownout.output.report.page import describe_verdict, format_value_briefly
 from brownout.output.report.svg import AxisScale, nice_tick_step, vertical_marks
+from brownout.verdicts import check_run_folder
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import HistoryBuilder, booted_builder, event_matcher
 

@@ -7,10 +7,10 @@ import xml.etree.ElementTree as ElementTree
 from pathlib import Path
 
 import pytest
-from brownout.checkers import check_run_folder
 from brownout.cli import main
 from brownout.output.report.convergence import format_ms, format_time
 from brownout.output.report.formats import report_to_github
+from brownout.verdicts import check_run_folder
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import event_matcher
 from markdown_it import MarkdownIt

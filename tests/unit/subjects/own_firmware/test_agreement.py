@@ -7,11 +7,11 @@ from itertools import pairwise
 from random import Random
 
 import pytest
-from brownout.checkers import check_history
 from brownout.config.campaign.shared_state import StateSign
 from brownout.history.types import MqttEventKind
 from brownout.output.report.incidents import headline_metrics
 from brownout.output.story import tell_story
+from brownout.verdicts import check_history
 from cluster_script import COLOUR, LIMIT_S, ROLES, ClusterScript
 from simulated_mishaps import add_standstills
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from brownout.checkers import check_history
 from brownout.history.consoles.notices import COMMAND_RESTARTS
 from brownout.subjects.own_firmware.lab.recovery_monitor import RecoveryMonitor
+from brownout.verdicts import check_history
 from outage_script import OutageScript
 
 ANNOUNCEMENT = "update staged, restarting"

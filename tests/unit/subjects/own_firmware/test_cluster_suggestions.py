@@ -11,12 +11,12 @@ from brownout.config.campaign.shared_state import BoardInput
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.rig.health_checks import RUNNING_SIGN
 from brownout.errors import RigError
-from brownout.subjects.own_firmware.lab.field_outages import FaultTargets
-from brownout.subjects.own_firmware.lab.listening import ObservedMqttClient, OutputCapture
-from brownout.subjects.own_firmware.lab.survey import Sighting, Survey
 from brownout.subjects.own_firmware.lab.trials import split_into_trials
-from brownout.subjects.own_firmware.lab.wizard import PatternOptions, build_campaign, interview_user
 from brownout.subjects.own_firmware.projects.activity import Activity
+from brownout.subjects.own_firmware.wizard.field_outages import FaultTargets
+from brownout.subjects.own_firmware.wizard.listening import ObservedMqttClient, OutputCapture
+from brownout.subjects.own_firmware.wizard.survey import Sighting, Survey
+from brownout.subjects.own_firmware.wizard.wizard import PatternOptions, build_campaign, interview_user
 from sim_runner import parse_campaign_text
 
 BOARDS = ("b1", "b2", "b3")

@@ -1,7 +1,7 @@
 """Which of a device's topics `new outage` may send test messages to."""
 
 import pytest
-from brownout.subjects.own_firmware.lab.command_topics import rank_harmless_topics
+from brownout.subjects.own_firmware.wizard.command_topics import rank_harmless_topics
 
 
 @pytest.mark.parametrize("level", ["ota", "ota_url", "OtaUrl", "start_ota_now", "startOta", "fota_url", "Upgrade"])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from brownout.checkers import check_history
+from brownout.verdicts import check_history
 from outage_script import OutageScript
 
 

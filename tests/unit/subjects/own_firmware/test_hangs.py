@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from brownout.checkers import check_history
 from brownout.history.types import FaultStage
+from brownout.verdicts import check_history
 from outage_script import OutageScript
 
 

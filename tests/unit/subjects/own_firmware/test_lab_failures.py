@@ -9,13 +9,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from brownout.checkers import check_history
 from brownout.contracts import PowerState
 from brownout.hardware.transport.cables import SerialHub
 from brownout.history.consoles import notices
 from brownout.history.consoles.lines import TORN_LINE_MARK, ConsoleLineReader, PartialLine
 from brownout.history.types import History, InfrastructureFailure
 from brownout.subjects.own_firmware.lab.switches import ObservedPower
+from brownout.verdicts import check_history
 from outage_script import OutageScript
 
 ROM_BANNER = "rst:0x1 (POWERON_RESET),boot:0x13 (SPI_FAST_FLASH_BOOT)"

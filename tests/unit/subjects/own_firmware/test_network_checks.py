@@ -7,7 +7,7 @@ from functools import partial
 from random import Random
 
 import pytest
-from brownout import checkers
+from brownout import checkers, verdicts
 from brownout.config.campaign.under_test import PeriodicRequest
 from brownout.history.types import FaultStage
 from brownout.subjects.own_firmware.checks import provisions
@@ -155,7 +155,7 @@ def test_lockstep_is_never_shown_as_orderly(staggered, verdict):
 def test_staggered_passes_only_boards_that_were_seen_apart(board_count, delay_s, jitter):
     next_delay_s = partial(Random(1).uniform, delay_s * (1 - jitter), delay_s)
     script = script_fleet(board_count, next_delay_s, sees_refused_attempts=True, staggered=True)
-    check = next(one for one in checkers.check_history(script.history())["checks"] if one["name"] == "reconnects")
+    check = next(one for one in verdicts.check_history(script.history())["checks"] if one["name"] == "reconnects")
     assert (check["verdict"] == "valid") == (board_count > 1 and jitter > 0)
 
 

@@ -15,9 +15,9 @@ from brownout.config.campaign.planner import plan
 from brownout.config.campaign.under_test import UnderTest
 from brownout.config.rig.file import Rig
 from brownout.errors import RigError, UsageError
-from brownout.subjects.own_firmware.lab import wizard
-from brownout.subjects.own_firmware.lab.listening import ObservedMqttClient, OutputCapture, TimedTexts
-from brownout.subjects.own_firmware.lab.suggestions import build_suggestions
+from brownout.subjects.own_firmware.wizard import wizard
+from brownout.subjects.own_firmware.wizard.listening import ObservedMqttClient, OutputCapture, TimedTexts
+from brownout.subjects.own_firmware.wizard.suggestions import build_suggestions
 
 
 def repeated_lines(template: str) -> TimedTexts:

@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 from brownout import load_campaign, load_rig
-from brownout.checkers import check_history
 from brownout.config.campaign.under_test import UnderTest
 from brownout.errors import RigError, UsageError
-from brownout.subjects.own_firmware.lab import wizard
-from brownout.subjects.own_firmware.lab.listening import MAX_ENTRIES, OutputCapture, TimedTexts
-from brownout.subjects.own_firmware.lab.storage_patterns import describe_stored_value_coverage
-from brownout.subjects.own_firmware.lab.suggestions import patterns_for_lines
+from brownout.subjects.own_firmware.wizard import wizard
+from brownout.subjects.own_firmware.wizard.listening import MAX_ENTRIES, OutputCapture, TimedTexts
+from brownout.subjects.own_firmware.wizard.storage_patterns import describe_stored_value_coverage
+from brownout.subjects.own_firmware.wizard.suggestions import patterns_for_lines
 from brownout.util.patterns import SlowPatternError
+from brownout.verdicts import check_history
 from outage_script import OutageScript
 
 BOOT_TIMES_S, ENDED_S = [0.0, 7.5], 15.0

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 from brownout import Run
-from brownout.checkers import check_history
 from brownout.history.consoles.lines import PartialLine
 from brownout.history.types import FaultRecord, FaultStage
 from brownout.on_gateway.links.rule import LinkRule
 from brownout.subjects.own_firmware.checks.kind_results import _explain_crash
 from brownout.subjects.own_firmware.lab.switches import ObservedLink
+from brownout.verdicts import check_history
 from outage_script import OutageScript
 
 

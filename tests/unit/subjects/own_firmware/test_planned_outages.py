@@ -15,9 +15,9 @@ from brownout.history.types import Check, Verdict
 from brownout.on_gateway.devices import lwip
 from brownout.subjects.own_firmware.checks.kind_results import KindResult, build_outage_rows
 from brownout.subjects.own_firmware.checks.provisions import build_provision_rows
-from brownout.subjects.own_firmware.lab.field_outages import FaultTargets
 from brownout.subjects.own_firmware.lab.trials import select_outage, split_into_trials
-from brownout.subjects.own_firmware.lab.wizard import build_campaign
+from brownout.subjects.own_firmware.wizard.field_outages import FaultTargets
+from brownout.subjects.own_firmware.wizard.wizard import build_campaign
 
 
 def plan_campaign(*, night=False, **device):

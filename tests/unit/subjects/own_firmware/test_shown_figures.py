@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 from brownout import Run
-from brownout.checkers import check_history
-from brownout.checkers.analysis.figures import RunFigures
+from brownout.measuring.metrics.figures import RunFigures
+from brownout.verdicts import check_history
 from cluster_script import COLOUR, ClusterScript
 
 DURATION_S = 50

@@ -4,8 +4,8 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from brownout.checkers import check_history
 from brownout.config.campaign.shared_state import BoardInput
+from brownout.verdicts import check_history
 from cluster_script import COLOUR, ROLES, ClusterScript
 
 BOARDS = ("b1", "b2", "b3")

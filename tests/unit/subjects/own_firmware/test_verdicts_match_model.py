@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 from brownout.checkers import find_rows, run_rows
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.config.campaign.file import FaultSpec
 from brownout.config.campaign.planner import plan
 from brownout.config.campaign.under_test import UnderTest

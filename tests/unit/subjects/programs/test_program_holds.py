@@ -2,7 +2,7 @@
 
 import brownout
 import pytest
-from brownout.checkers.analysis.figures import measure_run
+from brownout.measuring.metrics.figures import measure_run
 from sim_runner import run_on_sim
 
 # A board that is asked to add an element passes it on after a fixed time.

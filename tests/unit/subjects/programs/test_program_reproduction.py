@@ -10,16 +10,16 @@ from pathlib import Path
 
 import pytest
 from brownout import Campaign, load_rig, plan, read_campaign, run, simulate
-from brownout.checkers import load_verdict
 from brownout.cli import main
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.workload import PlannedOperation
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.output.story import read_story
-from brownout.search.reductions import replace_faults_with_repeats
+from brownout.search.shrink.reductions import replace_faults_with_repeats
 from brownout.shrinking.explicit import FailedRun, make_explicit_campaign
 from brownout.util.resources import sample_node_programs
+from brownout.verdicts import load_verdict
 from register_nodes import apply_replacements, write_node_campaign
 from sim_runner import SIM_RIG, run_on_sim
 

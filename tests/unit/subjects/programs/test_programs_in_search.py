@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from brownout import Campaign, UsageError, plan, read_campaign
 from brownout.checkers import run_checks
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.labs.simulated.runs import Simulated
 from brownout.protocols.programs.bodies import has_matching_body, matches_pattern

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 from brownout import Run, load_rig, run
-from brownout.checkers import load_verdict
-from brownout.checkers.analysis.transcript import match_reads_to_sends, parse_transcript_line
+from brownout.checkers.analysis.run.transcript import match_reads_to_sends, parse_transcript_line
 from brownout.cli import main
 from brownout.execution.recording import transcript
 from brownout.execution.recording.transcript import TRANSCRIPT_FILE, TranscriptLine, TranscriptWriter
 from brownout.history.folder import load_history
 from brownout.output.report.transcript import build_transcript_data
+from brownout.verdicts import load_verdict
 from eventful_runs import build_eventful_history, write_run_folder
 from register_nodes import INVENTED_VALUE_BUG, write_node_campaign
 

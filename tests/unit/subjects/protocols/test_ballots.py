@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 from brownout import load_rig, read_campaign
-from brownout.checkers.analysis import compute_coverage, compute_metrics
 from brownout.errors import UsageError
 from brownout.labs.simulated.runs import Simulated
+from brownout.measuring.verdict_metrics import compute_coverage, compute_metrics
 from brownout.output.live.follow import RunFollower
 from brownout.output.live.state import LiveState
 from brownout.output.report import write_report

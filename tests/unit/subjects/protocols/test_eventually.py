@@ -6,7 +6,7 @@ from dataclasses import replace
 import brownout
 import pytest
 from brownout.checkers import eventually
-from brownout.checkers.analysis.run import Run
+from brownout.checkers.analysis.run.run import Run
 from brownout.history.observation_log import ObservationLog, iter_logged_observations
 from brownout.search.explore import explore_seeds
 from sim_runner import SIM_RIG, find_check, run_on_sim

@@ -8,7 +8,7 @@ import pytest
 from brownout.config.campaign.file import Campaign, read_campaign
 from brownout.errors import UsageError
 from brownout.search.explore import explore_seeds
-from brownout.search.shrink import violated_checks
+from brownout.search.shrink.shrink import violated_checks
 from brownout.subjects.protocols.examples import create_example, read_example_bugs
 from sim_runner import SIM_RIG, run_on_sim
 from thoroughness import quick_or_long

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 from brownout import Run, plan, read_campaign, run
-from brownout.checkers.analysis.figures import measure_run
 from brownout.history.folder import load_history
+from brownout.measuring.metrics.figures import measure_run
 from brownout.search.calibrate import calibrate
 from brownout.util import resources
 from outage_script import OutageScript

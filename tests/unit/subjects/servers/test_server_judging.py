@@ -6,7 +6,7 @@ from itertools import pairwise
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.waiting import Request, Waits, _read_request
+from brownout.checkers.analysis.service.waiting import Request, Waits, _read_request
 from brownout.history.piece import FOREVER_NS
 from brownout.history.types import Operation, Outcome
 from brownout.subjects.servers.catch_up import MARKER_KEY, MarkerHistory

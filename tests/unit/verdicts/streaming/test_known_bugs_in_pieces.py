@@ -7,12 +7,12 @@ import sys
 import found_runs
 import mutants
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.streaming.stored import judge_in_pieces
 from brownout.config.campaign.check_table import Holds, select_rows
 from brownout.config.campaign.record_size import can_judge_in_pieces
 from brownout.history.folder import load_history, read_manifest_and_plan
 from brownout.protocols.operations import LOG_OPERATIONS
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from long_campaigns import cut_at_random, look_out
 from patched_firmware import copy_firmware_with_bug
 

@@ -8,10 +8,7 @@ from statistics import median
 
 import pytest
 from brownout import read_campaign, run
-from brownout.checkers.analysis.figures import measure_run
-from brownout.checkers.analysis.run import Run
-from brownout.checkers.analysis.trend import measure_trend
-from brownout.checkers.streaming.stored import judge_folder, judge_in_pieces
+from brownout.checkers.analysis.run.run import Run
 from brownout.config.campaign.fit import with_duration
 from brownout.config.campaign.planner import plan
 from brownout.execution.live_judging import LiveJudging
@@ -28,9 +25,12 @@ from brownout.history.reader import iter_table_events
 from brownout.history.types import BoardEvent
 from brownout.history.writer import encode_event_lines
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.measuring.degradation.trend import measure_trend
+from brownout.measuring.metrics.figures import measure_run
 from brownout.output.live.follow import RunFollower
 from brownout.output.live.metrics import render_metrics
 from brownout.output.report import write_report
+from brownout.verdicts.streaming.stored import judge_folder, judge_in_pieces
 from cli_runner import run_brownout
 from long_campaigns import cut_at_random, iter_differences, look_out, record_run
 from patched_firmware import copy_and_patch_firmware, run_with_firmware

@@ -5,16 +5,16 @@ import re
 from dataclasses import replace
 
 import pytest
-from brownout.checkers import check_history
-from brownout.checkers.analysis.anomalies import RUNAWAY_CLOCK
-from brownout.checkers.analysis.fault_summary import pick_headline_figures
-from brownout.checkers.streaming import judge, stored
-from brownout.checkers.streaming.stored import judge_in_pieces
+from brownout.checkers.analysis.run.anomalies import RUNAWAY_CLOCK
 from brownout.history import reader
 from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
 from brownout.history.writer import encode_event_lines
+from brownout.measuring.metrics.fault_summary import pick_headline_figures
 from brownout.util import resources
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming import judge, stored
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from long_campaigns import KINDS, cut_at_random, generate_campaign_text, iter_differences, look_out, record_run
 from patched_firmware import copy_firmware_with_bug
 

@@ -12,11 +12,11 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 
-from ...history.types import BoardEvent, Outcome
-from .board_lives import NEVER_NS
+from ....history.types import BoardEvent, Outcome
+from ..timeline.board_lives import NEVER_NS
+from ..timeline.run_index import RunIndex
+from ..timeline.timeline import Timeline
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
-from .run_index import RunIndex
-from .timeline import Timeline
 
 REQUEST_SLACK_NS = 10_000_000  # for the error of a board's clock
 

@@ -7,11 +7,11 @@ from collections.abc import Hashable, Iterable
 from itertools import groupby
 from typing import Any
 
-from .distribution import UNCERTAIN_FROM_MS, Duration, does_error_matter
+from ..stats.distribution import UNCERTAIN_FROM_MS, Duration, does_error_matter
+from ..stats.interval_index import IntervalIndex, Span, merge_spans, subtract_spans
+from ..timeline.judged_time import JudgedTime
+from ..timeline.timeline import Timeline
 from .holdings import Holdings
-from .interval_index import IntervalIndex, Span, merge_spans, subtract_spans
-from .judged_time import JudgedTime
-from .timeline import Timeline
 
 
 def count_distinct_states(holdings: Holdings, timeline: Timeline) -> list[tuple[int, int]]:

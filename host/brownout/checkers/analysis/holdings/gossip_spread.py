@@ -11,12 +11,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from ...history.fault_dates import Dated
-from .board_lives import NEVER_NS
-from .distribution import UNCERTAIN_FROM_MS, Duration
+from ....history.fault_dates import Dated
+from ..stats.distribution import UNCERTAIN_FROM_MS, Duration
+from ..stats.interval_index import IntervalIndex
+from ..timeline.board_lives import NEVER_NS
+from ..timeline.timeline import Timeline
 from .holdings import Holdings, Update
-from .interval_index import IntervalIndex
-from .timeline import Timeline
 
 SHARES = (0.5, 0.9, 1.0)  # of the running boards
 # A figure is uncertain if lost events can move it by this much.

@@ -14,14 +14,14 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from ...config.faults.kinds import CABLE_KINDS, STEPS_AND_WAITS, kind_named
-from ...protocols.registry import filter_protocols, vote_steps_by_event
-from ...protocols.votes import DECISION, HEIGHT_SUBJECT
-from .board_lives import NEVER_NS
-from .link_faults import HOST
-from .run_index import RunIndex
-from .timeline import Timeline
-from .views import RESEND_NS
+from ....config.faults.kinds import CABLE_KINDS, STEPS_AND_WAITS, kind_named
+from ....protocols.registry import filter_protocols, vote_steps_by_event
+from ....protocols.votes import DECISION, HEIGHT_SUBJECT
+from ..timeline.board_lives import NEVER_NS
+from ..timeline.link_faults import HOST
+from ..timeline.run_index import RunIndex
+from ..timeline.timeline import Timeline
+from ..timeline.views import RESEND_NS
 
 LOG_KEY = "log"
 VersionSeries = tuple[list[int], list[Any]]  # the times at which a key's version rose, and the versions

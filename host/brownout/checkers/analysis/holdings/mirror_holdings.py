@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from .board_lives import NEVER_NS
+from ..timeline.board_lives import NEVER_NS
+from ..timeline.run_index import RunIndex
+from ..timeline.timeline import Timeline
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
-from .run_index import RunIndex
-from .timeline import Timeline
 
 WRITE_KINDS = ("incremented", "added", "assigned")
 VECTOR_KIND = "mirror_seen"

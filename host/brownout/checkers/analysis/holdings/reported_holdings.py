@@ -10,11 +10,11 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from ...history.types import BoardEvent
-from .board_lives import CLOCK_SLACK_NS, NEVER_NS
+from ....history.types import BoardEvent
+from ..timeline.board_lives import CLOCK_SLACK_NS, NEVER_NS
+from ..timeline.run_index import RunIndex
+from ..timeline.timeline import Timeline
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
-from .run_index import RunIndex
-from .timeline import Timeline
 
 HELD_KIND = "update_held"
 HELD_KINDS = frozenset((HELD_KIND,))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ...subject_table import SubjectPart
-from .board_lives import NEVER_NS
+from ....subject_table import SubjectPart
+from ..timeline.board_lives import NEVER_NS
+from ..timeline.run_index import RunIndex
+from ..timeline.timeline import Timeline
 from .gossip_spread import SpreadMeter
-from .run_index import RunIndex
-from .timeline import Timeline
 
 
 class Term(NamedTuple):

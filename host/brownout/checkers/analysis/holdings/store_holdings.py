@@ -18,14 +18,14 @@ from typing import Any, NamedTuple
 
 from brownout_node.core import codec
 
-from ...config.faults.kinds import BYZANTINE_KINDS
-from ...history.types import BoardEvent
-from ...protocols.operations import GOSSIP_OPERATIONS
-from .board_lives import CLOCK_SLACK_NS, NEVER_NS, Uptime
+from ....config.faults.kinds import BYZANTINE_KINDS
+from ....history.types import BoardEvent
+from ....protocols.operations import GOSSIP_OPERATIONS
+from ..timeline.board_lives import CLOCK_SLACK_NS, NEVER_NS, Uptime
+from ..timeline.link_faults import HOST
+from ..timeline.run_index import RunIndex
+from ..timeline.timeline import Timeline
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
-from .link_faults import HOST
-from .run_index import RunIndex
-from .timeline import Timeline
 
 STORE_KINDS = frozenset(("written", "merged", "forgotten", "digest"))
 WRITE_KINDS = frozenset(("written",))

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ...history.manifest import Manifest
-from ...history.types import BoardEvent, History
-from .clocks import MAX_DRIFT_PPM, first_send_times, group_events_by_boot
+from ....history.manifest import Manifest
+from ....history.types import BoardEvent, History
+from ..timeline.clocks import MAX_DRIFT_PPM, first_send_times, group_events_by_boot
 from .run import Run
 
 DIVERGENT_DIGEST = "divergent digest"

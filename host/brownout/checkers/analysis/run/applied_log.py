@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ...history.types import BoardEvent
-from .boots import Boot
+from ....history.types import BoardEvent
+from ..timeline.boots import Boot
 from .run import Run
 
 EFFECT_KINDS = ("applied", "admitted", "bonded")  # these directly follow the event of their decision

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Mapping
 from typing import Any
 
-from ...protocols.votes import PROPOSAL, REPORTER, VoteStep
+from ....protocols.votes import PROPOSAL, REPORTER, VoteStep
 
 
 def event_key(board: str, kind: str, fields: Mapping[str, Any], steps: Mapping[str, VoteStep]) -> Hashable:

@@ -9,13 +9,13 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from itertools import permutations
 
-from ...config.faults.kinds import BYZANTINE_KINDS, CONDITION, SUPPLY, kinds_where
-from ...consistency.protocols.model import NEVER_NS, Circumstances
-from .boots import Boot
-from .excuses import BOOTED, DEGRADED, NOISE, POOR_NETWORK, REPORT_DELAY_NS, STARVED, SUSPECTED
-from .interval_index import Span
+from ....config.faults.kinds import BYZANTINE_KINDS, CONDITION, SUPPLY, kinds_where
+from ....consistency.protocols.model import NEVER_NS, Circumstances
+from ..stats.interval_index import Span
+from ..timeline.boots import Boot
+from ..timeline.excuses import BOOTED, DEGRADED, NOISE, POOR_NETWORK, REPORT_DELAY_NS, STARVED, SUSPECTED
+from ..timeline.stretches import DISTURBANCES
 from .run import JOURNAL_FAULT_KINDS, Run
-from .stretches import DISTURBANCES
 
 # The faults under which a board's flash or heap may fail.
 CRAMPING_KINDS = kinds_where(lambda kind: kind.handler in (CONDITION, SUPPLY) and not kind.clock_effect)

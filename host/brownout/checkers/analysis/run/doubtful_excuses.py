@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from ...history.finding_kinds import Remedy
-from ...history.host_lag import BRIEF_STANDSTILLS_KEY, HOST_LAG_KEY, LATE_KEY, Flood, read_floods
-from ...history.path_delays import PATH_DELAYS_KEY
-from .interval_index import duration_excluding_ns
-from .mishaps import convert_slow_path
-from .run_index import RunIndex
+from ....history.finding_kinds import Remedy
+from ....history.host_lag import BRIEF_STANDSTILLS_KEY, HOST_LAG_KEY, LATE_KEY, Flood, read_floods
+from ....history.path_delays import PATH_DELAYS_KEY
+from ..stats.interval_index import duration_excluding_ns
+from ..timeline.mishaps import convert_slow_path
+from ..timeline.run_index import RunIndex
 
 Document = Mapping[str, Any]
 GATEWAY_FLOOD_MESSAGES_PER_S = 1500  # into its proxy and out of it

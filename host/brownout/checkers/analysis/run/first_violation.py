@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, cast
 
-from ...history.finding_kinds import FindingKind
-from ...history.verdict import FirstViolation
+from ....history.finding_kinds import FindingKind
+from ....history.verdict import FirstViolation
 from .run import Run
 
 MAX_LISTED_BOARDS = 8  # longer lists of boards are shown as a count

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from math import isfinite
 
-from ...history.manifest import ObservedSeries
-from ...protocols.observation_rules import ObservationRules, Observations
+from ....history.manifest import ObservedSeries
+from ....protocols.observation_rules import ObservationRules, Observations
 
 MAX_POINTS = 1000  # beyond them the curve is thinned out; its mean stays exact
 

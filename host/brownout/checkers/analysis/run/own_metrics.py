@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from numbers import Real
 from typing import Any
 
-from .distribution import percentile
+from ..stats.distribution import percentile
 
 LOWER, HIGHER = DIRECTIONS = ("lower", "higher")
 WORST, SUM, MEAN = COMBINATIONS = ("worst", "sum", "mean")  # how the values of several trials become one

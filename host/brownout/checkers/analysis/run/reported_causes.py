@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
-from ...config.faults.kinds import kind_named
-from ...history.causes import Causes, CauseStep, find_first_check
-from ...history.evidence_types import EvidenceType, evidence_type
-from ...history.observation_reports import ReportedObservation
-from ...history.types import BoardEvent, History
-from ...history.verdict import VerdictDocument
-from ...protocols.hooks import OBSERVED_EVENT
-from ...util.value_changes import describe_differing_values, describe_value_changes, has_shrunk
+from ....config.faults.kinds import kind_named
+from ....history.causes import Causes, CauseStep, find_first_check
+from ....history.evidence_types import EvidenceType, evidence_type
+from ....history.observation_reports import ReportedObservation
+from ....history.types import BoardEvent, History
+from ....history.verdict import VerdictDocument
+from ....protocols.hooks import OBSERVED_EVENT
+from ....util.value_changes import describe_differing_values, describe_value_changes, has_shrunk
 from .run import Run
 
 MAX_OTHER_BOARDS = 4

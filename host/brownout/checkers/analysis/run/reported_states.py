@@ -14,13 +14,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ...history.observation_reports import ALL_NAMES, ReportedObservation
-from ...history.observation_reports import LOST_TAIL_NS as LOST_TAIL_NS
-from ...protocols.hooks import OBSERVED_EVENT
-from .board_lives import NEVER_NS, Uptime
-from .boots import Boot
-from .clocks import CHANGE_SLACK_NS, bound_event_times, first_send_times
-from .interval_index import Span, duration_excluding_ns
+from ....history.observation_reports import ALL_NAMES, ReportedObservation
+from ....history.observation_reports import LOST_TAIL_NS as LOST_TAIL_NS
+from ....protocols.hooks import OBSERVED_EVENT
+from ..stats.interval_index import Span, duration_excluding_ns
+from ..timeline.board_lives import NEVER_NS, Uptime
+from ..timeline.boots import Boot
+from ..timeline.clocks import CHANGE_SLACK_NS, bound_event_times, first_send_times
 from .run import Run
 
 MIN_STEADY_EVENTS = 20  # after a clock fault; among fewer, even the quickest may have been slow

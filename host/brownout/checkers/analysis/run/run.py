@@ -15,29 +15,29 @@ from typing import Any
 
 from brownout_node.core import schema
 
-from ...config.campaign.file import CheckLimits
-from ...config.faults.kinds import kinds_where
-from ...history.examination import whole_history
-from ...history.types import EXAMINATION_KEY, BoardEvent, History, Operation, Outcome
-from ...protocols.registry import PROTOCOLS, filter_protocols
-from . import unplanned
-from .boots import Boot, Outage
-from .digest_holdings import build_digest_holdings
-from .downtime import ServiceReach
-from .gossip_spread import SpreadMeter
-from .holdings import Holdings, build_log_holdings
-from .interval_index import IntervalIndex, RunningMaximum
-from .judged_time import JudgedTime
-from .mirror_holdings import build_mirror_holdings
-from .reported_holdings import build_reported_holdings
-from .run_index import BROKER_KINDS, RunIndex
-from .state_part import StatePart
-from .store_holdings import build_store_holdings
-from .stretches import Stretches
-from .timeline import Timeline
-from .totals import add_up_stretches
-from .views import Views
-from .waiting import GOSSIP, LOG, Waits, find_requests
+from ....config.campaign.file import CheckLimits
+from ....config.faults.kinds import kinds_where
+from ....history.examination import whole_history
+from ....history.types import EXAMINATION_KEY, BoardEvent, History, Operation, Outcome
+from ....protocols.registry import PROTOCOLS, filter_protocols
+from ..holdings.digest_holdings import build_digest_holdings
+from ..holdings.gossip_spread import SpreadMeter
+from ..holdings.holdings import Holdings, build_log_holdings
+from ..holdings.mirror_holdings import build_mirror_holdings
+from ..holdings.reported_holdings import build_reported_holdings
+from ..holdings.state_part import StatePart
+from ..holdings.store_holdings import build_store_holdings
+from ..service.downtime import ServiceReach
+from ..service.waiting import GOSSIP, LOG, Waits, find_requests
+from ..stats.interval_index import IntervalIndex, RunningMaximum
+from ..stats.totals import add_up_stretches
+from ..timeline import unplanned
+from ..timeline.boots import Boot, Outage
+from ..timeline.judged_time import JudgedTime
+from ..timeline.run_index import BROKER_KINDS, RunIndex
+from ..timeline.stretches import Stretches
+from ..timeline.timeline import Timeline
+from ..timeline.views import Views
 
 STATUS_NAMES: Mapping[Any, str] = {**dict(schema.STATUSES), **{name: name for _, name in schema.STATUSES}}
 # Event -> (field, offset). The event implies that all heights below field + offset are durable.

@@ -13,11 +13,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ...execution.recording import transcript
-from ...execution.recording.transcript import NOTE, READ, TranscriptLine
-from ...history.evidence_types import EvidenceType, evidence_type
-from ...history.manifest import Manifest
-from ...history.types import FaultStage, History
+from ....execution.recording import transcript
+from ....execution.recording.transcript import NOTE, READ, TranscriptLine
+from ....history.evidence_types import EvidenceType, evidence_type
+from ....history.manifest import Manifest
+from ....history.types import FaultStage, History
 
 MESSAGE, CLIENT, OTHER = "message", "client", "other"
 BROADCAST = "all"

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from ...history.fault_dates import Dated
-from ...history.manifest import CrashEntry
-from ...history.types import Check
-from ...history.verdict import VerdictDocument
-from ...subject_table import SubjectPart
-from ..evidence import Findings
-from .distribution import Duration
+from ....history.fault_dates import Dated
+from ....history.manifest import CrashEntry
+from ....history.types import Check
+from ....history.verdict import VerdictDocument
+from ....subject_table import SubjectPart
+from ...evidence import Findings
+from ..stats.distribution import Duration
 from .run import Run
 
 EVENT, OPERATION = "event", "operation"  # the sorts of name that protocols declare

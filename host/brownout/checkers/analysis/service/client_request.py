@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from .distribution import Duration
+from ..stats.distribution import Duration
 
 
 class Request(NamedTuple):

@@ -19,10 +19,10 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from ..stats.interval_index import Span
+from ..timeline.link_faults import CUT, DOUBTFUL, HOST
+from ..timeline.timeline import Period, Timeline
 from .client_request import Request
-from .interval_index import Span
-from .link_faults import CUT, DOUBTFUL, HOST
-from .timeline import Period, Timeline
 
 # A refusal shows only one moment. But the time until the next request belongs to the outage, if it is this short.
 MAX_BRIDGED_NS = 600_000_000

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from ...history.manifest import Manifest
-from ...history.types import BoardEvent, History
-from ...protocols.registry import vote_steps_by_event
-from ...protocols.votes import DECISION, HEIGHT_SUBJECT, PROPOSAL
-from .run_index import RunIndex
+from ....history.manifest import Manifest
+from ....history.types import BoardEvent, History
+from ....protocols.registry import vote_steps_by_event
+from ....protocols.votes import DECISION, HEIGHT_SUBJECT, PROPOSAL
+from ..timeline.run_index import RunIndex
 
 VOTE_DELAY_NAMES = ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "precommit_to_decision_ms")
 

@@ -13,19 +13,19 @@ from itertools import accumulate, pairwise
 from operator import itemgetter
 from statistics import median_low
 
-from ...config.campaign.workload import ONSET_ANSWER_COUNT, ONSET_LEAD_S, ONSET_S
-from ...consistency.workloads.model import STRONG
-from ...history.fault_dates import Dated
-from ...history.types import Operation, Outcome
-from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
+from ....config.campaign.workload import ONSET_ANSWER_COUNT, ONSET_LEAD_S, ONSET_S
+from ....consistency.workloads.model import STRONG
+from ....history.fault_dates import Dated
+from ....history.types import Operation, Outcome
+from ....protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
+from ..stats.distribution import Duration
+from ..stats.interval_index import IntervalIndex, Span
+from ..timeline.delays import Delays
+from ..timeline.judged_time import JudgedTime
+from ..timeline.run_index import RunIndex
+from ..timeline.timeline import Timeline
 from .client_request import Request
-from .delays import Delays
-from .distribution import Duration
 from .downtime import Evidence, ServiceReach, join_evidence
-from .interval_index import IntervalIndex, Span
-from .judged_time import JudgedTime
-from .run_index import RunIndex
-from .timeline import Timeline
 
 LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself; all others count as the log's
 REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))

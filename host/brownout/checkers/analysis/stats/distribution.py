@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ...history.fault_dates import Dated
+from ....history.fault_dates import Dated
 
 STATISTICS = {"min": 0, "p50": 50, "p90": 90, "p99": 99, "max": 100}  # name -> percentile
 # A time is uncertain if lost events can move it by this much. Its error matters if it also reaches this share of it.

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ...history.piece import Piece
+from ....history.piece import Piece
 from .distribution import UNKNOWN_ERROR, Duration
 
 MAX_RECENT_HEIGHTS = 1024  # a board that is further behind gets a snapshot, and reports none of the heights in it

@@ -11,11 +11,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ...config.faults import kinds
-from ...history.absences import POWERED_NS
-from ...history.events import MQTT
-from ...history.fault_dates import Dated
-from ...history.types import BoardEvent, FaultRecord
+from ....config.faults import kinds
+from ....history.absences import POWERED_NS
+from ....history.events import MQTT
+from ....history.fault_dates import Dated
+from ....history.types import BoardEvent, FaultRecord
 from .boots import Boot, Outage
 from .run_index import POWER_OFF_KINDS, RunIndex
 

@@ -7,8 +7,8 @@ from functools import cached_property
 
 from brownout_node.core import schema
 
-from ...history.events import decode_omitted_events
-from ...history.types import BoardEvent, FaultRecord, ObservedChange, TrimmedBoot
+from ....history.events import decode_omitted_events
+from ....history.types import BoardEvent, FaultRecord, ObservedChange, TrimmedBoot
 
 LEFT_OUT_KINDS = frozenset(("left_out",))
 

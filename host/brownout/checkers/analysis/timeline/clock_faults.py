@@ -11,8 +11,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from ...config.faults.kinds import RUNS_OFF, STEPS_AND_WAITS, STEPS_FOR_GOOD, kind_named
-from ...history.types import FaultRecord, FaultStage
+from ....config.faults.kinds import RUNS_OFF, STEPS_AND_WAITS, STEPS_FOR_GOOD, kind_named
+from ....history.types import FaultRecord, FaultStage
 
 FOREVER_NS = 10**15  # eleven days: longer than any run
 MIN_RATE = 0.01  # overlapping drifts could add up to a clock that runs backwards

@@ -21,9 +21,9 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
-from ...history.table_files import Connection
-from ...history.types import BoardEvent, Operation
-from ...protocols.registry import client_request_event_names
+from ....history.table_files import Connection
+from ....history.types import BoardEvent, Operation
+from ....protocols.registry import client_request_event_names
 from .clock_faults import ClockChange, DisturbedClock
 
 WINDOW_MS = 5_000

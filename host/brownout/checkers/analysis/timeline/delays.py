@@ -10,11 +10,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ...history.disk_waits import DiskWait
-from ...history.path_delays import RECORD_LAG_NS, PathDelay
-from ...on_gateway.path_probe import SERIAL_AGENT
-from .distribution import CERTAIN_KEY, STATISTICS, TOUCHED_BY_KEY, Duration, does_error_matter
-from .interval_index import IntervalIndex
+from ....history.disk_waits import DiskWait
+from ....history.path_delays import RECORD_LAG_NS, PathDelay
+from ....on_gateway.path_probe import SERIAL_AGENT
+from ..stats.distribution import CERTAIN_KEY, STATISTICS, TOUCHED_BY_KEY, Duration, does_error_matter
+from ..stats.interval_index import IntervalIndex
 
 PROCESSOR, GATEWAY, DISK = "processor", "gateway", "disk"
 # A cause of a figure's mark -> its name for people, and its remedy. Of two that mark as many, the first is named.

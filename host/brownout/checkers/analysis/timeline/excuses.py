@@ -11,9 +11,9 @@ from functools import partial
 
 from brownout_node.core import schema
 
-from ...config.faults.kinds import KINDS, kind_named
-from ...history.events import MQTT
-from ...history.types import FaultRecord
+from ....config.faults.kinds import KINDS, kind_named
+from ....history.events import MQTT
+from ....history.types import FaultRecord
 from .board_lives import CONNECTED_KINDS, NEVER_NS
 from .run_index import BROKER_KINDS, RunIndex
 

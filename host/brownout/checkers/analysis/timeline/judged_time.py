@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from ..stats.interval_index import IntervalIndex, Span, merge_spans, subtract_spans
 from .board_lives import NEVER_NS
-from .interval_index import IntervalIndex, Span, merge_spans, subtract_spans
 from .timeline import Timeline
 
 

@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ...config.faults import kinds
-from ...config.faults.partitions import ALL_OTHERS, isolation_cuts
-from ...config.faults.planned import PlannedFault, link_rules
-from ...config.rig.sites import Sites
-from ...history.types import FaultRecord, FaultStage
+from ....config.faults import kinds
+from ....config.faults.partitions import ALL_OTHERS, isolation_cuts
+from ....config.faults.planned import PlannedFault, link_rules
+from ....config.rig.sites import Sites
+from ....history.types import FaultRecord, FaultStage
 from .board_lives import NEVER_NS, Uptime
 from .boots import Outage
 from .mishaps import ABSENCE_KINDS, SET_ASIDE_KINDS, STALL_KINDS, Mishap, MishapKind

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from ...history.absences import (
+from ....history.absences import (
     BOARD_GATEWAYS_KEY,
     BROKER_STALLED,
     GATEWAY_AWAY,
@@ -23,10 +23,10 @@ from ...history.absences import (
     EquipmentFailure,
     read_equipment_failures,
 )
-from ...history.finding_kinds import Remedy
-from ...history.path_delays import PathDelay
-from ...history.types import BoardEvent, InfrastructureFailure
-from ...util.plurals import join_names
+from ....history.finding_kinds import Remedy
+from ....history.path_delays import PathDelay
+from ....history.types import BoardEvent, InfrastructureFailure
+from ....util.plurals import join_names
 from .board_lives import NEVER_NS
 from .delays import format_delay
 from .excuses import MAX_RECONNECT_NS

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 
-from ...history.fault_dates import Dated
-from ...history.types import BOOT_TIMES_KEY
+from ....history.fault_dates import Dated
+from ....history.types import BOOT_TIMES_KEY
+from ..stats.interval_index import IntervalIndex
 from .board_lives import NEVER_NS, Uptime
 from .clocks import NS_PER_MS
-from .interval_index import IntervalIndex
 from .run_index import RunIndex
 
 SECOND_NS = 1_000_000_000

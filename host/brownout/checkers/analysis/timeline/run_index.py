@@ -12,18 +12,18 @@ from functools import cache, cached_property
 from statistics import median
 from typing import Any
 
-from ...config.campaign.network import Network
-from ...config.faults.kinds import FOR_GOOD, OFF_WHEN_TRIGGERED, PAIR_CUT_KINDS, kinds_where
-from ...config.faults.planned import AMOUNT_PARAMETERS
-from ...history import fault_dates
-from ...history.absences import format_time_of_day, read_absences
-from ...history.fault_dates import Dated
-from ...history.host_lag import read_brief_standstills
-from ...history.manifest import Manifest
-from ...history.on_demand import EventsOnDemand
-from ...history.path_delays import read_path_delays
-from ...history.stored_plan import StoredPlan
-from ...history.types import (
+from ....config.campaign.network import Network
+from ....config.faults.kinds import FOR_GOOD, OFF_WHEN_TRIGGERED, PAIR_CUT_KINDS, kinds_where
+from ....config.faults.planned import AMOUNT_PARAMETERS
+from ....history import fault_dates
+from ....history.absences import format_time_of_day, read_absences
+from ....history.fault_dates import Dated
+from ....history.host_lag import read_brief_standstills
+from ....history.manifest import Manifest
+from ....history.on_demand import EventsOnDemand
+from ....history.path_delays import read_path_delays
+from ....history.stored_plan import StoredPlan
+from ....history.types import (
     BOOT_SERIES_GAP,
     FIRST_UNCOUNTED_BOOT,
     UNDONE_NS,
@@ -36,8 +36,8 @@ from ...history.types import (
     fault_end_ns,
     observed_changes,
 )
-from ...protocols.registry import single_board_config
-from ...subject_table import find_subject
+from ....protocols.registry import single_board_config
+from ....subject_table import find_subject
 from .boots import Boot, Outage
 from .timebase import TimeConverter, campaign_start_ns
 

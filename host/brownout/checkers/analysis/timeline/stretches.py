@@ -33,11 +33,11 @@ from collections.abc import Callable, Collection
 from functools import cache, cached_property
 from itertools import permutations
 
-from ...config.campaign.board_settings import find_tolerated_delay_ms
-from ...config.faults.kinds import kinds_where
+from ....config.campaign.board_settings import find_tolerated_delay_ms
+from ....config.faults.kinds import kinds_where
+from ..stats.interval_index import IntervalIndex, Span, subtract_spans
 from .board_lives import NEVER_NS
 from .excuses import FAULTS, NOISE, RECONNECTING, Excuse
-from .interval_index import IntervalIndex, Span, subtract_spans
 from .link_faults import CUT, DOUBTFUL, HOST, SLOWED, Link, LinkFault
 from .mishaps import DOUBT_KINDS, SET_ASIDE_KINDS, MishapKind
 from .run_index import RunIndex

@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any
 
-from ...history.fault_dates import Dated
-from ...history.manifest import Manifest
-from ...history.types import BOOT_TIMES_KEY, BoardEvent, History
+from ....history.fault_dates import Dated
+from ....history.manifest import Manifest
+from ....history.types import BOOT_TIMES_KEY, BoardEvent, History
 from .clock_faults import find_clock_changes
 from .clocks import (
     MAX_MIDPOINT_WIDTH_NS,

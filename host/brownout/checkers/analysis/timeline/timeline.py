@@ -27,15 +27,15 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import groupby
 
-from ...history.absences import MIN_GATEWAY_SETTLING_NS
-from ...history.fault_dates import Dated
-from ...history.types import FaultRecord, FaultStage
+from ....history.absences import MIN_GATEWAY_SETTLING_NS
+from ....history.fault_dates import Dated
+from ....history.types import FaultRecord, FaultStage
+from ..stats.interval_index import IntervalIndex, Span, duration_excluding_ns, find_end_excluding_ns, subtract_spans
 from . import unplanned
 from .board_lives import NEVER_NS, Uptime, date_join, find_unreported_wait, find_uptimes, iter_running_periods
 from .boots import Outage
 from .delays import Delays, convert_disk_waits, convert_path_delays, convert_processor_waits
 from .excuses import SPANS_BY_CAUSE, Excuse, find_fault_excuses, make_excuse
-from .interval_index import IntervalIndex, Span, duration_excluding_ns, find_end_excluding_ns, subtract_spans
 from .link_faults import CUT, Link, LinkFault, find_link_faults
 from .mishaps import (
     ABSENCE_KINDS,

@@ -14,14 +14,14 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 
-from ...config.faults.kinds import ISOLATES_BOARDS, SUPPLY, WRAPS, kind_named, kinds_where
-from ...history.consoles.parser import classify_reset_reason
-from ...history.consoles.replica_console import BROWN_OUT, POWER_ON, WATCHDOG
-from ...history.events import MQTT
-from ...history.types import ANNOUNCED_RESTART, BoardEvent
+from ....config.faults.kinds import ISOLATES_BOARDS, SUPPLY, WRAPS, kind_named, kinds_where
+from ....history.consoles.parser import classify_reset_reason
+from ....history.consoles.replica_console import BROWN_OUT, POWER_ON, WATCHDOG
+from ....history.events import MQTT
+from ....history.types import ANNOUNCED_RESTART, BoardEvent
+from ..stats.interval_index import Span, duration_excluding_ns
 from .boots import Boot
 from .excuses import MAX_RECONNECT_NS, Excuse
-from .interval_index import Span, duration_excluding_ns
 from .run_index import TRIGGERED_POWER_OFF_KINDS, RunIndex
 
 POWER_LOSS, RESTART, SILENCE = "loss of power", "restart", "silence"

@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 from brownout_node.core import schema
 
-from ...config.faults.kinds import SITES, kind_named
-from ...history.fault_dates import Dated, date_change
+from ....config.faults.kinds import SITES, kind_named
+from ....history.fault_dates import Dated, date_change
+from ..stats.distribution import Duration
+from ..stats.interval_index import IntervalIndex
 from .board_lives import NEVER_NS, Uptime
 from .boots import Outage
-from .distribution import Duration
-from .interval_index import IntervalIndex
 from .link_faults import CUT, DOUBTFUL, HOST
 from .run_index import RunIndex
 from .timeline import TOGETHER_NS, Period, Timeline

@@ -13,14 +13,14 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from ...config.campaign.file import Campaign
-from ...config.campaign.plan_part import PlanPart
-from ...config.campaign.planner import plan
-from ...config.campaign.waits import UP, Wait
-from ...config.rig.file import Rig
-from ...contracts import Support
-from ...labs.simulated.rig_model import ScriptOnlySession
-from ...labs.simulated.runs import simulate
+from ....config.campaign.file import Campaign
+from ....config.campaign.plan_part import PlanPart
+from ....config.campaign.planner import plan
+from ....config.campaign.waits import UP, Wait
+from ....config.rig.file import Rig
+from ....contracts import Support
+from ....labs.simulated.rig_model import ScriptOnlySession
+from ....labs.simulated.runs import simulate
 from ..failure_oracle import FailureOracle, violated_checks
 from ..shrinker import campaign_size
 from .drafts import iter_drafts, iter_variants, restrict_to_kinds

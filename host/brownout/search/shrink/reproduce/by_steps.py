@@ -6,23 +6,23 @@ import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from ...checkers import find_violated_check
-from ...config.campaign.file import Campaign
-from ...config.campaign.led_steps import OFF, ON, RESET, Step, list_fault_kinds
-from ...config.campaign.plan_part import PlanPart
-from ...config.campaign.planner import Plan, can_follow_steps, plan
-from ...config.rig.file import Rig
-from ...contracts import Support
-from ...errors import RigError, UsageError
-from ...execution.steps.injector import StepInjector
-from ...execution.steps.staleness import checksum_turns
-from ...labs.simulated.network import NetworkNoise
-from ...shrinking.causes import PROMISING_STEPS
-from ...shrinking.endings import iter_drafts
-from ...shrinking.recording import Recording
-from ...shrinking.shrinker import ENDING_SEEDS, shrink_steps
-from ...shrinking.trials import BrokenRule, StepTrials
-from ...util import resources
+from ....checkers import find_violated_check
+from ....config.campaign.file import Campaign
+from ....config.campaign.led_steps import OFF, ON, RESET, Step, list_fault_kinds
+from ....config.campaign.plan_part import PlanPart
+from ....config.campaign.planner import Plan, can_follow_steps, plan
+from ....config.rig.file import Rig
+from ....contracts import Support
+from ....errors import RigError, UsageError
+from ....execution.steps.injector import StepInjector
+from ....execution.steps.staleness import checksum_turns
+from ....labs.simulated.network import NetworkNoise
+from ....shrinking.causes import PROMISING_STEPS
+from ....shrinking.endings import iter_drafts
+from ....shrinking.recording import Recording
+from ....shrinking.shrinker import ENDING_SEEDS, shrink_steps
+from ....shrinking.trials import BrokenRule, StepTrials
+from ....util import resources
 from ..failure_oracle import FailureOracle, ShrinkTimeLimitError
 
 MAX_RECORDED_S = 90.0  # a longer run is first cut down by its faults and requests

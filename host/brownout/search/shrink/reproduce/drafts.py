@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ...config.campaign.file import Campaign, FaultSpec
-from ...config.campaign.steps import stretch_campaign
-from ...config.faults.kinds import KINDS, POWER_FAULTS
+from ....config.campaign.file import Campaign, FaultSpec
+from ....config.campaign.steps import stretch_campaign
+from ....config.faults.kinds import KINDS, POWER_FAULTS
 from ..fault_lengths import keep_fault_lengths
 from .many_chances import iter_drafts_with_many_chances
 from .slower_boards import SEARCH_HASTE, slow_down_boards

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from random import Random
 
-from ...config.campaign.file import Campaign, FaultSpec
-from ...config.campaign.waits import UP, Wait
-from ...config.campaign.workload import PlannedOperation
+from ....config.campaign.file import Campaign, FaultSpec
+from ....config.campaign.waits import UP, Wait
+from ....config.campaign.workload import PlannedOperation
 from ..reductions import shift_events_earlier
 from .slower_boards import slow_down_clocks
 

@@ -6,15 +6,15 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ...checkers import is_check_violated
-from ...config.campaign.file import Campaign
-from ...config.campaign.fit import fit_times_to_pace
-from ...config.campaign.planner import plan
-from ...config.rig.file import Rig
-from ...errors import RigError, UsageError
-from ...execution.session import RunSession
-from ...labs.simulated.rig_model import RigModel, ScriptOnlySession
-from ...labs.simulated.runs import simulate
+from ....checkers import is_check_violated
+from ....config.campaign.file import Campaign
+from ....config.campaign.fit import fit_times_to_pace
+from ....config.campaign.planner import plan
+from ....config.rig.file import Rig
+from ....errors import RigError, UsageError
+from ....execution.session import RunSession
+from ....labs.simulated.rig_model import RigModel, ScriptOnlySession
+from ....labs.simulated.runs import simulate
 from ..failure_oracle import UNEXAMINED_CHECKS, FailureOracle, ShrinkTimeLimitError
 
 PLAIN_SIMULATOR = 0  # this seed is simulated with the simulator's own times, as `--rig sim` has them

@@ -8,8 +8,8 @@ from itertools import islice
 from math import sqrt
 from typing import Any
 
-from ...config.campaign.file import Campaign
-from ...labs.simulated.rig_model import RigModel
+from ....config.campaign.file import Campaign
+from ....labs.simulated.rig_model import RigModel
 from .model_oracle import ModelOracle
 
 # What can be too slow -> the times of the model that make it up.

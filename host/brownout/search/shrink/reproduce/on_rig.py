@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
-from ...config.campaign.file import Campaign, FaultSpec
-from ...config.campaign.steps import list_busy_spans, retime_events
-from ...errors import RigError
-from ...util.ddmin import minimal_failing_subset
+from ....config.campaign.file import Campaign, FaultSpec
+from ....config.campaign.steps import list_busy_spans, retime_events
+from ....errors import RigError
+from ....util.ddmin import minimal_failing_subset
 from ..failure_oracle import FailureOracle
 from ..shrinker import READABLE_FAULT_COUNT, CampaignShrinker, campaign_size
 from ..windows import FIRST_WIDTH_S, Window, cut_window

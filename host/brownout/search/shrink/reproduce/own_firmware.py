@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ...config.campaign.file import Campaign
-from ...config.campaign.waits import MAX_WAIT_S, UP, Wait
-from ...config.faults.kinds import POWER_FAULTS
-from ...config.faults.outage_kinds import fault_end_s
-from ...config.rig.file import Rig
-from ...labs.simulated.rig_model import RigModel
+from ....config.campaign.file import Campaign
+from ....config.campaign.waits import MAX_WAIT_S, UP, Wait
+from ....config.faults.kinds import POWER_FAULTS
+from ....config.faults.outage_kinds import fault_end_s
+from ....config.rig.file import Rig
+from ....labs.simulated.rig_model import RigModel
 from ..failure_oracle import FailureOracle
 from .aim import EXACT_TIMING, MORE_TIME, Aim
 from .rig_times import model_rig

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ...config.campaign.file import FaultSpec
-from ...config.campaign.plan_file import read_plan
-from ...config.campaign.planner import plan
-from ...config.rig.file import Rig
-from ...history.types import FORGOTTEN_KEY, History
-from ...labs.simulated.runs import simulate
-from ...shrinking.explicit import FailedRun, make_exact_campaign
+from ....config.campaign.file import FaultSpec
+from ....config.campaign.plan_file import read_plan
+from ....config.campaign.planner import plan
+from ....config.rig.file import Rig
+from ....history.types import FORGOTTEN_KEY, History
+from ....labs.simulated.runs import simulate
+from ....shrinking.explicit import FailedRun, make_exact_campaign
 from ..failure_oracle import violated_checks
 from ..reductions import truncate_campaign
 

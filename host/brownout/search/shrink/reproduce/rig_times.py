@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ...config.rig.file import Rig
-from ...labs.simulated import SimSpec
-from ...labs.simulated.rig_model import Range, RigModel
-from ..calibrate import read_saved_delays
+from ....config.rig.file import Rig
+from ....labs.simulated import SimSpec
+from ....labs.simulated.rig_model import Range, RigModel
+from ...calibrate import read_saved_delays
 
 SCATTER = (0.7, 1.5)  # a measured time varies between these multiples of itself
 # For wired boards that `rig qualify` has not measured: a Pico or an ESP32 behind a relay or a USB hub.
@@ -34,7 +34,7 @@ def model_rig(rig: Rig) -> RigModel:
 
 
 def _model_wired_rig(rig: Rig) -> RigModel:
-    from ...labs.bench.qualify import saved_hardware_times  # late, since it imports Fabric
+    from ....labs.bench.qualify import saved_hardware_times  # late, since it imports Fabric
 
     boot_s, switch_times = saved_hardware_times(rig, [board.name for board in rig.boards])
     switches_ms = [1000 * switch_time.seconds for switch_time in switch_times.values()]

@@ -6,12 +6,12 @@ from dataclasses import replace
 from functools import partial
 from itertools import accumulate, pairwise
 
-from ...config.campaign.board_settings import BOUND_KEYS
-from ...config.campaign.file import CheckLimits
-from ...config.campaign.fit import TIME_KEYS
-from ...config.campaign.steps import list_step_times, move_steps
-from ...config.campaign.workload import WorkloadPlan
-from ...util.ddmin import minimal_failing_subset
+from ....config.campaign.board_settings import BOUND_KEYS
+from ....config.campaign.file import CheckLimits
+from ....config.campaign.fit import TIME_KEYS
+from ....config.campaign.steps import list_step_times, move_steps
+from ....config.campaign.workload import WorkloadPlan
+from ....util.ddmin import minimal_failing_subset
 from ..shrinker import CampaignShrinker, campaign_size
 from .model_oracle import ModelOracle
 

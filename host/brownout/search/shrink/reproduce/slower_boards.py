@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from ...config.campaign.file import Campaign, CheckLimits, FaultSpec
-from ...config.campaign.fit import TIME_KEYS
-from ...config.campaign.ineffective import list_unread_settings
-from ...config.campaign.workload import MAX_TIMEOUT_S, WorkloadPlan
-from ...protocols.registry import single_board_config
-from ..custom_protocols import custom_protocol_names, list_time_options, option_ranges
+from ....config.campaign.file import Campaign, CheckLimits, FaultSpec
+from ....config.campaign.fit import TIME_KEYS
+from ....config.campaign.ineffective import list_unread_settings
+from ....config.campaign.workload import MAX_TIMEOUT_S, WorkloadPlan
+from ....protocols.registry import single_board_config
+from ...custom_protocols import custom_protocol_names, list_time_options, option_ranges
 
 REPORTING_KEYS = ("digest_period_ms", "metrics_period_ms")  # these pace the reports to the host, and no protocol
 MAX_TICK_MS = 400  # a board describes its firmware over several ticks, and the run begins only after that

@@ -11,16 +11,16 @@ from dataclasses import replace
 from itertools import chain, combinations
 from typing import Any
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.distribution import Duration, duration_percentile
-from ....checkers.analysis.excuses import FAULTS, Excuse
-from ....checkers.analysis.figures import RunFigures
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.run_index import POWER_OFF_KINDS
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.distribution import Duration, duration_percentile
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
+from ....checkers.analysis.timeline.excuses import FAULTS, Excuse
+from ....checkers.analysis.timeline.run_index import POWER_OFF_KINDS
 from ....checkers.evidence import Findings
 from ....checkers.time_limits import Outcome, judge_failure
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
+from ....measuring.metrics.figures import RunFigures
 from ....util.plurals import format_count, join_names
 from .coincidences import iter_coincidences
 from .company import Company, describe_end

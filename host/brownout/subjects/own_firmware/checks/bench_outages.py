@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ....checkers.analysis.mishaps import Mishap, MishapKind, is_gateway_outage, is_stall_of_host
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.mishaps import Mishap, MishapKind, is_gateway_outage, is_stall_of_host
 from ....history.finding_kinds import Remedy
 from ....history.types import Check, Verdict
 from .uptime import under_test_config

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.finding import Diagnosis
 from ....config.faults.outage_kinds import KNOWN_KINDS, PING_REMEDY, OutageKind, group_into_outages, name_outage
 from ....config.faults.planned import PlannedFault

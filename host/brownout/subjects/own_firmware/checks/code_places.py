@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....history.consoles.tracebacks import DEATH_NOTICE, TRACEBACK_HEADER, Frame, Stack, TracebackFinder, list_frames
 from .uptime import sorted_board_events
 

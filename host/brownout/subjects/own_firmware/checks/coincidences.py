@@ -21,9 +21,9 @@ from itertools import combinations, pairwise
 from statistics import fmean, pstdev
 from typing import NamedTuple
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.interval_index import Span
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import Span
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
 from .company import Company
 from .differences import MAX_LAG_SHARE, MIN_SEQUENCE_LENGTH, PairComparison, Showing, list_showings, start_ns
 from .shown_states import ShownStates

@@ -13,12 +13,12 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Any
 
-from ....checkers.analysis.excuses import FAULTS, Excuse
-from ....checkers.analysis.interval_index import duration_excluding_ns
-from ....checkers.analysis.mishaps import has_lost_power_with
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.run_index import POWER_OFF_KINDS
-from ....checkers.analysis.unplanned import SILENCE
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import duration_excluding_ns
+from ....checkers.analysis.timeline.excuses import FAULTS, Excuse
+from ....checkers.analysis.timeline.mishaps import has_lost_power_with
+from ....checkers.analysis.timeline.run_index import POWER_OFF_KINDS
+from ....checkers.analysis.timeline.unplanned import SILENCE
 from ....checkers.evidence import EvidenceSource, Findings
 from ....checkers.finding import Diagnosis
 from ....config.campaign.under_test import LINE

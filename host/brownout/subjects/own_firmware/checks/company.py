@@ -1,7 +1,7 @@
 """The stretches in which boards with users' own firmware owed each other agreement.
 
-They are the stretches of all replicas (checkers/analysis/stretches.py), less the times in which a board had no network,
-was still coming back from an outage, or lacked a board that it needs. Gives no verdicts.
+They are the stretches of all replicas (checkers/analysis/timeline/stretches.py), less the times in which a board had
+no network, was still coming back from an outage, or lacked a board that it needs. Gives no verdicts.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from functools import cache
 
-from ....checkers.analysis.excuses import FAULTS, Excuse
-from ....checkers.analysis.interval_index import Span, subtract_spans
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import Span, subtract_spans
+from ....checkers.analysis.timeline.excuses import FAULTS, Excuse
 from ....config.faults.kinds import kind_named
 from ....history.types import MqttEventKind, observed_changes
 from ....util.plurals import join_names

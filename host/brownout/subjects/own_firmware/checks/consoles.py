@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 
 MAX_SAMPLE_LINES = 5
 DIGITS = re.compile(r"\d+")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.verdict_part import Demand
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.run.verdict_part import Demand
 from ....config.campaign.under_test import DEFAULT_FOUND_PATTERN, DEFAULT_PROMISED_PATTERN, UnderTest
 from ....history.types import Check
 from ....util.plurals import join_names

@@ -23,9 +23,9 @@ from functools import cache
 from itertools import combinations, pairwise
 from typing import NamedTuple
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.interval_index import Span
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import Span
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
 from .company import Company
 from .shown_states import Report, ShownStates, parse_number
 

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....config.campaign.under_test import TOPIC, UnderTest
 from ....history.types import BoardEvent, MqttEventKind
 from ..projects.activity import JOINED_WIFI, LOST_WIFI

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, TypedDict
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.finding import Diagnosis
 from ....history.consoles.notices import is_end_of_program
 from ....history.consoles.tracebacks import Frame, Stack

@@ -13,10 +13,10 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import combinations, pairwise, permutations, product
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.excuses import FAULTS, Excuse
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.run_index import POWER_OFF_KINDS
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
+from ....checkers.analysis.timeline.excuses import FAULTS, Excuse
+from ....checkers.analysis.timeline.run_index import POWER_OFF_KINDS
 from ....config.faults.kinds import kind_named
 from .company import PARTITION_KINDS, Company, find_earliest_end_ns
 from .shown_states import INPUT, Report, ShownStates

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from ....checkers.analysis.excuses import FAULTS
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.excuses import FAULTS
 from ....checkers.evidence import Findings
 from ....checkers.finding import Diagnosis
 from ....config.rig.health_checks import RUNNING_SIGN

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, NamedTuple, cast
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.evidence import finding_to_json
 from ....checkers.finding import Finding
 from ....config.campaign.under_test import UnderTest

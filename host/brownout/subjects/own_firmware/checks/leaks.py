@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from itertools import pairwise
 from typing import Any
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.evidence import Findings
 from ....config.faults.kinds import kinds_where
 from ....history.finding_kinds import Rule

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 from statistics import median
 
-from ....checkers.analysis.boots import Outage
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.boots import Outage
 from ....config.faults.kinds import POWER_FAULTS, kinds_where
 from ....history.types import MqttEventKind
 from .uptime import event_time_ns, sorted_board_events

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....history.consoles import notices
 from ....history.manifest import CrashEntry
 from .uptime import sorted_board_events

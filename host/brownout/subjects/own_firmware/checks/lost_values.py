@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby, pairwise
 from typing import NamedTuple
 
-from ....checkers.analysis.board_lives import Uptime
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.board_lives import Uptime
 from ....config.faults.kinds import kind_named
 from .remembers import MAX_SETTINGS
 from .shown_states import INPUT, MAX_INPUT_DELAY_NS, SINGLE_KEY, Report, ShownStates

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ....checkers.analysis.excuses import FAULTS
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.excuses import FAULTS
 from ....checkers.evidence import Findings
 from ....history.consoles.tracebacks import DEATH_NOTICE
 from ....history.finding_kinds import FindingKind, Rule

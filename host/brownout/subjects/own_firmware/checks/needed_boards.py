@@ -6,7 +6,7 @@ from bisect import bisect_right
 from itertools import permutations
 from typing import NamedTuple
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from .uptime import NETWORK, POWER, sorted_board_events, under_test_config
 
 

@@ -7,18 +7,18 @@ from functools import cached_property
 from itertools import combinations, groupby, pairwise, product
 from typing import Any
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.distribution import duration_percentile
-from ....checkers.analysis.excuses import FAULTS, Excuse
-from ....checkers.analysis.interval_index import Span, subtract_spans
-from ....checkers.analysis.leaders import measure_leader_changes
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.state_part import Term
-from ....checkers.analysis.stretches import overlaps_of
+from ....checkers.analysis.holdings.state_part import Term
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.distribution import duration_percentile
+from ....checkers.analysis.stats.interval_index import Span, subtract_spans
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
+from ....checkers.analysis.timeline.excuses import FAULTS, Excuse
+from ....checkers.analysis.timeline.stretches import overlaps_of
 from ....checkers.evidence import Findings
 from ....checkers.time_limits import Outcome, judge_failure
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
+from ....measuring.metrics.leaders import measure_leader_changes
 from ....util.plurals import format_count, join_names
 from .company import Company, describe_end, find_earliest_end_ns
 from .shown_states import NO_STATE, ROLE

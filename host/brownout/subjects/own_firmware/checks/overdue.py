@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ....checkers.analysis.interval_index import duration_excluding_ns
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import duration_excluding_ns
 from ....checkers.evidence import Findings
 from ....checkers.finding import Diagnosis
 from ....history.finding_kinds import FindingKind

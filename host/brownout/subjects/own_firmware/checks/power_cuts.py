@@ -5,7 +5,7 @@ The search runs after the faults, and leaves its summary in the manifest; see su
 
 from __future__ import annotations
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.evidence import Findings
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check

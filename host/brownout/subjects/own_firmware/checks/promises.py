@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from ....checkers.analysis.interval_index import IntervalIndex
+from ....checkers.analysis.stats.interval_index import IntervalIndex
 from ....history.absences import HOST_AWAY
 from ....history.types import BoardEvent
 from .open_requests import OpenRequests

@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from itertools import pairwise
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.interval_index import IntervalIndex
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import IntervalIndex
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
 from ....checkers.evidence import Findings
 from ....config.campaign.under_test import (
     DEFAULT_FOUND_PATTERN,

@@ -6,8 +6,8 @@ other than "power" after a power loss, so only reasons that a power loss cannot 
 
 from __future__ import annotations
 
-from ....checkers.analysis.interval_index import IntervalIndex
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import IntervalIndex
 from ....checkers.evidence import Findings
 from ....history.consoles.parser import could_be_power_loss
 from ....history.types import BoardEvent, Check

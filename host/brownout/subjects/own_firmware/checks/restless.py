@@ -8,8 +8,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from itertools import groupby
 
-from ....checkers.analysis.excuses import FAULTS
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.excuses import FAULTS
 from ....checkers.evidence import Findings
 from ....history.types import BoardEvent, MqttEventKind
 from .causes import advise

@@ -14,13 +14,13 @@ from __future__ import annotations
 from collections import defaultdict
 from dataclasses import dataclass
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.distribution import Duration
-from ....checkers.analysis.gossip_spread import SpreadMeter
-from ....checkers.analysis.holdings import Holdings, Update
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.run_index import RunIndex
-from ....checkers.analysis.timeline import Timeline
+from ....checkers.analysis.holdings.gossip_spread import SpreadMeter
+from ....checkers.analysis.holdings.holdings import Holdings, Update
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.distribution import Duration
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
+from ....checkers.analysis.timeline.run_index import RunIndex
+from ....checkers.analysis.timeline.timeline import Timeline
 from ....history.fault_dates import Dated
 from .company import Company
 from .differences import find_differences

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.evidence import Findings
 from ..projects.activity import CALLED_WEB
 from .calling_tasks import CallingTask, CallingTasks

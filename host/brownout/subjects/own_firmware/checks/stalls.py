@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import NamedTuple
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....history.finding_kinds import FindingKind
 from ....history.verdict import FindingDocument
 from .uptime import max_work_pause_ns, under_test_config

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
-from ....checkers.analysis.interval_index import duration_excluding_ns
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import duration_excluding_ns
 from ....config.faults.kinds import FLICKER_KINDS
 from ....history.types import MqttEventKind
 from .uptime import event_time_ns, sorted_board_events

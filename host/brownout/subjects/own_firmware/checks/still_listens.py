@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.evidence import Findings
 from ....checkers.finding import Diagnosis
 from ....config.faults.kinds import kinds_where

@@ -5,9 +5,9 @@ from __future__ import annotations
 from itertools import pairwise
 from statistics import median
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.state_part import Term
-from ....checkers.analysis.timeline import Timeline
+from ....checkers.analysis.holdings.state_part import Term
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
+from ....checkers.analysis.timeline.timeline import Timeline
 from ....config.campaign.under_test import UnderTest
 from .shown_states import ROLE
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from ....checkers.analysis.own_metrics import find_common_value
+from ....checkers.analysis.run.own_metrics import find_common_value
 from ....checkers.merging import Combiner, combine_by_name
 from ....history.types import NOTHING_TO_ACT_ON
 from . import agreement, lockstep, one_leader, remembers

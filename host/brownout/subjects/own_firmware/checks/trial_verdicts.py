@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from ....checkers import build_verdict, run_checks
-from ....checkers.analysis.run import Run
+from ....checkers import run_checks
+from ....checkers.analysis.run.run import Run
 from ....checkers.asked_for import require_what_was_asked_for
 from ....checkers.merging import check_from_json, merge_checks, select_worst
 from ....config.campaign.check_table import RUN_HEALTH_CHECKS
@@ -17,6 +17,7 @@ from ....history.stored_plan import StoredPlan
 from ....history.types import Check, History, Verdict
 from ....history.verdict import FirstViolation, VerdictDocument
 from ....util.plurals import format_count
+from ....verdicts import build_verdict
 from .agreement import SETTLED_KEY
 from .blind_spots import BlindSpots
 from .comes_back import BACK_AFTER_KEY

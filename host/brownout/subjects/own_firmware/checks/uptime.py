@@ -8,11 +8,11 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Sequence
 
-from ....checkers.analysis.board_lives import NEVER_NS
-from ....checkers.analysis.excuses import NO_NETWORK, NO_POWER
-from ....checkers.analysis.mishaps import MishapKind
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.unplanned import is_deep_sleep_wake
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.board_lives import NEVER_NS
+from ....checkers.analysis.timeline.excuses import NO_NETWORK, NO_POWER
+from ....checkers.analysis.timeline.mishaps import MishapKind
+from ....checkers.analysis.timeline.unplanned import is_deep_sleep_wake
 from ....config.campaign.under_test import UnderTest
 from ....config.faults.kinds import CABLE_KINDS, POWER_FAULTS
 from ....history.types import DEAD_CONNECTION, BoardEvent, MqttEventKind

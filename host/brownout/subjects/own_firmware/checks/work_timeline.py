@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
 
-from ....checkers.analysis.excuses import FAULTS, Excuse
-from ....checkers.analysis.mishaps import MishapKind, is_gateway_outage
-from ....checkers.analysis.run import Run
-from ....checkers.analysis.run_index import TRIGGERED_POWER_OFF_KINDS
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.excuses import FAULTS, Excuse
+from ....checkers.analysis.timeline.mishaps import MishapKind, is_gateway_outage
+from ....checkers.analysis.timeline.run_index import TRIGGERED_POWER_OFF_KINDS
 from ....config.campaign.under_test import LINE, TOPIC
 from ....config.faults.kinds import SLOWED, WRAPS, kind_named, kinds_where
 from ....config.faults.planned import AMOUNT_PARAMETERS

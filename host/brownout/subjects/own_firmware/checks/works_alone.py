@@ -6,8 +6,8 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from ....checkers.analysis.interval_index import duration_excluding_ns
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.stats.interval_index import duration_excluding_ns
 from ....checkers.evidence import EvidenceSource, Findings
 from ....config.campaign.under_test import LINE
 from ....history.finding_kinds import FindingKind

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ....checkers.analysis.excuses import FAULTS
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
+from ....checkers.analysis.timeline.excuses import FAULTS
 from ....checkers.evidence import Findings
 from ....config.faults.kinds import WORLD_KINDS, kinds_where
 from ....history.finding_kinds import FindingKind

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import NamedTuple
 
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....checkers.evidence import Findings
 from ....config.faults.kinds import WRAP_US_BY_COUNTER, WRAPS, kind_named
 from ....history.types import FaultStage

@@ -13,7 +13,7 @@ from functools import cached_property, partial
 from typing import Any
 
 from ....checkers import run_checks
-from ....checkers.analysis.run import Run
+from ....checkers.analysis.run.run import Run
 from ....config.campaign.planner import Plan
 from ....config.rig.file import Rig
 from ....contracts import quiet

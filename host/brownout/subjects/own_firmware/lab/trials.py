@@ -16,7 +16,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ....checkers import check_run_folder
 from ....config.campaign.file import Campaign
 from ....config.campaign.under_test import ESP32, HTTP, PICO_W, PORT, UnderTest
 from ....config.faults.kinds import ROAMING
@@ -29,6 +28,7 @@ from ....history.folder import MANIFEST, TRIALS_FOLDER, TRIALS_KEY, read_json_ob
 from ....labs.kinds import lab_kind_for
 from ....labs.virtual import VirtualSpec
 from ....util.toml_reader import spelling_hint
+from ....verdicts import check_run_folder
 from ..projects.project import load_project
 from .lab_needs import runs_projects
 from .session import OutageSession

@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from ....config.rig.health_checks import TOPIC
 from ....history.consoles.tracebacks import TracebackFinder
 from ..checks.code_places import describe_traceback
+from ..lab.observer import FLOOD_S, MAX_LINES_PER_S
 from ..projects.activity import Activity
 from .listening import MAX_ENTRIES, OutputCapture, TimedTexts
-from .observer import FLOOD_S, MAX_LINES_PER_S
 from .suggestions import Suggestion
 from .trial_labs import TrialLab
 

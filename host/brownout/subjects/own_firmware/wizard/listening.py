@@ -29,10 +29,10 @@ from ....labs.desk.lab import broker_host
 from ....labs.kinds import lab_kind_for
 from ....labs.virtual.lab import LabOptions, VirtualLab
 from ....labs.virtual.switches import fetch_link_events
+from ..lab.health import require_capable_broker
+from ..lab.testbed import create_console_hub, require_users_firmware, without_unique_ids
 from ..projects.activity import READ_FROM_BROKER
-from .health import require_capable_broker
 from .survey import Survey
-from .testbed import create_console_hub, require_users_firmware, without_unique_ids
 
 LOOPBACK = "127.0.0.1"
 LINK_POLL_INTERVAL_S = 1.0

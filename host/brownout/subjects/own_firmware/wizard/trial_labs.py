@@ -22,10 +22,10 @@ from ....labs.virtual.kind import VirtualKind
 from ....labs.virtual.switches import ask_local_lab
 from ....util.clock import Clock, WallClock
 from ....util.processor_time import read_processor_s
-from .lab_needs import build_lab_setup
+from ..lab.lab_needs import build_lab_setup
+from ..lab.simulated import ProjectLab
+from ..lab.testbed import create_console_hub
 from .processor_budget import BudgetSpentError, read_deadline_s
-from .simulated import ProjectLab
-from .testbed import create_console_hub
 
 BUDGET_LOOK_NS = 250_000_000
 Result = TypeVar("Result")

@@ -22,6 +22,8 @@ from ....history.consoles import notices
 from ....history.consoles.tracebacks import TRACEBACK_HEADER, without_lab_frames
 from ....labs.virtual.kind import VirtualKind
 from ..checks.code_places import describe_first_death
+from ..lab.health import describe_unsupported_protocol, require_capable_broker
+from ..lab.requests import request_lateness
 from ..projects.activity import Activity
 from ..projects.missing import explain_missing_part
 from ..projects.project import Project, load_project
@@ -35,10 +37,8 @@ from ..projects.start_failures import (
 )
 from . import command_topics
 from .control_watch import StoppedWorkingError, find_flood, find_repeated_error, watch_without_faults
-from .health import describe_unsupported_protocol, require_capable_broker
 from .listening import OutputCapture
 from .processor_budget import BudgetSpentError
-from .requests import request_lateness
 from .suggestions import Suggestion, build_suggestions
 from .survey import Survey
 from .trial_faults import TrialFaults, create_capture

@@ -19,13 +19,13 @@ from ....contracts import Support
 from ....errors import RigError, UsageError
 from ....util.patterns import TimeLimitedPattern
 from ..checks.lockstep import MIN_BOARDS
+from ..lab.page_visits import VISIT_PAUSE_S
 from ..projects.activity import Activity
 from ..projects.start_failures import advise_on_web_server
 from . import cluster_interview, field_outages, storage_patterns, suggestions
 from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
 from .field_outages import FaultTargets
 from .listening import ObservedMqttClient, OutputCapture, TimedTexts
-from .page_visits import VISIT_PAUSE_S
 from .suggestions import MAX_CHOICES, Suggestion
 
 PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period

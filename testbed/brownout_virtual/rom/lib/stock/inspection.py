@@ -18,7 +18,7 @@ _has_seen_end = False
 
 
 def describe():
-    """Each key is a kind and a name. The host's lab/surveyor.py reads them."""
+    """Each key is a kind and a name. The host's wizard/surveyor.py reads them."""
     global _look_count, _has_seen_end
     names = __import__("__main__").__dict__
     if _look_count in LOOKS_OF_SEARCHES or watch.has_program_ended != _has_seen_end:
