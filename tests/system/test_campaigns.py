@@ -17,6 +17,7 @@ from brownout.config.campaign import file
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.history import folder
+from brownout.history.documents import read_manifest
 from brownout.util import resources
 
 BUNDLED_CAMPAIGNS = list(resources.bundled_campaigns())
@@ -36,6 +37,7 @@ MAX_ATTEMPTS = 3
 WRITE_PLANS_SCRIPT = """
 import sys
 from brownout import load_campaign, load_rig, plan
+from brownout.history.documents import read_manifest
 from brownout.history.folder import RunFolder
 from pathlib import Path
 for name in sys.argv[2:]:
@@ -63,7 +65,7 @@ def assert_campaign_ends_valid(campaign: file.Campaign, out_dir: Path) -> None:
         f"{check['name']} {check['verdict']}: {check['detail']} {check['evidence'][:3]}" for check in failed_checks
     )
     assert (result.folder / "report.html").stat().st_size > 0
-    manifest = folder.read_json_object(result.folder, "manifest.json")
+    manifest = read_manifest(result.folder)
     flashed_hashes = manifest["firmware_flashed"]["files"]
     assert flashed_hashes
     for board in manifest["boards"]:

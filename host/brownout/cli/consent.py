@@ -46,8 +46,8 @@ def confirm_rig_files(path: Path) -> None:
     """For `heal`, which opens the rig that a run names. path: a run, or a folder of runs."""
     from ..execution.recording.stored_code import list_own_rig_file
     from ..history.folder import MANIFEST, TRIALS_FOLDER
-    from ..history.runs import list_run_folders
+    from ..history.runs import list_readable_runs
 
-    for run in [path] if (path / MANIFEST).exists() else list_run_folders(path):
+    for run in [path] if (path / MANIFEST).exists() else list_readable_runs(path):
         confirm_code(run, list_own_rig_file(run))
         confirm_rig_files(run / TRIALS_FOLDER)

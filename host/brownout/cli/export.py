@@ -87,7 +87,8 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
     included. Of a MicroPython project, the files that its boards have opened are included and listed, with a campaign
     that runs them. These files and the boards' console output may hold passwords.
     """
-    from ..history.folder import PLAN, TRIALS_FOLDER, read_json_object
+    from ..history.documents import read_plan
+    from ..history.folder import PLAN, TRIALS_FOLDER
     from ..history.runs import list_run_folders
     from ..output.export.bundle import SUFFIX, export
     from ..output.export.bundled_project import BundledProject
@@ -104,14 +105,15 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
         echo_line("the run has not recorded which of them the boards opened, so none is left out", err=True)
     if project.left_out:
         echo_line(f"left out, since no board opened them (--all-files): {', '.join(project.left_out)}", err=True)
-    if (run / PLAN).exists() and read_json_object(run, PLAN).get("under_test"):
+    if (run / PLAN).exists() and read_plan(run).get("under_test"):
         places = "in serial/, the events and the report"
         echo_line(f"included is also the console output, with any password that a board printed: {places}", err=True)
     return 0
 
 
 def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
-    from ..history.folder import MANIFEST, TRIALS_FOLDER, read_json_object
+    from ..history.documents import read_manifest
+    from ..history.folder import TRIALS_FOLDER
     from ..history.runs import list_run_folders
 
     exporter = importlib.import_module(f"brownout.output.export.{module_name}")
@@ -122,7 +124,7 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
     for folder, folder_path in (trial_paths or {run: path}).items():
         with keep_foreign_text(folder_path):
             print_path(exporter.export(folder, folder_path))
-        if module_name in TABLE_FORMATS and (began_ns := read_json_object(folder, MANIFEST).get("began_ns")):
+        if module_name in TABLE_FORMATS and (began_ns := read_manifest(folder).get("began_ns")):
             echo_line(f"its times in ns count from before flashing; the report's time 0 is at {began_ns} ns", err=True)
     return 0
 
@@ -131,7 +133,7 @@ def _export_regression_test(
     run: Path, out: Path | None, check: str | None, time_limit: str, firmware: Path | None
 ) -> int:
     from ..execution.recording import rerun_command
-    from ..history.folder import read_json_object
+    from ..history.documents import read_plan
     from ..search import pytest_export
 
     time_limit_s = parse_positive_duration(time_limit)
@@ -149,8 +151,6 @@ def _export_regression_test(
     print_path(path)
     if (test_command := rerun_command.command_for_test(path, run)) is not None:
         echo_line(f"it fails with the firmware of the run: {test_command}", err=True)
-    if missing_sources := [
-        name for name in read_json_object(run, "plan.json").get("sources", {}) if not (path.parent / name).exists()
-    ]:
+    if missing_sources := [name for name in read_plan(run).get("sources", {}) if not (path.parent / name).exists()]:
         echo_line(f"it fails until you put it next to the fixed {' and '.join(missing_sources)}", err=True)
     return 0

@@ -115,7 +115,7 @@ class RunCommand:
         return rig if options.image is None else rig.with_image(options.image)
 
     def _choose_seeds(self) -> Sequence[int]:
-        from ..history.folder import MANIFEST, read_json_object
+        from ..history.documents import read_manifest
         from ..util.toml_reader import parse_seed
 
         options = self._options
@@ -133,7 +133,7 @@ class RunCommand:
             campaign = self._campaigns[options.campaign[0]]
             if unfinished := self._find_run_to_resume(campaign, seed):
                 self.runs_folder = unfinished.parent
-                return [read_json_object(unfinished, MANIFEST)["seed"]]
+                return [read_manifest(unfinished)["seed"]]
         return [secrets.randbelow(10**6) if seed is None else seed]
 
     def _find_run_to_resume(self, campaign: Campaign, seed: int | None) -> Path | None:

@@ -59,10 +59,10 @@ def run_series(
 
 
 def run_summary_row(result: RunResult) -> dict[str, Any]:
-    from ..history.folder import MANIFEST, read_json_object
+    from ..history.documents import read_manifest
     from ..history.runs import summarize_run
 
-    return summarize_run(result.folder, read_json_object(result.folder, MANIFEST), result.document)
+    return summarize_run(result.folder, read_manifest(result.folder), result.document)
 
 
 def failed_run_row(campaign: str, seed: int, error: Exception) -> dict[str, Any]:

@@ -30,6 +30,7 @@ from ..history.manifest_rules import RunPhase
 from ..history.types import (
     Gap,
 )
+from ..history.upgrade import FORMAT_KEY, RUN_FORMAT
 from ..util.durations import format_duration
 from .equipment_log import describe_error
 from .faults.campaign_clock import CampaignClock
@@ -270,6 +271,7 @@ class BaseSession:
         """The manifest as it is before the boards start."""
         plan = self.plan
         return {
+            FORMAT_KEY: RUN_FORMAT,
             "campaign": plan.campaign,
             "seed": plan.seed,
             "rung": plan.rung,  # the kind of rig: sim, chip, virtual or bench

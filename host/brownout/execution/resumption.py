@@ -19,7 +19,8 @@ from typing import Any, Protocol, runtime_checkable
 from ..config.campaign.planner import Plan
 from ..history.absences import ABSENCES_KEY, EQUIPMENT_FAILURES_KEY, HOST_AWAY, RESUMES_KEY, STUCK
 from ..history.checkpoint import read_checkpoint
-from ..history.folder import MANIFEST, read_faults, read_json_object
+from ..history.documents import read_manifest
+from ..history.folder import read_faults
 from ..history.manifest import forget_later_phases, join_parts
 from ..history.manifest_rules import RunPhase
 from ..history.reopening import iter_operations, summarise_boards
@@ -43,7 +44,7 @@ class Resumption:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.checkpoint = read_checkpoint(folder)
-        self.manifest = read_json_object(folder, MANIFEST)
+        self.manifest = read_manifest(folder)
         self.boards = summarise_boards(folder)
         self.log_sizes: dict[str, int] = {}  # by board: where the output since its restart begins
         self.skip_console_output(self.boards)

@@ -27,10 +27,11 @@ from ..errors import UsageError
 from ..subject_table import find_subject
 from ..util.atomic_write import replace_atomically, write_text
 from . import integrity, table_files
+from .documents import read_manifest, read_plan
 from .examination import split_off_examination
 from .gc_tuning import disable_gc
 from .in_progress import end_at_last_event, is_run_in_progress, read_progress
-from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines, read_json_object
+from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines
 from .outliers import select_genuine_events
 from .table_files import Connection
 from .types import BOOT_SERIES_GAP, MAX_UPTIME_MS, BoardEvent, FaultRecord, FaultStage, Gap, History, Operation, Outcome
@@ -327,11 +328,11 @@ def load_history(
 
 def read_manifest_and_plan(folder: Path) -> tuple[dict[str, Any], dict[str, Any]]:
     """Raises UsageError if the folder holds no run, or a file does not match its checksum."""
-    manifest = read_json_object(folder, MANIFEST)
+    manifest = read_manifest(folder)
     if not manifest:
         raise UsageError(f"{folder / MANIFEST}: does not describe a run; copy it again")
     integrity.verify_checksums(folder, manifest)
-    return manifest, read_json_object(folder, PLAN) if (folder / PLAN).exists() else {"faults": []}
+    return manifest, read_plan(folder) if (folder / PLAN).exists() else {"faults": []}
 
 
 def _crash_to_json(event: BoardEvent) -> dict[str, Any]:

@@ -12,10 +12,9 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from ..errors import UsageError
-from .verdict import VerdictDocument
 
 MANIFEST = "manifest.json"
 PLAN = "plan.json"
@@ -96,28 +95,6 @@ def read_json_object(folder: Path, name: str) -> dict[str, Any]:
     if not isinstance(document, dict):
         raise UsageError(f"{path}: must hold a JSON object, not {type(document).__name__}")
     return document
-
-
-def read_verdict(folder: Path) -> VerdictDocument:
-    """Reads verdict.json. Raises UsageError if it is malformed or belongs to another run."""
-    path, document, manifest = folder / VERDICT, read_json_object(folder, VERDICT), read_json_object(folder, MANIFEST)
-    hint = f"`brownout check {folder}` writes it again"
-    try:
-        is_well_formed = all(
-            isinstance(check["name"] + check["verdict"] + check["detail"], str) for check in document["checks"]
-        )
-        is_well_formed = is_well_formed and isinstance(document["verdict"], str)
-    except (LookupError, TypeError):
-        is_well_formed = False
-    if not is_well_formed:
-        raise UsageError(f"{path}: is not a verdict; {hint}")
-    for name in ("campaign", "seed", "rung", "trace_hash"):
-        if name in document and manifest.get(name) not in (None, document[name]):
-            raise UsageError(
-                f"{path}: its {name} is {document[name]}, but {MANIFEST} has {manifest[name]}: one of them is"
-                f" from another run; {hint}"
-            )
-    return cast("VerdictDocument", document)
 
 
 def read_json_lines(path: Path, damage: list[str]) -> Iterator[dict[str, Any]]:

@@ -14,8 +14,10 @@ from typing import Any
 
 from ..errors import UsageError
 from ..subject_table import find_subject
-from .folder import MANIFEST, PLAN, REPORT, VERDICT, read_json_object
+from .documents import find_format_refusal, read_manifest, read_verdict
+from .folder import MANIFEST, PLAN, REPORT, VERDICT
 from .in_progress import is_run_in_progress
+from .integrity import read_json_object
 
 DEFAULT_RUNS_FOLDER = Path("runs")
 LATEST = "latest"
@@ -25,6 +27,11 @@ BUNDLED_FIRMWARE = "shipped"  # the firmware name if the run specified none
 def list_run_folders(runs_folder: Path) -> list[Path]:
     """Returns the run folders in `runs_folder`, newest first. Their names begin with the start time."""
     return sorted((path.parent for path in runs_folder.glob(f"*/{MANIFEST}")), key=_rank_by_start, reverse=True)
+
+
+def list_readable_runs(runs_folder: Path) -> list[Path]:
+    """Like `list_run_folders`, but without the runs of a newer format."""
+    return [folder for folder in list_run_folders(runs_folder) if not find_format_refusal(folder)]
 
 
 def _rank_by_start(run: Path) -> tuple[str, int, str]:
@@ -87,8 +94,8 @@ def summarize_runs(runs_folder: Path) -> list[dict[str, Any]]:
     summaries = []
     for folder in list_run_folders(runs_folder):
         try:
-            manifest = read_json_object(folder, MANIFEST)
-            verdict = read_json_object(folder, VERDICT) if (folder / VERDICT).exists() else {}
+            manifest = read_manifest(folder)
+            verdict = read_verdict(folder, verify=False) if (folder / VERDICT).exists() else {}
         except UsageError:
             continue
         summaries.append(summarize_run(folder, manifest, verdict))

@@ -10,7 +10,8 @@ from typing import Any, TypeVar
 from urllib.parse import quote
 
 from ..errors import UsageError
-from ..history.folder import MANIFEST, REPORT, read_json_object
+from ..history.folder import MANIFEST, REPORT
+from ..history.integrity import read_json_object
 from ..output.report.formats import format_junit_suite, report_to_github
 from ..output.report.templates import create_environment
 from ..util.atomic_write import write_text

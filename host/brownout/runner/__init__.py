@@ -25,7 +25,8 @@ from ..execution.base_session import BaseSession
 from ..execution.live_judging import LiveJudging, NewsListener
 from ..execution.recording import rerun_command, stored_code
 from ..execution.run_record import FolderRecord
-from ..history.folder import MANIFEST, RunFolder, read_json_object
+from ..history.documents import read_manifest
+from ..history.folder import RunFolder
 from ..history.stored_program import PROGRAM_ARCHIVE
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
@@ -160,8 +161,8 @@ def _resume_run(request: RunRequest, path: Path, conduct: _Conduct) -> RunResult
     with _open_record(planned, folder) as record, ExitStack() as stack:
         if record.is_over:  # Its host has died while it was judged.
             if untested_edit:
-                folder.write_manifest(read_json_object(path, MANIFEST) | {"untested_edit": untested_edit})
-            return judge_and_report(planned, path, None, is_finished=read_json_object(path, MANIFEST)["finished"])
+                folder.write_manifest(read_manifest(path) | {"untested_edit": untested_edit})
+            return judge_and_report(planned, path, None, is_finished=read_manifest(path)["finished"])
 
         # Prepare.
         request.progress(f"resuming {path}", 1, 1)

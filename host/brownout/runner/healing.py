@@ -10,22 +10,26 @@ from typing import Any
 
 from ..config.rig.file import read_rig
 from ..errors import UsageError
-from ..history.folder import PLAN, TRIALS_FOLDER, RunFolder, read_faults, read_json_object
+from ..history.documents import find_format_refusal, read_manifest, read_plan, require_known_format
+from ..history.folder import PLAN, TRIALS_FOLDER, RunFolder, read_faults
 from ..history.runs import list_run_folders
 from ..history.types import FaultStage
 from ..labs.run_part import RunPart
 from ..subject_table import find_subject
-from ..util import resources
 
 
 def heal_killed_runs(path: Path) -> list[str]:
     """Heals the rig of a killed run, and returns what was done. path: its folder, or a folder of runs."""
+    require_known_format(path)
     run_folders = [path] if (path / "manifest.json").exists() else list_run_folders(path)[::-1]
     if not run_folders:
         raise UsageError(f"{path}: no run to heal; give the folder of a run, or one that holds runs")
     actions: list[str] = []
     for folder in run_folders:
-        manifest = read_json_object(folder, "manifest.json")
+        if refusal := find_format_refusal(folder):
+            actions.append(refusal)
+            continue
+        manifest = read_manifest(folder)
         if list_run_folders(folder / TRIALS_FOLDER):
             actions += heal_killed_runs(folder / TRIALS_FOLDER)
         if "unhealed" in manifest or not (manifest.get("finished") or "reason" in manifest):
@@ -35,12 +39,9 @@ def heal_killed_runs(path: Path) -> list[str]:
 
 def _heal_and_finish_killed_run(folder: Path, manifest: Mapping[str, Any]) -> list[str]:
     actions: list[str] = []
-    rig_file = Path(manifest["rig_file"])
-    if rig_file.match("brownout/shipped/rigs/*.toml"):  # where earlier releases kept the bundled rigs
-        rig_file = resources.rigs_directory() / rig_file.name
-    rig = read_rig(rig_file)
+    rig = read_rig(Path(manifest["rig_file"]))
     if (folder / PLAN).exists():
-        actions += RunPart.of(find_subject(read_json_object(folder, PLAN))).heal_run(rig, folder)
+        actions += RunPart.of(find_subject(read_plan(folder))).heal_run(rig, folder)
     if (folder / "lab").exists():
         from ..labs.virtual.lab import stop_persistent_lab
 

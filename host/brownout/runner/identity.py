@@ -16,7 +16,8 @@ from typing import Any
 from ..config.campaign.file import load_campaign
 from ..config.campaign.toml_format import format_campaign
 from ..execution.recording.rerun_command import CAMPAIGN_COPY
-from ..history.folder import MANIFEST, PLAN, read_json_object
+from ..history.documents import read_manifest, read_plan
+from ..history.folder import PLAN
 from ..util import resources
 from ..util.durations import format_duration
 from .last_run import IDENTITY_KEY
@@ -51,7 +52,7 @@ def _digest_firmware(firmware: Path | None) -> dict[str, str]:
 
 def list_edited_code(request: RunRequest, folder: Path) -> list[str]:
     """The user's files of firmware, protocols and checks that differ from those with which this run began."""
-    manifest, stored_sources = read_json_object(folder, MANIFEST), read_json_object(folder, PLAN).get("sources", {})
+    manifest, stored_sources = read_manifest(folder), read_plan(folder).get("sources", {})
     edited = {name for name, text in request.campaign.sources.items() if stored_sources.get(name, text) != text}
 
     # The command need not repeat --firmware. If the folder has gone, nobody expects it to be tested.
@@ -88,7 +89,7 @@ def _describe_choices(request: RunRequest) -> dict[str, Any]:
 
 def _infer_choices(folder: Path, todays_choices: dict[str, Any], source: Path) -> dict[str, Any]:
     """For a run of a release that recorded only the command that repeats it."""
-    value_after = dict(pairwise(read_json_object(folder, MANIFEST).get("again", ())))
+    value_after = dict(pairwise(read_manifest(folder).get("again", ())))
     choices = {
         "duration_s": float(value_after["--for"].removesuffix("s")) if "--for" in value_after else None,
         "settings": [],
@@ -105,14 +106,14 @@ def _infer_choices(folder: Path, todays_choices: dict[str, Any], source: Path) -
 
 def list_plan_changes(planned: PlannedRun, folder: Path) -> list[str]:
     """The parts in which today's plan differs from the one that the run began with."""
-    stored_digests = read_json_object(folder, MANIFEST)[IDENTITY_KEY]["plan"]
+    stored_digests = read_manifest(folder)[IDENTITY_KEY]["plan"]
     return sorted({key for key, _digest in _digest_plan(planned).items() ^ stored_digests.items()})
 
 
 def list_changed_choices(request: RunRequest, folder: Path) -> list[str]:
     """A clause for each choice in which this command differs from the one that began the run."""
     today, source = _describe_choices(request), Path(request.campaign.source)
-    identity = read_json_object(folder, MANIFEST)[IDENTITY_KEY]
+    identity = read_manifest(folder)[IDENTITY_KEY]
     first = identity.get("choices") or _infer_choices(folder, today, source)
     if source.resolve() == (folder / CAMPAIGN_COPY).resolve() and not today["settings"]:
         # The run's own copy has the first settings in it.

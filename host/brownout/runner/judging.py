@@ -19,7 +19,8 @@ from ..execution.base_session import BaseSession
 from ..execution.live_judging import LiveJudging
 from ..history.causes import CAUSES_FILE
 from ..history.checkpoint import RESUME_FOLDER
-from ..history.folder import MANIFEST, REPORT, read_json_object
+from ..history.documents import read_manifest
+from ..history.folder import REPORT
 from ..history.manifest_rules import RunPhase
 from ..history.verdict import VerdictDocument
 from ..output import report
@@ -104,7 +105,7 @@ def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None
     from ..shrinking.causes import add_last_changes, find_causes
     from ..verdicts.streaming.stored import is_long_run
 
-    causes = find_causes(plan, rig, noise, verdict, read_json_object(folder, MANIFEST))
+    causes = find_causes(plan, rig, noise, verdict, read_manifest(folder))
     has_steps = causes is not None and "shrunk" in causes
     # The events of a long run may not fit in memory.
     if not has_steps and can_follow_steps(plan) and not is_long_run(folder):

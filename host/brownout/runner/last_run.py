@@ -12,9 +12,10 @@ from ..config.rig.file import Rig
 from ..errors import CannotResumeError
 from ..history.absences import RESUMES_KEY
 from ..history.checkpoint import CHECKPOINT
-from ..history.folder import MANIFEST, TRIALS_FOLDER, read_json_object
+from ..history.documents import find_format_refusal, read_manifest
+from ..history.folder import MANIFEST, TRIALS_FOLDER
 from ..history.integrity import OPERATIONS, read_json_lines
-from ..history.runs import list_run_folders
+from ..history.runs import list_readable_runs
 
 IDENTITY_KEY = "identity"  # in the manifest of a run on real boards: what a resume has to find unchanged
 AFRESH_ADVICE = "give --afresh in place of --resume"
@@ -41,7 +42,7 @@ def find_last_run(out: Path, campaign: Campaign, rig: Rig, seed: int | None = No
         _require_no_run_elsewhere(last_use, campaign, seed)
         return LastRun(find_unfinished_run(out, campaign, rig, seed))
     is_unfinished = (folder / CHECKPOINT).exists()
-    if _is_run_of(read_json_object(folder, MANIFEST), campaign.name, seed):
+    if _is_run_of(read_manifest(folder), campaign.name, seed):
         return LastRun(folder if is_unfinished else None)
     is_displaced = is_unfinished and is_meant_to_be_resumed(folder)
     return LastRun(find_unfinished_run(out, campaign, rig, seed), folder if is_displaced else None)
@@ -67,10 +68,10 @@ def _find_folder_of_use(last_use: dict[str, Any], out: Path) -> Path | None:
         named_folder = Path(last_use["purpose"].removeprefix(EARLIER_PURPOSE_PREFIX))
         if named_folder.parent.name == TRIALS_FOLDER:
             named_folder = named_folder.parent.parent
-    for folder in (*list_run_folders(out), named_folder):
-        if not (folder / MANIFEST).is_file():
+    for folder in (*list_readable_runs(out), named_folder):
+        if not (folder / MANIFEST).is_file() or find_format_refusal(folder):
             continue
-        if read_json_object(folder, MANIFEST).get(IDENTITY_KEY, {}).get("use") == last_use["use"]:
+        if read_manifest(folder).get(IDENTITY_KEY, {}).get("use") == last_use["use"]:
             return folder
     return None
 
@@ -89,8 +90,8 @@ def _require_no_run_elsewhere(last_use: dict[str, Any] | None, campaign: Campaig
 
 def find_unfinished_run(out: Path, campaign: Campaign, rig: Rig, seed: int | None = None) -> Path | None:
     """The latest run in `out` of this campaign on this rig, if it has begun and has not come to its end."""
-    for folder in list_run_folders(out):
-        manifest = read_json_object(folder, MANIFEST)
+    for folder in list_readable_runs(out):
+        manifest = read_manifest(folder)
         if manifest.get("rig") != rig.name or not _is_run_of(manifest, campaign.name, seed):
             continue
         if (folder / CHECKPOINT).exists():
@@ -104,7 +105,7 @@ def find_unfinished_run(out: Path, campaign: Campaign, rig: Rig, seed: int | Non
 
 def is_meant_to_be_resumed(folder: Path) -> bool:
     """Whether its user has given --resume or --afresh, at its start or later."""
-    manifest = read_json_object(folder, MANIFEST)
+    manifest = read_manifest(folder)
     identity = manifest.get(IDENTITY_KEY, {})
     if RESUMES_KEY in manifest:
         return True

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from ..config.campaign.plan_file import read_plan
+from ..config.campaign.plan_file import parse_plan
 from ..config.campaign.planner import Plan
 from ..config.faults.kinds import FOR_GOOD
 from ..config.rig.lock import BenchInUseError, BoardUse
@@ -20,7 +20,8 @@ from ..errors import CannotResumeError, RunSupersededError
 from ..execution.recording import rerun_command, stored_code
 from ..execution.resumption import Resumption
 from ..history.checkpoint import read_boot_id
-from ..history.folder import MANIFEST, PLAN, read_json_object
+from ..history.documents import read_manifest, read_plan
+from ..history.folder import MANIFEST, PLAN
 from ..history.in_progress import is_run_closed, is_run_in_progress
 from ..history.integrity import OPERATIONS
 from ..subject_table import FOLDER_BY_TABLE
@@ -45,7 +46,7 @@ def hold_folder(folder: Path) -> Iterator[None]:
             portalocker.lock(descriptor, portalocker.LOCK_EX | portalocker.LOCK_NB)
         except portalocker.LockException as error:
             # Some network file systems cannot lock folders. There the process id has to do.
-            has_process = (folder / MANIFEST).exists() and is_run_in_progress(read_json_object(folder, MANIFEST))
+            has_process = (folder / MANIFEST).exists() and is_run_in_progress(read_manifest(folder))
             if has_process or isinstance(error, portalocker.AlreadyLocked):
                 raise BenchInUseError(f"{folder}: the run is still going; brownout watch shows it") from None
         yield
@@ -57,7 +58,7 @@ def is_given_up(folder: Path, error: CannotResumeError) -> bool:
     """Whether the run was a trial that its user has left behind, so that it must not keep a new one from beginning."""
     if is_meant_to_be_resumed(folder):
         return False
-    return isinstance(error, RunSupersededError) or is_run_closed(read_json_object(folder, MANIFEST))
+    return isinstance(error, RunSupersededError) or is_run_closed(read_manifest(folder))
 
 
 def explain_refusal(folder: Path, error: CannotResumeError) -> CannotResumeError:
@@ -76,7 +77,7 @@ def describe_ways_on(folder: Path) -> str:
 
 def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
     """Returns the request with the plan that the run in this folder has stored."""
-    manifest = read_json_object(folder, MANIFEST)
+    manifest = read_manifest(folder)
     if not request.rig.place.is_wired:
         raise CannotResumeError("only real boards keep their state without their host")
     if (identity := manifest.get(IDENTITY_KEY)) is None:
@@ -93,7 +94,7 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
         note = f"the run goes on by its stored plan, from which today's differs in {', '.join(changed_parts)}"
         request.progress(note, 1, 1)
     _require_known_code(planned.plan, folder)
-    stored_plan = read_plan(read_json_object(folder, PLAN))
+    stored_plan = parse_plan(read_plan(folder))
     if "boards" in changed_parts:
         stored_names = {board.name for board in stored_plan.boards}
         if missing := sorted(stored_names.difference(board.name for board in rig.boards)):
@@ -114,7 +115,7 @@ def describe_untested_edit(planned: PlannedRun, folder: Path) -> str:
 
 def _require_known_code(todays_plan: Plan, folder: Path) -> None:
     """A resume executes the code that the stored plan holds or names. This user must have run it, or ask for it now."""
-    stored, today = read_json_object(folder, PLAN), json.loads(json.dumps(todays_plan.to_document()))
+    stored, today = read_plan(folder), json.loads(json.dumps(todays_plan.to_document()))
     if all(stored.get(key) == today.get(key) for key in ("sources", "checker_path", *FOLDER_BY_TABLE)):
         return
     if stored_code.select_new_code(stored_code.list_planned_code(folder)):

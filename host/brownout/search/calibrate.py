@@ -16,7 +16,7 @@ from statistics import median
 
 from ..checkers.analysis.service.latency import operation_latencies_ms
 from ..checkers.analysis.stats.distribution import percentile
-from ..config.campaign.plan_file import read_plan
+from ..config.campaign.plan_file import parse_plan
 from ..config.campaign.planner import Plan
 from ..config.faults.kinds import KINDS
 from ..config.rig.file import Rig
@@ -136,7 +136,7 @@ def read_reference_run(folder: Path) -> tuple[History, Plan]:
         raise UsageError(f"{folder}: this run was simulated; calibrate takes a run on virtual or real boards")
     if "boards" not in history.plan or not history.manifest.get("finished"):
         raise UsageError(f"{folder}: this run did not finish; its times cannot be compared")
-    return history, read_plan(dict(history.plan))
+    return history, parse_plan(dict(history.plan))
 
 
 def duration_samples(history: History) -> DurationSamples:

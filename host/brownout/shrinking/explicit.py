@@ -21,9 +21,10 @@ from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig
 from ..consistency.workloads import operation_definition
 from ..errors import UsageError
+from ..history.documents import read_manifest, read_verdict
 from ..history.examination import all_operations
 from ..history.folder import TRIALS_KEY, load_history
-from ..history.integrity import VERDICT, read_json_object, read_verdict
+from ..history.integrity import VERDICT
 from ..history.manifest import Manifest
 from ..history.types import CLOSING, FaultRecord, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
@@ -49,7 +50,7 @@ class FailedRun:
 
 def read_failed_run(folder: Path) -> FailedRun:
     """Raises UsageError unless the folder is a run that violated a check. Of trials, it reads one that did."""
-    read_json_object(folder, "manifest.json")  # raises if this is not a run at all
+    read_manifest(folder)  # raises if this is not a run at all
     if not (folder / VERDICT).exists():
         raise UsageError(f"{folder}: has no {VERDICT}; `brownout check {folder}` writes it")
     verdict = read_verdict(folder)

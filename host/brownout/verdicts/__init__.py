@@ -16,9 +16,9 @@ from ..checkers.analysis.run.run import Run
 from ..checkers.analysis.run.verdict_part import VerdictPart
 from ..checkers.analysis.timeline.delays import describe_marks
 from ..checkers.analysis.timeline.timebase import CAMPAIGN_CLOCK, TimeConverter
+from ..history.documents import read_verdict
 from ..history.folder import VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
-from ..history.integrity import read_verdict
 from ..history.types import Check, History
 from ..history.verdict import VerdictDocument
 from ..measuring.metrics.figures import RunFigures

@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 import pytest
 from brownout.history.folder import load_history
 from brownout.history.types import FaultStage, check_status
+from brownout.history.upgrade import upgrade_verdict
 from brownout.verdicts import check_history
 from cli_runner import run_brownout
 from outage_script import OutageScript
@@ -79,7 +80,8 @@ def test_run_that_tested_nothing_is_unknown(finished_run):
 
 
 def test_earlier_verdict_without_key_is_not_tested():
-    assert check_status({"verdict": "valid", "detail": "not tested: no outage lasted long enough"}) == "not tested"
+    untested = {"verdict": "valid", "detail": "not tested: no outage lasted long enough"}
+    assert check_status(upgrade_verdict({"checks": [untested]})["checks"][0]) == "not tested"
     assert check_status({"verdict": "valid", "detail": "no board crashed"}) == "valid"
 
 

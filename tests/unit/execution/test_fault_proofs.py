@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from brownout import load_campaign, plan
 from brownout.config.campaign.fit import with_duration
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.history.types import NOTHING_TO_ACT_ON
 from brownout.labs.simulated.board import SimBoard
 from brownout.labs.simulated.conditions import SimConditions
@@ -168,7 +168,7 @@ def test_verdict_names_the_faults_that_a_shorter_run_leaves_out():
     check = find_check(run, "faults")
     assert "left out of the campaign: split at 1 s (the run ends at 2 s)" in check["detail"]
     assert len(check["metrics"]["left_out"]) == len(campaign.faults)
-    assert len(read_plan(dict(run.history.plan)).left_out) == len(campaign.faults)
+    assert len(parse_plan(dict(run.history.plan)).left_out) == len(campaign.faults)
     assert with_duration(campaign, 1.5 * campaign.duration_s).left_out == ()
 
 

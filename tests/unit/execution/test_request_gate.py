@@ -2,7 +2,8 @@
 
 from brownout.execution.request_gate import RequestGate
 from brownout.history.checkpoint import read_checkpoint
-from brownout.history.folder import MANIFEST, read_json_object, read_operations
+from brownout.history.documents import read_manifest
+from brownout.history.folder import read_operations
 from brownout.labs.simulated.engine import SimEngine
 from brownout.labs.simulated.tasks import VirtualClock
 from simulated_breaks import drive_bench
@@ -53,7 +54,7 @@ def test_examination_begins_with_a_checkpoint(tmp_path):
 
     def scenario(bench):
         def read_examination():
-            return read_json_object(bench.folder, MANIFEST)["examination"] if bench.runs.exists() else {}
+            return read_manifest(bench.folder)["examination"] if bench.runs.exists() else {}
 
         def watch():
             while "from_ns" not in read_examination():

@@ -17,7 +17,9 @@ from brownout.config.rig.ledger import SafetySpec, WearLedger
 from brownout.config.rig.lock import BoardUse
 from brownout.errors import CannotResumeError
 from brownout.history.checkpoint import CHECKPOINT
-from brownout.history.folder import MANIFEST, PLAN, read_json_object
+from brownout.history.documents import read_manifest
+from brownout.history.folder import MANIFEST, PLAN
+from brownout.history.integrity import read_json_object
 from brownout.history.manifest import forget_later_phases, join_parts
 from brownout.history.manifest_rules import RunPhase
 from brownout.labs.shared_lock import hold_rig
@@ -68,7 +70,7 @@ def assert_refused(bench, campaign, *reasons):
 
 
 def is_resumed(folder):
-    return "resumes" in read_json_object(folder, MANIFEST)
+    return "resumes" in read_manifest(folder)
 
 
 @pytest.mark.parametrize("change", ["--for", "--set", "file"])
@@ -140,7 +142,7 @@ def test_new_run_begins_past_a_trial_or_on_request(tmp_path, option):
         first, _error = break_early(bench, trial, FULL, resume=option == "afresh")
         second, error = break_early(bench, how=FULL, resume=option == "trial", afresh=option == "afresh")
         assert second != first and not is_resumed(first)
-        assert read_json_object(second, MANIFEST)["again"][-1] == "--resume"
+        assert read_manifest(second)["again"][-1] == "--resume"
         assert "to go on with it: brownout run" in error and "--afresh" in error
         assert any("a new run begins" in note for note in bench.notes) == (option == "trial")
 

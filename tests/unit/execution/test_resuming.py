@@ -8,7 +8,8 @@ from types import SimpleNamespace
 import pytest
 from brownout.config.rig.ledger import SafetySpec, WearLedger
 from brownout.history.checkpoint import read_checkpoint
-from brownout.history.folder import MANIFEST, read_events, read_faults, read_json_object, read_operations, sort_events
+from brownout.history.documents import read_manifest
+from brownout.history.folder import read_events, read_faults, read_operations, sort_events
 from brownout.history.reopening import mend_tentatively, undo_closing
 from brownout.verdicts import check_run_folder
 from brownout.verdicts.streaming.stored import judge_in_pieces
@@ -60,7 +61,7 @@ def break_night(folder, seed, while_off=lambda: None, text=NIGHT, at_s=None):
 
     def scenario(bench):
         def is_examining():
-            return bench.runs.exists() and "from_ns" in read_json_object(bench.folder, MANIFEST)["examination"]
+            return bench.runs.exists() and "from_ns" in read_manifest(bench.folder)["examination"]
 
         def cut_in_examination():
             bench.testbed.clock.sleep(12)
@@ -162,7 +163,7 @@ def test_campaign_goes_on_where_it_broke_off(tmp_path):
         broken_s = read_checkpoint(bench.folder).campaign_s
         bench.disk.fail_at("faults.jsonl", "write", bench.disk.step_counts["faults.jsonl", "write"] + 2, FULL)
         bench.run_until_break(resume=True)
-        (resume,) = read_json_object(bench.folder, MANIFEST)["resumes"]
+        (resume,) = read_manifest(bench.folder)["resumes"]
         (second_fault,) = (one for one in read_faults(bench.folder) if one.id == "f02")
         return broken_s, (second_fault.at_ns - resume["until_ns"]) / SECOND
 

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from brownout import load_rig, plan
 from brownout.checkers import run_checks
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.errors import UsageError
 from brownout.labs.simulated.counterpart import list_simulated_violations
 from brownout.labs.simulated.rig_model import RigModel
@@ -92,7 +92,7 @@ def test_next_step_comes_after_what_is_awaited(wait, least_s):
     waited_s = (find_time_ns(run, "f02", "applied") - run.history.operations[0].invoked_ns) / 1e9
     assert record["is_met"] and least_s <= record["waited_s"] == pytest.approx(waited_s, abs=0.03)
     assert run.verdict == "valid"
-    assert read_plan(dict(run.history.plan)).to_document() == run.history.plan
+    assert parse_plan(dict(run.history.plan)).to_document() == run.history.plan
 
 
 @pytest.mark.parametrize(("until", "stage"), [("proven", "proven"), ("up", "healed")])

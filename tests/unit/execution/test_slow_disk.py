@@ -2,7 +2,8 @@
 
 import pytest
 from brownout.checkers.analysis.timeline.delays import DISK, count_marks
-from brownout.history.folder import MANIFEST, read_json_object, read_operations
+from brownout.history.documents import read_manifest
+from brownout.history.folder import read_operations
 from brownout.verdicts.streaming.stored import judge_in_pieces
 from simulated_breaks import drive_bench
 
@@ -57,7 +58,7 @@ def test_figures_are_those_of_a_quick_disk_or_are_marked(tmp_path, sync_ms):
 @pytest.mark.rest
 def test_light_load_is_noted_ahead_and_seldom_waits(tmp_path):
     result = run_on_disk(tmp_path / "slow", LIGHT, lambda _now_s: 0.03)
-    manifest = read_json_object(result.folder, MANIFEST)
+    manifest = read_manifest(result.folder)
     load_count = sum(one.invoked_ns < manifest["healed_ns"] for one in read_operations(result.folder, []))
     waits = [wait for wait in manifest["disk_waits"] if wait[0] < manifest["healed_ns"]]
     assert result.verdict == "valid" and load_count > 15

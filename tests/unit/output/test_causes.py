@@ -9,7 +9,7 @@ import sys
 import brownout
 import pytest
 from brownout.cli import main
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.history.causes import CAUSES_FILE
 from brownout.history.folder import load_history
 from brownout.output.story import read_story
@@ -51,7 +51,7 @@ def test_own_error_while_shrinking_is_told_and_spares_the_run(failure, monkeypat
     monkeypatch.setattr("brownout.shrinking.causes.Recording", lambda *_arguments: 1 / 0)
     history = load_history(failure.folder)
     with pytest.warns(UserWarning, match="ZeroDivisionError"):
-        assert find_causes(read_plan(dict(history.plan)), SIM_RIG, None, failure.document, history.manifest) is None
+        assert find_causes(parse_plan(dict(history.plan)), SIM_RIG, None, failure.document, history.manifest) is None
 
 
 def test_without_steps_a_small_campaign_shows_every_fault(failure, tmp_path):
@@ -99,7 +99,7 @@ def test_failure_that_needs_only_a_silence_has_a_story_in_the_order_of_time(tmp_
 def tell_again(failure, tmp_path):
     """The story that the run would have had under the limits that a test has set."""
     folder, history = shutil.copytree(failure.folder, tmp_path / "run"), load_history(failure.folder)
-    causes = find_causes(read_plan(dict(history.plan)), SIM_RIG, None, failure.document, history.manifest)
+    causes = find_causes(parse_plan(dict(history.plan)), SIM_RIG, None, failure.document, history.manifest)
     causes = causes if "shrunk" in causes else add_last_changes(causes, history, failure.document)
     (folder / CAUSES_FILE).write_text(json.dumps(causes), encoding="utf-8")
     return read_story(failure.document, folder)

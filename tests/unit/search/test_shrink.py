@@ -17,13 +17,14 @@ from brownout import runner as runner
 from brownout.cli import main
 from brownout.cli.shrink import _reject_source_conflicts
 from brownout.config.campaign.file import Campaign, load_campaign
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.config.campaign.planner import plan
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.rig.file import load_rig
 from brownout.errors import UsageError
 from brownout.history.folder import load_history
 from brownout.history.types import Outcome
+from brownout.history.upgrade import FIRST_FORMAT, upgrade_plan
 from brownout.labs.simulated.network import AffectedMessage, NetworkNoise
 from brownout.labs.simulated.runs import Simulated
 from brownout.search.shrink.failure_oracle import REQUIRED_FAILURE_RATE, FailureOracle
@@ -184,7 +185,7 @@ def test_run_converts_to_explicit_campaign(tmp_path: Path, run_folder: Callable[
         read_failed_run(folder)
     history = load_history(folder)
     plan_json = dict(history.plan)
-    run_plan = read_plan(plan_json)
+    run_plan = parse_plan(plan_json)
     assert run_plan.to_document() == plan_json
     campaign = make_explicit_campaign(FailedRun(plan_json, NetworkNoise(), history, ("voting",)), run_plan)
     assert campaign_size(campaign)["faults"] == len(run_plan.faults)
@@ -201,7 +202,7 @@ def test_consecutive_operations_can_use_separate_clients(
     history = simulated_run("demo").history
     recorded = FailedRun(dict(history.plan), NetworkNoise(), history, ("voting",))
     operations = make_explicit_campaign(
-        recorded, read_plan(recorded.plan_json), spread_clients=True
+        recorded, parse_plan(recorded.plan_json), spread_clients=True
     ).workload.operations
     assert len(operations) > 200
     assert all(before.client != after.client for before, after in pairwise(operations))
@@ -269,7 +270,7 @@ def test_time_limit_stops_shrinker_and_simulation(late_violation_run: Path) -> N
     recorded = read_failed_run(late_violation_run)
     saved: list[Campaign] = []
     oracle = FailureOracle(SIM_RIG, "tickets", [1, 2, 3], on_smallest=saved.append)
-    campaign = make_explicit_campaign(recorded, read_plan(recorded.plan_json), include_after_heal=True)
+    campaign = make_explicit_campaign(recorded, parse_plan(recorded.plan_json), include_after_heal=True)
     assert oracle.still_violates(campaign)
     assert saved == [campaign]
     oracle.deadline_s = time.monotonic()
@@ -370,4 +371,4 @@ def test_old_plan_without_protocols_still_loads() -> None:
     older = {
         key: value for key, value in plan_json.items() if key not in ("protocols", "options", "checker", "sources")
     }
-    assert read_plan(older).to_document() == plan_json
+    assert parse_plan(upgrade_plan(older, FIRST_FORMAT)).to_document() == plan_json

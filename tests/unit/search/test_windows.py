@@ -12,7 +12,7 @@ import pytest
 from brownout import load_campaign, load_rig, run
 from brownout.cli.benchmarks import nights
 from brownout.config.campaign.fault_spec import FaultSpec
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.config.campaign.workload import PlannedOperation
 from brownout.errors import UsageError
 from brownout.history.types import FaultStage
@@ -118,7 +118,7 @@ def as_if_on_a_bench(failed_run, **plan_changes):
 @pytest.mark.long
 def test_faults_of_a_bench_keep_their_real_times_and_get_simulated_boards(late_run: Path) -> None:
     failed_run = as_if_on_a_bench(read_failed_run(late_run))
-    campaign = make_explicit_campaign(failed_run, read_plan(failed_run.plan_json))
+    campaign = make_explicit_campaign(failed_run, parse_plan(failed_run.plan_json))
     (long_cut,) = (fault for fault in campaign.faults if fault.for_s == 4)
     assert long_cut.select == ("b2",) and long_cut.at_s == pytest.approx(390, abs=0.1) and campaign.duration_s == 420
     assert len(campaign.faults) == sum(record.stage is FaultStage.APPLIED for record in failed_run.history.faults)

@@ -13,7 +13,7 @@ from brownout.checkers.analysis.holdings.state_part import StatePart
 from brownout.checkers.analysis.run.verdict_part import VerdictPart
 from brownout.config.campaign.check_table import ChecksPart
 from brownout.config.campaign.file import CampaignPart, parse_campaign
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.config.campaign.plan_part import PlanPart
 from brownout.config.campaign.planner import plan
 from brownout.config.campaign.toml_format import format_campaign
@@ -89,7 +89,7 @@ def test_subject_survives_plan_and_campaign_file(read_campaign, class_name):
     campaign, rig = read_campaign(), load_rig("virtual")
     run_plan = plan(campaign, rig, 1)
     document = run_plan.to_document()
-    subjects = [campaign.subject, run_plan.subject, find_subject(document), read_plan(document).subject]
+    subjects = [campaign.subject, run_plan.subject, find_subject(document), parse_plan(document).subject]
     subjects.append(parse_text(format_campaign(campaign)).subject)
     assert {type(subject).__name__ for subject in subjects} == {class_name}
-    assert read_plan(document).to_document() == document
+    assert parse_plan(document).to_document() == document

@@ -15,7 +15,8 @@ from typing import Any
 import duckdb
 
 from ...history import integrity, table_files
-from ...history.folder import EVENT_COLUMNS, EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_object
+from ...history.documents import read_manifest, read_plan
+from ...history.folder import EVENT_COLUMNS, EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT
 from ...history.types import ANNOUNCED_RESTART, EXAMINATION_KEY
 
 # Field -> the counter that it belongs to.
@@ -36,7 +37,7 @@ TIME_FIELDS = ("time_ns", "at_ns", "planned_ns", "gave_up_ns")
 def write_repeated_run(run: Path, folder: Path, min_events: int) -> Path:
     """Writes a run folder with at least `min_events` events, by repeating `run`'s events, operations and faults."""
     folder.mkdir()
-    manifest, plan = read_json_object(run, MANIFEST), read_json_object(run, PLAN)
+    manifest, plan = read_manifest(run), read_plan(run)
     span_ns = manifest["ended_ns"] = manifest.get(EXAMINATION_KEY, {}).pop("from_ns", manifest["ended_ns"])
     with table_files.connect_to_shared_database() as connection:
         events_sql = table_files.read_parquet_sql(run / EVENTS)

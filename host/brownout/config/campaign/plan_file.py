@@ -1,10 +1,9 @@
-"""Reads a run's plan.json back into a Plan."""
+"""Turns the contents of a run's plan.json back into a Plan."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from ...protocols.registry import DEFAULT_PROTOCOLS
 from ...subject_table import FOLDER_BY_TABLE, find_subject
 from ..faults.planned import PlannedFault
 from ..rig.file import PlannedBoard
@@ -16,22 +15,14 @@ from .planner import Plan, load_code_of
 from .waits import Wait
 
 
-def read_plan(document: dict[str, Any]) -> Plan:
-    document = {
-        "protocols": DEFAULT_PROTOCOLS,
-        "options": {},
-        "checker": None,
-        "sources": {},
-        "sites": None,
-        **document,
-    }
+def parse_plan(document: dict[str, Any]) -> Plan:
     subject = CampaignPart.of(find_subject(document))
     document = {key: value for key, value in document.items() if key not in FOLDER_BY_TABLE}
     parsed_fields: dict[str, Any] = {
         "boards": tuple(PlannedBoard(**entry) for entry in document["boards"]),
         "faults": tuple(PlannedFault(**{**entry, "boards": tuple(entry["boards"])}) for entry in document["faults"]),
         "protocols": tuple(document["protocols"]),
-        "sites": None if document["sites"] is None else Sites.from_json(document["sites"]),
+        "sites": Sites.from_json(document["sites"]) if document.get("sites") else None,
         **subject.plan_fields(),
         "network": Network.from_json(document["network"]) if "network" in document else None,
         "waits": tuple(Wait.from_table(entry) for entry in document.get("waits", ())),

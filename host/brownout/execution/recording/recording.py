@@ -14,12 +14,13 @@ from typing import Any
 from brownout_node.core import codec, recorder, schema
 from brownout_node.core.config import Config
 
-from ...config.campaign.plan_file import read_plan
+from ...config.campaign.plan_file import parse_plan
 from ...errors import UsageError
 from ...history import integrity
+from ...history.documents import read_plan
 from ...history.events import SERIAL
 from ...history.examination import whole_history
-from ...history.folder import PLAN, count_events, load_history, read_json_object
+from ...history.folder import PLAN, count_events, load_history
 from ...history.types import BoardEvent, History
 from ...protocols.programs.processes import register_program
 from ...subject_table import find_subject
@@ -98,7 +99,7 @@ class Recording:
 
 def require_replayable(folder: Path) -> None:
     """Raises UsageError if this is a run of a subject that cannot be replayed."""
-    if (folder / PLAN).exists() and (reason := find_subject(read_json_object(folder, PLAN)).why_not_replayed):
+    if (folder / PLAN).exists() and (reason := find_subject(read_plan(folder)).why_not_replayed):
         raise UsageError(f"{folder}: {reason}")
 
 
@@ -111,7 +112,7 @@ def read_recording(folder: Path, program_folder: Path | None = None) -> Recordin
     integrity.verify_checksums(folder, history.manifest, (integrity.FLIGHT_BOARDS,))
     if "boards" not in history.plan:
         raise UsageError(f"{folder}: plan.json is needed to know what the boards ran; copy the whole folder")
-    program = read_plan(dict(history.plan)).program  # also registers the run's own protocols
+    program = parse_plan(dict(history.plan)).program  # also registers the run's own protocols
     if program_folder is not None:
         if program is None:
             raise UsageError(f"--program-folder: the boards of {folder} ran no program")

@@ -21,7 +21,7 @@ from ...config.campaign.planner import plan
 from ...config.campaign.toml_format import format_campaign
 from ...config.rig.file import Rig, load_rig
 from ...errors import RigError, UsageError
-from ...history.folder import MANIFEST, PLAN, read_json_object
+from ...history.documents import read_manifest, read_plan
 from ...util import resources
 from ...util.atomic_write import write_text
 from . import firmware
@@ -109,7 +109,7 @@ def command_for_run(run: Path, *, relative: bool = False, outage: str = "") -> s
 
     relative: paths start at the current directory. outage: it repeats only this kind, of an outage test.
     """
-    manifest = read_json_object(run, MANIFEST)
+    manifest = read_manifest(run)
     argv = _read_rerun_argv(run, manifest) or _guess_rerun_argv(run, manifest)
     argv = [*argv, "--outage", outage] if argv and outage else argv
     return format_command(argv, _firmware_argument(run, manifest), relative=relative) if argv else None
@@ -117,7 +117,7 @@ def command_for_run(run: Path, *, relative: bool = False, outage: str = "") -> s
 
 def command_to_resume(run: Path) -> str | None:
     """Returns the shell command that continues the run from any folder, or None. The boards keep their firmware."""
-    argv = _read_rerun_argv(run, read_json_object(run, MANIFEST))
+    argv = _read_rerun_argv(run, read_manifest(run))
     if not argv:
         return None
     argv = [argument for argument in argv if argument != "--resume"]
@@ -126,13 +126,13 @@ def command_to_resume(run: Path) -> str | None:
 
 def command_for_campaign(file: Path, run: Path, rig: str = "sim") -> str:
     """Returns the command that runs the campaign in `file` on that rig, with the firmware of `run`."""
-    firmware_folder = _firmware_argument(run, read_json_object(run, MANIFEST))
+    firmware_folder = _firmware_argument(run, read_manifest(run))
     return format_command(["run", str(file), "--rig", rig], firmware_folder, relative=True)
 
 
 def command_for_test(file: Path, run: Path) -> str | None:
     """Returns the command that makes an exported test fail, or None if it fails with the installed firmware."""
-    firmware_folder = _firmware_argument(run, read_json_object(run, MANIFEST))
+    firmware_folder = _firmware_argument(run, read_manifest(run))
     return (
         None
         if firmware_folder is None
@@ -166,7 +166,7 @@ def _guess_rerun_argv(run: Path, manifest: Mapping[str, Any]) -> list[str]:
         campaign = load_campaign(str(campaign_files[manifest["campaign"]]))
         rig = load_rig(str(rig_files[manifest["rig"]]))
         current_plan = plan(fit_campaign_to_rig(campaign, rig)[0], rig, manifest["seed"]).to_document()
-        recorded_plan = read_json_object(run, PLAN)
+        recorded_plan = read_plan(run)
     except (KeyError, RigError, UsageError):
         return []
     workload = current_plan["workload"] | recorded_plan.get("workload", {})  # today's plans have more keys

@@ -14,8 +14,9 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ...history.documents import read_manifest, read_plan
 from ...history.folder import TRIALS_KEY
-from ...history.integrity import MANIFEST, PLAN, read_json_object, translate_read_errors
+from ...history.integrity import MANIFEST, PLAN, translate_read_errors
 from ...history.stored_program import PROGRAM_ARCHIVE
 from ...subject_table import FOLDER_BY_TABLE
 from ...util.disk_cache import cache_folder, store_in_cache
@@ -73,7 +74,7 @@ def list_recorded_firmware(run: Path) -> list[StoredCode]:
 
 def list_own_rig_file(run: Path) -> list[StoredCode]:
     """The run's rig file, if it lies in the run's folder. It can name power drivers and commands."""
-    path = Path(read_json_object(run, MANIFEST).get("rig_file") or "").resolve()
+    path = Path(read_manifest(run).get("rig_file") or "").resolve()
     if not (path.is_file() and path.is_relative_to(run.resolve())):
         return []
     return [StoredCode(f"what the rig file {path.name} names", bytes(path) + path.read_bytes())]
@@ -86,13 +87,13 @@ def _read_source(plan: dict[str, Any], file: str) -> StoredCode:
 
 
 def _read_plans(run: Path) -> list[dict[str, Any]]:
-    return [read_json_object(folder, PLAN) for folder in _list_folders(run) if (folder / PLAN).exists()]
+    return [read_plan(folder) for folder in _list_folders(run) if (folder / PLAN).exists()]
 
 
 def _list_folders(run: Path) -> list[Path]:
     """That of the run, and those of its trials."""
     folders = [run]
     if (run / MANIFEST).exists():
-        for trial in read_json_object(run, MANIFEST).get(TRIALS_KEY, ()):
+        for trial in read_manifest(run).get(TRIALS_KEY, ()):
             folders += _list_folders(run / trial["folder"])
     return folders

@@ -11,8 +11,9 @@ from ...checkers.analysis.stats.confidence import MIN_VALUES
 from ...checkers.analysis.stats.distribution import Figure
 from ...contracts import Progress
 from ...errors import RigError, UsageError
-from ...history.folder import MANIFEST, read_json_object
-from ...history.integrity import PLAN
+from ...history.documents import NewerFormatError, read_manifest, read_plan
+from ...history.folder import MANIFEST
+from ...history.integrity import PLAN, read_json_object
 from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.study_folder import FAILED, FIRMWARE, SUMMARY, is_study_folder, read_study
 from ...util.renamed_metrics import current_metric_name
@@ -235,7 +236,7 @@ def group_run_folders(
 
 
 def _read_plan(run: Path) -> dict[str, Any]:
-    return read_json_object(run, PLAN) if (run / PLAN).exists() else {}
+    return read_plan(run) if (run / PLAN).exists() else {}
 
 
 def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:
@@ -244,7 +245,9 @@ def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[s
     skip_reasons = {}
     for run in runs:
         try:
-            manifest = read_json_object(run, MANIFEST)
+            manifest = read_manifest(run)
+        except NewerFormatError:
+            raise
         except (RigError, UsageError):
             skip_reasons[str(run)] = "no run"
             continue

@@ -12,8 +12,9 @@ from typing import Any
 
 from ...checkers.analysis.stats.distribution import Figure, pick_statistic
 from ...config.campaign.record_size import fits_in_memory
+from ...history.documents import read_verdict
 from ...history.folder import count_events
-from ...history.integrity import VERDICT, read_verdict
+from ...history.integrity import VERDICT
 from ..degradation.costs import summarise_costs
 from ..metrics.kind_metrics import summarise_faults
 from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall

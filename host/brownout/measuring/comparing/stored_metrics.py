@@ -20,7 +20,8 @@ from typing import Any
 from ...checkers.analysis.run.own_metrics import SAMPLE_COUNT
 from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
 from ...checkers.analysis.timeline.run_index import FLAPPING_LINK_KINDS
-from ...history.folder import MANIFEST, VERDICT, read_json_object
+from ...history.documents import read_manifest, read_verdict
+from ...history.folder import MANIFEST, VERDICT
 from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
 from ...subject_table import find_subject
 from ...util.renamed_metrics import avoid_own_names, current_metric_name
@@ -88,7 +89,7 @@ def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMe
 
     prefers_verdict: a run that was judged in pieces is not analysed again, even if it fits into memory.
     """
-    verdict = read_json_object(folder, VERDICT) if (folder / VERDICT).exists() else {}
+    verdict = read_verdict(folder, verify=False) if (folder / VERDICT).exists() else {}
     own_values, own_details = read_own_metrics(verdict.get("checks", ()))
     is_verdict_enough = prefers_verdict and "pieces" in verdict and "costs" in verdict["metrics"]
     if values := summarise_verdict(verdict["metrics"]) if is_verdict_enough else summarise_long_run(folder):
@@ -121,7 +122,7 @@ def _catches_up_like_log(folder: Path) -> bool:
     """That is so if only the clients' reads show what the boards hold, as with a server."""
     if not (folder / MANIFEST).exists():
         return False
-    subject = find_subject(read_json_object(folder, MANIFEST))
+    subject = find_subject(read_manifest(folder))
     return subject.has_clients and not subject.reports_state
 
 

@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from ...history import table_files
-from ...history.folder import FAULTS, MANIFEST, create_events_view, read_json_object
+from ...history.documents import read_manifest
+from ...history.folder import FAULTS, create_events_view
 from ...history.integrity import verify_checksums
 from ...history.table_files import Connection
 from .run_database import create_operations_table
@@ -30,7 +31,7 @@ BOARD_METRIC_NAMES = (*SUMMED_METRICS, "late_worst_ms", "least_heap_free", "leas
 def open_tables(folder: Path | str) -> Connection:
     """Returns an in-memory DuckDB connection to a run, with the tables `events`, `operations` and `faults`."""
     folder = Path(folder)
-    verify_checksums(folder, read_json_object(folder, MANIFEST))
+    verify_checksums(folder, read_manifest(folder))
     connection = table_files.create_database()
     create_events_view(connection, folder)
     create_operations_table(connection, folder)

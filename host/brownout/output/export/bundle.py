@@ -22,9 +22,11 @@ from ...errors import UsageError
 from ...execution.recording.rerun_command import CAMPAIGN_COPY
 from ...history import integrity
 from ...history.checkpoint import RESUME_FOLDER
-from ...history.folder import FAULTS, MANIFEST, PLAN, REPORT, TRIALS_FOLDER, VERDICT, read_json_object
+from ...history.documents import read_manifest, read_plan
+from ...history.folder import FAULTS, MANIFEST, REPORT, TRIALS_FOLDER, VERDICT
 from ...history.runs import list_run_folders
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
+from ...history.upgrade import RECORDED_RIG_FILE_KEY
 from ...util.atomic_write import replace_atomically
 from .bundled_project import PROJECT_FOLDER, BundledProject
 
@@ -48,7 +50,7 @@ def export(run_folder: Path, output_path: Path, *, project: BundledProject | Non
     folders = [run_folder, *sorted(list_run_folders(run_folder / TRIALS_FOLDER))]
     for folder in folders:
         names = (*integrity.RECORD_FILES, integrity.FLIGHT_BOARDS, integrity.FLIGHT_TAP, integrity.FLIGHT_FIRMWARE)
-        integrity.verify_checksums(folder, read_json_object(folder, MANIFEST), names)
+        integrity.verify_checksums(folder, read_manifest(folder), names)
     if run_folder.resolve() in output_path.resolve().parents:
         raise UsageError(f"--out {output_path}: inside the run itself; choose a path outside {run_folder}")
     project = project or BundledProject(run_folder, all_files=False)
@@ -70,9 +72,9 @@ def export(run_folder: Path, output_path: Path, *, project: BundledProject | Non
 
 def _format_readme(folders: Sequence[Path], project: BundledProject) -> str:
     """folders: that of the run, and then those of its trials."""
-    run_name, manifest = folders[0].resolve().name, read_json_object(folders[0], MANIFEST)
+    run_name, manifest = folders[0].resolve().name, read_manifest(folders[0])
     text = README_TEMPLATE.format(run=run_name)
-    if not read_json_object(folders[0], PLAN).get("under_test"):  # a user's own firmware records nothing to replay
+    if not read_plan(folders[0]).get("under_test"):  # a user's own firmware records nothing to replay
         text += REPLAY_README_TEMPLATE.format(run=run_name)
     campaigns = [folder / CAMPAIGN_COPY for folder in folders if (folder / CAMPAIGN_COPY).exists()]
     if not (project.files and campaigns):
@@ -83,7 +85,7 @@ def _format_readme(folders: Sequence[Path], project: BundledProject) -> str:
 
 def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[tuple[Path, bytes]]:
     """The files of one run as the bundle has them, without those of its trials. depth: of a trial's folder."""
-    manifest = read_json_object(folder, MANIFEST)
+    manifest = read_manifest(folder)
     folder_pattern, checksums = _local_folder_pattern(folder, manifest), manifest.get(integrity.CHECKSUMS_KEY, {})
     # The first holds passwords. The bundle has its own of the others.
     skipped_names = {
@@ -114,10 +116,10 @@ def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[t
 def _local_folder_pattern(run_folder: Path, manifest: Mapping[str, Any]) -> re.Pattern[bytes]:
     """Matches the folders that a run's documents may name: its current and original location, and the user's home."""
     lab_directory = manifest.get("lab", {}).get("directory")
-    rig_file = manifest.get("rig_file")
+    rig_files = [manifest[key] for key in ("rig_file", RECORDED_RIG_FILE_KEY) if manifest.get(key)]
     folders = [run_folder.absolute().parent, run_folder.resolve().parent, Path.home()]
     folders += [Path(lab_directory).parent.parent] if lab_directory else []
-    folders += [Path(rig_file).parent] if rig_file else []
+    folders += [Path(rig_file).parent for rig_file in rig_files]
     folders += [
         Path(argument).parent
         for argument in (*manifest.get("again", ()), manifest.get("firmware", ""))

@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ...config.campaign.under_test import UnderTest
-from ...history.folder import MANIFEST, PLAN, TRIALS_FOLDER, read_json_object
+from ...history.documents import read_manifest, read_plan
+from ...history.folder import TRIALS_FOLDER
 from ...history.runs import list_run_folders
 from ...history.stored_program import OPENED_FILES_KEY, read_stored_program
 from ...util.toml_writer import format_toml_string
@@ -30,7 +31,7 @@ class BundledProject:
         stored_files: dict[str, bytes] = {}
         for folder in folders:
             stored_files |= read_stored_program(folder)
-        self._under_test = UnderTest.from_json(read_json_object(run, PLAN)["under_test"]) if stored_files else None
+        self._under_test = UnderTest.from_json(read_plan(run)["under_test"]) if stored_files else None
 
         used_names = self._list_used_names(folders)
         self.knows_use = used_names is not None
@@ -42,7 +43,7 @@ class BundledProject:
     def _list_used_names(self, folders: list[Path]) -> set[tuple[int, str]] | None:
         """(the number of its program, its name there) for each file that a board has used in any of these runs."""
         under_test = self._under_test
-        manifests = [read_json_object(folder, MANIFEST) for folder in folders]
+        manifests = [read_manifest(folder) for folder in folders]
         records = [manifest[OPENED_FILES_KEY] for manifest in manifests if manifest.get(OPENED_FILES_KEY)]
         if under_test is None or not records:
             return None

@@ -18,8 +18,9 @@ from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.run.causality import cause_key, event_key
+from ...history.documents import read_plan
 from ...history.examination import examination_start_ns
-from ...history.folder import PLAN, count_events, load_history, read_json_object, sort_events
+from ...history.folder import count_events, load_history, sort_events
 from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader
 from ...history.types import BoardEvent, History, Operation, Outcome
@@ -58,7 +59,7 @@ def export(run_folder: Path, output_path: Path) -> Path:
 def _iter_clocked_steps(run_folder: Path) -> Iterator[ClockedStep]:
     """Reads the events of a long run a minute at a time."""
     if count_events(run_folder) < MIN_STREAMED_EVENTS:
-        kinds = (*EVENT_KINDS, *vote_steps_by_event(read_json_object(run_folder, PLAN)))
+        kinds = (*EVENT_KINDS, *vote_steps_by_event(read_plan(run_folder)))
         yield from assign_vector_clocks(steps_by_host(load_history(run_folder, kinds)))
         return
     history = load_history(run_folder, kinds=())

@@ -10,12 +10,14 @@ import json
 import threading
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
 import duckdb
 
 from ...errors import UsageError
+from ...history.documents import read_manifest, read_plan, read_verdict, require_known_format
 from ...history.folder import (
     EVENTS,
     EVENTS_LIVE,
@@ -40,13 +42,19 @@ POLL_INTERVAL_S = 0.05
 MIN_CHECK_INTERVAL_S = 2.0  # minimum interval between two checks of the run so far
 MAX_CHECK_CPU_FRACTION = 0.05  # the share of a processor that those checks may use
 MAX_LINE_DELAY_NS = 300_000_000  # lines may arrive this late, so only earlier seconds are complete
+DOCUMENT_READERS: dict[str, Callable[[Path], Any]] = {
+    MANIFEST: read_manifest,
+    PLAN: read_plan,
+    VERDICT: partial(read_verdict, verify=False),
+}
 
 
 class WatchedJsonFile:
-    """A JSON document that is replaced as a whole."""
+    """One of a run's documents, which is replaced as a whole."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
+        self._read = DOCUMENT_READERS[path.name]
         self.last_contents: dict[str, Any] | None = None  # its contents when it last changed
         self._signature: tuple[int, int, int] | None = None
 
@@ -57,11 +65,11 @@ class WatchedJsonFile:
             signature = (stat.st_ino, stat.st_mtime_ns, stat.st_size)
             if signature == self._signature:
                 return None
-            contents = json.loads(self.path.read_bytes())
-        except (OSError, ValueError):
+            contents = self._read(self.path.parent)
+        except (OSError, UsageError):
             return None
         self._signature = signature
-        self.last_contents = contents if isinstance(contents, dict) else None
+        self.last_contents = contents
         return self.last_contents
 
 
@@ -69,6 +77,7 @@ class RunFollower:
     """Follows one run. `start` and `close` control its thread; `poll` does one iteration of that thread's work."""
 
     def __init__(self, folder: Path, clock: Callable[[], int] = time.monotonic_ns) -> None:
+        require_known_format(folder)
         self.folder = folder
         self.state = LiveState(folder.name)
         self.has_ended = False

@@ -12,7 +12,8 @@ from typing import Any
 
 from ...config.campaign.record_size import fits_in_memory
 from ...execution.recording import rerun_command
-from ...history.folder import MANIFEST, REPORT, count_events, read_json_object
+from ...history.documents import read_manifest
+from ...history.folder import REPORT, count_events
 from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
 from ...history.verdict import LEFT_STEPS_KEY, OutageRow, VerdictDocument
@@ -84,7 +85,7 @@ def _render_junit(run_folder: Path, verdict: VerdictDocument, analysis: dict[str
     GitLab and Jenkins identify a test by its names, and drop duplicates. So the names are stable from run to run, and
     differ between campaigns, rigs and seeds.
     """
-    manifest = read_json_object(run_folder, MANIFEST)
+    manifest = read_manifest(run_folder)
     return format_junit_suite(
         [str(manifest.get(key, "")).replace(".", "_") for key in ("campaign", "rig", "seed")],
         [*verdict["checks"], *map(_outage_as_check, verdict.get("outages", ()))],

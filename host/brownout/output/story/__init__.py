@@ -16,9 +16,10 @@ from typing import Any
 from ...checkers.analysis.run.first_violation import rank_violation
 from ...history import stored_sentences
 from ...history.causes import Causes, ShrunkSteps
+from ...history.documents import read_manifest, read_plan
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind, Remedy
-from ...history.folder import MANIFEST, PLAN, TRIALS_KEY, read_faults, read_json_object
+from ...history.folder import PLAN, TRIALS_KEY, read_faults
 from ...history.types import History
 from ...history.verdict import FindingFields, VerdictDocument
 from .causes import add_path, build_last_changes, describe_enough_faults, read_causes, tell_fault
@@ -109,8 +110,8 @@ def read_story(verdict: VerdictDocument, folder: Path | None) -> Story | None:
         return None
     if folder is None:
         return tell_story(verdict, History([], [], [], [], {}, {}))
-    plan = read_json_object(folder, PLAN) if (folder / PLAN).exists() else {}
-    manifest = read_json_object(folder, MANIFEST)
+    plan = read_plan(folder) if (folder / PLAN).exists() else {}
+    manifest = read_manifest(folder)
     return tell_story(verdict, History([], [], read_faults(folder), [], manifest, plan), folder)
 
 

@@ -13,7 +13,7 @@ from ...config.faults.kinds import kind_named
 from ...errors import UsageError
 from ...history.causes import CAUSES_FILE, Causes, CauseStep
 from ...history.evidence_types import CHANGE_KEY
-from ...history.folder import read_json_object
+from ...history.integrity import read_json_object
 from .clock import RunClock
 from .faults import ROUNDING_S, FaultSpan
 from .steps import Role, Step, build_step

@@ -13,8 +13,10 @@ from typing import Any
 from ...checkers.finding import Diagnosis
 from ...execution.recording.firmware import BOARDS_FILE, FLIGHT_FOLDER
 from ...execution.recording.transcript import TRANSCRIPT_FILE
+from ...history.documents import read_manifest, read_plan
 from ...history.finding_kinds import FindingKind, Remedy
-from ...history.folder import MANIFEST, PLAN, read_json_object
+from ...history.folder import PLAN
+from ...history.integrity import read_json_object
 from ...subject_table import find_subject
 from . import Story
 
@@ -55,7 +57,7 @@ def move_remedy_to_advice(story: Story, outage_remedy: str) -> Story:
 
 def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
     """Label -> shell command, for those of `shrink` and `replay` that work on this run."""
-    plan = read_json_object(folder, PLAN) if (folder / PLAN).exists() else {}
+    plan = read_plan(folder) if (folder / PLAN).exists() else {}
     commands = {}
     has_uptime_fault = any(fault.get("kind") == "uptime" for fault in plan.get("faults", ()))
     if plan.get("boards") and plan.get("rung") in ("virtual", "bench") and (rig := _find_rig_argument(folder)):
@@ -71,7 +73,7 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
 
 def _find_rig_argument(folder: Path) -> str:
     """As the command that repeats the run names it; empty if the run has no such command."""
-    arguments = read_json_object(folder, MANIFEST).get("again") or []
+    arguments = read_manifest(folder).get("again") or []
     return next((value for option, value in pairwise(arguments) if option == "--rig"), "")
 
 

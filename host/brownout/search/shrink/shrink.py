@@ -23,7 +23,7 @@ from itertools import takewhile
 
 from ...checkers.analysis.run.first_violation import rank_violation
 from ...config.campaign.file import Campaign
-from ...config.campaign.plan_file import read_plan
+from ...config.campaign.plan_file import parse_plan
 from ...config.campaign.planner import Plan, can_follow_steps, plan
 from ...config.rig.file import Rig
 from ...errors import RigError, UsageError
@@ -120,7 +120,7 @@ def shrink_run(
     if target is not None and check is None:
         run = show_by_real_restarts(run, rig)
         run = replace(run, violated_checks=_sort_checks_for_boards(run))
-    run_plan = read_plan(run.plan_json)
+    run_plan = parse_plan(run.plan_json)
     check_name = choose_check(run, check)
     if reason := run_plan.subject.why_not_simulated:
         raise NotReproducedError(f"this run cannot be shrunk in the simulator: {reason}; {ON_RIG_ADVICE}")
@@ -357,7 +357,7 @@ def _is_miss_noticed(campaign: Campaign, oracle: FailureOracle, target: Rig) -> 
 
 def shrink_on_rig(run: FailedRun, oracle: RigOracle, progress: Callable[[str, dict[str, int]], None]) -> ShrinkResult:
     """Shrinks the run by further runs on the oracle's rig. Raises UsageError or RigError if none of them fails."""
-    started_s, run_plan, rig = time.monotonic(), read_plan(run.plan_json), oracle.rig
+    started_s, run_plan, rig = time.monotonic(), parse_plan(run.plan_json), oracle.rig
     has_same_boards = {board.name for board in run_plan.boards} <= {board.name for board in rig.boards}
     campaign = replace(make_planned_campaign(run, run_plan, keeps_names=has_same_boards), sim={})
     shrinker = RigShrinker(oracle, campaign, progress)

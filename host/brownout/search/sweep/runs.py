@@ -29,8 +29,9 @@ from ...config.campaign.portability import require_portable_protocols
 from ...config.rig.file import Rig
 from ...errors import HealError, RigError, UsageError
 from ...execution.session import EXAMINING
+from ...history.documents import read_manifest
 from ...history.finding_kinds import Remedy
-from ...history.folder import MANIFEST, read_json_object
+from ...history.folder import MANIFEST
 from ...history.gc_tuning import raise_gc_threshold
 from ...history.study_folder import FAILED, RUNS, SLOWDOWN, ResultStore, RunRow
 from ...history.types import History
@@ -290,7 +291,7 @@ def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches
         with RunDatabase(result.folder) as database:
             measurement = _measure_run(database.figures, measure_traffic(database))
     row = _make_row(run, result.verdict, result.document["checks"], measurement, f"{RUNS}/{result.folder.name}")
-    return replace(row, slowdown=read_json_object(result.folder, MANIFEST).get(SLOWDOWN, 1.0))
+    return replace(row, slowdown=read_manifest(result.folder).get(SLOWDOWN, 1.0))
 
 
 def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Measurement, folder: str = "") -> RunRow:

@@ -12,7 +12,8 @@ from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
 from ...contracts import Progress
 from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
-from ...history.folder import MANIFEST, RunFolder, load_history, read_json_object
+from ...history.documents import read_manifest
+from ...history.folder import RunFolder, load_history
 from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart
 from .checks.missed_calls import INTERVALS_KEY
@@ -44,7 +45,7 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
             notify(
                 "the project has changed or gone, so the result names the run's copy; to test a fix, change `program`"
             )
-        if intervals_s := read_json_object(folder, MANIFEST).get(INTERVALS_KEY):
+        if intervals_s := read_manifest(folder).get(INTERVALS_KEY):
             keys["calls_every_s"] = {**intervals_s, **self.under_test.calls_every_s}
         return plan_json | {"under_test": plan_json["under_test"] | keys}
 
@@ -70,7 +71,7 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
 
         folder = setup.directory
         summary = search_in_campaign(setup.plan, rig, folder, setup.progress)
-        RunFolder(folder).write_manifest({**read_json_object(folder, MANIFEST), MANIFEST_KEY: summary})
+        RunFolder(folder).write_manifest({**read_manifest(folder), MANIFEST_KEY: summary})
         return summary.get("ended") == "interrupted"
 
 
@@ -84,7 +85,7 @@ def _investigate_failure(rig: Rig, setup: RunSetup) -> bool:
     except KeyboardInterrupt:
         return True
     if entries:
-        RunFolder(folder).write_manifest({**read_json_object(folder, MANIFEST), **entries})
+        RunFolder(folder).write_manifest({**read_manifest(folder), **entries})
     return False
 
 

@@ -15,6 +15,7 @@ from ...checkers.second_opinion import run_excusing_surroundings
 from ...config.campaign.check_table import Needs
 from ...config.campaign.record_size import WINDOW_EVENTS, WINDOW_FAULTS, can_judge_in_pieces
 from ...contracts import Progress, quiet
+from ...history.documents import read_verdict
 from ...history.folder import (
     count_events,
     count_lines,
@@ -25,7 +26,7 @@ from ...history.folder import (
 )
 from ...history.gc_tuning import raise_gc_threshold
 from ...history.in_progress import is_run_in_progress, read_progress
-from ...history.integrity import OPERATIONS, VERDICT, read_verdict
+from ...history.integrity import OPERATIONS, VERDICT
 from ...history.on_demand import open_history
 from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader

@@ -12,7 +12,7 @@ import pytest
 from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.sites import check as check_sites
 from brownout.config.campaign.file import load_campaign
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.config.campaign.planner import plan
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.rig.file import LabConfig, Rig, load_rig, parse_rig
@@ -99,8 +99,8 @@ def test_sites_round_trip_through_text_and_plan() -> None:
     text = format_campaign(campaign)
     assert replace(parse_campaign_text(text, "c.toml"), source="") == replace(campaign, source="")
     run_plan = plan(campaign, load_rig("sim"), 3)
-    assert read_plan(run_plan.to_document()).to_document() == run_plan.to_document()
-    assert read_plan(run_plan.to_document()).sites == campaign.sites
+    assert parse_plan(run_plan.to_document()).to_document() == run_plan.to_document()
+    assert parse_plan(run_plan.to_document()).sites == campaign.sites
     assert "sites" not in plan(load_campaign("demo"), load_rig("sim"), 3).to_document()
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from brownout import UsageError, load_rig, plan, read_campaign, simulate
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.workload import WorkloadPlan
 
@@ -34,7 +34,7 @@ def test_register_model_uses_put_get_and_cas(tmp_path: Path, model: str) -> None
     campaign = read_campaign(write_campaign(tmp_path, model))
     assert (campaign.workload.model, campaign.workload.mix) == (model, {"put": 4, "get": 4, "cas": 2})
     planned = plan(campaign, RIG, 1)
-    assert WorkloadPlan.from_json(read_plan(planned.to_document()).workload) == campaign.workload
+    assert WorkloadPlan.from_json(parse_plan(planned.to_document()).workload) == campaign.workload
     path = tmp_path / "again.toml"
     path.write_text(format_campaign(campaign))
     assert read_campaign(path).workload == campaign.workload

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from brownout import UsageError, load_rig, plan, read_campaign
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.config.campaign.toml_format import format_campaign
 
 CAMPAIGN_HEADER = '[campaign]\nname = "x"\nduration_s = 2.0\nvoters = 3\n'
@@ -27,7 +27,7 @@ def test_program_round_trips_through_toml_and_plan(tmp_path: Path) -> None:
     (other_folder / "x.toml").write_text(format_campaign(campaign))
     assert read_campaign(other_folder / "x.toml").program == campaign.program
     planned = plan(campaign, load_rig("sim"), 1)
-    reloaded = read_plan(json.loads(json.dumps(planned.to_document())))
+    reloaded = parse_plan(json.loads(json.dumps(planned.to_document())))
     assert reloaded.program == planned.program == campaign.program
     assert reloaded.configuration == planned.configuration
     assert planned.configuration["protocols"] == ["program"]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import tickets
 from brownout.config.campaign.file import read_campaign
-from brownout.config.campaign.plan_file import read_plan
+from brownout.config.campaign.plan_file import parse_plan
 from brownout.config.campaign.planner import plan
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.rig.file import load_rig
@@ -256,7 +256,7 @@ def test_protocols_round_trip_through_campaign_and_plan() -> None:
     assert parse_campaign_text(format_campaign(campaign)) == campaign
     planned = plan(campaign, load_rig("sim"), 1)
     assert planned.configuration["protocols"] == ["membership", "vote"]
-    assert read_plan(json.loads(json.dumps(planned.to_document()))).protocols == planned.protocols
+    assert parse_plan(json.loads(json.dumps(planned.to_document()))).protocols == planned.protocols
 
 
 @pytest.mark.long

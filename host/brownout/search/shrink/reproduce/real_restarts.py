@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ....config.campaign.file import FaultSpec
-from ....config.campaign.plan_file import read_plan
+from ....config.campaign.plan_file import parse_plan
 from ....config.campaign.planner import plan
 from ....config.rig.file import Rig
 from ....history.types import FORGOTTEN_KEY, History
@@ -30,7 +30,7 @@ def show_by_real_restarts(run: FailedRun, sim_rig: Rig) -> FailedRun:
     """Returns a run, like this one or with a blackout, whose violations boards can show too; else the run itself."""
     if visible_checks := tuple(name for name in run.violated_checks if not rests_on_trial_boots(run.history, name)):
         return replace(run, violated_checks=visible_checks)
-    run_plan = read_plan(run.plan_json)
+    run_plan = parse_plan(run.plan_json)
     exact = make_exact_campaign(run, run_plan)
     for share in BLACKOUT_SHARES:
         shorter = truncate_campaign(exact, share * exact.duration_s)

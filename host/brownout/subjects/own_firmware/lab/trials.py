@@ -24,7 +24,8 @@ from ....errors import RigError, UsageError
 from ....execution.resumption import Resumption
 from ....execution.run_record import FolderRecord
 from ....history.checkpoint import RESUME_FOLDER, Checkpoint
-from ....history.folder import MANIFEST, TRIALS_FOLDER, TRIALS_KEY, read_json_object
+from ....history.documents import read_manifest
+from ....history.folder import MANIFEST, TRIALS_FOLDER, TRIALS_KEY
 from ....labs.kinds import lab_kind_for
 from ....labs.virtual import VirtualSpec
 from ....util.toml_reader import spelling_hint
@@ -126,7 +127,7 @@ def _has_result(trial_folder: Path) -> bool:
     """Whether a trial has come to its end, or has found a violation before it broke off."""
     if not (trial_folder / MANIFEST).exists():
         return False
-    is_finished = read_json_object(trial_folder, MANIFEST)["finished"] and not (trial_folder / RESUME_FOLDER).exists()
+    is_finished = read_manifest(trial_folder)["finished"] and not (trial_folder / RESUME_FOLDER).exists()
     return is_finished or check_run_folder(trial_folder)["verdict"] == "invalid"
 
 

@@ -1,0 +1,86 @@
+"""Brings the documents of a stored run into today's shape. documents.py calls these functions whenever it reads one.
+
+They work in memory, and never rewrite a folder, which has checksums. Each leaves today's documents as they are, and
+passes over what is malformed. Must not invent a key whose absence spares a run from a rule, such as `examination`.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+from ..protocols.registry import DEFAULT_PROTOCOLS
+from ..util import resources
+from .stored_sentences import was_tested
+
+Document = dict[str, Any]
+
+FORMAT_KEY = "format"  # in the manifest; it holds for the whole folder
+FIRST_FORMAT = 1  # of a run whose manifest has no number
+RUN_FORMAT = 2  # of the runs that this release records
+RECORDED_RIG_FILE_KEY = "recorded_rig_file"  # the `rig_file` of a manifest, if another has taken its place
+
+# The modules that the templates and the shipped checks of format 1 imported, and where their names are now.
+MOVED_MODULES = {
+    "brownout.checkers.run": "brownout",
+    "brownout.checkers.analysis.applied_log": "brownout.checkers.analysis.run.applied_log",
+    "brownout.checkers.analysis.boots": "brownout.checkers.analysis.timeline.boots",
+    "brownout.checkers.analysis.failover": "brownout.measuring.metrics.failover",
+    "brownout.checkers.analysis.gossip_spread": "brownout.checkers.analysis.holdings.gossip_spread",
+    "brownout.checkers.analysis.interval_index": "brownout.checkers.analysis.stats.interval_index",
+    "brownout.checkers.analysis.link_faults": "brownout.checkers.analysis.timeline.link_faults",
+    "brownout.checkers.analysis.mirror_holdings": "brownout.checkers.analysis.holdings.mirror_holdings",
+    "brownout.checkers.analysis.mishaps": "brownout.checkers.analysis.timeline.mishaps",
+    "brownout.checkers.analysis.run": "brownout.checkers.analysis.run.run",
+}
+IMPORT_PATTERN = re.compile(r"\bfrom (brownout[\w.]*) import ")
+HISTORY_CLASS_IMPORT = re.compile(r"\bfrom brownout\.history import (?=[A-Z])")  # it was a module, and is a package now
+
+
+def upgrade_manifest(manifest: Document) -> Document:
+    """The manifest keeps its number of the format, since that also describes the folder's other files."""
+    if manifest.get(FORMAT_KEY, FIRST_FORMAT) == RUN_FORMAT:
+        return manifest
+    # The bundled rigs have moved, so an upgrade has removed the file that such a run names.
+    rig_file = Path(str(manifest.get("rig_file")))
+    if rig_file.match("brownout/shipped/rigs/*.toml") and not rig_file.exists():
+        todays_file = resources.rigs_directory() / rig_file.name
+        return {RECORDED_RIG_FILE_KEY: str(rig_file)} | manifest | {"rig_file": str(todays_file)}
+    return manifest
+
+
+def upgrade_plan(plan: Document, run_format: int) -> Document:
+    if run_format == RUN_FORMAT:
+        return plan
+    plan = {"protocols": list(DEFAULT_PROTOCOLS), "options": {}, "checker": None, "sources": {}} | plan
+    if isinstance(plan["sources"], dict):
+        plan["sources"] = {file: _upgrade_imports(str(source)) for file, source in plan["sources"].items()}
+    return plan
+
+
+def _upgrade_imports(source: str) -> str:
+    """Every line keeps its number."""
+    source = HISTORY_CLASS_IMPORT.sub("from brownout import ", source)
+    return IMPORT_PATTERN.sub(lambda match: f"from {MOVED_MODULES.get(match[1], match[1])} import ", source)
+
+
+def upgrade_verdict(verdict: Document) -> Document:
+    """Changes the document in place, and returns it.
+
+    It goes by the keys and not by the format, since `brownout check` writes today's verdict into a folder of any age.
+    """
+    for check in _list_objects(verdict, "checks"):
+        check.setdefault("tested", was_tested(str(check.get("detail"))))
+    for row in _list_objects(verdict.get("metrics"), "faults"):
+        row.setdefault("boot", None)
+        row.setdefault("join", None)
+    return verdict
+
+
+def _list_objects(parent: Any, key: str) -> list[Document]:
+    """The JSON objects in the list under this key. A damaged document may have none."""
+    entries = parent.get(key) if isinstance(parent, dict) else None
+    if not isinstance(entries, list):
+        return []
+    return [entry for entry in entries if isinstance(entry, dict)]
