@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from ..history.verdict import NOT_TRIED, OutageRow
 from ..output.report.time_format import format_back_after
+from ..util.columns import pad_columns
 from ..util.plurals import join_names
 from .printing import rich_console, styled_text
 from .runs import VERDICT_COLOURS
@@ -22,11 +23,12 @@ def print_outage_table(rows: Sequence[OutageRow]) -> None:
         for row in rows
         if row["result"] != NOT_TRIED
     ]
-    widths = [max(len(line[column]) for line in lines) + 1 for column in range(2)]
-    indent = sum(widths) + 2
+    heads = pad_columns([(f"{outage} ", f"{result} ") for outage, result, _, _ in lines])
+    indent = sum(map(len, heads[0])) + 2
     console.print("")
-    for outage, result, back_after, detail in lines if lines[1:] else ():
-        head = outage.ljust(widths[0]), styled_text(result.ljust(widths[1]), VERDICT_COLOURS.get(result, "dim"))
+    shown_lines = lines if lines[1:] else []  # a heading alone is not shown
+    for (outage_cell, result_cell), (_, result, back_after, detail) in zip(heads, shown_lines, strict=False):
+        head = outage_cell, styled_text(result_cell, VERDICT_COLOURS.get(result, "dim"))
         text = f"{back_after:12}  {detail}".rstrip()
         if console.soft_wrap:  # scripts get each row on one line
             console.print(*head, text.strip())

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ..util.columns import pad_columns
 from ..util.terminal_escape import CONTROL_SEQUENCE_PATTERN, escape_for_terminal
 
 if TYPE_CHECKING:
@@ -82,8 +83,7 @@ def styled_text(text: object, style: str) -> Text:
 
 def align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
     """The lines of a table whose cells are never cut short: the first column flush left, the others flush right."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["   ".join([row[0].ljust(widths[0]), *map(str.rjust, row[1:], widths[1:])]).rstrip() for row in rows]
+    return ["   ".join(cells).rstrip() for cells in pad_columns(rows, are_numbers=True)]
 
 
 def format_shell_command(*args: object) -> str:

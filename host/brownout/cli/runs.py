@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from ..util.columns import pad_columns
 from .common import PATH, TimeParamType, json_option
 from .printing import echo_line, print_json, print_result, rich_console, styled_text
 
@@ -94,9 +95,8 @@ def print_run_rows(rows: Sequence[Mapping[str, Any]]) -> None:
         ["" if row[name] is None else str(row[name]) for name in ("campaign", "seed", "firmware", "rig")]
         for row in rows
     ]
-    widths = [max(map(len, column)) for column in zip(*cell_rows, strict=True)]
-    for row, cells in zip(rows, cell_rows, strict=True):
-        columns = "  ".join(cell.ljust(width) for cell, width in zip(cells, widths, strict=True))
+    for row, cells in zip(rows, pad_columns(cell_rows), strict=True):
+        columns = "  ".join(cells)
         rich_console().print(
             styled_text(f"{row['verdict']:8}", VERDICT_COLOURS.get(row["verdict"], "")),
             f"{columns}  {_format_start_time(row['started'])}",

@@ -1,7 +1,7 @@
 """Decodes text files in the encodings that editors use. If the encoding is ambiguous, explains how to save the file.
 
-A byte-order mark identifies the encoding, and a gzip header the compression. Code pages such as Latin-1 have no mark
-and cannot be told apart, so they are rejected. Must not depend on the meaning of the text.
+A byte-order mark identifies the encoding, and a gzip header the compression. Text without a mark is UTF-8: nothing is
+guessed, so code pages such as Latin-1 are rejected. Must not depend on the meaning of the text.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import zlib
 from ..errors import UsageError
 
 BYTE_ORDER_MARKS = (  # UTF-32 comes before UTF-16, because their marks can begin with the same bytes
-    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF8, "utf-8-sig"),
     (codecs.BOM_UTF32_LE, "utf-32"),
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
@@ -28,6 +28,8 @@ ARCHIVE_SIGNATURES = {
     b"\x28\xb5\x2f\xfd": "zstd",
     b"7z\xbc\xaf": "7-Zip",
 }
+# Letters with zero bytes between them are valid UTF-8, and would later be refused for a reason that helps nobody.
+UNMARKED_UTF16_PATTERN = re.compile(rb"\0?(?:[\t\n\r -~]\0){4}")
 BINARY_BYTE_PATTERN = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
 TYPOGRAPHIC_QUOTES = "\u201c\u201d\u201e\u201f\u2018\u2019\u201a\u201b\u00ab\u00bb\u2033\u2032"
 TYPOGRAPHIC_SPACES = "\u00a0\u2007\u2009\u200b\u202f\u2060\ufeff"
@@ -41,17 +43,25 @@ def decode_text(data: bytes, max_bytes: int) -> str:
     """
     if data.startswith(b"\x1f\x8b"):
         data = _decompress_gzip(data, max_bytes)
-    archive_format = next((name for signature, name in ARCHIVE_SIGNATURES.items() if data.startswith(signature)), None)
-    if archive_format is not None:
-        raise UsageError(f"compressed with {archive_format}; unpack it first")
-    encoding = next((name for mark, name in BYTE_ORDER_MARKS if data.startswith(mark)), None)
-    if encoding is None and data[:2].count(0) == 1 and max(data[:2]) >= 9:  # UTF-16 without its mark
-        encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    encoding = read_encoding(data)
     try:
-        text = data.decode(encoding or "utf-8").removeprefix("\ufeff")
+        text = data.decode(encoding)
     except UnicodeDecodeError as error:
-        raise UsageError(_describe_decode_error(data, encoding, error)) from None
-    return text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text
+        raise UsageError(_describe_decode_error(error)) from None
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_encoding(start: bytes) -> str:
+    """The codec for a file that begins with these bytes. Raises UsageError (naming no file) if it has none."""
+    for signature, archive_format in ARCHIVE_SIGNATURES.items():
+        if start.startswith(signature):
+            raise UsageError(f"compressed with {archive_format}; unpack it first")
+    for mark, encoding in BYTE_ORDER_MARKS:
+        if start.startswith(mark):
+            return encoding
+    if UNMARKED_UTF16_PATTERN.match(start):
+        raise UsageError("every second byte is zero, as in UTF-16 without a byte-order mark; save the file as UTF-8")
+    return "utf-8"
 
 
 def _decompress_gzip(data: bytes, max_bytes: int) -> bytes:
@@ -65,9 +75,10 @@ def _decompress_gzip(data: bytes, max_bytes: int) -> bytes:
     return contents
 
 
-def _describe_decode_error(data: bytes, encoding: str | None, error: UnicodeDecodeError) -> str:
-    if encoding is not None:
-        return f"begins like {encoding.upper()} text, but is not valid: {error.reason}"
+def _describe_decode_error(error: UnicodeDecodeError) -> str:
+    data = error.object
+    if error.encoding != "utf-8":
+        return f"begins like {error.encoding[:6].upper()} text, but is not valid: {error.reason}"
     if BINARY_BYTE_PATTERN.search(data, 0, 100_000):
         return f"not a text file (byte {error.start} is not UTF-8)"
     line_start = data.rfind(b"\n", 0, error.start) + 1

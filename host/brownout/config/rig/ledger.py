@@ -18,6 +18,7 @@ from typing import Any
 
 from ...errors import RigError
 from ...util.atomic_write import write_text
+from ...util.durations import format_duration
 from ...util.plurals import format_count
 from .lock import lock_rig_folder, path_beside, user_name
 
@@ -230,7 +231,7 @@ class WearLedger:
         raise RigError(
             f"{requester}: {board} has had {recent_text} within the"
             f" last {budget.window_name}, and {limit_text}; "
-            f"free again in {_format_duration(wait_s)}, at {available_at} UTC; or --force"
+            f"free again in {format_duration(wait_s)}, at {available_at} UTC; or --force"
         )
 
     # Boards that are set aside.
@@ -315,10 +316,6 @@ def _time_until_erases_allowed_s(past_times_s: Sequence[float], allowed_count: i
     if allowed_count < 0:
         return float("inf")
     return sorted(past_times_s)[len(past_times_s) - allowed_count - 1] + DAY_S - now_s
-
-
-def _format_duration(seconds: float) -> str:
-    return f"{seconds:.0f} s" if seconds < 2 * MINUTE_S else f"{seconds / MINUTE_S:.0f} min"
 
 
 def read_set_aside_boards(rig_file: str) -> dict[str, str]:

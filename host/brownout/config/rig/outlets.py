@@ -21,8 +21,9 @@ from ... import drivers
 from ...contracts import Outlets
 from ...errors import RigError, UsageError
 from ...protocols.registry import error_location, execute_source
+from ...util.text_decoding import decode_text
 from ...util.toml_keys import RIG_FILE, TEXT, Key, TableKeys
-from ...util.toml_reader import REQUIRED, TomlTable, short_repr, spelling_hint
+from ...util.toml_reader import MAX_DOCUMENT_BYTES, REQUIRED, TomlTable, short_repr, spelling_hint
 
 MIN_VOLTS, DEFAULT_VOLTS, MAX_VOLTS = 0.5, 3.3, 60.0
 CUSTOM_DRIVER_HINT = "a file of your own beside the rig file, such as my_switch.py"
@@ -131,8 +132,8 @@ def _driver_module(driver: str) -> ModuleType:
 def _load_custom_driver(path: str) -> ModuleType:
     """Loads a user's driver as if it were in drivers/, so that a copy of one works. Raises UsageError if invalid."""
     try:
-        source = Path(path).read_text(encoding="utf-8-sig")
-    except (OSError, ValueError) as error:
+        source = decode_text(Path(path).read_bytes(), MAX_DOCUMENT_BYTES)
+    except (OSError, UsageError) as error:
         raise UsageError(f"{path}: cannot read the power driver: {error}") from None
     module = ModuleType(f"{drivers.__name__}.own {path}")
     module.__package__ = drivers.__name__

@@ -20,6 +20,7 @@ from typing import Any, Protocol, TypeVar
 from ...errors import UsageError
 from ...history.gc_tuning import disable_gc
 from ...util import text_decoding
+from ...util.columns import pad_columns
 from ...util.plurals import format_count, inflect
 from . import edn
 from .edn import to_json_value
@@ -99,10 +100,8 @@ class LinearizabilityResult:
 
 def format_columns(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     """Formats rows as aligned columns. An empty column takes no space."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        cells = [cell.ljust(width) for cell, width in zip(row[:-1], widths, strict=False) if width]
-        yield "  " + "  ".join([*cells, row[-1]])
+    for row, cells in zip(rows, pad_columns(rows), strict=True):
+        yield "  " + "  ".join([*filter(None, cells[:-1]), row[-1]])
 
 
 def format_value(value: Any) -> str:

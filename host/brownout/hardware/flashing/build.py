@@ -7,7 +7,6 @@ mpy-cross. The results are cached by content in the user's cache folder. Must no
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import re
 import tempfile
@@ -16,6 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, lru_cache, partial
 from pathlib import Path
+
+import cbor2
 
 from ...config.rig.boards import BoardModel
 from ...errors import UsageError
@@ -190,15 +191,13 @@ def _strip_modules_cached(
     ]
     cache_path = (
         _cache_folder()
-        / f"{hashlib.sha256(b''.join(hashlib.sha256(part).digest() for part in key_parts)).hexdigest()}.json"
+        / f"{hashlib.sha256(b''.join(hashlib.sha256(part).digest() for part in key_parts)).hexdigest()}.cbor"
     )
     try:
-        return {name: text.encode("latin-1") for name, text in json.loads(cache_path.read_bytes()).items()}
-    except (OSError, ValueError):
+        return dict(cbor2.loads(cache_path.read_bytes()))
+    except (OSError, TypeError, ValueError, cbor2.CBORDecodeError):
         stripped = _strip_modules(modules, entry_sources)
-    disk_cache.store_in_cache(
-        cache_path, json.dumps({name: text.decode("latin-1") for name, text in stripped.items()}).encode()
-    )
+    disk_cache.store_in_cache(cache_path, cbor2.dumps(stripped))
     return stripped
 
 

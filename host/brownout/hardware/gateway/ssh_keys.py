@@ -23,6 +23,8 @@ import paramiko
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
+from ...errors import UsageError
+from ...util.text_decoding import read_encoding
 from .login_keys import CERTIFICATE_SUFFIX, public_key_bytes
 from .ssh_config import SSH_PORT
 
@@ -161,8 +163,11 @@ def _parse_certificate(key: Any) -> serialization.SSHCertificate | None:
 def _parse_known_hosts(path: str) -> Iterator[tuple[str, str, str, bytes]]:
     """Yields (marker or "", names, type, key) for each line that has a key."""
     data = Path(path).read_bytes()
-    is_utf16 = data.startswith((b"\xff\xfe", b"\xfe\xff"))  # UTF-16, as PowerShell writes the output of ssh-keyscan
-    for line in data.removeprefix(b"\xef\xbb\xbf").decode("utf-16" if is_utf16 else "latin-1", "replace").split("\n"):
+    try:
+        encoding = read_encoding(data)
+    except UsageError as error:
+        raise UsageError(f"{path}: {error}") from None
+    for line in data.decode(encoding, "replace").split("\n"):  # like ssh, it passes over a line that makes no sense
         fields = line.split()  # ssh also allows leading whitespace
         marker = fields.pop(0) if fields and fields[0].startswith("@") else ""
         if len(fields) < 3 or fields[0].startswith("#"):
@@ -171,7 +176,7 @@ def _parse_known_hosts(path: str) -> Iterator[tuple[str, str, str, bytes]]:
             key = base64.b64decode(fields[2], validate=True)
         except binascii.Error:
             continue
-        if key[4 : 4 + len(fields[1])] == fields[1].encode("latin-1"):  # a key begins with its type
+        if key[4 : 4 + len(fields[1])] == fields[1].encode():  # a key begins with its type
             yield marker, fields[0], fields[1], key
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 from ...errors import UsageError
-from ...util.text_decoding import ARCHIVE_SIGNATURES, BYTE_ORDER_MARKS
+from ...util.text_decoding import read_encoding
 from .linux_prefixes import KERNEL_UPTIME, split_linux_prefix
 
 SAMPLE_BYTES = 256 * 1024  # how much is read to detect the file's encoding and timestamps
@@ -123,10 +123,11 @@ class _RewoundFile(io.RawIOBase):
 
 def _decode_log_lines(path: Path, file: BinaryIO) -> Iterator[LogFileLine]:
     sample = file.read(SAMPLE_BYTES)
-    if compression := next((name for magic, name in ARCHIVE_SIGNATURES.items() if sample.startswith(magic)), None):
-        raise UsageError(f"{path}: compressed with {compression}; unpack it first")
-    encoding = _detect_encoding(sample)
-    error_handler = "surrogateescape" if encoding == "utf-8" else "replace"
+    try:
+        encoding = read_encoding(sample)
+    except UsageError as error:
+        raise UsageError(f"{path}: {error}") from None
+    error_handler = "surrogateescape" if encoding.startswith("utf-8") else "replace"
     text = sample.decode(encoding, error_handler)
     if sample.startswith(FIRMWARE_MAGIC) or _is_binary(text):
         raise UsageError(f"{path}: binary data, not a console log; if it is one, check the baud rate")
@@ -155,14 +156,6 @@ def _split_prefix(line: str, timestamp_remover: TimestampRemover) -> tuple[str, 
     journal_prefix = JOURNAL_PREFIX.match(content)
     is_journal = bool(journal_prefix or KERNEL_UPTIME.match(line))
     return content[journal_prefix.end() :] if journal_prefix else content, time_s, is_journal
-
-
-def _detect_encoding(sample: bytes) -> str:
-    if bom_encoding := next((name for bom, name in BYTE_ORDER_MARKS if sample.startswith(bom)), None):
-        return bom_encoding
-    # in UTF-16, one of them is mostly zero
-    mostly_zero = [sample[offset::2].count(0) * 4 > len(sample) for offset in (0, 1)]
-    return "utf-16-le" if mostly_zero == [False, True] else "utf-16-be" if mostly_zero == [True, False] else "utf-8"
 
 
 def _is_binary(text: str) -> bool:

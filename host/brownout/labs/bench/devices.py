@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Sequence
 from typing import Any
 
 from ...contracts import Gateway
@@ -15,26 +14,23 @@ from ...errors import RigError
 from ...hardware.gateway.certificates import SERVER_NAME
 from ...on_gateway.devices.port import ACCEPTS, REFUSES, SILENT
 from ...on_gateway.links.server import DEVICE_USER_SUFFIX
-from ...on_gateway.mqtt_packets import CONNECT, build_packet, length_prefixed
+from ...on_gateway.mqtt_packets import build_connect
 from ..virtual.switches import LabControlClient
 from .broker import BenchBroker
 from .links import PROXY_TIMEOUT_S
 
-LOGIN_FLAGS = 0xC2  # a user, a password and a clean session
 REFUSAL_CODES = (b"\x04", b"\x05")  # CONNACK's "bad user name or password" and "not authorised"
 
 
 def is_device_login_refused(address: tuple[str, int], ca: str, board: str, password: str) -> bool:
     """Whether the broker lacks the board's second user. False if it does not answer: healing starts it."""
-    texts: Sequence[str] = ("brownout-login-check", board + DEVICE_USER_SUFFIX, password)
-    body = length_prefixed(b"MQTT") + bytes((4, LOGIN_FLAGS, 0, 10))
-    body += b"".join(length_prefixed(text.encode()) for text in texts)
+    login = build_connect("brownout-login-check", user=board + DEVICE_USER_SUFFIX, password=password)
     try:
         with (
             socket.create_connection(address, PROXY_TIMEOUT_S) as connection,
             ssl.create_default_context(cafile=ca).wrap_socket(connection, server_hostname=SERVER_NAME) as tls,
         ):
-            tls.sendall(build_packet(CONNECT << 4, body))
+            tls.sendall(login)
             return tls.recv(4)[3:] in REFUSAL_CODES
     except OSError:
         return False

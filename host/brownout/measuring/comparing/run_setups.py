@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import pairwise
+from statistics import median
 from typing import Any, NamedTuple, TypedDict
 
-from ...checkers.analysis.stats.confidence import median
 from ...checkers.analysis.stats.dependence import estimate_shift
 from ...checkers.analysis.stats.rank_test import MIN_RATIO
 from ...history.runs import firmware_digests, firmware_name
@@ -109,7 +109,7 @@ def _describe_faults(first: Setup, second: Setup) -> str:
     pauses_s = [[later_s - earlier_s for earlier_s, later_s in pairwise(times_s)] for times_s in starts_s]
     for words, (first_s, second_s) in (("lengths of", lengths_s), ("one every", pauses_s)):
         if first_s and second_s and _are_unlike(first_s, second_s):
-            return f"{words} about {median(sorted(first_s)):.1f} s against {median(sorted(second_s)):.1f} s"
+            return f"{words} about {median(first_s):.1f} s against {median(second_s):.1f} s"
     return ""
 
 
@@ -125,7 +125,7 @@ def _list_fixed_parameters(faults: Sequence[Mapping[str, Any]]) -> dict[str, flo
 
 def _are_unlike(first_s: Sequence[float], second_s: Sequence[float]) -> bool:
     shift = estimate_shift(first_s, second_s, FAULT_TIME_CONFIDENCE)
-    shorter_s, longer_s = sorted(median(sorted(times_s)) for times_s in (first_s, second_s))
+    shorter_s, longer_s = sorted(median(times_s) for times_s in (first_s, second_s))
     return (shift.low > 0 or shift.high < 0) and longer_s >= MIN_RATIO * shorter_s
 
 

@@ -111,7 +111,7 @@ def test_cut_budget_persists_across_runs(tmp_path: Path, clock: ManualWallClock)
     text = str(raised.value)
     assert "power off: b1 has had 3 power cycles within the last hour" in text
     assert "cycles_per_hour in [safety]" in text
-    assert "free again in 30 min, at " in text
+    assert "free again in 30 min 0 s, at " in text
     clock.now_s += 1801
     ledger.record_power_cuts(["b1"])
     saved = json.loads(ledger_path(rig_file).read_text())["boards"]
@@ -176,7 +176,7 @@ def test_erases_have_daily_and_lifetime_budgets(tmp_path: Path, clock: ManualWal
         ledger.require_erase_budget({"b1": 40}, lifetime_limits, "flashing")
         ledger.record_erases({"b1": 40})
         clock.now_s += 3600
-    with pytest.raises(RigError, match=r"flashing: b1 has had 80 erases of flash within the last day.*in 1320 min"):
+    with pytest.raises(RigError, match=r"flashing: b1 has had 80 erases of flash within the last day.*in 22 h"):
         ledger.require_erase_budget({"b1": 40}, lifetime_limits, "flashing")
     ledger.require_erase_budget({"b1": 20}, lifetime_limits, "flashing")
     clock.now_s += DAY_S

@@ -116,7 +116,7 @@ def test_build_is_reproducible_across_paths_and_caches(firmware_copy: Path, empt
 def test_damaged_cache_entry_is_rebuilt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     _strip_modules_cached.cache_clear()
     first = build_firmware(load_board_model("virtual"), protocols=["membership"])
-    intact_entries = {path.name: path.read_bytes() for path in _cache_folder().glob("*.json")}
+    intact_entries = {path.name: path.read_bytes() for path in _cache_folder().glob("*.cbor")}
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     _cache_folder().mkdir(parents=True)
     for name, data in intact_entries.items():

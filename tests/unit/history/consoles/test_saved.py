@@ -49,7 +49,6 @@ def saved_log_text(prefix: str = "", line_ending: str = "\n") -> str:
         saved_log_text(line_ending="\r").encode(),
         saved_log_text(line_ending="\r\n").encode("utf-8-sig"),
         saved_log_text(line_ending="\r\n").encode("utf-16"),
-        saved_log_text(line_ending="\r\n").encode("utf-16-le"),
         saved_log_text().encode("utf-32"),
         gzip.compress(saved_log_text().encode(), mtime=0),
         bz2.compress(saved_log_text().encode("utf-16")),
@@ -84,6 +83,13 @@ def test_saved_log_is_read_in_any_format(data: bytes, tmp_path: Path, capsys: py
     (tmp_path / "mill.log").write_bytes(data)
     assert main(["check", str(tmp_path / "mill.log"), "--model", "console", "--json"]) == 1
     assert json.loads(capsys.readouterr().out) == EXPECTED_RESULT
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_log_in_utf16_without_mark_is_refused(encoding, tmp_path, capsys):
+    (tmp_path / "mill.log").write_bytes(saved_log_text().encode(encoding))
+    assert main(["check", str(tmp_path / "mill.log"), "--model", "console"]) == 2
+    assert "UTF-16 without a byte-order mark" in capsys.readouterr().err
 
 
 def test_text_output_lists_each_finding(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from itertools import accumulate, combinations_with_replacement
 from operator import add
+from statistics import median
 
 CONFIDENCE = 0.95
 # work limit for exact p-values, in bytes added (0.5 s); then a normal approximation
@@ -46,11 +47,6 @@ class MedianInterval:
 def round_significant(value: float) -> float | None:
     """Rounds to six digits; None for infinity, which JSON cannot express."""
     return float(f"{value:.6g}") if math.isfinite(value) else None
-
-
-def median(ordered: Sequence[float]) -> float:
-    middle = len(ordered) // 2
-    return ordered[middle] if len(ordered) % 2 else (ordered[middle - 1] + ordered[middle]) / 2
 
 
 def median_interval(values: Sequence[float], confidence: float = CONFIDENCE) -> MedianInterval | None:
@@ -139,7 +135,7 @@ def compare_medians(a: Sequence[float], b: Sequence[float], *, seed: int = 1) ->
     """
     if not a or not b:
         return None
-    ranks = _doubled_ranks([*a, *b])
+    ranks = doubled_ranks([*a, *b])
     group_size = min(len(a), len(b))
     group_ranks = ranks[: len(a)] if len(a) == group_size else ranks[len(a) :]
     p_value, is_exact = _rank_sum_p_value(tuple(sorted(ranks)), group_size, sum(group_ranks))
@@ -208,7 +204,7 @@ def _count_subsets_by_sum(ranks: tuple[int, ...], subset_size: int, digit_bytes:
     ]
 
 
-def _doubled_ranks(values: Sequence[float]) -> list[int]:
+def doubled_ranks(values: Sequence[float]) -> list[int]:
     """Twice each value's rank, so that ties have whole numbers too: [7, 9, 9] -> [2, 5, 5]."""
     ordered = sorted(values)
     return [bisect_left(ordered, value) + bisect_right(ordered, value) + 1 for value in values]

@@ -9,13 +9,12 @@ This module must not know where the values come from.
 from __future__ import annotations
 
 import math
-from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
-from statistics import NormalDist, fmean, variance
+from statistics import NormalDist, fmean, median, variance
 from typing import NamedTuple
 
-from .confidence import median, student_quantile
+from .confidence import doubled_ranks, student_quantile
 
 MAX_PAIRED_VALUES = 300  # of each side; more are thinned out evenly before all pairs are formed
 CLEAR_DEPENDENCE = 1.4  # the ratio of a margin from blocks to that for independent values
@@ -107,8 +106,7 @@ def _estimate_margin(first: Sequence[float], second: Sequence[float], normal_qua
 
 def _rank_as_shares(values: Sequence[float]) -> list[float]:
     """For each value, the share of all values that lie below it. Equal ones count half."""
-    ordered = sorted(values)
-    return [(bisect_left(ordered, value) + bisect_right(ordered, value)) / 2 / len(ordered) for value in values]
+    return [(rank - 1) / 2 / len(values) for rank in doubled_ranks(values)]
 
 
 def _thin_out(values: Sequence[float]) -> list[float]:

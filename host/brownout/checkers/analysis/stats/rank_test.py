@@ -7,10 +7,11 @@ where the values come from.
 from __future__ import annotations
 
 import math
-from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import pairwise
 from statistics import correlation, linear_regression
+
+from .confidence import doubled_ranks
 
 MIN_RATIO = 1.3
 MIN_GROUP_SIZE = 4
@@ -23,7 +24,7 @@ def score_association(positions: Sequence[float], values: Sequence[float], *, ar
 
     are_in_order: the values follow each other in time, so that neighbours may resemble each other.
     """
-    position_ranks, ranks = _rank(positions), _rank(values)
+    position_ranks, ranks = doubled_ranks(positions), doubled_ranks(values)
     strength = min(0.999, abs(correlation(position_ranks, ranks)))
     score = math.atanh(strength) * math.sqrt((len(ranks) - 3) / SPEARMAN_VARIANCE)
     if not are_in_order:
@@ -35,8 +36,3 @@ def score_association(positions: Sequence[float], values: Sequence[float], *, ar
     residuals = [rank - slope * position - intercept for position, rank in zip(position_ranks, ranks, strict=True)]
     resemblance = sum(first * second for first, second in pairwise(residuals)) / (math.hypot(*residuals) ** 2 or 1.0)
     return score * math.sqrt(min(1.0, (1 - resemblance) / (1 + resemblance)))
-
-
-def _rank(values: Sequence[float]) -> list[float]:
-    ordered = sorted(values)
-    return [(bisect_left(ordered, value) + bisect_right(ordered, value)) / 2 for value in values]
