@@ -19,7 +19,7 @@ from brownout.drivers import gpioset, shelly, tasmota, uhubctl, usbrelay
 from brownout.drivers.command import CommandDriver, fill_template
 from brownout.errors import RigError, UsageError
 from brownout.hardware.gateway.connection import shell_line_with_timeout
-from brownout.labs.bench import links
+from brownout.labs.bench import BenchSpec, links
 from brownout.labs.bench.jig import Jig
 from brownout.labs.bench.plan_validation import boards_without_reset_pin
 from brownout.labs.bench.qualify import OutletFinding, require_proven_outlets, write_qualification
@@ -212,7 +212,7 @@ def test_gpioset_arguments_depend_on_libgpiod_version() -> None:
 def test_invalid_rig_value_is_rejected(tmp_path: Path, old_text: str, new_text: str, message: str) -> None:
     path = tmp_path / "rig.toml"
     path.write_text(FULL_BENCH_RIG)
-    assert parse_rig(TomlTable.read(path)).bench is not None
+    assert isinstance(parse_rig(TomlTable.read(path)).place, BenchSpec)
     path.write_text(FULL_BENCH_RIG.replace(old_text, new_text))
     with pytest.raises(UsageError, match=message):
         parse_rig(TomlTable.read(path))

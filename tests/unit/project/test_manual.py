@@ -335,7 +335,7 @@ def test_documented_campaigns_and_rigs_load(page: Path, tmp_path: Path) -> None:
         path = tmp_path / "campaign.toml"
         path.write_text(text, encoding="utf-8")
         if text.startswith("[rig]"):
-            assert read_rig(path).bench is not None
+            assert read_rig(path).place.lab_name == "bench"
         elif text.startswith("[virtual]"):
             assert read_rig(path).place.command is not None
         else:

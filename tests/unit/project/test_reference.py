@@ -25,7 +25,7 @@ def test_pages_are_up_to_date(root: Path) -> None:
 
 DUMP_SCHEMA_SCRIPT = """
 import json
-from brownout.subjects.protocols import registry as protocols
+from brownout.protocols import registry as protocols
 protocols.PROTOCOLS.load_all()
 print(json.dumps([*protocols.MESSAGES.values(), *protocols.EVENTS.values()]))
 """

@@ -35,7 +35,7 @@ STEP_SCRIPT = """
 import json, os, resource, sys
 from pathlib import Path
 from brownout import load_rig, read_campaign, run
-from brownout.checkers import check_run_folder
+from brownout.verdicts import check_run_folder
 from brownout.output.report import write_report
 from brownout.util.peak_memory import read_peak_memory_kib
 folder, document = Path(sys.argv[1]), None

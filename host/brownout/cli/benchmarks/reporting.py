@@ -30,7 +30,7 @@ import json, sys, time
 from pathlib import Path
 from brownout.measuring.metrics.run_metrics import analyse_run
 from brownout.measuring.metrics.run_database import RunDatabase
-from brownout.checkers import check_run_folder
+from brownout.verdicts import check_run_folder
 from brownout.output.report import write_report
 from brownout.util.peak_memory import read_peak_memory_kib
 folder, started = Path(sys.argv[1]), time.process_time()
