@@ -554,41 +554,7 @@ def cli_page() -> str:
         f"{header}{_format_command_help(brownout)}\n{brownout.epilog or ''}\n{CLI_TERMS}"
         + markdown_table(OPTION_HEADERS, sorted(common_rows.values()))
         + "".join(_command_sections(brownout, "brownout", {*common_rows.values(), RIG_FILE_ROW}))
-        + former_names_section()
     )
-
-
-FORMER_NAMES = """
-## Former names
-
-Both names work.
-
-| former name | name now |
-| --- | --- |
-| `export --as` | `export --format` |
-| `power cycle --off-s` | `power cycle --for` |
-| `rig lock --hours 10` | `rig lock --for 10h` |
-| `link delay --ms` | `link delay --by` |
-| the command `bench` | `benchmark` |
-| the figure *outage* | *downtime*. In the JSON of a run and in Prometheus, its key is still `outage` |
-| `gossip_outage_ms` in `faults.csv` | `gossip_downtime_ms` |
-| `gossip_ms_to_all` in the JSON of a run | `overall.spread_ms` |
-| `unavailable_ms` and `converged_ms` in the JSON of a fault | `during.outage` and `catch_up.store` |
-| `rung` | the kind of rig. A rig file needs no such key, since its tables show the kind. JSON still has the key |
-{metrics}
-
-Options and `[sweep]` tables accept both names of a metric. CSV and Parquet files have the former columns at their end,
-`study.json` and `curves.csv` have each metric under both names, and charts are saved under both. In the JSON of
-`brownout compare`, a row has the former name in `metric`, and the new one in `name`. If your own check reports a
-metric under one of the new names, it keeps that name, and Brownout's metric appears only under its former one.
-"""
-
-
-def former_names_section() -> str:
-    from brownout.util.renamed_metrics import FORMER_METRIC_NAMES
-
-    rows = (f"| `{former}` | `{current}` |" for current, former in FORMER_METRIC_NAMES.items())
-    return FORMER_NAMES.format(metrics="\n".join(rows))
 
 
 def _option_rows(command: Any) -> list[OptionRow]:

@@ -69,11 +69,11 @@ def test_stored_virtual_run_gets_figures_that_match_its_events(tmp_path):
     report = json.loads(render_report(tmp_path / "demo-1", "json"))
     spreads_ms, catch_ups_ms = recompute_figures(tmp_path / "demo-1")
     spread, bound_ms = (
-        report["metrics"]["gossip_ms_to_all"],
+        report["metrics"]["overall"]["spread_ms"],
         2 * max(clock["bound_ms"] or 0 for clock in report["analysis"]["clocks"]),
     )
     assert bound_ms < 15
     assert spread["count"] == len(spreads_ms) > 50
     assert (spread["p50"], spread["max"]) == pytest.approx((median(spreads_ms), max(spreads_ms)), abs=bound_ms)
-    converged_ms = {row["fault"]: row["converged_ms"] for row in report["analysis"]["faults"]}
-    assert converged_ms == pytest.approx(catch_ups_ms, abs=bound_ms)
+    reported_ms = {row["fault"]: row["catch_up"]["store"]["ms"] for row in report["analysis"]["faults"]}
+    assert reported_ms == pytest.approx(catch_ups_ms, abs=bound_ms)

@@ -574,7 +574,6 @@ class Truth:
         edges = [self.zero, self.end, *(other[edge] for other in self.faults for edge in ("begin", "end"))]
         store = self.catch_up_store(self.recovered(fault)) if self.updates and fault["is_healed"] else None
         log = self.catch_up_log(self.recovered(fault)) if "vote" in self.protocols and fault["is_healed"] else None
-        unavailable = self.bound_fault_downtime("log" if self.requests["log"] else "gossip", begin, end)
         views = {
             name: [time for _, time in self.wrong_views(fault, name == "heal")]
             if "membership" in self.protocols
@@ -586,8 +585,6 @@ class Truth:
             "kind": fault["kind"],
             "began_s": (begin - self.zero) / 1e9,
             "lasted_ms": (end - begin) / MS,
-            "unavailable_ms": unavailable,
-            "converged_ms": None if store is None or store.is_unfinished else store.ms,
             **{
                 name: write_time(pick(times, 100)) if times else None
                 for name, times in self.boot_and_join(fault).items()
@@ -679,7 +676,6 @@ class Truth:
             "operation_ms": {name: summarise(times) for name, times in latencies.items()},
             "gossip_ms_to_half": summarise(self.spreads[0.5]),
             "gossip_ms_to_nine_tenths": summarise(self.spreads[0.9]),
-            "gossip_ms_to_all": overall["spread_ms"],
             "gossip_items": {
                 "written": len(self.updates),
                 "on_all": sum(not time.is_unfinished for time in self.spreads[1]),

@@ -73,7 +73,8 @@ def test_etcd_is_valid_under_faults_at_its_leader_and_its_log_confirms_the_figur
         back_ms = measure_until_ms(logs[leader], healed_ns, HAS_APPLIED_ALL if row["kind"] == "cut" else NEW_LEADER)
         back_ms -= (records["healed"].at_ns - healed_ns) / 1e6
         # Clients learn of a recovery only by their next request, which a busy machine delays.
-        for figure_ms, logged_ms in ((row["unavailable_ms"], election_ms), (row["catch_up"]["store"]["ms"], back_ms)):
+        downtime_ms = row["during"]["outage"]["log"]["ms"]
+        for figure_ms, logged_ms in ((downtime_ms, election_ms), (row["catch_up"]["store"]["ms"], back_ms)):
             assert -1000 <= figure_ms - logged_ms <= 1500 + row["dated_within_ms"]["fault"], row
 
 

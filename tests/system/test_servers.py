@@ -73,7 +73,8 @@ def test_etcd_is_valid_on_virtual_boards_without_root(home):
     folder, document, checks = read_verdict(home)
     assert checks["faults"]["detail"].startswith("3 faults applied, proven and healed")
     assert all(checks[name]["tested"] for name in ("linearizability", "durability", "final_values"))
-    assert all(row["catch_up"]["store"] and row["unavailable_ms"] for row in document["metrics"]["faults"])
+    for row in document["metrics"]["faults"]:
+        assert row["catch_up"]["store"] and row["during"]["outage"]["log"]["ms"]
     report = (folder / "report.html").read_text()
     assert "Durability under cuts was not tested" in result.stdout and "only root may mount a disk" in report
     assert 'href="serial/b1.log"' in report

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,7 +11,6 @@ import click
 
 from ..util.earlier_files import keep_foreign_text
 from ..util.plurals import format_count
-from ..util.renamed_metrics import current_metric_name, former_metric_name
 from .common import PATH, json_option
 from .printing import align_columns, echo_line, print_result
 from .progress import LiveProgress
@@ -118,7 +117,7 @@ def compare(
         with keep_foreign_text(page):
             last_lines.insert(0, f"drawn     {write_comparison(document, page)}")
     rows = document["metrics"] if shows_all or metrics else select_main_rows(document["metrics"], groups)
-    json_document = _comparison_to_json(document, groups.own_metrics, gate)
+    json_document = _comparison_to_json(document, gate)
     print_result(as_json, json_document, lambda: _print_comparison(document, rows, last_lines))
     return gate.exit_code if gate else 0
 
@@ -132,24 +131,19 @@ def _read_groups(
     groups = read_groups(paths, key, progress, is_thorough=shows_all)
     if shows_all or groups.differences is None:  # studies are always read in full
         return groups
-    asked = {current_metric_name(name, groups.own_metrics) for name in asked_names}
+    asked = set(asked_names)
     names_by_trial = [{name for _cell, name in trial.figures} for trials in groups.trials.values() for trial in trials]
     is_complete = all(asked <= names for names in names_by_trial)
     return groups if is_complete else read_groups(paths, key, progress, is_thorough=True)
 
 
-def _comparison_to_json(
-    document: Mapping[str, Any], own_names: Container[str], gate: GateResult | None
-) -> dict[str, Any]:
-    """Programs find a row by its `metric`, so that keeps its former name. The new one is in `name`."""
+def _comparison_to_json(document: Mapping[str, Any], gate: GateResult | None) -> dict[str, Any]:
+    """Programs find a row by its `metric`, or by its `name`."""
     from ..output.report.comparison_text import name_row
 
-    def rename(row: Mapping[str, Any]) -> dict[str, Any]:
-        return {**row, "name": row["metric"], "metric": former_metric_name(row["metric"], own_names)}
-
-    result = {**document, "metrics": list(map(rename, document["metrics"]))}
+    result = {**document, "metrics": [{**row, "name": row["metric"]} for row in document["metrics"]]}
     if gate is not None:
-        result["regressions"] = [name_row(result, rename(row)) for row in gate.regressions]
+        result["regressions"] = [name_row(result, row) for row in gate.regressions]
     return result
 
 

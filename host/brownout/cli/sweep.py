@@ -121,10 +121,10 @@ def sweep(
     from ..checkers.expected_violations import is_any_missed
     from ..config.campaign.settings import parse_settings
     from ..config.campaign.sweep import read_campaign_sweep
+    from ..history.stored_study import require_continuable
     from ..history.study_folder import FIRMWARE, RIG, STUDIES_FOLDER, ResultStore
     from ..search.sweep.grid import plan_study, require_known_metrics
     from ..search.sweep.runs import list_missing_runs, require_rigs_ready
-    from ..search.sweep.summary import summary_to_json
 
     spec, grid = read_campaign_sweep(campaign), parse_settings(settings)
     grid |= {key: [*grid.get(key, ()), *names] for key, names in ((RIG, rigs), (FIRMWARE, firmwares)) if names}
@@ -140,7 +140,9 @@ def sweep(
         warn_of_idle_options(["require_expected"], "the campaign has no `expects`")
     if not any(cell.is_simulated for cell in study.cells):
         warn_of_idle_options(("jobs", "dask"), "runs in real time are made one after the other")
-    with closing(ResultStore(folder or STUDIES_FOLDER / study.cells[0].campaign.name)) as store:
+    folder = folder or STUDIES_FOLDER / study.cells[0].campaign.name
+    require_continuable(folder)
+    with closing(ResultStore(folder)) as store:
         runs = list_missing_runs(study, store)
         require_rigs_ready(study, runs)
         try:
@@ -152,7 +154,7 @@ def sweep(
         summary = _write_results(study, store)
     if not any(cell["unexpected"] for cell in summary["cells"]):  # a check that fails may not get to its metrics
         require_known_metrics(spec, summary["own_metrics"])
-    print_result(as_json, summary_to_json(summary), lambda: _print_summary(summary, store.folder))
+    print_result(as_json, summary, lambda: _print_summary(summary, store.folder))
     if require_expected and any(is_any_missed(cell["expected"]) for cell in summary["cells"]):
         return 1
     return combine_exit_codes(verdict for cell in summary["cells"] for verdict in cell["unexpected"])

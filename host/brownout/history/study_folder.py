@@ -20,7 +20,6 @@ from ..errors import UsageError
 from ..util.atomic_write import replace_atomically
 from ..util.terminal_escape import escape_for_terminal
 from . import table_files
-from .integrity import translate_read_errors
 
 RESULTS, SUMMARY, RUNS_CSV, RUNS_PARQUET, RUNS = "results.sqlite", "study.json", "runs.csv", "runs.parquet", "runs"
 RIG, FIRMWARE, BOARDS = "rig", "firmware", "boards"  # columns that every study has
@@ -142,13 +141,3 @@ def guard_against_formula(value: Any) -> Any:
 
 def is_study_folder(folder: Path) -> bool:
     return (folder / SUMMARY).exists() or (folder / RESULTS).exists()
-
-
-def read_study(folder: Path | str) -> list[dict[str, Any]]:
-    """Returns the rows of a study's runs.csv, with numbers as numbers and None for empty cells."""
-    path = Path(folder, RUNS_PARQUET)
-    if not path.exists():
-        raise UsageError(f"{folder} has no {RUNS_PARQUET}; `brownout sweep` writes it when it ends")
-    with translate_read_errors(path), table_files.connect_to_shared_database() as database:
-        table = database.sql(f"SELECT * FROM {table_files.read_parquet_sql(path)}")
-        return [dict(zip(table.columns, row, strict=True)) for row in table.fetchall()]

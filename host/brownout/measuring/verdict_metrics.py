@@ -62,7 +62,6 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         },
         "gossip_ms_to_half": half,
         "gossip_ms_to_nine_tenths": nine_tenths,
-        "gossip_ms_to_all": everybody,
         "gossip_items": {
             "written": everybody["count"],
             "on_all": everybody["count"] - everybody.get("unfinished", 0),

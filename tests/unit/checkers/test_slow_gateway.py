@@ -80,9 +80,10 @@ def test_delay_that_boards_bear_marks_figures_and_stays_valid():
     assert (slow["verdict"], slow["mishaps"]) == ("valid", [])
     assert find_delay_row(slow, PROXY_AND_BROKER)["mean_ms"] == pytest.approx(20.25)
     assert find_delay_row(slow, SERIAL_AGENT)["mean_ms"] == pytest.approx(0.25)
-    for name in ("gossip_ms_to_all", "decision_ms_until_all_voters", "decision_ms_on_the_proposers_clock"):
-        assert slow["metrics"][name]["p50"] > quick["metrics"][name]["p50"] + 15
-        assert slow["metrics"][name]["touched_by"][GATEWAY] > 0
+    slow_figures, quick_figures = (run["metrics"] | run["metrics"]["overall"] for run in (slow, quick))
+    for name in ("spread_ms", "decision_ms_until_all_voters", "decision_ms_on_the_proposers_clock"):
+        assert slow_figures[name]["p50"] > quick_figures[name]["p50"] + 15
+        assert slow_figures[name]["touched_by"][GATEWAY] > 0
     (note,) = slow["notes"]
     assert "the gateway's own delay may be a fifth or more of the figures" in note and "stop other programs" in note
 

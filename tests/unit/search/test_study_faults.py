@@ -138,7 +138,7 @@ def test_compare_notices_one_slower_kind(tmp_path, capsys):
     assert main(["compare", str(tmp_path / "before"), str(tmp_path / "after"), "--fail-above=20%", "--json"]) == 1
     regressions = json.loads(capsys.readouterr().out)["regressions"]
     assert [name for name in regressions if name.startswith("downtime_during")] == ["downtime_during_blackout_ms"]
-    assert "fault_unavailable_ms" not in regressions
+    assert "downtime_ms" not in regressions
 
 
 def unpack(archive, folder):
@@ -170,7 +170,7 @@ def test_unchanged_firmware_passes_against_a_released_baseline(tmp_path, capsys)
 @pytest.mark.rest
 def test_earlier_run_on_boards_is_measured_again_or_left_out(tmp_path):
     run = unpack(RELEASED / "run-demo-1.tar.gz", tmp_path)
-    row = {"heal_to_agreement_ms": 0.0, "spread_p90_ms": 5.0, "verdict": "valid", "folder": run.name}
+    row = {"store_catch_up_ms": 0.0, "spread_p90_ms": 5.0, "verdict": "valid", "folder": run.name}
     assert read_row_metrics(tmp_path, row, ()).figures == read_run_metrics(run).figures
 
     shutil.rmtree(run)

@@ -28,7 +28,6 @@ from brownout.measuring.comparing.stored_metrics import read_run_metrics
 from brownout.search.sweep.grid import plan_study
 from brownout.search.sweep.runs import execute_runs, list_missing_runs
 from brownout.util import resources
-from brownout.util.renamed_metrics import current_metric_name
 from cli_runner import run_brownout
 from hypothesis import given
 from hypothesis import strategies as st
@@ -107,10 +106,8 @@ def test_command_of_a_row_repeats_its_figures(folder):
     run_brownout(*shlex.split(row["command"])[1:], folder=folder, code=0)
     recorded = {name: figure.value for name, figure in read_run_metrics(next(folder.glob("runs/*"))).figures.items()}
     reported = json.loads(run_brownout("report", "--format", "json", folder=folder).stdout)["analysis"]["metrics"]
-    assert {name: recorded[current_metric_name(name)] for name in reported} == {
-        name: value["median"] for name, value in reported.items()
-    }
-    assert recorded.keys() == set(map(current_metric_name, filter(metric_label, row)))
+    assert {name: recorded[name] for name in reported} == {name: value["median"] for name, value in reported.items()}
+    assert recorded.keys() == set(filter(metric_label, row))
     for name, value in recorded.items():  # a recording lacks the last messages before a cut
         is_traffic = name.endswith("_received") or name in (
             "copies_per_board",

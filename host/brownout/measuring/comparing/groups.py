@@ -15,11 +15,12 @@ from ...history.documents import NewerFormatError, read_manifest, read_plan
 from ...history.folder import MANIFEST
 from ...history.integrity import PLAN, read_json_object
 from ...history.runs import firmware_digests, firmware_name, list_run_folders
-from ...history.study_folder import FAILED, FIRMWARE, SUMMARY, is_study_folder, read_study
-from ...util.renamed_metrics import current_metric_name
+from ...history.stored_study import StoredStudy, open_study
+from ...history.study_folder import FAILED, FIRMWARE, is_study_folder
 from ...util.toml_reader import spelling_hint
 from ..metrics.kind_metrics import FaultSamples, list_kind_metrics
 from .run_setups import Difference, Setup, list_differences
+from .run_summary import metric_label
 from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
 
@@ -91,7 +92,7 @@ def read_groups(paths: Sequence[Path], key: str | None, progress: Progress, *, i
 
 def select_metrics(groups: Groups, names: Sequence[str], *, with_kinds: bool = False) -> Groups:
     """with_kinds: the metric of all faults also selects that of each kind."""
-    names = [current_metric_name(name, groups.own_metrics) for name in names]
+    names = list(names)
     known = sorted({name for trials in groups.trials.values() for trial in trials for _, name in trial.figures})
     for name in (name for name in names if name not in known):
         problem = f"--metric: no run has {name!r}{spelling_hint(name, known)}; allowed: {', '.join(known)}"
@@ -117,7 +118,10 @@ def _require_group_count(key: str, group_of_each_run: Sequence[str]) -> None:
 
 def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress) -> Groups:
     """Cells are matched by the keys that vary within a study. One that any group lacks is skipped."""
-    tables = {str(folder): [row for row in read_study(folder) if row["verdict"] != FAILED] for folder in folders}
+    studies = {str(folder): open_study(folder) for folder in folders}
+    own_metrics = {name: entry for study in studies.values() for name, entry in study.own_metrics.items()}
+    main_metrics = list(dict.fromkeys(name for study in studies.values() for name in study.main_metrics))
+    tables = {folder: _list_comparable_rows(study, own_metrics) for folder, study in studies.items()}
     varied_keys = list(dict.fromkeys(name for rows in tables.values() for name in _list_varied_keys(rows)))
     key = key or (varied_keys[0] if len(varied_keys) == 1 else FIRMWARE)
     if key not in (FOLDER, *varied_keys):
@@ -125,7 +129,6 @@ def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress)
     cells_by_group = _sort_rows_into_cells(tables, key, varied_keys)
     _require_group_count(key, [name for name, cells in cells_by_group.items() for rows in cells.values() for _ in rows])
     skipped = _find_unmatched_cells(cells_by_group, varied_keys)
-    own_metrics, main_metrics = _read_study_metrics(folders)
     runs: list[StudiedRun] = []
     for group, cells in cells_by_group.items():
         for cell in (cell for cell in cells if cell not in skipped):
@@ -169,14 +172,10 @@ def _find_unmatched_cells(
     return skipped
 
 
-def _read_study_metrics(folders: Sequence[Path]) -> tuple[dict[str, Any], list[str]]:
-    """The metrics of the users' checks, and the names of the studies' main metrics."""
-    summaries = [read_json_object(folder, SUMMARY) for folder in folders if (folder / SUMMARY).exists()]
-    own_metrics = {name: entry for summary in summaries for name, entry in summary.get("own_metrics", {}).items()}
-    main_metrics = dict.fromkeys(
-        current_metric_name(name, own_metrics) for summary in summaries for name in summary.get("main_metrics", ())
-    )
-    return own_metrics, list(main_metrics)
+def _list_comparable_rows(study: StoredStudy, own_names: Iterable[str]) -> list[dict[str, Any]]:
+    """If another study's check has taken the name of one of Brownout's metrics, the two must not be compared."""
+    taken_names = [name for name in own_names if metric_label(name) and name not in study.own_metrics]
+    return [row | dict.fromkeys(taken_names) for row in study.rows if row["verdict"] != FAILED]
 
 
 def _list_varied_keys(rows: Sequence[Mapping[str, Any]]) -> list[str]:

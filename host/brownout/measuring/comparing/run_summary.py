@@ -16,7 +16,6 @@ from ...checkers.analysis.run.own_metrics import Measure, pick_quantiles
 from ...checkers.analysis.stats.confidence import mean_interval, median_interval, round_significant
 from ...checkers.analysis.stats.distribution import Duration, Figure, bound_percentile_errors, duration_percentile
 from ...history.study_folder import FIXED_COLUMNS
-from ...util.renamed_metrics import current_metric_name, former_metric_name
 from ..degradation.costs import measure_costs, summarise_costs
 from ..metrics.figures import STALENESS_DELAYS_MS, RunFigures
 from ..metrics.kind_metrics import LATER_METRICS, label_kind_metric, list_kind_metrics, summarise_faults
@@ -88,13 +87,18 @@ METRIC_LABELS = {
     "prevote_to_precommit_ms": "from a board's first vote to its second (precommit), ms",
     "precommit_to_decision_ms": "from a board's second vote to its decision, ms",
 }
+# A user's check may report a metric under one of these names, or those of LATER_METRICS. It then replaces Brownout's.
+UNRESERVED_METRICS = (
+    *("spread_ms", "spread_mean_ms", "spread_p90_ms", "spread_p99_ms", "fault_spread_ms"),
+    *("store_catch_up_ms", "log_catch_up_ms"),
+    *("downtime_ms", "longest_downtime_ms", "log_downtime_ms", "gossip_downtime_ms"),
+)
 _STATISTIC_PATTERN = re.compile(r"_(mean|p90|p99)(?=_ms$)")
 LowerMedians = dict[str, tuple[float, bool]]  # metric -> its value, and whether that is only a lower bound
 
 
 def metric_label(name: str) -> str | None:
     """What a metric is, and its unit; None if there is no such metric."""
-    name = current_metric_name(name)
     if name in list_kind_metrics():
         return label_kind_metric(name)
     base_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
@@ -200,10 +204,15 @@ def list_lower_medians(figures: RunFigures) -> LowerMedians:
     return medians
 
 
-def list_own_lower_medians(values: Mapping[str, Figure], details: Mapping[str, Measure]) -> LowerMedians:
-    """The same for what `read_own_metrics` returns."""
-    sampled_names = [name for name in details if "quantiles" in details[name]]
-    return {name: (median_low(details[name]["quantiles"]), values[name].is_lower_bound) for name in sampled_names}
+def add_own_lower_medians(
+    medians: LowerMedians, values: Mapping[str, Figure], details: Mapping[str, Measure]
+) -> LowerMedians:
+    """Adds those of what `read_own_metrics` returns, and leaves out Brownout's metrics that these replace."""
+    kept = {name: median for name, median in medians.items() if name not in values}
+    for name, measure in details.items():
+        if "quantiles" in measure:
+            kept[name] = median_low(measure["quantiles"]), values[name].is_lower_bound
+    return kept
 
 
 def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Figure], dict[str, Measure]]:
@@ -223,7 +232,7 @@ def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Fig
 
 def _is_reserved_name(name: str) -> bool:
     """Names that came after the first release are not reserved, because users' checks were free to take them."""
-    is_later_name = former_metric_name(name) != name or name in list_kind_metrics() or name in LATER_METRICS
+    is_later_name = name in UNRESERVED_METRICS or name in list_kind_metrics() or name in LATER_METRICS
     return not is_later_name and bool(metric_label(name.lower()) or name.lower() in FIXED_COLUMNS)
 
 

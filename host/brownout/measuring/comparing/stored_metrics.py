@@ -24,7 +24,6 @@ from ...history.documents import read_manifest, read_verdict
 from ...history.folder import MANIFEST, VERDICT
 from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
 from ...subject_table import find_subject
-from ...util.renamed_metrics import avoid_own_names, current_metric_name
 from ..degradation.costs import measure_costs
 from ..metrics.kind_metrics import FaultSamples, list_fault_samples, list_kind_metrics
 from ..metrics.run_database import RunDatabase
@@ -33,8 +32,8 @@ from .earlier_summaries import is_fault_summary, summarise_as_earlier
 from .long_run_summary import name_main_downtime, summarise_long_run, summarise_verdict
 from .run_summary import (
     LowerMedians,
+    add_own_lower_medians,
     list_lower_medians,
-    list_own_lower_medians,
     metric_label,
     read_own_metrics,
     summarise_run,
@@ -107,9 +106,8 @@ def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMe
             costs = measure_costs(database.figures.run)
     metrics.verdict = str(verdict.get("verdict", "none"))
     metrics.stretches = costs["stretches"] if costs else {}
-    metrics.figures = avoid_own_names(metrics.figures, own_values) | own_values
-    metrics.lower_medians = avoid_own_names(metrics.lower_medians, own_values)
-    metrics.lower_medians |= list_own_lower_medians(own_values, own_details)
+    metrics.figures |= own_values
+    metrics.lower_medians = add_own_lower_medians(metrics.lower_medians, own_values, own_details)
     metrics.own_details = own_details
     metrics.catches_up_like_log = _catches_up_like_log(folder)
     for name, details in own_details.items():
@@ -131,10 +129,9 @@ def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Cont
     marked_names = [(row.get(column) or "").split() for column in MARK_COLUMNS]
     errors_ms = json.loads(row.get(ERRORS) or "{}")
     figures = {}
-    for column, value in row.items():
-        if value is not None and (column in own_names or metric_label(column)):
-            name = current_metric_name(column, own_names)
-            is_lower_bound, is_uncertain, is_upper_bound = (column in names for names in marked_names)
+    for name, value in row.items():
+        if value is not None and (name in own_names or metric_label(name)):
+            is_lower_bound, is_uncertain, is_upper_bound = (name in names for names in marked_names)
             error_ms = errors_ms.get(name, UNKNOWN_ERROR)
             figures[name] = Figure(value, is_lower_bound, is_uncertain, is_upper_bound, error_ms)
     lower_medians = json.loads(row.get(LOWER_MEDIANS) or "{}")

@@ -42,8 +42,6 @@ class MeasuredFault(TypedDict):
     lasted_ms: float | None
     lasted_error_ms: float | None
     dated_within_ms: dict[str, float | None]  # the errors of the moments `fault`, `heal` and `boot`
-    unavailable_ms: float | None  # the main downtime, without its marks
-    converged_ms: float | None  # the store's catch-up, if it has no mark
     onset_downtime: NotRequired[Time]
     boot: Time | None
     join: Time | None

@@ -138,14 +138,18 @@ def name_longest_part(recovery: DurationJson) -> str:
     return max(RECOVERY_PARTS, key=recovery.__getitem__)
 
 
+def pick_main_downtime(row: FaultRow) -> DurationJson | None:
+    """That of the log, or else that of the gossip store."""
+    return FIGURES["log downtime"](row) or FIGURES["gossip downtime"](row)
+
+
 def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
     """What a line about one fault shows: how long clients were not served, the spread, and the recovery."""
-    outages = row["during"]["outage"]
     catch_ups = {f"{name} catch-up": catch_up for name, catch_up in row["catch_up"].items() if catch_up}
     needed = [catch_up for figure, catch_up in catch_ups.items() if not has_left_nobody_behind(row, figure)]
     return {
         "onset_downtime": row.get("onset_downtime"),
-        "outage": outages["log"] or outages["gossip"],
+        "outage": pick_main_downtime(row),
         "spread_ms": row["during"]["spread_ms"],
         "boot": row.get("boot"),
         "join": row.get("join"),
@@ -160,6 +164,7 @@ def rank_worst_first(rows: Sequence[FaultRow]) -> list[FaultRow]:
     def measure_harm(row: FaultRow) -> tuple[bool, float, float]:
         samples = (read_sample(row, figure) for figure in (RECOVERY, "store catch-up", "log catch-up"))
         longest_ms = max((sample.ms for sample in samples if sample), default=0.0)
-        return row.get("is_judged", True), longest_ms, row["unavailable_ms"] or 0.0
+        downtime = pick_main_downtime(row)
+        return row.get("is_judged", True), longest_ms, downtime["ms"] if downtime else 0.0
 
     return sorted(rows, key=measure_harm, reverse=True)

@@ -249,9 +249,6 @@ class RunFigures:
             periods["during"]["outage"] = {name: cases[figure] for name, figure in DOWNTIMES.items()}
             median_write = duration_percentile(self.list_write_latencies(from_ns, until_ns), 50)
             periods["during"]["write"] = duration_to_json(median_write)
-        unavailable = figures.cases[self.main_downtime].duration
-        store = figures.cases["store catch-up"].duration or Duration(0.0, is_unfinished=True)
-        is_known = not (store.is_unfinished or store.is_uncertain)
         row: MeasuredFault = {
             "fault": fault.fault,
             "kind": fault.kind,
@@ -267,8 +264,6 @@ class RunFigures:
                 "heal": round_error(figures.end.error_ms),
                 **({"boot": round(error_ms, 1)} if (error_ms := fault.power_return_error_ms()) else {}),
             },
-            "unavailable_ms": None if unavailable is None else round_significant(unavailable.ms),
-            "converged_ms": round_significant(store.ms) if is_known else None,
             "boot": cases["boot"],
             "join": cases["join"],
             "catch_up": {"store": cases["store catch-up"], "log": cases["log catch-up"]},

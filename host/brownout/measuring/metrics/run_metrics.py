@@ -14,7 +14,6 @@ from ...checkers.analysis.stats.distribution import Duration, Figure, duration_p
 from ...checkers.analysis.timeline import clocks
 from ...history.gc_tuning import disable_gc
 from ...history.verdict import VerdictDocument
-from ...util.renamed_metrics import with_former_names
 from . import energy
 from .figures import RunFigures
 from .run_database import RunDatabase
@@ -57,7 +56,7 @@ def analyse_figures(figures: RunFigures) -> dict[str, Any]:
     if figures.run.store:  # whole updates may be missing
         medians["spread_ms"] = median_json(figures.samples["spread_ms"], figures.run.store.holdings.unreported_count)
     return {
-        "metrics": with_former_names(medians),
+        "metrics": medians,
         "rumours": figures.measure_rumours(),
         "divergence": [[round(figures.run.since_s(at_ns), 3), count] for at_ns, count in state_counts if count],
         "faults": figures.fault_rows(),
@@ -74,13 +73,14 @@ def outline_analysis(verdict: VerdictDocument) -> dict[str, Any]:
     """For a run whose events do not fit into memory: the keys of `analyse_run`, with what its verdict knows."""
     metrics = verdict["metrics"]
     summaries = {f"operation_{name}_ms": summary for name, summary in metrics["operation_ms"].items()}
+    summaries["spread_ms"] = metrics["overall"]["spread_ms"]
     suspicions = metrics["overall"]["false_suspicions"] or {"count": None, "uncertain": False}
     return {
         "events": sum(verdict["coverage"]["events"].values()),
         "metrics": {
             name: {"median": summary["p50"], "low": None, "high": None, "count": summary["count"]}
             | pick_statistic(summary, "p50").marks
-            for name, summary in with_former_names({**summaries, "spread_ms": metrics["gossip_ms_to_all"]}).items()
+            for name, summary in summaries.items()
             if summary["count"]
         },
         "rumours": {"updates": metrics["gossip_items"]["written"], "residue": None, "round_ms": None, "curve": []},

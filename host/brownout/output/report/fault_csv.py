@@ -24,20 +24,18 @@ from ...measuring.metrics.fault_summary import (
 )
 from .timelines import fault_rows
 
-CURRENT_COLUMNS = {f"{name_key(name)}_ms": read for name, read in MAIN_FIGURES.items()}
-ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in CURRENT_COLUMNS}
+MAIN_COLUMNS = {f"{name_key(name)}_ms": read for name, read in MAIN_FIGURES.items()}
+ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in MAIN_COLUMNS}
 MARKS = ("more_than", "uncertain", "at_most")
 LATER_COLUMNS = ("boot_ms", "join_ms", "is_judged")  # these come later, so that the others keep their places
-FORMER_COLUMNS = {"log_outage_ms": "log_downtime_ms", "gossip_outage_ms": "gossip_downtime_ms"}
 FURTHER_COLUMNS = {f"{name_key(name)}_ms": read for name, read in FIGURES.items() if name not in MAIN_FIGURES}
-FIGURE_COLUMNS = CURRENT_COLUMNS | {former: CURRENT_COLUMNS[current] for former, current in FORMER_COLUMNS.items()}
-FIGURE_COLUMNS |= FURTHER_COLUMNS
+FIGURE_COLUMNS = MAIN_COLUMNS | FURTHER_COLUMNS
 FURTHER_ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in FURTHER_COLUMNS}
 STATE_COLUMNS = {figure: f"{name_key(figure)}_state" for figure in FIGURES}
 CUT_SHORT_COLUMNS = {figure: f"{name_key(figure)}_{CUT_SHORT_KEY}" for figure in FIGURES}
 COLUMNS = (
     *("fault", "kind", "boards", "applied_s", "is_proven", "lasted_ms"),
-    *(column for column in CURRENT_COLUMNS if column not in LATER_COLUMNS),
+    *(column for column in MAIN_COLUMNS if column not in LATER_COLUMNS),
     *MARKS,
 )
 
@@ -46,7 +44,7 @@ def list_fault_columns(*, has_names: bool) -> list[str]:
     """has_names: the user has given the boards names of their own."""
     names = ["names"] if has_names else []
     columns = [
-        *(*COLUMNS, *names, *LATER_COLUMNS, *FORMER_COLUMNS, "lasted_error_ms", *ERROR_COLUMNS.values()),
+        *(*COLUMNS, *names, *LATER_COLUMNS, "lasted_error_ms", *ERROR_COLUMNS.values()),
         *("shape", "parameters", *FURTHER_COLUMNS, *RECOVERY_PARTS, "slowest_board", TOUCHED_BY_KEY),
         *(*FURTHER_ERROR_COLUMNS.values(), *STATE_COLUMNS.values(), *CUT_SHORT_COLUMNS.values()),
     ]

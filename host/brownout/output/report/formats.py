@@ -19,7 +19,6 @@ from ...history.types import NOT_TESTED, check_status
 from ...history.verdict import LEFT_STEPS_KEY, OutageRow, VerdictDocument
 from ...measuring.metrics.run_database import RunDatabase
 from ...measuring.metrics.run_metrics import analyse_run, outline_analysis
-from ...util.renamed_metrics import current_metric_name
 from ...verdicts import build_metrics, load_verdict
 from ...verdicts.streaming.stored import is_long_run, load_current_verdict
 from ..story import Story, read_story
@@ -237,7 +236,7 @@ def _figure_tables(verdict: VerdictDocument, analysis: dict[str, Any]) -> list[T
             statistics["count"],
         )
         for name, statistics in analysis["metrics"].items()
-        if statistics and name == current_metric_name(name) and name.endswith("_ms")
+        if statistics and name.endswith("_ms")
     ]
     return [
         ("Convergence after each kind of fault", *convergence.fault_kind_table(faults)),

@@ -350,11 +350,11 @@ def operation_outcome_rows(run: Run) -> list[dict[str, Any]]:
 def gossip_spread_rows(verdict: VerdictDocument) -> list[tuple[str, Mapping[str, Any]]]:
     metrics = verdict.get("metrics", {})
     rows = (
-        ("half of the boards", "gossip_ms_to_half"),
-        ("90 % of the boards", "gossip_ms_to_nine_tenths"),
-        ("all boards", "gossip_ms_to_all"),
+        ("half of the boards", metrics.get("gossip_ms_to_half", {})),
+        ("90 % of the boards", metrics.get("gossip_ms_to_nine_tenths", {})),
+        ("all boards", metrics.get("overall", {}).get("spread_ms", {})),
     )
-    return [(name, metrics[key]) for name, key in rows if metrics.get(key, {}).get("count")]
+    return [(name, summary) for name, summary in rows if summary.get("count")]
 
 
 def sample_rows(figures: RunFigures, names: Sequence[str]) -> list[tuple[str, Mapping[str, Any]]]:

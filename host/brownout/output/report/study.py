@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from ...history.folder import REPORT
+from ...history.stored_study import FORMER_METRIC_NAMES
 from ...history.study_folder import BOARDS, RIG
 from ...measuring.comparing.run_summary import metric_label
 from ...measuring.metrics.kind_metrics import divide_by_kind, list_kind_metrics
 from ...util.atomic_write import write_text
-from ...util.renamed_metrics import current_metric_name, former_metric_name
 from . import templates
 from .chart_files import CHARTS_FOLDER
 from .convergence import MARKS_NOTE, format_marks, pick_shown_error
@@ -159,20 +159,15 @@ def write_study_report(summary: Summary, folder: Path) -> Path:
             "models": sorted({cell["theory"][name]["model"] for cell in summary["cells"] if name in cell["theory"]}),
         }
         for name in dict.fromkeys([*list_answer_metrics(summary), *summary["main_metrics"], *summary["metrics"]])
-        if name == current_metric_name(name, summary.get("own_metrics", ()))  # study.json repeats the renamed ones
     ]
     (folder / CHARTS_FOLDER).mkdir(exist_ok=True)
     for path in (folder / CHARTS_FOLDER).glob("*.svg"):
-        if (
-            metric_label(name := path.stem.partition("-")[0]) or name in summary["metrics"]
-        ):  # drawn from an earlier grid
-            path.unlink()
+        name = path.stem.partition("-")[0]
+        if metric_label(name) or name in summary["metrics"] or name in FORMER_METRIC_NAMES:
+            path.unlink()  # it was drawn before the study was continued
     for section in sections:
-        former_name = former_metric_name(section["name"], summary.get("own_metrics", ()))
         for file_name, chart in section["charts"].items():
-            # A paper may include the chart of a renamed metric by its former file name.
-            for saved_name in {file_name, file_name.replace(section["name"], former_name, 1)}:
-                (folder / CHARTS_FOLDER / saved_name).write_text(f"{chart}\n", encoding="utf-8", errors="replace")
+            (folder / CHARTS_FOLDER / file_name).write_text(f"{chart}\n", encoding="utf-8", errors="replace")
         # The first chart of a share already shows its mean. Both files are written, but the page shows it once.
         file_by_chart: dict[str, str] = {}
         for file_name, chart in section["charts"].items():

@@ -31,7 +31,7 @@ from ...util.toml_reader import TomlTable, spelling_hint
 from .theory import apply_formulas
 
 MAX_CELLS, MAX_RUNS = 1000, 100_000
-MEASURING_FOLDERS = ("checkers", "execution", "history", "labs/simulated")
+MEASURING_FOLDERS = ("checkers", "execution", "history", "labs/simulated", "measuring", "verdicts")
 
 
 @dataclass(frozen=True)

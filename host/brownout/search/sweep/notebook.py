@@ -13,13 +13,14 @@ from typing import Any
 
 from ...config.campaign.sweep import read_campaign_sweep
 from ...errors import UsageError
-from ...history.study_folder import STUDIES_FOLDER, ResultStore, read_study
+from ...history.stored_study import read_study, require_continuable
+from ...history.study_folder import STUDIES_FOLDER, ResultStore
 from ...output.report.study import draw_metric_charts, write_study_report
 from ...output.report.study_tables import describe_verdicts, list_answer_metrics, list_metric_tables
 from ...util.seeds import parse_seeds
 from .grid import list_study_warnings, plan_study, require_known_metrics
 from .runs import execute_runs, list_missing_runs, require_rigs_ready
-from .summary import summary_to_json, write_study_tables
+from .summary import write_study_tables
 
 
 @dataclass(frozen=True)
@@ -68,7 +69,9 @@ def run_study(
     for warning in list_study_warnings(study):
         warnings.warn(warning, stacklevel=2)
     jobs = jobs or (1 if hasattr(sys.modules["__main__"], "__file__") else None)
-    with closing(ResultStore(Path(out or STUDIES_FOLDER / study.cells[0].campaign.name))) as store:
+    folder = Path(out or STUDIES_FOLDER / study.cells[0].campaign.name)
+    require_continuable(folder)
+    with closing(ResultStore(folder)) as store:
         runs = list_missing_runs(study, store)
         require_rigs_ready(study, runs)
         try:
@@ -80,7 +83,7 @@ def run_study(
             write_study_report(summary, store.folder)
     if not any(cell["unexpected"] for cell in summary["cells"]):
         require_known_metrics(spec, summary["own_metrics"])
-    return StudyResult(store.folder, summary_to_json(summary), read_study(store.folder))
+    return StudyResult(store.folder, summary, read_study(store.folder))
 
 
 def _list_values(key: str, values: Iterable[Any]) -> list[Any]:

@@ -41,9 +41,9 @@ from ...labs.simulated.transcript import BoardFactories
 from ...measuring.comparing.earlier_summaries import summarise_as_earlier
 from ...measuring.comparing.run_summary import (
     LowerMedians,
+    add_own_lower_medians,
     list_distributions,
     list_lower_medians,
-    list_own_lower_medians,
     read_own_metrics,
     summarise_run,
 )
@@ -54,7 +54,6 @@ from ...output.report.fault_csv import list_fault_lines
 from ...protocols.programs.journal_store import STORE_ADDRESS
 from ...protocols.registry import single_board_config
 from ...util.operating_system import count_usable_cores
-from ...util.renamed_metrics import avoid_own_names
 from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
 
@@ -306,20 +305,19 @@ def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Me
         surprises = findings = []  # the study only measures; its summary says so once
     found = f"{findings[0]['name']}: {findings[0]['detail']}" if findings else ""
     own_values, own_details = read_own_metrics(checks)
-    own_lower_medians = list_own_lower_medians(own_values, own_details)
     return RunRow(
         run.seed,
         verdict,
         is_expected=not surprises,
         found=found,
-        metrics=avoid_own_names(measurement.metrics, own_values) | own_values,
+        metrics={**measurement.metrics, **own_values},
         folder=folder,
         expected=find_expected_violations(expects, checks),
-        details=avoid_own_names(measurement.distributions, own_values) | own_details,
+        details={**measurement.distributions, **own_details},
         slowdown=1.0,
         demands=collect_demands(checks),
         missing_tests=list_missing_tests(checks),
         faults=measurement.faults,
-        earlier_summaries=avoid_own_names(measurement.earlier_summaries, own_values),
-        lower_medians=avoid_own_names(measurement.lower_medians, own_values) | own_lower_medians,
+        earlier_summaries=measurement.earlier_summaries,
+        lower_medians=add_own_lower_medians(measurement.lower_medians, own_values, own_details),
     )

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
-from collections.abc import Container, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ...checkers.analysis.stats.confidence import round_significant
@@ -19,6 +18,7 @@ from ...config.campaign.fit import fit_campaign_to_rig
 from ...config.campaign.planner import load_code_of
 from ...config.campaign.settings import format_setting_value, parse_setting_quantity
 from ...history.runs import BUNDLED_FIRMWARE
+from ...history.stored_study import STUDY_FORMAT
 from ...history.study_folder import (
     BOARDS,
     CURVES_CSV,
@@ -48,18 +48,16 @@ from ...measuring.comparing.run_summary import (
 from ...measuring.metrics.kind_metrics import list_kind_metrics
 from ...output.report.fault_csv import list_fault_columns
 from ...util.atomic_write import write_text
-from ...util.renamed_metrics import avoid_own_names, current_metric_name, with_former_names
 from .curves import combine_curves, summarise_spread
 from .grid import Cell, Study
 from .theory import apply_formulas, predict_metrics
 
 MAX_LISTED_RUNS = 10  # of a cell's runs that are not valid; runs.csv has them all
 OWN_METRIC_KEYS = ("unit", "better", "x_label")
-TABLES_BY_METRIC = ("metrics", "means", "over_runs", "curves", "theory")  # in the summary of a cell
 
 
 def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
-    """Writes the tables of runs, faults and curves, and study.json. Returns the summary without former names."""
+    """Writes the tables of runs, faults and curves, and study.json. Returns the contents of the last."""
     demands = DemandCounts()
     for cell in study.cells:
         for row in store.read_rows(cell.fingerprint, study.seeds):
@@ -70,40 +68,29 @@ def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
     names = sorted({name for cell in cells for name in cell["metrics"]}, key=metric_sort_key)
     own_metrics = {name: entry for cell in cells for name, entry in cell.pop("own_metrics").items()}
     labels = {name: ", ".join(filter(None, [name, entry["unit"]])) for name, entry in own_metrics.items()}
-    spec, rename = study.spec, partial(current_metric_name, own_names=own_metrics)
-    formulas = {rename(name): formula for name, formula in spec.formulas.items()}
+    spec = study.spec
     summary = {
+        "format": STUDY_FORMAT,
         "campaign": study.cells[0].campaign.name,
         "description": study.cells[0].campaign.description,
         "seeds": [study.seeds[0], study.seeds[-1]],
         "keys": list(cells[0]["values"]),
-        "against": spec.against and rename(spec.against),
-        "main_metrics": list(map(rename, spec.metrics))
-        or [name for name in dict.fromkeys((*formulas, *own_metrics, *MAIN_METRICS)) if name in names]
+        "against": spec.against,
+        "main_metrics": list(spec.metrics)
+        or [name for name in dict.fromkeys((*spec.formulas, *own_metrics, *MAIN_METRICS)) if name in names]
         or names[:1],
         "metrics": {name: labels.get(name) or metric_label(name) for name in names},
         "own_metrics": own_metrics,
-        "formulas": formulas,
-        "labels": {rename(name): label for name, label in spec.labels.items()},
+        "formulas": dict(spec.formulas),
+        "labels": dict(spec.labels),
         "demands": demands.to_json(),
         "cells": cells,
     }
-    document = summary_to_json(summary)
-    write_run_tables(store.folder, _list_run_columns(summary), _iter_table_rows(study, store, cells, own_metrics))
+    write_run_tables(store.folder, _list_run_columns(summary), _iter_table_rows(study, store, cells))
     write_table(store.folder / FAULTS_CSV, _iter_fault_rows(study, store, cells))
-    write_table(store.folder / CURVES_CSV, _iter_curve_rows(document["cells"]))
-    write_text(store.folder / SUMMARY, json.dumps(document, ensure_ascii=False) + "\n")
+    write_table(store.folder / CURVES_CSV, _iter_curve_rows(cells))
+    write_text(store.folder / SUMMARY, json.dumps(summary, ensure_ascii=False) + "\n")
     return summary
-
-
-def summary_to_json(summary: Mapping[str, Any]) -> dict[str, Any]:
-    """The contents of study.json, in which each renamed metric can also be looked up by its former name."""
-
-    def add_former_names(parent: Mapping[str, Any], keys: Sequence[str]) -> dict[str, Any]:
-        return {**parent, **{key: with_former_names(parent[key], summary["own_metrics"]) for key in keys}}
-
-    cells = [add_former_names(cell, TABLES_BY_METRIC) for cell in summary["cells"]]
-    return add_former_names(summary, ("metrics", "formulas", "labels")) | {"cells": cells}
 
 
 def _list_run_columns(summary: Mapping[str, Any]) -> dict[str, str]:
@@ -112,7 +99,6 @@ def _list_run_columns(summary: Mapping[str, Any]) -> dict[str, str]:
     columns |= {"seed": "BIGINT", BOARDS: "BIGINT", "verdict": "VARCHAR"}
     columns |= {name: "DOUBLE" for name in summary["metrics"] if name not in list_kind_metrics()}
     columns |= dict.fromkeys(TEXT_COLUMNS, "VARCHAR") | {SLOWDOWN: "DOUBLE"}
-    columns = with_former_names(columns, summary["own_metrics"])
     return columns | dict.fromkeys(summary["metrics"], "DOUBLE") | dict.fromkeys(JSON_COLUMNS, "VARCHAR")
 
 
@@ -138,9 +124,8 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow], demands: D
         for name, entry in row.details.items()
         if "unit" in entry  # of Brownout's metrics, the details hold only the distribution
     }
-    predictions = avoid_own_names(predict_metrics(campaign), own_metrics)
-    for name, prediction in apply_formulas(study.spec.formulas, campaign, cell.settings).items():
-        predictions[current_metric_name(name, own_metrics)] = prediction
+    predictions = {name: entry for name, entry in predict_metrics(campaign).items() if name not in own_metrics}
+    predictions |= apply_formulas(study.spec.formulas, campaign, cell.settings)
     measured_factors = {row.slowdown or 1.0 for row in rows} - {1.0, cell.rig.pace[1]}
     surprises = [row for row in rows if not (row.is_expected or demands.makes_up_for(row.missing_tests))]
     return {
@@ -172,12 +157,9 @@ def _describe_run(study: Study, cell: Cell, row: RunRow) -> dict[str, Any]:
     return {"seed": row.seed, "verdict": row.verdict, "found": row.found, "folder": row.folder, "command": command}
 
 
-def _iter_table_rows(
-    study: Study, store: ResultStore, summaries: Sequence[Any], own_names: Container[str]
-) -> Iterator[dict[str, Any]]:
+def _iter_table_rows(study: Study, store: ResultStore, summaries: Sequence[Any]) -> Iterator[dict[str, Any]]:
     for cell, summary in zip(study.cells, summaries, strict=True):
         for row in store.read_rows(cell.fingerprint, study.seeds):
-            metrics = with_former_names(row.metrics, own_names)
             yield {
                 **summary["values"],
                 BOARDS: summary[BOARDS],
@@ -186,9 +168,9 @@ def _iter_table_rows(
                 LOWER_MEDIANS: json.dumps(row.lower_medians),
                 EARLIER_SUMMARIES: json.dumps(row.earlier_summaries),
                 **_describe_run(study, cell, row),
-                **{name: figure[0] for name, figure in metrics.items()},
+                **{name: figure[0] for name, figure in row.metrics.items()},
                 **{
-                    column: " ".join(name for name, figure in metrics.items() if figure[place])
+                    column: " ".join(name for name, figure in row.metrics.items() if figure[place])
                     for place, column in enumerate(MARK_COLUMNS, 1)
                 },
             }

@@ -63,7 +63,7 @@ def test_unfinished_spread_is_a_lower_bound() -> None:
     # answering the client takes a millisecond too
     assert [time.ms for time in first[1:]] == pytest.approx([11.0, 1001.0, 1001.0], abs=1)
     assert second.all.is_unfinished and second.all.ms > 2000 and not second.half.is_unfinished
-    summary = compute_metrics(builder.history())["gossip_ms_to_all"]
+    summary = compute_metrics(builder.history())["overall"]["spread_ms"]
     assert (summary["count"], summary["unfinished"], summary["more_than"]) == (2, 1, ["p50", "p90", "p99", "max"])
 
 

@@ -67,12 +67,12 @@ def test_simulated_run_yields_all_measurements(
         assert interval["low"] is interval["high"] is None and interval["count"] > 1, "one run has no interval"
     assert {row["fault"] for row in measurements["faults"]} == {fault_record.id for fault_record in history.faults}
     for fault in measurements["faults"]:
-        assert fault["unavailable_ms"] >= 0  # it may outlast its fault
+        assert fault["during"]["outage"]["log"]["ms"] >= 0  # it may outlast its fault
     if name == "split-brain":
         assert measurements["rumours"]["residue"] == 0
         assert measurements["metrics"]["spread_ms"]["count"] > 10
         assert measurements["divergence"][-1][1] == 1
-        assert any(fault["converged_ms"] is not None for fault in measurements["faults"])
+        assert any(fault["states"]["store_catch_up"] == "measured" for fault in measurements["faults"])
     else:  # boards without gossip; one of them is dark for longer than it takes to be suspected
         assert measurements["rumours"]["updates"] == 0 and measurements["divergence"] == []
         assert measurements["detection"]["first_ms"]["count"] >= 1

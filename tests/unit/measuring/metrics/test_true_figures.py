@@ -29,7 +29,6 @@ from brownout.measuring.metrics.figures import measure_run
 from brownout.measuring.metrics.run_metrics import analyse_figures
 from brownout.output.report.formats import render_report
 from brownout.protocols.skeleton import create_starter_protocol
-from brownout.util.renamed_metrics import FORMER_METRIC_NAMES
 from brownout.verdicts import build_metrics
 from generated_networks import draw_network_campaign
 from observed_runs import draw_kinds, generate_campaign, observe_run
@@ -71,9 +70,7 @@ def compare(reported, true, path=(), unreported_count=0):
     """
     if isinstance(true, dict) and isinstance(reported, dict):
         for name, value in true.items():
-            twin = {"share": reported.get("longest"), "converged_ms": reported.get("catch_up", {}).get("store")}.get(
-                name
-            )
+            twin = reported.get("longest") if name == "share" else None
             # A median may do without the updates that were never reported, but without no others.
             is_spread_count = name == "count" and path[-2:] == ("metrics", "spread_ms")
             lacks_samples = is_spread_count and 0 < value - reported[name] <= unreported_count
@@ -349,8 +346,6 @@ def test_every_figure_of_a_report_has_a_test(run_folder, tmp_path):
     report = json.loads(render_report(run_folder("demo", tmp_path), "json"))
     true_names = set(iter_number_names(Truth(observe_run(load_campaign("demo"), 1)).figures(2)))
     names = set(iter_number_names({part: report[part] for part in ("metrics", "analysis")}))
-    # A figure also stands under its former name.
-    names = {name for name in names if not any(f".{former}." in name for former in FORMER_METRIC_NAMES.values())}
     untested = {name for name in names - true_names if not re.match("|".join(TESTED_ELSEWHERE), name)}
     assert {name for name in untested if not name.endswith(".uncertain")} == set()
     tests_folder = Path(__file__).parents[2]
@@ -395,10 +390,10 @@ def test_row_of_a_study_matches_the_real_state(seed):
             expected[f"{name_for_kind}_{kind}_ms"] = ms
         times_ms["first_cleared_ms"].append(true_row["membership"]["heal"]["first"]["ms"])
         expected |= {f"{part}_ms": true_row[part]["ms"] for part in ("boot", "join") if true_row[part]}
-        expected[f"downtime_during_{kind}_ms"] = true_row["unavailable_ms"]
+        expected[f"downtime_during_{kind}_ms"] = true_row["during"]["outage"]["gossip"]
     expected |= {name: median(values) for name, values in times_ms.items()}
     expected["longest_catch_up_ms"] = max(times_ms["store_catch_up_ms"])
-    bounds_ms = list(zip(*(true_row["unavailable_ms"][:2] for true_row in fault_rows), strict=True))
+    bounds_ms = list(zip(*(true_row["during"]["outage"]["gossip"][:2] for true_row in fault_rows), strict=True))
     expected |= dict.fromkeys(("downtime_ms", "gossip_downtime_ms"), Downtime(*map(median, bounds_ms)))
     expected["longest_downtime_ms"] = Downtime(*map(max, bounds_ms))
     assert row.keys() == expected.keys()
@@ -447,7 +442,7 @@ def test_own_protocol_gets_figures_from_its_digest(own_campaign, seed):
             assert not [
                 result for result in compare(row["during"][name], true_row["during"][name]) if "wrong" in result
             ]
-        assert row["converged_ms"] == pytest.approx(true_row["converged_ms"], abs=TOLERANCE_MS)
+        assert row["catch_up"]["store"]["ms"] == pytest.approx(true_row["catch_up"]["store"]["ms"], abs=TOLERANCE_MS)
     assert len(figures.spreads) == len(truth.updates) > 50
     # Digests show only that two states are equal, so across a partition they give an upper bound.
     assert all(spread.all.is_upper_bound for spread in figures.spreads)
