@@ -267,7 +267,7 @@ def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int
     lines += _describe_node_metrics(metrics["nodes"], layout) if metrics.get("nodes") else []
     if times := incidents.list_headline_times(document["checks"]):
         lines += layout.wrap("times      ", ", ".join(f"{label} {text}" for label, text in times))
-    if "overall" not in metrics or ("provisions" in document and not times):
+    if "faults" not in metrics or ("provisions" in document and not times):
         return lines
     if summary := convergence.describe_convergence(metrics["overall"]):
         lines += layout.wrap("spread     ", summary)

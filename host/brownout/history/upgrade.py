@@ -75,7 +75,17 @@ def upgrade_verdict(verdict: Document) -> Document:
     for row in _list_objects(verdict.get("metrics"), "faults"):
         row.setdefault("boot", None)
         row.setdefault("join", None)
+        row.pop("unavailable_ms", None)  # it repeated a figure of `during.outage`
+        row.pop("converged_ms", None)  # it repeated `catch_up.store`
+    _move_spread_to_overall(verdict.get("metrics"))
     return verdict
+
+
+def _move_spread_to_overall(metrics: Any) -> None:
+    """The oldest verdicts have no table of faults, and this is then the only figure in their `overall`."""
+    if isinstance(metrics, dict) and "gossip_ms_to_all" in metrics:
+        spread = metrics.pop("gossip_ms_to_all")
+        metrics.setdefault("overall", {"spread_ms": spread})
 
 
 def _list_objects(parent: Any, key: str) -> list[Document]:

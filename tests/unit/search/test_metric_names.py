@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from brownout import UsageError, read_study, run_study
 from brownout.cli import main
+from brownout.history.documents import read_verdict
 from brownout.history.stored_study import FORMER_METRIC_NAMES, STUDY_FORMAT
 from brownout.history.study_folder import write_run_tables
 
@@ -51,6 +52,17 @@ def test_run_has_no_former_names(run_folder, tmp_path, capsys):
     printed = capsys.readouterr().out
     assert "store_catch_up_ms" in printed and not FORMER_PATTERN.findall(printed)
     assert not find_former_names(run.rglob("*"))
+
+
+@pytest.mark.parametrize("sample", ["run-demo-1.tar.gz", "672187d/run-demo-1.tar.gz"])
+def test_older_verdict_is_read_with_todays_names(sample, tmp_path):
+    with tarfile.open(ROOT / "tests/released/data" / sample) as archive:
+        archive.extractall(tmp_path)
+    (run,) = tmp_path.iterdir()
+    stored_spread = json.loads((run / "verdict.json").read_text())["metrics"]["gossip_ms_to_all"]
+    verdict = read_verdict(run)
+    assert verdict["metrics"]["overall"]["spread_ms"] == stored_spread
+    assert not FORMER_PATTERN.findall(json.dumps(verdict))
 
 
 @pytest.mark.rest

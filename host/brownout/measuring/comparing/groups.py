@@ -13,7 +13,7 @@ from ...contracts import Progress
 from ...errors import RigError, UsageError
 from ...history.documents import NewerFormatError, read_manifest, read_plan
 from ...history.folder import MANIFEST
-from ...history.integrity import PLAN, read_json_object
+from ...history.integrity import PLAN
 from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.stored_study import StoredStudy, open_study
 from ...history.study_folder import FAILED, FIRMWARE, is_study_folder

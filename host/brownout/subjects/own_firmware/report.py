@@ -98,7 +98,7 @@ def render_outage_report(folder: Path, verdict: VerdictDocument) -> str:
 def _describe_convergence(run: Run, verdict: VerdictDocument) -> dict[str, Any]:
     """The figures of boards that share a state, in the words and the table that all replicas have."""
     metrics = verdict["metrics"]
-    if run.store is None or "overall" not in metrics:
+    if run.store is None or "faults" not in metrics:
         return {"spread": "", "fault_figures": None}
     return {
         "spread": convergence.describe_convergence(metrics["overall"]),
