@@ -37,9 +37,9 @@ from brownout.config.rig.boards import load_board_model
 from brownout.config.rig.file import load_rig
 from brownout.hardware.flashing.build import FirmwareFile, build_firmware
 from brownout.labs.doctor import find_micropython
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.labs.simulated.flash import SimFlash
 from brownout.labs.simulated.runs import simulate
-from brownout.labs.simulated.transcript import BoardFactories
 from brownout.on_gateway.mqtt_packets import build_publish
 from brownout.protocols.registry import PROTOCOLS
 from brownout.util import resources

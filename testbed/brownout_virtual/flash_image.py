@@ -16,7 +16,6 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
-from brownout.errors import micropython_install_advice
 from brownout_chip.torn import torn_cells
 
 from .process import LabError, find_micropython, run_program
@@ -27,7 +26,6 @@ ROM = Path(__file__).parent / "rom"
 BUILD_WITHIN_S = 60.0
 WAYS = ("none", "full", "fails", "sticks")  # how erases and programs can fail; rom.py uses their indexes
 NO_SPACE = "OSError: 28"  # MicroPython's message for ENOSPC
-MICROPYTHON_ADVICE = micropython_install_advice()  # a name that the preview offered
 
 
 # The parts of the control page, in order, as `struct` formats.

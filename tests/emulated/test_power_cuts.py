@@ -25,7 +25,7 @@ from brownout.hardware.flashing.board_image import JOURNAL_BLOCKS, build_journal
 from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.uf2 import encode_uf2
 from brownout.labs.emulated.image import read_image
-from brownout.power_cuts.expected_values import ExpectedValues, ValueReport, expected_values_after_reports
+from brownout.power_cuts.expected_values import ExpectedValues, PromiseIndex, ValueReport
 from brownout.power_cuts.flash_states import RecordedFlashOperation
 from brownout.power_cuts.pico.cuts import search_power_cuts
 from brownout.power_cuts.pico.program import ProgramUnderTest, build_micropython_program, program_from_image
@@ -440,7 +440,7 @@ def parse_value_lines(*lines: str) -> list[ValueReport]:
 
 def test_expected_values_allow_promised_and_pending() -> None:
     value_reports = parse_value_lines("found a 60", "promised a 1", "promised a 2", "promised a 3", "promised b 9")
-    expected_values = expected_values_after_reports(value_reports, 2, ExpectedValues(), frozenset("ab"))
+    expected_values = PromiseIndex(value_reports, ExpectedValues(), frozenset("ab")).expected_after(2)
     allowed = {
         pair
         for pair in (*((key, str(value)) for key in "ab" for value in range(70)),)
@@ -498,22 +498,13 @@ class TestMicroPythonPrograms:
                 "import rp2\n@rp2.asm_pio()\ndef wait(): nop()\nrp2.StateMachine(0, wait).active(1)",
                 "not emulated: PIO",
             ),
-            ("open('kept', 'w').close()\nwhile True: pass", "still running after 2 s"),
         ],
     )
     def test_inconclusive_search_is_unknown_with_reason(
         self, tmp_path: Path, capsys: pytest.CaptureFixture[str], program: str, expected_message: str
     ) -> None:
         (tmp_path / "app.py").write_text(program)
-        args = [
-            "explore",
-            "--power-cuts",
-            os.environ[IMAGE_VARIABLE],
-            "--script",
-            str(tmp_path / "app.py"),
-            "--lasts",
-            "2s",
-        ]
+        args = ["power-cuts", str(tmp_path / "app.py"), "--image", os.environ[IMAGE_VARIABLE], "--lasts", "2s"]
         assert main(args) == 3
         assert expected_message in capsys.readouterr().out
 

@@ -1,8 +1,8 @@
 """Gives the recorded inputs of simulated boards to the firmware of whatever interpreter runs this, and compares.
 
 Usage: rungs_replay.py FIRMWARE TRANSCRIPT ..   Each file holds one board's items, as
-labs/simulated/transcript.py says. Prints a line for each board: what was the same, or the first item that differs; the
-exit code is then 1. Runs under MicroPython and CPython alike.
+tests/support/board_transcripts.py says. Prints a line for each board: what was the same,
+or the first item that differs; the exit code is then 1. Runs under MicroPython and CPython alike.
 """
 
 import hashlib

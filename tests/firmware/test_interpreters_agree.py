@@ -1,6 +1,6 @@
 """What simulated boards were given on CPython gives the same bytes, step by step, on MicroPython.
 
-Whole runs under faults are simulated and recorded (labs/simulated/transcript.py), then each board's
+Whole runs under faults are simulated and recorded (tests/support/board_transcripts.py), then each board's
 inputs are given to the same firmware under the boards' interpreter (rungs_replay.py), which compares every output,
 every digest and every flash operation. What is not the same must be told, with its step.
 """
@@ -19,13 +19,13 @@ from random import Random
 from typing import Any, NamedTuple
 
 import pytest
+from board_transcripts import OUTCOME_CUT, TranscriptRecorder
 from brownout.config.campaign.file import load_campaign, parse_campaign
 from brownout.config.campaign.planner import Plan, plan
 from brownout.config.campaign.workload import PlannedOperation, WorkloadPlan
 from brownout.config.rig.file import load_rig
 from brownout.history.types import Outcome
 from brownout.labs.simulated.runs import simulate
-from brownout.labs.simulated.transcript import OUTCOME_CUT, TranscriptRecorder
 from brownout.search.explore import plan_seed
 from brownout.util.toml_reader import TomlTable
 from patched_firmware import apply_board_layout, copy_and_patch_firmware, copy_firmware_with_bug

@@ -7,8 +7,8 @@ from functools import cache, partial
 from typing import NamedTuple
 
 from brownout.checkers.analysis.run.run import Run
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.labs.simulated.runs import Simulated
-from brownout.labs.simulated.transcript import BoardFactories
 from brownout.protocols.registry import DEFAULT_PROTOCOLS, OPERATION_IDS, PROTOCOLS, custom_protocols
 from brownout_node.core import schema
 from brownout_node.core.node import Node

@@ -10,7 +10,7 @@ from functools import partial
 from typing import NamedTuple
 
 from brownout.consistency.workloads import operation_definition
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.protocols.registry import OPERATION_IDS, PROTOCOLS
 from brownout_node.core import schema
 from brownout_node.core.node import Node

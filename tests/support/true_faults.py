@@ -11,10 +11,10 @@ from collections import Counter, defaultdict
 from brownout.config.campaign.planner import plan
 from brownout.execution.session import RunSession
 from brownout.labs.simulated.board import SimBoard
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.labs.simulated.flash import SimFlash
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
-from brownout.labs.simulated.transcript import BoardFactories
 from brownout_node.core.node import Node
 from sim_runner import SIM_RIG
 

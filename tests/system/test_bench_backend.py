@@ -456,7 +456,7 @@ def test_unproven_and_early_ended_faults_give_unknown(bench: NamespaceBench, tmp
     assert verdicts == {"b1": "proven", "b2": "proven", "b3": "proven", "b4": "lies"}
     assert set(qualify.unproven_outlets(bench.rig.source)) == {"b4"}
     (tmp_path / "liar.toml").write_text(TRUSTED_LIAR_CAMPAIGN)
-    argv = ("run", str(tmp_path / "liar.toml"), "--rig", rig, "--seed", "1", "--no-live", "--out", str(tmp_path))
+    argv = ("run", str(tmp_path / "liar.toml"), "--rig", rig, "--seed", "1", "--plain", "--out", str(tmp_path))
     refused_result = run_brownout(*argv)
     assert refused_result.returncode == 4
     assert "b4, whose outlet could not be proven (lies: the switch says off" in refused_result.stderr

@@ -7,19 +7,19 @@ from pathlib import Path
 
 import pytest
 from brownout.config.rig.boards import load_board_model
-from brownout.errors import RigError, UsageError
+from brownout.errors import UsageError
 from brownout.hardware.flashing.board_image import (
     BLOCK_BYTES,
     MemoryRegion,
     build_journal_image,
     build_littlefs_image,
-    read_littlefs_image,
 )
 from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.session import build_config_file
 from brownout.util.interpreter import require_interpreter
 from brownout_node.core import codec, schema
 from brownout_node.storage.journal import Journal
+from littlefs_images import read_littlefs_image
 
 pytestmark = pytest.mark.system
 BLOCK_COUNT = 128
@@ -83,11 +83,6 @@ def test_oversized_files_are_rejected() -> None:
         build_littlefs_image({"big": bytes(65536)}, 8)
     with pytest.raises(UsageError, match="8 or more"):
         build_littlefs_image({}, 1)
-
-
-def test_invalid_image_is_rejected() -> None:
-    with pytest.raises(RigError, match="not a LittleFS of 16 blocks"):
-        read_littlefs_image(b"\xff" * (16 * BLOCK_BYTES))
 
 
 def test_journal_image_has_board_genesis_record() -> None:

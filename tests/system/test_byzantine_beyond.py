@@ -56,7 +56,7 @@ def test_violation_shrinks_to_few_operations(tmp_path: Path) -> None:
 @pytest.mark.system
 @pytest.mark.timeout(300)
 def test_check_detects_split_on_virtual_boards(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    exit_code = main(["run", "byzantine-beyond", "--seed", "1", "--out", str(tmp_path), "--live-less"])
+    exit_code = main(["run", "byzantine-beyond", "--seed", "1", "--out", str(tmp_path), "--plain"])
     output = capfd.readouterr().out
     assert exit_code == 1, output
     assert "was decided differently by honest boards" in output.replace("\n", " ")

@@ -57,7 +57,7 @@ def test_links_are_cut_counted_and_cleared(shell: CliSession) -> None:
     shell.run("link", "split", "b1,b2", "b3")
     shell.run("link", "one-way", "--from", "b1", "--to", "host")
     shell.run("link", "loss", "b2", "--percent", "10")
-    shell.run("link", "delay", "b2", "--ms", "5")
+    shell.run("link", "delay", "b2", "--by", "5")
     rules = {count["rule"] for count in shell.run_json("link", "counts")}
     assert "hand.delay.b2.1" in rules
     assert "not in effect: typo;" in shell.run("link", "clear", "hand.delay.b2.1", "hand.delay.b2.2", "typo").stderr
@@ -74,7 +74,7 @@ def test_links_are_cut_counted_and_cleared(shell: CliSession) -> None:
 def test_link_cut_leaves_the_host_connected(shell: CliSession) -> None:
     cut_rules = shell.run_json("link", "cut", "b1", "b2")
     shell.run("link", "clear")
-    assert shell.run_json("link", "partition", "b1", "b2") == cut_rules
+    assert shell.run_json("link", "split", "b1", "b2") == cut_rules
     pairs = {(count["source"], count["target"]) for count in shell.run_json("link", "counts")}
     assert pairs == {("b1", "b2"), ("b2", "b1")}
     shell.run("link", "clear")
@@ -165,7 +165,7 @@ operations_per_s = 10
 @pytest.mark.long
 def test_run_locks_lab_and_clears_stale_faults(shell: CliSession) -> None:
     (shell.home / "short.toml").write_text(CAMPAIGN)
-    run_args = ("run", "short.toml", "--rig", "lab", "--no-live")
+    run_args = ("run", "short.toml", "--rig", "lab", "--plain")
     shell.run("power", "off", "b2")
     shell.run("link", "isolate", "b1")
     assert "VALID" in shell.run(*run_args).stdout

@@ -147,7 +147,7 @@ def test_valid_events_survive_hostile_mqtt_stream(
             foreign_client.publish(f"bed/{topic}", malformed_telemetry.random_damaged_message(rng))
             if number % VALID_EVENT_INTERVAL == 0:
                 valid_count += 1
-                start_position = telemetry.current_position()
+                start_position = len(telemetry.events())
                 foreign_client.publish(
                     "bed/ev/b1", malformed_telemetry.encode_valid_event(VALID_BOOT_ID, valid_count), qos=1
                 )

@@ -84,7 +84,7 @@ def test_interrupted_run_heals_and_ends_unknown(tmp_path: Path) -> None:
     master_fd, slave_fd = os.openpty()
     campaign_file = tmp_path.with_suffix(".toml")
     campaign_file.write_text(FAULT_CAMPAIGN, encoding="utf-8")
-    args = ["run", str(campaign_file), "--rig", "virtual", "--seed", "1", "--no-live", "--out", str(tmp_path)]
+    args = ["run", str(campaign_file), "--rig", "virtual", "--seed", "1", "--plain", "--out", str(tmp_path)]
     default_sighup_prefix = ["env", "--default-signal=HUP"]  # these tests may run under nohup
     process = subprocess.Popen([*default_sighup_prefix, *BROWNOUT_ARGV, *args], stdout=slave_fd, stderr=slave_fd)
     os.close(slave_fd)

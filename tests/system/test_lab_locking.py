@@ -87,7 +87,7 @@ def assert_only_read_only_commands_work(shell: CliSession, run: CampaignProcess)
         ("heal", "--rig", "lab"),
         ("console", "b1", "--exec", "1"),
         ("backup", "--out", "saved"),
-        ("run", str(run.campaign_file), "--rig", "lab", "--no-live"),
+        ("run", str(run.campaign_file), "--rig", "lab", "--plain"),
     ):
         stderr = shell.run(*args, code=4).stderr
         assert f"another run is using the lab in {shell.home}" in stderr, args

@@ -67,7 +67,7 @@ def test_blackout_with_pi_is_valid(rig_file: str, tmp_path: Path) -> None:
     campaign_file = tmp_path / "dark.toml"
     campaign_file.write_text(BLACKOUT_CAMPAIGN, encoding="utf-8")
     result = run_brownout(
-        "run", str(campaign_file), "--rig", rig_file, "--seed", "1", "--no-live", "--out", str(tmp_path)
+        "run", str(campaign_file), "--rig", rig_file, "--seed", "1", "--plain", "--out", str(tmp_path)
     )
     assert result.returncode == 0, (result.stdout, result.stderr)
     assert "VALID (campaign dark, seed 1)" in result.stdout

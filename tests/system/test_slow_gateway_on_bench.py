@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager, suppress
 
 import psutil
 import pytest
-from brownout.on_gateway.path_probe import BROKER, PROBE_SOCKET, PROXY, PROXY_AND_BROKER, SERIAL_AGENT
+from brownout.on_gateway.path_probe import PROXY_AND_BROKER, SERIAL_AGENT
 from campaign_process import CampaignProcess
 from cli_runner import run_brownout
 from mqtt_helpers import wait_until
@@ -98,20 +98,6 @@ def is_standing(lab, from_ns):
     return any(
         failure.how == "at a standstill" and failure.until_ns > from_ns for failure in lab.infrastructure_failures()
     )
-
-
-def test_proxy_without_a_socket_for_probes_is_timed_too(bench):
-    """That of an earlier release has none."""
-    path = bench.folder / "gateways/east/links" / PROBE_SOCKET
-    path.rename(path.with_suffix(".away"))
-    try:
-        with open_probed_lab(bench, [PROXY, BROKER, SERIAL_AGENT]) as lab:
-            from_ns = time.monotonic_ns()
-            with suspended(find_program(bench, "proxy")):
-                wait_until(lambda: is_standing(lab, from_ns), "it is noticed", 60)
-            assert find_worst_ms(lab, PROXY) >= 2000
-    finally:
-        path.with_suffix(".away").rename(path)
 
 
 @pytest.mark.long  # a ratio of real times, which needs a quiet machine

@@ -6,7 +6,7 @@ Each check is a module, and has a row in config/campaign/check_table.py. It read
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from importlib import import_module
@@ -14,7 +14,7 @@ from operator import or_
 from types import ModuleType
 from typing import cast
 
-from ..config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Needs, select_protocol_rows, select_rows
+from ..config.campaign.check_table import RUN_HEALTH_CHECKS, CheckRow, Needs, select_rows
 from ..history.evidence_types import with_types
 from ..history.finding_kinds import FindingKind, Remedy
 from ..history.gc_tuning import disable_gc
@@ -35,14 +35,6 @@ NOTHING_TESTED = (
 BOARDS_IDLE = (
     "no board did anything: none sent a message, answered a client, reported an event or changed its observation"
 )
-
-
-def select_checks(protocols: Iterable[str], operation_names: Iterable[str] = ()) -> list[Callable[[Run], Check]]:
-    """The checks for boards that have loaded these protocols, in the order in which verdict.json lists them.
-
-    operation_names: the names of the operations that clients issued.
-    """
-    return [_import_module_of(row).check for row in _sort_rows(select_protocol_rows(protocols, operation_names))]
 
 
 def _import_module_of(row: CheckRow) -> ModuleType:

@@ -12,7 +12,6 @@ from collections import Counter
 from dataclasses import asdict, replace
 from itertools import pairwise
 
-from ..config.campaign.file import CheckLimits
 from ..config.faults.kinds import CABLE_KINDS
 from ..history.consoles.notices import UNPLUGGED
 from ..history.events import decode_omitted_events
@@ -30,8 +29,6 @@ from .analysis.timeline.views import RESEND_NS
 from .evidence import Findings, step
 from .judged_share import unjudged_percent
 
-DEFAULT_MIN_OPERATIONS = CheckLimits.operations_at_least
-NON_SAFETY_MARKER = "none of them a safety event"  # only for programs that import it
 BOOT_SLACK_NS = 15_000_000_000  # a boot that sent nothing may end this long after the fault that ended it
 LOST_FRAME_PLACES = {
     "on_the_way_to_board": "damaged on the way to the board",

@@ -67,16 +67,13 @@ ROUTES = (
     ("I build a bench", "rig new, rig doctor, rig qualify, run"),
     ("I ship a device", "new outage, run, power-cuts"),
 )
-HIDDEN_COMMANDS = "bench.bench"  # the former name of `benchmark`
 
 
 def _command_name(location: str) -> str:
     return location.partition(".")[2].replace("_", "-")
 
 
-COMMAND_LOCATIONS = {
-    _command_name(location): location for location in " ".join((*HELP_SECTIONS.values(), HIDDEN_COMMANDS)).split()
-}
+COMMAND_LOCATIONS = {_command_name(location): location for location in " ".join(HELP_SECTIONS.values()).split()}
 
 
 class LazyCommandGroup(click.Group):
@@ -104,10 +101,6 @@ class LazyCommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args[0] not in COMMAND_LOCATIONS:
             handle_guessed_command(self, context, args)
-        if args[0] == "explore":
-            from .explore import translate_legacy_options
-
-            args = translate_legacy_options(args[1:])
         return super().resolve_command(context, args)
 
     def _load_command(self, name: str) -> click.Command:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from pathlib import Path
 
 import click
@@ -61,7 +60,3 @@ def benchmark(
         image=image,
         baseline_checkout=beside,
     )
-
-
-bench = copy.copy(benchmark)  # the former name; "bench" now only means a set of real boards
-bench.name, bench.hidden = "bench", True

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from ..util.seeds import MAX_SEEDS as MAX_SEEDS
 from ..util.seeds import parse_seeds
 from .printing import echo_line
 
@@ -138,18 +137,6 @@ class TimeParamType(click.ParamType):
         if not self._minimum <= time <= self._maximum:
             self.fail(f"{value}; allowed: {self._minimum:g} to {self._maximum:g} {self._unit}", parameter, context)
         return time
-
-
-class RenamedOption(click.Option):
-    """An option that also accepts the name it had in earlier releases. Help and error messages leave that name out."""
-
-    def __init__(self, *arguments: Any, former_name: str, **settings: Any) -> None:
-        super().__init__(*arguments, **settings)
-        self.former_name = former_name
-
-    def add_to_parser(self, parser: Any, context: click.Context) -> None:
-        super().add_to_parser(parser, context)
-        parser.add_option(obj=self, opts=[self.former_name], dest=self.name, action="store", nargs=self.nargs)
 
 
 def split_names(text: str) -> tuple[str, ...]:

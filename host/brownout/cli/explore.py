@@ -150,22 +150,6 @@ def seeds_to_try(first_seed: int, last_seed: int, are_seeds_given: bool, time_li
     return range(first_seed, last_seed + 1) if are_seeds_given or time_limit_s is None else itertools.count(first_seed)
 
 
-# Former options of `explore` -> the command that replaces each.
-LEGACY_OPTION_COMMANDS = {"--exhaustive": "exhaustive", "--sag": "sag", "--power-cuts": "power-cuts"}
-
-
-def translate_legacy_options(args: list[str]) -> list[str]:
-    """Returns the command line to run for `explore ARGS`, translating former options into their commands."""
-    tokens = [token for arg in args for token in (arg.split("=", 1) if arg.startswith("--") else [arg])]
-    for flag, command in LEGACY_OPTION_COMMANDS.items():
-        if flag not in tokens:
-            continue
-        if flag != "--power-cuts":
-            return [command, *(arg for arg in tokens if arg != flag)]
-        return [command, "--has-to-end", *("--image" if arg == flag else arg for arg in tokens if arg != "--script")]
-    return ["explore", *args]
-
-
 def _list_replay_arguments(campaign: str, rig: str, seed: int, image: Path | None) -> list[str]:
     from ..execution.recording import firmware, rerun_command
 

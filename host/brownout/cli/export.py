@@ -9,7 +9,7 @@ import click
 
 from ..errors import UsageError, require_writable_file
 from ..util.earlier_files import keep_foreign_text
-from .common import PATH, RenamedOption, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
+from .common import PATH, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import firmware_option, prepare_to_execute, recorded_firmware_source
 from .printing import echo_line, print_path
 from .progress import LiveProgress
@@ -23,15 +23,7 @@ FORMATS = ("test", *EXPORTER_MODULES)
 
 @click.command()
 @run_argument
-@click.option(
-    "--format",
-    "form",
-    cls=RenamedOption,
-    former_name="--as",
-    type=click.Choice(FORMATS),
-    required=True,
-    help="The format to write.",
-)
+@click.option("--format", "form", type=click.Choice(FORMATS), required=True, help="The format to write.")
 @click.option(
     "--out", type=PATH, help="The file to write; by default named after the run, or test_CAMPAIGN_CHECK.py for a test."
 )

@@ -30,6 +30,12 @@ def firmware_option(help_sentence: str) -> Callable[[CommandFunction], CommandFu
 
 
 def import_firmware(folder: Path | None) -> None:
+    """Like `import_firmware_to_read`, for a command that runs boards with that firmware."""
+    _refuse_outdated(folder)
+    import_firmware_to_read(folder)
+
+
+def import_firmware_to_read(folder: Path | None) -> None:
     """Makes Python import firmware from this folder or run. Raises FirmwareRestartError if that is too late."""
     from ..execution.recording.firmware import is_imported
 
@@ -41,9 +47,22 @@ def import_firmware(folder: Path | None) -> None:
 
 
 def prepare_to_execute(run: Path, firmware: Path | None) -> None:
+    """Like `prepare_to_replay`, for a command that runs boards with that firmware."""
+    _refuse_outdated(firmware)
+    prepare_to_replay(run, firmware)
+
+
+def prepare_to_replay(run: Path, firmware: Path | None) -> None:
     """Gets the user's consent to the run's code, and then imports that firmware."""
     confirm_code_of_run(run, firmware)
-    import_firmware(firmware)
+    import_firmware_to_read(firmware)
+
+
+def _refuse_outdated(folder: Path | None) -> None:
+    from ..execution.recording.firmware import refuse_outdated
+
+    if folder is not None:
+        refuse_outdated(folder)
 
 
 def recorded_firmware_source(run: Path) -> Path | None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -13,7 +12,6 @@ import click
 
 from ..errors import UsageError
 from .common import (
-    RenamedOption,
     TimeParamType,
     boards_command_decorator,
     json_option,
@@ -150,11 +148,6 @@ def _partition_boards(groups: Sequence[str], rig_name: str, as_json: bool, for_s
     _apply_link_fault(rig_name, as_json, for_s, "split", all_boards, {"cuts": cuts})
 
 
-partition = copy.copy(split)  # an alias
-partition.name, partition.hidden = "partition", True
-link.add_command(partition)
-
-
 @boards_command_decorator(link, for_option)
 def cut(
     boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None, for_s: float | None = None
@@ -224,8 +217,6 @@ def loss(
     click.option(
         "--by",
         "ms",
-        cls=RenamedOption,
-        former_name="--ms",
         type=TimeParamType(1, 60_000, "ms"),
         required=True,
         help="The delay of messages between these boards and any other board, such as 250ms. A plain number is in ms.",

@@ -11,7 +11,6 @@ import click
 from ..errors import RigError, UsageError, join_with_cleanup_error
 from .common import (
     NO_POWER_SWITCH_MESSAGE,
-    RenamedOption,
     TimeParamType,
     boards_command_decorator,
     force_option,
@@ -28,8 +27,6 @@ if TYPE_CHECKING:
 off_time_option = click.option(
     "--for",
     "off_s",
-    cls=RenamedOption,
-    former_name="--off-s",
     type=TimeParamType(0, 3600),
     default="300ms",
     show_default=True,

@@ -167,7 +167,6 @@ OPTIONS_BY_TARGET = {
 )
 @out_option
 @click.option("--junit", type=NEW_FILE, help="Also write the result to this file, as JUnit XML.")
-@click.option("--has-to-end", is_flag=True, hidden=True)  # set by the former `explore --power-cuts`
 @plain_option
 @json_option
 def power_cuts(
@@ -217,7 +216,7 @@ def power_cuts(
 
 
 def _prepare_search(
-    files: tuple[Path, ...], command: str | None, image: Path | None, presses: tuple[int, ...], has_to_end: bool,
+    files: tuple[Path, ...], command: str | None, image: Path | None, presses: tuple[int, ...],
     promised: str | None, found: str | None, saving: str | None, restarts: str | None, asks: tuple[str, ...],
     setup: tuple[str, ...], enter: str | None, lasts: str | None, **storage_options: Any,
 ) -> Callable[[SearchOptions, int | None], PowerCutResult]:  # fmt: skip
@@ -262,7 +261,7 @@ def _prepare_search(
         program = program_from_image(files[0])
     else:
         raise UsageError("several files make a MicroPython program, which also needs --image")
-    program = replace(program, button_gpios=presses, has_to_end=has_to_end, **dialogue_fields)
+    program = replace(program, button_gpios=presses, **dialogue_fields)
     runner = PicoRunner(program, PICO_LASTS_S if lasts is None else parse_seconds("--lasts", lasts))
     return lambda options, _: search_states(runner, options)
 
@@ -367,7 +366,7 @@ def _format_rerun_command() -> str:
     args: list[object] = [*values["files"]]
     for option in _given_options():
         value = values[str(option.name)]
-        if option.name not in SEARCH_ONLY_OPTIONS and option.name != "has_to_end":
+        if option.name not in SEARCH_ONLY_OPTIONS:
             for item in value if option.multiple else [value]:
                 args += [option.opts[0]] if item is True else [option.opts[0], item]
     return format_shell_command("power-cuts", *args)

@@ -37,10 +37,11 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     if (firmware_path := early_config.known_args_namespace.firmware) is None:
         return
     from ..errors import UsageError
-    from ..execution.recording.firmware import select_firmware
+    from ..execution.recording.firmware import refuse_outdated, select_firmware
 
     stack = ExitStack()
     try:
+        refuse_outdated(Path(firmware_path))
         stack.enter_context(select_firmware(Path(firmware_path)))
     except UsageError as error:
         raise pytest.UsageError(f"--firmware: {error}") from None

@@ -11,7 +11,7 @@ import click
 from ..errors import UsageError
 from ..util.plurals import format_count
 from .common import FOLDER, json_option, plain_option, run_argument
-from .firmware import firmware_option, prepare_to_execute, recorded_firmware_source
+from .firmware import firmware_option, prepare_to_replay, recorded_firmware_source
 from .printing import align_columns, print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
 from .replay_output import parse_campaign_time, position_to_json, print_board_state, print_difference, print_position
@@ -102,7 +102,7 @@ def replay(
         return EXIT_FAITHFUL
     if board is None and (until or expression or interactive or debug):
         raise UsageError("--until, --break, --interactive and --pdb follow one board; choose it with --board NAME")
-    prepare_to_execute(run, firmware or (None if own_firmware else recorded_firmware_source(run)))
+    prepare_to_replay(run, firmware or (None if own_firmware else recorded_firmware_source(run)))
     from ..protocols.programs.lines import ProgramError
 
     recorded_run = recording.read_recording(run, program_folder)

@@ -230,11 +230,10 @@ def discover(rig_name: str) -> None:
     show_default=True,
     help="How long the reservation lasts, such as 90m or 10h.",
 )
-@click.option("--hours", type=TimeParamType(0.01, 168, "h"), hidden=True)  # the former name, in another unit
 @click.option(
     "--wait", is_flag=True, help="If somebody else has the bench, wait in a queue for it. Ctrl-C leaves the queue."
 )
-def lock(rig_name: str, purpose: str, for_s: float, hours: float | None = None, wait: bool = False) -> None:
+def lock(rig_name: str, purpose: str, for_s: float, wait: bool = False) -> None:
     """Reserve the bench.
 
     Keeps other users' commands off the boards until `brownout rig unlock`, or until the reservation expires. The
@@ -245,8 +244,7 @@ def lock(rig_name: str, purpose: str, for_s: float, hours: float | None = None, 
     from ..labs.shared_lock import reserve_rig
 
     report_wait = partial(echo_line, err=True) if wait else None
-    duration_s = for_s if hours is None else hours * 3600
-    echo_line(describe_lock(reserve_rig(load_hardware_rig(rig_name), purpose, duration_s, report_wait)))
+    echo_line(describe_lock(reserve_rig(load_hardware_rig(rig_name), purpose, for_s, report_wait)))
 
 
 @rig.command()

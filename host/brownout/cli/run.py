@@ -12,7 +12,6 @@ from .common import (
     NEW_FILE,
     PATH,
     all_checks_option,
-    combine_options,
     complete_campaigns,
     force_run_option,
     json_option,
@@ -39,7 +38,6 @@ out_option = click.option(
     show_default=True,
     help="The folder in which runs are saved, each in a subfolder.",
 )
-_legacy_plain_option = click.option("--live-less", "--no-live", "live_less", is_flag=True, hidden=True)
 live_page_option = click.option(
     "--live",
     is_flag=True,
@@ -54,9 +52,6 @@ live_port_option = click.option(
 )
 
 
-plain_option_with_aliases = combine_options(plain_option, _legacy_plain_option)  # --plain, and its former names
-
-
 @click.command()
 @click.option(
     "--seed",
@@ -67,13 +62,11 @@ plain_option_with_aliases = combine_options(plain_option, _legacy_plain_option) 
 @out_option
 @firmware_option("Run this firmware instead of the built-in one")
 @json_option
-@plain_option_with_aliases
+@plain_option
 @all_checks_option
 @live_page_option
 @live_port_option
-def demo(
-    seed: str, folder: Path, as_json: bool, live_less: bool, live: bool, live_port: int, firmware: Path | None = None
-) -> int:
+def demo(seed: str, folder: Path, as_json: bool, live: bool, live_port: int, firmware: Path | None = None) -> int:
     """Run five virtual boards with three faults.
 
     Injects a power cut during a vote, a network partition and a torn flash write, then prints the verdict.
@@ -88,7 +81,6 @@ def demo(
         trust_switches=False,
         force=False,
         as_json=as_json,
-        live_less=live_less,
         live=live,
         live_port=live_port,
     )
@@ -163,7 +155,7 @@ def demo(
 @require_expected_option
 @force_run_option
 @json_option
-@plain_option_with_aliases
+@plain_option
 @all_checks_option
 @live_page_option
 @live_port_option
@@ -176,7 +168,6 @@ def run(
     trust_switches: bool,
     force: bool,
     as_json: bool,
-    live_less: bool,
     live: bool,
     live_port: int,
     **options: Any,
@@ -192,7 +183,7 @@ def run(
     firmware = _firmware_to_flash(firmware, rig_name)  # first, since the next line imports the firmware
     from .run_steps import RunCommand, RunOptions
 
-    options |= {"trust_switches": trust_switches, "force": force, "as_json": as_json, "live_less": live_less}
+    options |= {"trust_switches": trust_switches, "force": force, "as_json": as_json}
     command = RunCommand(RunOptions(campaign, rig_name, seed=seed, folder=folder, firmware=firmware, **options))
     with serve_live_page(command.runs_folder, live, live_port):
         command.run()

@@ -44,7 +44,6 @@ class RunOptions:
     trust_switches: bool
     force: bool
     as_json: bool
-    live_less: bool
     where: str | None = None
     image: Path | None = None
     seeds: str | None = None
@@ -201,7 +200,7 @@ class RunCommand:
         has_news = not self._rig.place.imports_firmware or campaign.duration_s >= MIN_SIMULATED_NEWS_S
         with (
             self._protect_json,
-            LiveProgress(live=not options.live_less) as progress,
+            LiveProgress() as progress,
             announce_interrupt(HEALING_NOTICE, progress),
         ):
             result = runner.run(

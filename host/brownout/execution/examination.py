@@ -33,7 +33,6 @@ MIN_CLIENTS = 6  # how many boards are examined at a time; in a large cluster, a
 MIN_NIGHT_S = 90.0
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.05, 0.5  # between two requests for the same step
 SETTINGS = ("store_keys", "sessions", "pool", "resend_ms")
-FIXED_BOUNDS = {"store_keys": 64, "sessions": 32, "pool": 64}  # of the first release, which had no settings for them
 
 
 def describe_cluster(plan: Plan) -> Cluster:
@@ -45,7 +44,7 @@ def describe_cluster(plan: Plan) -> Cluster:
         own_operations |= {spec.name for spec in model.operations}
     loaded = {protocol.acts_as for protocol in built_in if own_operations.isdisjoint(protocol.operations)}
     config, workload = single_board_config(plan.timing), plan.workload
-    settings = {name: getattr(config, name, FIXED_BOUNDS.get(name, 0)) for name in SETTINGS}
+    settings = {name: getattr(config, name) for name in SETTINGS}
     if _syncs_in_laps(plan):
         settings["sync_period_ms"] = config.sync_period_ms
     return Cluster(

@@ -1,7 +1,7 @@
 """Runs on a gateway during a run: measures how long its link proxy, broker and serial agent keep a message waiting.
 
-The host sends this file over an SSH session, followed by one line of JSON with the settings. So it is never installed,
-and works on gateways that earlier releases have set up. It ends with its input. Every second it prints a line of JSON:
+The host sends this file over an SSH session, followed by one line of JSON with the settings. So it is never installed.
+It ends with its input. Every second it prints a line of JSON:
 
     now_s      the gateway's monotonic clock, on which all other times are
     answered   part -> [when a probe was due, how long it then took], for each that has come back since the last line
@@ -37,7 +37,7 @@ import time
 from collections import deque
 from typing import Any
 
-PROXY_AND_BROKER, PROXY, BROKER, SERIAL_AGENT = "proxy and broker", "proxy", "broker", "serial agent"
+PROXY_AND_BROKER, SERIAL_AGENT = "proxy and broker", "serial agent"
 PROBE_SOCKET = "probe.sock"  # in the proxy's folder: a way to the broker that no rule touches
 PROBE_INTERVAL_S = 0.33  # on average; it varies, so that probes do not fall into step with a periodic pause
 OVERDUE_S = 0.05
@@ -168,7 +168,7 @@ class PathProbe:
         self._call_count = self._served_count = 0
         self._called_s = 0.0
         if "serial_tool" in settings:
-            with contextlib.suppress(OSError, KeyError):  # the agents of the first releases name it otherwise
+            with contextlib.suppress(OSError):
                 agent = runpy.run_path(shutil.which(settings["serial_tool"]) or settings["serial_tool"])
                 self._probers[SERIAL_AGENT] = RequestProber(agent["reset_socket_address"](settings["port"]), b"look")
         if "control" in settings:
@@ -179,16 +179,7 @@ class PathProbe:
         enter_proxy_folder(settings)
         connect_packet = build_connect_packet(settings["user"], settings["password"])
         self._state_prober = RequestProber("control.sock", STATE_REQUEST)
-        is_starting = os.path.exists(PROBE_SOCKET) and not has_listener("control.sock")  # as after a reboot
-        if is_starting or has_listener(PROBE_SOCKET):
-            self._probers[PROXY_AND_BROKER] = MqttProber(PROBE_SOCKET, connect_packet)
-            return
-
-        # The proxy of an earlier release has no such socket, so it and the broker are timed one by one.
-        self._probers[PROXY] = RequestProber("control.sock", STATE_REQUEST)
-        with open("settings.json", encoding="utf-8") as file:
-            host, port = json.load(file)["broker"]
-        self._probers[BROKER] = MqttProber((host, port), connect_packet)
+        self._probers[PROXY_AND_BROKER] = MqttProber(PROBE_SOCKET, connect_packet)
 
     def run(self) -> None:
         probe_due_s = report_due_s = time.monotonic()
@@ -296,14 +287,6 @@ def receive_exactly(connection: socket.socket, byte_count: int) -> None:
         if not data:
             raise ConnectionResetError("the broker has closed the connection")
         byte_count -= len(data)
-
-
-def has_listener(address: str) -> bool:
-    try:
-        connect(address).close()
-    except OSError:
-        return False
-    return True
 
 
 def send_if_possible(prober: Prober, due_s: float) -> None:

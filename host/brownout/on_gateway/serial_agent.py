@@ -545,7 +545,7 @@ class PortMultiplexer:
         self.reset_listeners = [ResetListener(port) for port in self.ports]
         self.incoming_bytes = b""
         self.has_ended = False
-        self.host_gone_at_s = float("inf")  # hosts of earlier releases send no signs of life
+        self.host_gone_at_s = float("inf")  # until the host's first sign of life
 
     def send_frame(self, port_number, kind, data=b""):
         frame = FRAME_HEADER.pack(port_number, kind, len(data)) + data

@@ -76,7 +76,6 @@ def search_command(
 
 class CommandRunner:
     is_emulated = False
-    needs_promises = True
 
     def __init__(
         self, target: Target, dialogue: Dialogue, options: SearchOptions, lasts_s: float | None,

@@ -404,7 +404,7 @@ class _CutSearch:
                 raise UsageError(f"there is no such cut: the program writes {format_times(len(result.timeline))}")
         elif starts.required_keys and not self._has_cut_after_promise:
             result.unsure.append("no cut could have broken a promise: it wrote nothing after the first one")
-        if not starts.has_promises and self._runner.needs_promises:
+        if not starts.has_promises:
             behaviour = (
                 "prints nothing, with or without a cut"
                 if self._rules.is_silent and not starts.first.lines

@@ -163,13 +163,6 @@ class PromiseIndex:
         return values if len(values) > 1 else set()
 
 
-def expected_values_after_reports(
-    reports: Sequence[ValueReport], report_count: int, expected_before: ExpectedValues, keys: frozenset[str]
-) -> ExpectedValues:
-    """Returns what a later start must find if power fails after the first `report_count` reports. Only `keys` count."""
-    return PromiseIndex(reports, expected_before, keys).expected_after(report_count)
-
-
 def last_found_value(reports: Iterable[ValueReport], key: str) -> str | None:
     """Returns the value that a start found for this key, before it promised a new one or restarted."""
     value = None

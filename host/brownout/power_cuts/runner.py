@@ -128,7 +128,7 @@ class Start(Protocol):
 class Runner(Protocol):
     """is_emulated: its starts repeat exactly, whatever else the machine does, and it writes whole pages.
 
-    lasts_s: the longest that a start may take. needs_promises: without any, the verdict cannot be `valid`.
+    lasts_s: the longest that a start may take.
     """
 
     @property
@@ -145,9 +145,6 @@ class Runner(Protocol):
 
     @property
     def lasts_s(self) -> float: ...
-
-    @property
-    def needs_promises(self) -> bool: ...
 
     @property
     def flash_cells(self) -> FlashCells | None: ...

@@ -23,7 +23,7 @@ from ..config.campaign.topology_support import map_own_board_names
 from ..config.rig.file import Rig
 from ..contracts import Progress
 from ..errors import UsageError
-from ..execution.recording.firmware import is_imported
+from ..execution.recording.firmware import is_imported, refuse_outdated
 from ..labs.kinds import RunSetup, lab_kind_for
 from ..labs.run_part import RunPart
 
@@ -153,6 +153,7 @@ def _describe_fit(planned: PlannedRun) -> dict[str, Any]:
 
 def _validate_firmware_folder(firmware: Path, rig: Rig) -> None:
     """Raises UsageError unless this folder can be flashed to the rig's boards."""
+    refuse_outdated(firmware)
     if rig.place.imports_firmware:
         if is_imported(firmware):
             return

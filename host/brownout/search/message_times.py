@@ -15,7 +15,7 @@ from ..checkers.analysis.timeline.timebase import TimeConverter
 from ..errors import UsageError
 from ..execution.recording.recording import read_recording
 from ..history.types import History
-from ..labs.simulated.transcript import BoardFactories
+from ..labs.simulated.factories import BoardFactories
 from ..output.replay.engine import RunReplay
 
 Moment = tuple[str, int, int]  # a board, its boot, and its time in ms

@@ -290,8 +290,6 @@ def _draw_board_limits(
 ) -> dict[str, int]:
     """Draws some of the boards' limits, between minimum and default; always those that the theme stresses."""
     defaults = single_board_config({})
-    if not hasattr(defaults, "log_entries"):  # firmware of the first release, whose bounds are fixed
-        return {}
     stressed_limits = {SESSIONS_THEME: ("sessions",), STATE_COPIES_THEME: ("log_entries",)}.get(theme, ())
     probability = 1.0 if draws_all or theme in (JOURNAL_THEME, MERGES_THEME) else random.choice((0.0, 0.0, 0.5))
     limits: dict[str, int] = {}

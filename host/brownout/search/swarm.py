@@ -105,10 +105,8 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
 
 def _vary_reliance_on_timers(campaign: Campaign, random: Random) -> Campaign:
     """An early catch-up or skip repairs what some bugs break, and does the work of timers that may be faulty."""
-    config = single_board_config({})  # the firmware may be an earlier release's
-    timers_only = {name: 0 for name in ("catch_up_early", "notice_absence") if hasattr(config, name)}
-    if timers_only and random.random() < TIMERS_ONLY_PROBABILITY:
-        return replace(campaign, timing={**timers_only, **campaign.timing})
+    if random.random() < TIMERS_ONLY_PROBABILITY:
+        return replace(campaign, timing={"catch_up_early": 0, "notice_absence": 0, **campaign.timing})
     return campaign
 
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from brownout_node.core.node import Node
 
-from ..labs.simulated.transcript import BoardFactories
+from ..labs.simulated.factories import BoardFactories
 
 
 class Wait(NamedTuple):

@@ -6,13 +6,7 @@ from collections.abc import Callable
 
 from .. import daemon
 from .bare import BareBench
-from .machines import ANSWER_WITHIN_S as ANSWER_WITHIN_S
-from .machines import BROWN_OUT_S as BROWN_OUT_S
-from .machines import HUB as HUB
-from .machines import MAX_REQUEST_BYTES as MAX_REQUEST_BYTES
-from .machines import SAGS_AFTER_S as SAGS_AFTER_S
-from .machines import VERSION as VERSION
-from .machines import Bench as Bench
+from .machines import Bench
 from .settings import Settings
 
 

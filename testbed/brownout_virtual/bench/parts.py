@@ -51,8 +51,6 @@ class BenchComponents:
         """The path of the board's serial port on its gateway, or "ssh" for a computer."""
         return "ssh" if board in self.computers else str(self.paths.serial / board)
 
-    folder, port = gateway_folder, serial_port_path  # their names in the preview release
-
     def libgpiod_version(self, gateway: str) -> int:
         """The gateway's libgpiod version. 1 and 2 alternate, so that a bench with several gateways has both."""
         return 1 if list(self.settings.gateways).index(gateway) % 2 else 2

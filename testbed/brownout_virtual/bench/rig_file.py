@@ -57,7 +57,7 @@ def write_rig(bench: BenchComponents) -> None:
 
     lines = ["# The bench that `brownout lab up --bench` made; it is gone with it."]
     description = "gateways and boards in network namespaces on this machine"
-    lines += _toml_table_lines("[rig]", name="bench", rung="bench", bed=bench.settings.bed, description=description)
+    lines += _toml_table_lines("[rig]", name="bench", bed=bench.settings.bed, description=description)
     for name, node in bench.network.gateways.items():
         lines += _toml_table_lines(f"[gateway.{name}]", transport="ssh", **ssh_settings(name, node.address))
     for name in bench.network.gateways:

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from brownout.checkers import select_checks
 from brownout.checkers.analysis.run.run import Run
 from brownout.protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
 from brownout.protocols.votes import parse_literal_assignments
 from brownout.util import resources
 from history_builder import HistoryBuilder
+from protocol_checks import select_checks
 
 ROOT = Path(__file__).resolve().parents[3]
 DOCS = ROOT / "docs"

@@ -9,7 +9,7 @@ from brownout.config.campaign.old_board import choose_old_board
 from brownout.consistency.protocols.gossip import StoreRooms
 from brownout.consistency.protocols.model import Circumstances, Cluster
 from brownout.history.types import Operation, Outcome
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout_node.core import schema
 from brownout_node.core.node import Node
 from drawn_decays import plan_soak

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from brownout import plan, simulate
 from brownout.labs.simulated import watchdog
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout_node.core.node import Node
 from mutations import hunt_in_copy, protocol_files
 from patched_firmware import copy_and_patch_firmware

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from brownout.checkers import select_checks
 from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.of_protocols.check_work import block_work
 from brownout.history.types import Check, FaultStage, Gap, Verdict
@@ -19,6 +18,7 @@ from brownout.protocols.registry import PROTOCOLS
 from brownout_node.core import codec
 from brownout_node.core.mirror import COUNTER
 from history_builder import HistoryBuilder, booted_builder, build_healthy_run, event_matcher
+from protocol_checks import select_checks
 
 Scenario = Callable[[bool], HistoryBuilder]  # with the violation, or without
 

@@ -3,7 +3,7 @@
 import pytest
 from brownout.history.events import MQTT, SERIAL, EventArrivalTracker
 from brownout.history.folder import load_history
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.verdicts import check_history
 from brownout.verdicts.streaming.stored import judge_in_pieces
 from brownout_node.core.node import Node

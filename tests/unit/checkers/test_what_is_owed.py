@@ -12,7 +12,7 @@ from brownout.checkers.analysis.run.run import Run
 from brownout.checkers.analysis.timeline.link_faults import HOST
 from brownout.config.campaign.record_size import can_judge_in_pieces
 from brownout.history.folder import load_history, read_manifest_and_plan
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.verdicts import check_history
 from brownout.verdicts.streaming.stored import judge_in_pieces
 from brownout_node.core import schema

@@ -84,7 +84,7 @@ def test_board_accepts_and_counts_newer_messages() -> None:
     ack_count_before = len([sent for sent in cluster.sent if sent.source == 1 and sent.kind == schema.ACK])
     for sequence in range(1, 6):
         cluster.receive(2, 1, encode_ping(sequence, "next", sequence=sequence))
-    cluster.receive(2, 1, encode_ping(kind=next_release.NEW_MESSAGE_KIND))
+    cluster.receive(2, 1, encode_ping(kind=199))  # a kind that this release's schema lacks
     assert (node.newer, node.rejected) == (5, 1)
     reports = [event.fields for event in cluster.find_events("newer")]
     assert [report["count"] for report in reports] == [1, 2, 4]

@@ -8,7 +8,7 @@ from brownout import load_rig, plan
 from brownout.checkers import run_checks
 from brownout.config.campaign.plan_file import parse_plan
 from brownout.errors import UsageError
-from brownout.labs.simulated.counterpart import list_simulated_violations
+from brownout.labs.simulated.counterpart import simulate_counterpart
 from brownout.labs.simulated.rig_model import RigModel
 from brownout.search.explore import try_seed
 from patched_firmware import copy_firmware_with_bug
@@ -145,7 +145,7 @@ def test_pass_on_boards_is_unknown_while_the_simulator_fails(has_bug, tmp_path):
     faults = '{ kind = "drop", kinds = ["precommit"], at_s = 0, for_s = 2 }, { kind = "reset", at_s = 1 }'
     campaign = make_script(faults, checks=", allow_idle_faults = true")
     firmware = copy_firmware_with_bug(tmp_path / "firmware", "lock-not-persisted") if has_bug else None
-    names = list_simulated_violations(campaign, plan(campaign, load_rig("virtual"), 1), firmware)
+    names = simulate_counterpart(campaign, plan(campaign, load_rig("virtual"), 1), firmware).violated
     assert ("promises" in names) == has_bug
     passed = run_on_sim(campaign).history
     checks = run_checks(replace(passed, manifest={**passed.manifest, "fails_in_simulator": names}))

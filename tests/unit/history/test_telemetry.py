@@ -262,9 +262,8 @@ def test_new_events_reach_subscribers_and_waiters_once():
     batches = []
     unsubscribe = telemetry.subscribe(batches.append)
     matches = []
-    mark = telemetry.current_position()
     waiter = threading.Thread(
-        target=lambda: matches.append(telemetry.wait_for_event(lambda event: event.boot == 2, 5.0, since=mark))
+        target=lambda: matches.append(telemetry.wait_for_event(lambda event: event.boot == 2, 5.0))
     )
     waiter.start()
     telemetry.ingest("b1", encode_boot_event(1))
@@ -293,10 +292,10 @@ def test_mqtt_telemetry_survives_broker_restart(tmp_path):
         board.publish("bed/g/b1/all", b"x")
         board.publish("bed/ev/b1", encode_boot_event(1) + encode_event(1, 2), qos=1)
         assert telemetry.wait_for_event(lambda event: event.kind == "connected", 5.0).channel == "mqtt"
-        assert telemetry.wait_for_presence("b1", True, 5.0)
+        wait_until(lambda: telemetry.presence.get("b1") is True, "b1 is up")
         assert telemetry.pair_counts["b1", "all"] == 1
         board.abort_connection()
-        assert telemetry.wait_for_presence("b1", False, 5.0)
+        wait_until(lambda: telemetry.presence.get("b1") is False, "b1 is down")
         broker.kill()
         wait_until(lambda: not telemetry.is_connected, "the loss of the broker is noticed")
         broker.start()
@@ -449,14 +448,6 @@ def test_spare_board_events_are_not_malformed():
     assert telemetry.malformed_summary() == {}
     telemetry.ingest("b9", encode_boot_event(1))
     assert telemetry.malformed_summary()["malformed"]["count"] == 1
-
-
-@pytest.mark.parametrize("field_count", [14, 15, 17, 18])
-def test_metrics_of_earlier_releases_are_padded(field_count: int) -> None:
-    ((*_header, fields),) = decode_events(cbor2.dumps([1, 2, 0, 0, schema.METRICS, *[7] * field_count]))
-    assert list(fields.values()) == [7] * field_count + [0] * (18 - field_count)
-    with pytest.raises(EventError, match="with 13 fields"):
-        decode_events(cbor2.dumps([1, 2, 0, 0, schema.METRICS, *[7] * 13]))
 
 
 def test_death_of_one_of_several_brokers_is_recorded():

@@ -15,7 +15,7 @@ from brownout.config.campaign.planner import plan
 from brownout.config.rig.boards import load_board_model
 from brownout.config.rig.file import load_rig
 from brownout.errors import UsageError
-from brownout.hardware.flashing.board_image import BLOCK_BYTES, read_littlefs_image
+from brownout.hardware.flashing.board_image import BLOCK_BYTES
 from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.uf2 import encode_uf2
 from brownout.labs import emulated
@@ -24,6 +24,7 @@ from brownout.protocols.registry import single_board_config
 from brownout.search.explore import draw_run_for_rig, explore_seeds
 from brownout.search.swarm import draw_swarm_run
 from esp32_images import random_program_image, stock_micropython_image
+from littlefs_images import read_littlefs_image
 
 BOARD_CONFIG = {"cluster": 7, "board": 2, "name": "b2", "bed": "bed", "seed": 1, "roster": [[1, "b1", 1], [2, "b2", 1]]}
 

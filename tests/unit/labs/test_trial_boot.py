@@ -2,7 +2,7 @@
 
 import pytest
 from brownout.labs.simulated import trial_boot
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.protocols.registry import PROTOCOLS
 from brownout_node.core import schema
 from brownout_node.core.node import Node

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 from brownout import load_campaign, plan, simulate
 from brownout.config.campaign.toml_format import format_campaign
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.protocols.registry import MESSAGE_IDS
 from brownout.search.explore import plan_seed
 from brownout.search.shrink.failure_oracle import FailureOracle

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from brownout import load_rig, plan, read_campaign
 from brownout.config.campaign.toml_format import format_campaign
-from brownout.labs.simulated.counterpart import list_simulated_violations
+from brownout.labs.simulated.counterpart import simulate_counterpart
 from brownout.labs.simulated.rig_model import RigModel
 from brownout.search.shrink.failure_oracle import FailureOracle
 from brownout.search.shrink.reproduce.aim import aim_at_rig
@@ -93,4 +93,4 @@ def test_miss_on_boards_is_noticed_only_if_the_simulator_always_fails(
     oracle = FailureOracle(SIM_RIG, "invariants", [1])
     assert _is_miss_noticed(campaign, oracle, load_rig("virtual")) == is_noticed
     assert not _is_miss_noticed(campaign, oracle, SIM_RIG)  # only runs in real time are simulated first
-    assert bool(list_simulated_violations(campaign, plan(campaign, load_rig("virtual"), 1000), None)) == is_noticed
+    assert bool(simulate_counterpart(campaign, plan(campaign, load_rig("virtual"), 1000), None).violated) == is_noticed

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import brownout
 import pytest
-from brownout.labs.simulated.counterpart import list_simulated_violations
+from brownout.labs.simulated.counterpart import simulate_counterpart
 from brownout.search.explore import explore_seeds
 from brownout.search.swarm import draw_swarm_run
 from sim_runner import SIM_RIG, find_check, run_on_sim
@@ -78,4 +78,4 @@ def test_script_that_fails_only_with_the_times_of_boards_is_known_to_fail(tmp_pa
     campaign = brownout.read_campaign(tmp_path / "needs_slow_links.toml")
     assert brownout.simulate(brownout.plan(campaign, SIM_RIG, 1), SIM_RIG).verdict == "valid"
     on_boards = brownout.plan(campaign, brownout.load_rig("virtual"), 1)
-    assert list_simulated_violations(campaign, on_boards, None) == checks
+    assert simulate_counterpart(campaign, on_boards, None).violated == checks

@@ -70,14 +70,6 @@ BENCHMARKS: BenchmarkTable = {
     "chip": chip.measure,
     "power-cuts": power_cuts.measure,
 }
-# Former names, each with the part that now measures the same thing or its visible effect.
-LEGACY_NAMES = {
-    "publish": "decision",
-    "protocols": "decision",
-    "gateway-flash": "gateway",
-    "checking": "checkers",
-    "replay": "report",
-}
 
 FILE_OUTPUT_WIDTH = 170
 EXIT_RIG_FAILURE, EXIT_INTERNAL_ERROR = 4, 70
@@ -97,7 +89,7 @@ def main(
 
     A part that fails loses only its own rows, and makes the returned exit code 4 or 70.
     """
-    names = list(dict.fromkeys(name if name in benchmarks else LEGACY_NAMES.get(name, name) for name in names))
+    names = list(dict.fromkeys(names))
     unknown_names = [name for name in names if name not in benchmarks]
     if unknown_names:
         raise UsageError(f"benchmark: unknown measurement {unknown_names[0]!r}; allowed: {', '.join(benchmarks)}")

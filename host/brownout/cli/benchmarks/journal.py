@@ -8,8 +8,8 @@ from __future__ import annotations
 from brownout_node.storage.journal import Journal
 
 from ... import load_campaign, load_rig, plan, simulate
+from ...labs.simulated.factories import BoardFactories
 from ...labs.simulated.flash import SimFlash
-from ...labs.simulated.transcript import BoardFactories
 from .measurements import Measurement
 from .workbench import SEED, Workbench
 

@@ -116,20 +116,6 @@ class Measurement:
         return {key: round(value, 4) if isinstance(value, float) else value for key, value in entry.items()}
 
 
-def ratio_measurement(
-    name: str,
-    measured: Sequence[float],
-    baseline: Sequence[float],
-    *,
-    unit: str,
-    compared_to: str,
-    target: float,
-    note: str,
-) -> Measurement:
-    """Returns the ratio of the medians of two samples that were taken alternately."""
-    return Measurement.from_values(name, measured, unit, target, (compared_to, baseline), note=note)
-
-
 def measurements_to_json(measurements: Sequence[Measurement], machine: str) -> dict[str, Any]:
     return {"figures": [measurement.to_json() for measurement in measurements], "machine": machine}
 

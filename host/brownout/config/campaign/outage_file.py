@@ -22,7 +22,6 @@ from ...util.toml_reader import short_repr
 from .broker_log import read_mosquitto_log, unwrap_payload
 from .log_order import add_days, count_unpaired_events, sort_events
 from .log_states import UNAVAILABLE, Doubt, read_meanings
-from .log_times import DATE_ORDERS as DATE_ORDERS
 from .log_times import (
     DAY_S,
     OFFSET,

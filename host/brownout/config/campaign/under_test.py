@@ -40,7 +40,6 @@ from ..faults.outage_kinds import OUTAGE_KINDS
 from ..faults.topics import MAX_REQUEST_LENGTH as MAX_REQUEST_LENGTH
 from ..faults.topics import PUBLISH_TOPIC
 from ..rig.boards import BoardSpec
-from ..rig.health_checks import HEALTH_CHECK_KINDS as HEALTH_CHECK_KINDS
 from ..rig.health_checks import HTTP as HTTP
 from ..rig.health_checks import LINE as LINE
 from ..rig.health_checks import NETWORK_KINDS as NETWORK_KINDS

@@ -226,11 +226,3 @@ def _add_to_done_set(done_set: tuple[int, int, int], node: _CallEdge) -> tuple[i
         prefix_length += 1
         later_bits >>= 1
     return prefix_length, later_bits, unfinished_bits
-
-
-def search_history(
-    history: Sequence[Call], model: SequentialModel, max_steps: int = DEFAULT_STEP_BUDGET
-) -> tuple[SearchAnswer, int]:
-    """Runs a single search. Returns the answer and the number of model steps that it took."""
-    key_search = KeySearch(history, model)
-    return key_search.resume(max_steps), key_search.step_count

@@ -110,6 +110,8 @@ def command_for_run(run: Path, *, relative: bool = False, outage: str = "") -> s
     relative: paths start at the current directory. outage: it repeats only this kind, of an outage test.
     """
     manifest = read_manifest(run)
+    if manifest.get("firmware") and _has_outdated_firmware(run, manifest):
+        return None  # the built-in firmware would not repeat it
     argv = _read_rerun_argv(run, manifest) or _guess_rerun_argv(run, manifest)
     argv = [*argv, "--outage", outage] if argv and outage else argv
     return format_command(argv, _firmware_argument(run, manifest), relative=relative) if argv else None
@@ -140,7 +142,14 @@ def command_for_test(file: Path, run: Path) -> str | None:
     )
 
 
+def _has_outdated_firmware(run: Path, manifest: Mapping[str, Any]) -> bool:
+    folder = run if firmware.has_recorded_firmware(run) else manifest.get("firmware")
+    return folder is not None and firmware.is_outdated(Path(folder))
+
+
 def _firmware_argument(run: Path, manifest: Mapping[str, Any]) -> Path | None:
+    if _has_outdated_firmware(run, manifest):
+        return None
     recorded_folder = manifest.get("firmware")
     return firmware.firmware_folder_for_run(run, None if recorded_folder is None else Path(recorded_folder))
 

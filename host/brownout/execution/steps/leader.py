@@ -335,11 +335,9 @@ class Leader:
     def return_letters(self) -> None:
         """Gives the messages that still have to arrive back to their senders, which send them after the release."""
         self.on_turn = None
-        # A stored run brings its own firmware, which may lack that order.
-        if hasattr(follower, "RESEND"):
-            for letter in self.under_way:
-                if letter.sender not in self._stopped:
-                    self._order(letter.sender, follower.RESEND, self._numbers[letter.receiver], letter.data)
+        for letter in self.under_way:
+            if letter.sender not in self._stopped:
+                self._order(letter.sender, follower.RESEND, self._numbers[letter.receiver], letter.data)
 
     def release(self, find_delay_ms: Callable[[], int]) -> None:
         """Lets the boards run freely, all from the same moment on."""

@@ -69,10 +69,6 @@ class BoardHeap:
         """Scales a requirement in KiB from a 32-bit board to this board's word size."""
         return kib if self.word_bits == 32 else -int(-kib // HEAP_RATIO_32_TO_64_BITS)
 
-    def free_system_kib(self, heap_kib: int) -> int:
-        """Returns the KiB of system memory that stay free when Python's heap has grown to `heap_kib`."""
-        return self.free_system_bytes(heap_kib * 1024) // 1024
-
     def free_system_bytes(self, needed_heap_bytes: float, *, is_divided: bool = True) -> int:
         """Returns the system memory that stays free when Python's heap has grown to hold `needed_heap_bytes`.
 

@@ -55,27 +55,6 @@ def build_littlefs_image(files: Mapping[str, bytes], blocks: int) -> bytes:
     return bytes(volume.context.buffer)
 
 
-def read_littlefs_image(image: bytes) -> dict[str, bytes]:
-    """Returns the files in a LittleFS image. Raises RigError if the image cannot be mounted."""
-    littlefs = _import_littlefs()
-    block_count = len(image) // BLOCK_BYTES
-    context = littlefs.UserContext(len(image))
-    context.buffer[:] = image
-    try:
-        # `mount=True` would format what it cannot mount.
-        volume = littlefs.LittleFS(context, mount=False, block_count=block_count, **LITTLEFS_GEOMETRY)
-        volume.mount()
-    except littlefs.LittleFSError as error:
-        raise RigError(f"the image is not a LittleFS of {block_count} blocks: {error}") from None
-    files = {}
-    for folder, _folders, names in volume.walk("/"):
-        for name in names:
-            path = f"{folder.rstrip('/')}/{name}".lstrip("/")
-            with volume.open(path, "rb") as file:
-                files[path] = file.read()
-    return files
-
-
 class MemoryRegion:
     """A flash region in memory, with the methods of a MicroPython block device that the journal's code calls."""
 

@@ -16,15 +16,13 @@ from .interned_names import RESERVED_NAMES
 from .syntax import all_nodes, dynamic_name_fragments, parse_module, replace_statement
 
 IDENTIFIER = re.compile(r"[A-Za-z_]\w*")
-USES_ASYNCIO = re.compile(rb"^import asyncio", re.MULTILINE)  # as the firmware of earlier releases does
 CONST_IMPORT_GUARD = "try:\n    from micropython import const\nexcept ImportError:\n    const = int"
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 
 
 def remove_dead_code(modules: Mapping[str, bytes], entry_sources: Iterable[bytes] = ()) -> dict[str, bytes]:
     """Returns a board's modules (path -> text) without unused code. entry_sources: sources that run with them."""
-    if not any(USES_ASYNCIO.search(text) for text in modules.values()):
-        modules = {path: text if "/core/" in path else _remove_coroutines(text) for path, text in modules.items()}
+    modules = {path: text if "/core/" in path else _remove_coroutines(text) for path, text in modules.items()}
     trees = {path: parse_module(text) for path, text in modules.items()}
     entry_trees = [parse_module(text) for text in entry_sources]
     use_counts = Counter(RESERVED_NAMES.split())

@@ -14,15 +14,12 @@ from .build import Firmware
 from .heap_needs import heap_growth_kib
 from .memory_limits import MemoryFit, choose_limits
 
-# Firmware without this module is of an earlier release, and would ignore most of the limits that fit it to a board.
-INDEX_MODULE = "brownout_node/storage/compact_index.mpy"
-
 
 class FirmwareFit(NamedTuple):
-    """How the firmware's code fits a board, and how its worst case does. The second is None if it has no limits."""
+    """How the firmware's code fits a board, and how its worst case does."""
 
     code: HeapFit
-    worst_case: MemoryFit | None
+    worst_case: MemoryFit
 
 
 def fit_firmware(
@@ -53,8 +50,6 @@ def fit_firmware(
         tolerated_kib=heap_growth_kib(protocols),
         has_machine_code=has_machine_code,
     )
-    if INDEX_MODULE not in firmware.hashes:
-        return FirmwareFit(code_fit, None)
     worst_case_fit = choose_limits(
         config,
         code_fit.room_bytes,

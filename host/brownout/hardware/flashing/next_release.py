@@ -16,7 +16,6 @@ from ...errors import RigError
 from ...util import resources
 
 RELEASE = 2
-NEW_MESSAGE_KIND = 199  # a message kind that this release's schema does not have
 EXTRA_FIELDS = b"\x02\x64next"  # RELEASE and a string, in CBOR; appended to each message
 
 # (file in brownout_node, text in this release, text in the next release)

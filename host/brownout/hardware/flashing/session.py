@@ -358,12 +358,11 @@ class FlashSession:
         if not code_fit.has_line_numbers:
             self.target = replace(self.target, firmware=self.target.firmware.without_line_numbers())
             self.result.line_numbers = False
-        if worst_case_fit is not None:
-            self.target = replace(self.target, config={**config, **worst_case_fit.limits})
-            self.result.limits = dict(worst_case_fit.limits)
-            self.result.spare_bytes = worst_case_fit.spare_bytes
-            self.result.uncounted_protocols = list_uncounted_protocols(config)
-            self.result.may_run_out_of_memory |= worst_case_fit.spare_bytes < 0
+        self.target = replace(self.target, config={**config, **worst_case_fit.limits})
+        self.result.limits = dict(worst_case_fit.limits)
+        self.result.spare_bytes = worst_case_fit.spare_bytes
+        self.result.uncounted_protocols = list_uncounted_protocols(config)
+        self.result.may_run_out_of_memory |= worst_case_fit.spare_bytes < 0
 
     def _require_enough_space(self, stale_paths: Sequence[str], files: Sequence[FirmwareFile], reset: bool) -> None:
         """Refuses an update that would not fit, because unlike a first flash it cannot be undone."""

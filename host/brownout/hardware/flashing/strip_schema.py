@@ -19,7 +19,6 @@ SCHEMA_PATH = CORE_FOLDER + "schema.py"
 CORE_INIT_PATH = CORE_FOLDER + "__init__.py"  # emptied for boards; it lets hosts find protocols
 # The message and event kinds that schema.py defines for optional protocols.
 SCHEMA_KINDS = {"membership": range(16, 32), "gossip": range(32, 48), "vote": range(48, 64)}
-PACKED_ROWS_MARKER = b"def _types("  # marks a codec that reads its rows from one string; the first two releases do not
 FIELD_NAME = re.compile(rb"\b([a-z][a-z0-9_]*):(?=[a-z\[])")
 ROW_NAME = re.compile(rb'(\(\s*\w+,\s*|^\s*)"[a-z_]+"(?=,)')
 
@@ -33,7 +32,7 @@ def strip_schemas(modules: Mapping[str, bytes], entry_sources: Iterable[bytes] =
         name: strip_row_names(text, runtime_fields, unloaded_kinds if name == SCHEMA_PATH else ())
         for name, text in modules.items()
     }
-    if not runtime_fields and PACKED_ROWS_MARKER in modules.get(CORE_FOLDER + "codec.py", PACKED_ROWS_MARKER):
+    if not runtime_fields:
         stripped = {name: _pack_rows_into_string(text) for name, text in stripped.items()}
     if SCHEMA_PATH not in modules:
         return stripped

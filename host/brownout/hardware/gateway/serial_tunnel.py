@@ -53,7 +53,7 @@ ALIVE_INTERVAL_S = 2.0
 FIRST_REPORT_TIMEOUT_S, FIRST_REPORT_SPREAD_S = 1.0, 0.1
 GONE_AFTER_S = 8.0  # a silent connection is replaced after this long; the kernel would keep it for a quarter of an hour
 # Arguments: holder, claim, command. A session that broke keeps its ports until the gateway notices, so this first ends
-# the processes that have the same claim in their environment. It works with the agents of earlier releases too.
+# the processes that have the same claim in their environment.
 TAKE_BACK_SCRIPT = f"""
 for file in $(grep -lsF "BROWNOUT_CLAIM=$2" /proc/[0-9]*/environ); do
     process=${{file#/proc/}}

@@ -22,8 +22,6 @@ from ...protocols.registry import EVENTS
 HEADER_FIELD_COUNT = 5
 # Kinds that need more than a type check: their fields depend on the sequence number, or come from a program.
 SPECIALLY_CHECKED_KINDS = ("boot", "lost_events", "left_out", TELL_EVENT)
-# Kind -> the first of its fields that earlier releases may not send. Those that are missing count as 0.
-FIRST_OPTIONAL_FIELDS = {"metrics": "system_least"}
 DIGEST_BYTES = 8
 
 FieldSpec = tuple[str, tuple[type, ...], int, int]  # name, types, minimum and maximum of a number or a length
@@ -103,10 +101,6 @@ def decode_event(item: Any) -> DecodedEvent:
         raise ValueError(f"unknown event kind {kind_number}") from None
     name, specs = row[1], _parse_field_specs(row[2])
     values = item[HEADER_FIELD_COUNT:]
-    if name in FIRST_OPTIONAL_FIELDS and any(
-        spec[0] == FIRST_OPTIONAL_FIELDS[name] for spec in specs[: len(values) + 1]
-    ):
-        values += [0] * (len(specs) - len(values))
     if len(values) != len(specs):
         raise ValueError(f"{name} with {len(values)} fields; it has {len(specs)}")
     fields: dict[str, Any] = {}

@@ -239,11 +239,6 @@ class Telemetry:
 
         return unsubscribe
 
-    def current_position(self) -> int:
-        """Returns the current position in the record, for `wait_for_event(since=...)`."""
-        with self._changed:
-            return self._event_count
-
     def wait_for_event(
         self, predicate: Callable[[BoardEvent], bool], timeout_s: float, *, since: int = 0
     ) -> BoardEvent | None:
@@ -262,11 +257,6 @@ class Telemetry:
             for event in batch:
                 if predicate(event):
                     return event
-
-    def wait_for_presence(self, board: str, up: bool, timeout_s: float) -> bool:
-        """Waits until the broker reports the board as up (or down, if `up` is False). Returns False on timeout."""
-        with self._changed:
-            return self._changed.wait_for(lambda: self.presence.get(board) is up, timeout_s)
 
     # The record.
 

@@ -48,7 +48,6 @@ from .devices import DeviceBroker, DeviceEvents, is_device_login_refused
 from .hub_discovery import open_wired_outlets
 from .jig import Jig, JigCable, JigStorage
 from .links import BY_PORT, PROXY_TIMEOUT_S, BenchLink, LeaseHolder, LinkMechanism, NftablesIsolation
-from .links_service import plain_board_names
 from .outages import GatewayPresence, ProxyFailureLog
 from .path_watch import PathWatch, ProbeReports, measure_capacity
 from .plan_validation import boards_without_reset_pin
@@ -277,11 +276,9 @@ class BenchLab(Lab):
 
     def _choose_proxy(self, subject: str) -> dict[str, Any]:
         """Returns the proxy's settings. Raises RigError if they are not those of the rig file."""
-        links, plain_boards = self.spec.links, plain_board_names(self.rig)
+        links = self.spec.links
         gateway = self._gateways[links.gateway]
         result = gateway.run([links.control, "serve", subject], timeout_s=PROXY_TIMEOUT_S, check=False)
-        if result.exit_code == UNKNOWN_COMMAND and subject == REPLICAS and not plain_boards:
-            return {}  # installed by an earlier release
         if result.exit_code:
             reason = "it is from an earlier release" if result.exit_code == UNKNOWN_COMMAND else result.stderr.strip()
             raise RigError(f"the link proxy on gateway {gateway.name}: {reason}; {SETUP_ADVICE}")

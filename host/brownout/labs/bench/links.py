@@ -71,8 +71,6 @@ BY_ADDRESS = NftTable(
 )
 # A board's port on the proxy identifies it behind any router, and whatever address it was given.
 BY_PORT = NftTable("brownout_ports", "inet_service", "tcp dport", "tcp sport", ("input", "output"), int)
-NFT_RULESET = BY_ADDRESS.ruleset
-NFT_TABLE_SETUP = NFT_RULESET.partition("add chain")[0]  # both are names of earlier releases
 
 
 def nft_add_command(set_name: str, addresses: Sequence[str], lease_s: float, table: NftTable = BY_ADDRESS) -> list[str]:

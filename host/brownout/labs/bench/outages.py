@@ -110,8 +110,6 @@ class ProxyFailureLog:
 
     def add_state(self, state: Mapping[str, Any], answered_ns: int) -> None:
         """state: the proxy's answer to `link state`."""
-        if "up_s" not in state:  # installed by an earlier release
-            return
         started_ns = answered_ns - int(state["up_s"] * 1e9)
         with self._lock:
             # A proxy that has started since the last answer is a new one, so the old one died in between.

@@ -21,7 +21,7 @@ from ...hardware.gateway.serial_tunnel import with_dead_peer_timeout
 from ...history.path_delays import PathDelay
 from ...history.types import InfrastructureFailure
 from ...on_gateway import path_probe
-from ...on_gateway.path_probe import BROKER, PROXY, PROXY_AND_BROKER, SERIAL_AGENT
+from ...on_gateway.path_probe import PROXY_AND_BROKER, SERIAL_AGENT
 from .delay_log import DelayLog, Probe
 from .outages import PROXY_LABEL
 
@@ -33,7 +33,7 @@ CAPACITY_S = 8.0  # long enough for a power cut with its commands
 CLOCK_REPORTS = 60  # the two clocks drift apart, so only the latest reports relate them
 BROKER_BACKLOG_NS = 1_000_000_000  # after a planned stall, the broker first has to deliver what has piled up
 # A broker that stands still is noticed by the host, which has to do that on rigs without gateways too.
-STANDSTILL_LABELS = {PROXY_AND_BROKER: PROXY_LABEL, PROXY: PROXY_LABEL, SERIAL_AGENT: SERIAL_AGENT}
+STANDSTILL_LABELS = {PROXY_AND_BROKER: PROXY_LABEL, SERIAL_AGENT: SERIAL_AGENT}
 NEVER_NS = 2**63
 
 StateListener = Callable[[Mapping[str, Any], int], None]  # the proxy's answer to `link state`, and its time
@@ -73,7 +73,7 @@ class ProbeReports:
             self._clock_offsets_ns.append(received_ns - round(report["now_s"] * 1e9))
             offset_ns = min(self._clock_offsets_ns)
             if "proxy" in report:
-                self._count_messages(report["proxy"]["state"].get("messages"), report["proxy"]["at_s"])
+                self._count_messages(report["proxy"]["state"]["messages"], report["proxy"]["at_s"])
 
             def make_probe(due_s: float, delay_s: float) -> Probe:
                 return Probe(round(due_s * 1e9) + offset_ns, round(delay_s * 1e9), report["load"], self._messages_per_s)
@@ -90,15 +90,13 @@ class ProbeReports:
         if "proxy" in report:
             self._on_proxy_state(report["proxy"]["state"], round(report["proxy"]["at_s"] * 1e9) + offset_ns)
 
-    def _count_messages(self, count: int | None, at_s: float) -> None:
-        if count is None:  # the proxy is from an earlier release
-            return
+    def _count_messages(self, count: int, at_s: float) -> None:
         if self._message_count is not None and count >= self._message_count[0]:
             self._messages_per_s = (count - self._message_count[0]) / (at_s - self._message_count[1])
         self._message_count = count, at_s
 
     def _is_touched_by_fault(self, part: str, probe: Probe) -> bool:
-        if part not in (PROXY_AND_BROKER, BROKER):
+        if part != PROXY_AND_BROKER:
             return False
         answered_ns = probe.due_ns + probe.delay_ns
         return any(from_ns <= answered_ns and probe.due_ns <= until_ns for from_ns, until_ns in self._planned_stalls)

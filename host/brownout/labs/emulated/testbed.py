@@ -145,7 +145,7 @@ class ChipTestbed(SimTestbed):
             )
         except RigError:  # an emulated chip is never refused: the run shows what becomes of it
             return {}
-        return {} if fit.worst_case is None else fit.worst_case.limits
+        return fit.worst_case.limits
 
     def _release_resources(self) -> None:
         self.world.lockstep.close()

@@ -19,7 +19,6 @@ from brownout_node.degraded import Degraded
 from brownout_node.follower import Follower, follow
 from brownout_node.replica import TELEMETRY_DELAY_MS, UNSTEADY_MS, Replica
 from brownout_node.storage.journal import Journal, format_genesis
-from brownout_node.transport.serial import read_events
 
 from ...config.campaign.led_steps import STEPS_OPTION
 from ...execution.steps.orders import Records
@@ -31,11 +30,11 @@ from ...protocols.programs.lines import ProgramError
 from ...protocols.programs.protocol import configured_store_bytes
 from . import SimSpec
 from .engine import SimEngine
+from .factories import BoardFactories
 from .flash import PowerLostError
 from .observer import Observer
 from .ring import SimTelemetryRing
 from .shared_roster import build_config
-from .transcript import BoardFactories
 from .uplink import MAX_SILENCE_NS, SimUplink
 from .watchdog import EndlessLoopError
 
@@ -293,10 +292,8 @@ class SimBoard(PoweredBoard, Replica):
             self._handle_crash(error)
             return
         self._note_boot_time(str(node.boot))
-        if not hasattr(node, "count_pending_bytes"):  # The core of an earlier release does not bound its steps.
-            setattr(node, "count_pending_bytes", lambda: 0)  # noqa: B010
         self.begin(node, self._unreadable_ms)
-        if STEPS_OPTION in getattr(config, "options", ()):
+        if STEPS_OPTION in config.options:
             self.follower = follow(self)
         self.telemetry = SimTelemetryRing(self, self.uplink.publish if self.mesh == "mqtt" else None, True)
         self.work()
@@ -612,10 +609,6 @@ class SimBoard(PoweredBoard, Replica):
         if self.plugged:
             self.world.events_by_cable(self, previous, events)
         return True
-
-    def send(self, payload: bytes) -> bool:
-        """Like `send_events`, but takes one frame, as the telemetry of earlier releases sends it."""
-        return self.send_events(*read_events(payload))
 
     def acknowledge(self, boot: int, sequence: int) -> None:
         if self.node is not None and self.node.boot == boot:

@@ -45,10 +45,6 @@ class Counterpart(NamedTuple):
         return cls(_list_violated(checks), next(divergences, None))
 
 
-def list_simulated_violations(campaign: Campaign, run_plan: Plan, firmware: Path | None) -> list[str]:
-    return simulate_counterpart(campaign, run_plan, firmware).violated
-
-
 def simulate_counterpart(campaign: Campaign, run_plan: Plan, firmware: Path | None) -> Counterpart:
     """It is empty if the campaign cannot be simulated."""
     if not has_counterpart(campaign, run_plan.rung):

@@ -22,9 +22,9 @@ from ...config.rig.file import Rig
 from ...execution.recording.tap import RecordedSimNode, RecordingWriter
 from ...execution.recording.transcript import TranscriptWriter
 from ...protocols.programs.exit_reason import LineListener
+from .factories import BoardFactories
 from .network import NetworkNoise
 from .testbed import SimTestbed
-from .transcript import BoardFactories
 
 
 class _UnreadableJournalError(Exception):

@@ -80,10 +80,9 @@ class SimUplink:
                 self._schedule_route_probe()
         if hasattr(board.node, "emit_at"):
             board.node.emit_at(board.now_ms(), schema.CONNECTED, ("mqtt",))
-        else:  # a degraded board, or the firmware of an earlier release
+        else:  # a degraded board
             board.node.emit(schema.CONNECTED, ("mqtt",))
-        if hasattr(board, "note_link_up"):  # earlier firmware is not told
-            board.note_link_up()
+        board.note_link_up()
         board.work()
         for packet in list(self._unacknowledged):
             self._transmit_packet(packet, life)
@@ -94,7 +93,7 @@ class SimUplink:
             self._schedule_connect(self.routes.pause_ms(self._random.randrange))
             return
         pause_ms = self._retry_ms // 2 + self._random.randrange(self._retry_ms // 2)
-        is_gentle = getattr(self._board.config, "catch_up_early", 0)  # earlier firmware lacks the setting
+        is_gentle = self._board.config.catch_up_early
         growth_ms = self._retry_ms // GENTLE_BACKOFF_DIVISOR if is_gentle else self._retry_ms
         self._retry_ms = min(self._retry_ms + growth_ms, MAX_RETRY_MS)
         self._schedule_connect(pause_ms)

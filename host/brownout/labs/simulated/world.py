@@ -32,10 +32,10 @@ from ...util import resources
 from . import SimSpec
 from .board import SimBoard
 from .engine import SimEngine
+from .factories import BoardFactories
 from .network import NetworkNoise, SimNetwork
 from .old_age import age_journals
 from .ring import decode_event_batch
-from .transcript import BoardFactories
 
 HOST_SOURCE = 999_999  # the sender number of the host's commands
 BROKER_PORT = 1883

@@ -93,7 +93,7 @@ def fetch_link_changes(description: dict[str, Any]) -> list[tuple[int, int]]:
             (began_ns, ended_ns)
             for began_ns, ended_ns in _ask_lab_directly(Path(description["control"]), "link", "changes")
         ]
-    except RigError:  # a lab that an earlier release has started
+    except RigError:  # the times are only a refinement
         return []
 
 

@@ -114,10 +114,6 @@ class LinkProxy:
             await server.wait_closed()
         self._held_messages.clear()
 
-    def set_upstream(self, host: str, port: int) -> None:
-        """Connects new sessions to this broker from now on."""
-        self.upstream = (host, port)
-
     def has_valid_credentials(self, board: str, user: str, password: str) -> bool:
         """True if user and password are those of the board at this port."""
         if board in self._plain_boards and user != board:

@@ -43,11 +43,7 @@ class LinkRule:
     keeps_copies: bool = False
 
     def to_json(self) -> dict[str, Any]:
-        """A lab of an earlier release refuses the keys of jitter and of late copies, so only such rules have them."""
-        unused_keys = [] if self.jitter_ms else ["jitter_ms", "distribution", "overtakes"]
-        unused_keys += [] if self.late_ms else ["late_ms"]
-        unused_keys += [] if self.keeps_copies else ["keeps_copies"]
-        return {key: value for key, value in asdict(self).items() if key not in unused_keys}
+        return asdict(self)
 
 
 def draw_delay_ms(fixed_ms: float, jitter_ms: float, distribution: str, random: Random) -> float:

@@ -98,7 +98,6 @@ class LinkController:
                 "expired": self.expired_count,
                 "up_s": time.monotonic() - self._started_s,
                 "messages": self.proxy.message_count,
-                "standstills": [],  # hosts of earlier releases read it; today's find them with path_probe.py
             }
         return self.proxy.counts()
 

@@ -11,7 +11,7 @@ import contextlib
 import json
 import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -43,8 +43,6 @@ REPORT_FOLDER = LIVE_FOLDER.parent / "report"  # the style sheet and drawing scr
 # A report may run its own scripts and save images. It has no origin, so it cannot make requests to this server.
 REPORT_SECURITY_POLICY = "sandbox allow-scripts allow-downloads; default-src 'none'; script-src 'unsafe-inline'; "
 REPORT_SECURITY_POLICY += "style-src 'unsafe-inline'; img-src data: blob:"
-
-RequestHandler = Callable[[Request], Awaitable[Response]]
 
 
 class HostCheckMiddleware:

@@ -31,7 +31,6 @@ from .control import RigControl
 from .run_registry import RunRegistry
 
 LOOPBACK = "127.0.0.1"
-DEFAULT_PORT = 8600
 NICE_INCREMENT = 5  # give the run priority if there are few cores
 FINAL_READ_TIMEOUT_S = 3.0  # time to read the end of the run, for the viewers
 FIRST_VIEWER_TIMEOUT_S = 15.0  # how long after starting the server waits for a first viewer, if the run was shorter

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ...checkers.finding import Diagnosis
-from ...execution.recording.firmware import BOARDS_FILE, FLIGHT_FOLDER
+from ...execution.recording.firmware import BOARDS_FILE, FLIGHT_FOLDER, is_outdated
 from ...execution.recording.transcript import TRANSCRIPT_FILE
 from ...history.documents import read_manifest, read_plan
 from ...history.finding_kinds import FindingKind, Remedy
@@ -59,10 +59,11 @@ def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
     """Label -> shell command, for those of `shrink` and `replay` that work on this run."""
     plan = read_plan(folder) if (folder / PLAN).exists() else {}
     commands = {}
+    can_shrink = plan.get("boards") and not is_outdated(folder)
     has_uptime_fault = any(fault.get("kind") == "uptime" for fault in plan.get("faults", ()))
-    if plan.get("boards") and plan.get("rung") in ("virtual", "bench") and (rig := _find_rig_argument(folder)):
+    if can_shrink and plan.get("rung") in ("virtual", "bench") and (rig := _find_rig_argument(folder)):
         commands["smaller"] = ["shrink", str(folder), "--rig", rig]
-    elif plan.get("boards") and not (find_subject(plan).why_not_simulated or has_uptime_fault):
+    elif can_shrink and not (find_subject(plan).why_not_simulated or has_uptime_fault):
         commands["smaller"] = ["shrink", str(folder)]
     if _has_recording(folder, story.board_on_rig or story.board):
         commands["replay"] = ["replay", str(folder), *_select_replay_stop(story)]

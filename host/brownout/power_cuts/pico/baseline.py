@@ -29,11 +29,9 @@ def explain_first_boot(boot: ChipBoot) -> list[str]:
     if damage is not None or not operations:
         return format_missing_features(boot.chip.lacks)  # any of them may be the cause
     reasons = format_missing_features(boot.missing_features)
-    if not has_ended and (program.has_to_end or boot.chip.now_ns - operations[-1].at_ns < 0.2 * program.lasts_ns):
-        activity = "running" if program.has_to_end else "writing"
+    if not has_ended and boot.chip.now_ns - operations[-1].at_ns < 0.2 * program.lasts_ns:
         reasons.append(
-            f"the program was still {activity} after {program.lasts_ns / 1e9:g} s, "
-            "and what it writes later was not tried"
+            f"the program was still writing after {program.lasts_ns / 1e9:g} s, and what it writes later was not tried"
         )
     return reasons
 

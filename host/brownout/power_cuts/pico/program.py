@@ -20,7 +20,7 @@ MAIN_SCRIPT = f"import time\ntime.sleep_ms(250)\nprint({START_MARKER!r})\nexecfi
 
 @dataclass(frozen=True)
 class ProgramUnderTest(Dialogue):
-    """flash: the whole flash before the first start. has_to_end: if it keeps running, the search is incomplete.
+    """flash: the whole flash before the first start.
 
     is_silent: it prints nothing even without a cut.
     lasts_ns: how long it may take to recover. works_without_pio: it uses PIO, which the chip lacks, and goes on.
@@ -30,7 +30,6 @@ class ProgramUnderTest(Dialogue):
 
     flash: bytes
     is_micropython: bool = False
-    has_to_end: bool = False
     button_gpios: tuple[int, ...] = ()
     is_silent: bool = False
     lasts_ns: int = 0

@@ -163,7 +163,7 @@ class PicoRunner:
     def __init__(self, program: ProgramUnderTest, lasts_s: float) -> None:
         self.dialogue = replace(program, lasts_ns=int(lasts_s * 1e9))
         self.initial_storage: Mapping[int, bytes] = {}
-        self.lasts_s, self.needs_promises = lasts_s, not program.has_to_end
+        self.lasts_s = lasts_s
         self.flash_cells = _ChipCells(program.flash)
         self._uncut_boots: list[ChipBoot] = []
         self._starter: ChipStarter | None = None

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from brownout_node.core import schema
 from brownout_node.core.node import Node
 
-from ...labs.simulated.transcript import BoardFactories
+from ...labs.simulated.factories import BoardFactories
 from ...on_gateway.links.rules import read_kind_and_height
 from ...protocols.programs.bodies import find_type_pattern
 from ...protocols.programs.journal_store import STORE_ADDRESS

@@ -14,7 +14,6 @@ from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.steps import cut_steps, retime_events
 from ...config.campaign.steps import stretch_campaign as stretch_campaign
 from ...config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS, KINDS, POWER_FAULTS
-from ..swarm import MIN_VOTERS as MIN_VOTERS  # earlier releases offered it here
 from ..swarm import fewest_voters
 
 MIN_DURATION_S = 0.5

@@ -21,7 +21,7 @@ from ...config.campaign.settings import apply_settings, format_setting_value, se
 from ...config.campaign.sweep import SweepSpec
 from ...config.rig.file import Rig, load_rig
 from ...errors import UsageError
-from ...execution.recording.firmware import PACKAGE
+from ...execution.recording.firmware import PACKAGE, refuse_outdated
 from ...execution.recording.rerun_command import format_command, rerun_argv
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
@@ -176,6 +176,7 @@ def _find_firmware(name: str) -> Path | None:
         return None
     if not Path(name, PACKAGE).is_dir():
         raise UsageError(f"--firmware: {name} has no {PACKAGE}; give a copy of `firmware/`, or `{BUNDLED_FIRMWARE}`")
+    refuse_outdated(Path(name))
     return Path(name)
 
 

@@ -36,8 +36,8 @@ from ...history.gc_tuning import raise_gc_threshold
 from ...history.study_folder import FAILED, RUNS, SLOWDOWN, ResultStore, RunRow
 from ...history.types import History
 from ...labs.run_part import RunPart
+from ...labs.simulated.factories import BoardFactories
 from ...labs.simulated.runs import simulate
-from ...labs.simulated.transcript import BoardFactories
 from ...measuring.comparing.earlier_summaries import summarise_as_earlier
 from ...measuring.comparing.run_summary import (
     LowerMedians,

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 from brownout.checkers.analysis.run.run import Run
-from brownout.labs.simulated.transcript import BoardFactories
+from brownout.labs.simulated.factories import BoardFactories
 from brownout_node.core.node import Node
 from sim_runner import parse_campaign_text, run_on_sim
 

@@ -6,18 +6,16 @@ import io
 import json
 import shutil
 import statistics
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from brownout.cli.benchmarks import BENCHMARKS, LEGACY_NAMES, BenchmarkTable, main, simulator
+from brownout.cli.benchmarks import BENCHMARKS, BenchmarkTable, main, simulator
 from brownout.cli.benchmarks.fleet import _quantile_bound_ms
 from brownout.cli.benchmarks.measurements import (
     Measurement,
     SampleSummary,
     measurements_to_json,
     print_table,
-    ratio_measurement,
 )
 from brownout.cli.benchmarks.workbench import Workbench
 from brownout.errors import RigError, UsageError
@@ -38,7 +36,7 @@ def test_sample_has_the_usual_median_and_a_measured_p99(values):
 
 @given(DURATIONS, DURATIONS)
 def test_comparison_is_ratio_of_medians(values, baseline_values):
-    measurement = ratio_measurement("x", values, baseline_values, unit="ms", compared_to="y", target=1.5, note="")
+    measurement = Measurement.from_values("x", values, "ms", 1.5, ("y", baseline_values))
     assert measurement.ratio == pytest.approx(
         SampleSummary.from_values(values).median / SampleSummary.from_values(baseline_values).median
     )
@@ -167,19 +165,3 @@ def test_baseline_checkout_uses_its_own_modules(root: Path, tmp_path: Path) -> N
     (tmp_path / "host/brownout/labs/simulated/world.py").write_text("raise OSError('its own')", encoding="utf-8")
     with pytest.raises(RigError, match="OSError: its own"):
         simulator._measure_seeds_per_s([tmp_path / source_dir for source_dir in ("firmware", "host", "testbed")])
-
-
-def test_legacy_benchmark_names_map_to_successors() -> None:
-    """Every name that a release offered measures something."""
-    called: list[str] = []
-
-    def make_benchmark(name: str) -> Callable[[Workbench], list[Measurement]]:
-        return lambda _bench: [called.append(name), *fake_measurements(name)][1:]
-
-    assert set(LEGACY_NAMES.values()) <= set(BENCHMARKS) and not set(LEGACY_NAMES) & set(BENCHMARKS)
-    benchmarks: BenchmarkTable = {name: make_benchmark(name) for name in BENCHMARKS}
-    assert (
-        main([*LEGACY_NAMES, "decision"], as_json=False, console=Console(file=io.StringIO()), benchmarks=benchmarks)
-        == 0
-    )
-    assert called == ["decision", "gateway", "checkers", "report"]

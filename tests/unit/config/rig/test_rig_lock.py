@@ -44,7 +44,7 @@ def start_queued_process(
     rig_file: str, purpose: str, duration_text: str, started_processes: list[subprocess.Popen[str]]
 ) -> subprocess.Popen[str]:
     waiter_count = len(lock.read_queue(rig_file))
-    args = ["rig", "lock", rig_file, "--wait", "--purpose", purpose, "--hours", duration_text]
+    args = ["rig", "lock", rig_file, "--wait", "--purpose", purpose, "--for", duration_text]
     process = subprocess.Popen(
         [sys.executable, "-c", CLI_SCRIPT, *args], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     )

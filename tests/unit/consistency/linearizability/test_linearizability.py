@@ -28,10 +28,11 @@ from brownout.consistency.linearizability.models import (
     Call,
     SequentialModel,
 )
-from brownout.consistency.linearizability.search import KeySearch, SearchAnswer, search_history
+from brownout.consistency.linearizability.search import KeySearch, SearchAnswer
 from brownout.errors import UsageError
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from single_search import search_history
 from thoroughness import quick_or_long
 
 

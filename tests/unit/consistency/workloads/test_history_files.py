@@ -15,8 +15,9 @@ from brownout.cli import check, main
 from brownout.consistency.linearizability.formats import RecordedEvent
 from brownout.consistency.linearizability.models import CAS_REGISTER, UNSET
 from brownout.consistency.linearizability.recorded import events_to_calls
-from brownout.consistency.linearizability.search import SearchAnswer, search_history
+from brownout.consistency.linearizability.search import SearchAnswer
 from brownout.consistency.workloads.recorded import MODELS, ModelOptions, check_events
+from single_search import search_history
 
 CheckRunner = Callable[..., tuple[int, str]]
 TWO_ADDS = "0 add 1; 0 add 2; "

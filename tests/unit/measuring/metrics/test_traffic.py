@@ -8,6 +8,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from board_transcripts import TranscriptRecorder, received_messages
 from brownout import runner
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
@@ -16,7 +17,6 @@ from brownout.execution.recording import tap
 from brownout.execution.recording.tap import HOST, RecordingWriter
 from brownout.execution.session import EXAMINING
 from brownout.labs.simulated.runs import simulate
-from brownout.labs.simulated.transcript import TranscriptRecorder, received_messages
 from brownout.measuring.metrics.run_database import RunDatabase
 from brownout.measuring.metrics.run_metrics import analyse_run
 from brownout.measuring.metrics.traffic import measure_traffic, summarise_message

@@ -20,8 +20,8 @@ from brownout.errors import UsageError
 from brownout.execution.recording import contents, recording, stream, tap
 from brownout.execution.session import RunSession
 from brownout.history.folder import RunFolder, load_history
+from brownout.labs.simulated.factories import BoardFactories
 from brownout.labs.simulated.testbed import SimTestbed
-from brownout.labs.simulated.transcript import BoardFactories
 from brownout.output.replay import verdict
 from brownout.output.replay.engine import BootReplayResult, RunReplay
 from brownout.output.replay.explain import explain_first_difference

@@ -131,11 +131,6 @@ class Run(RunIndex):
         return Stretches(self, self.timeline, self.has_log)
 
     @property
-    def connectivity(self) -> Timeline:
-        """The timeline, under the name that earlier releases gave it."""
-        return self.timeline
-
-    @property
     def last_heal_ns(self) -> int:
         """When the boards had recovered from the last fault."""
         return self.timeline.last_recovery_ns

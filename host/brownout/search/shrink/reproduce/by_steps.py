@@ -22,7 +22,6 @@ from ....shrinking.endings import iter_drafts
 from ....shrinking.recording import Recording
 from ....shrinking.shrinker import ENDING_SEEDS, shrink_steps
 from ....shrinking.trials import BrokenRule, StepTrials
-from ....util import resources
 from ..failure_oracle import FailureOracle, ShrinkTimeLimitError
 
 MAX_RECORDED_S = 90.0  # a longer run is first cut down by its faults and requests
@@ -44,9 +43,7 @@ def shrink_to_steps(
     seeds: those with which the result has to fail.
     patience_calls: also None if the steps are still many after so many calls of the simulator.
     """
-    # A run brings its own firmware, which may be that of an earlier release.
-    has_follower = (resources.firmware_package_directory() / "follower.py").exists()
-    if not (has_follower and can_follow_steps(run_plan)) or run_plan.duration_s >= MAX_RECORDED_S:
+    if not can_follow_steps(run_plan) or run_plan.duration_s >= MAX_RECORDED_S:
         return None
     rig = oracle.rig
     try:

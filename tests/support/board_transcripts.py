@@ -1,7 +1,7 @@
 """Records every input and flash operation of a simulated board, so that tests can repeat them under MicroPython.
 
     recorder = TranscriptRecorder()
-    simulate(plan, rig, parts=recorder.factories_for)
+    simulate(plan, rig, parts=recorder.create_recording_factories)
     recorder.transcripts["b1"].items  ->  bytes
 
 The board's node, journal and flash are replaced by subclasses that record every outside call, every flash result and a
@@ -34,29 +34,19 @@ import hashlib
 import json
 import struct
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from brownout.labs.simulated.factories import BoardFactories
+from brownout.labs.simulated.flash import BLOCK_BYTES, PowerLostError, SimFlash
 from brownout_node.core.config import Config
 from brownout_node.core.node import Node
 from brownout_node.storage.journal import Journal
-
-from .flash import BLOCK_BYTES, PowerLostError, SimFlash
 
 HASH_BYTES = 8
 RECEIVE_HEADER_BYTES = 12  # bytes of an R before its message
 # The outcomes of a flash write or erase. A mismatch: it reported success, but the flash holds other bytes.
 OUTCOME_DONE, OUTCOME_FAILED, OUTCOME_CUT, OUTCOME_MISMATCH = b"\0", b"\1", b"\2", b"\3"
-
-
-@dataclass(frozen=True)
-class BoardFactories:
-    """The classes that a simulated board is built from. Recorders replace them with subclasses."""
-
-    flash: Callable[[int, int], SimFlash] = SimFlash
-    journal: Callable[[SimFlash], Journal] = Journal
-    node: Callable[[Config, Journal, tuple[Any, ...], int], Node] = Node
 
 
 def hash_node_output(ready: Any, protocols: list[Any]) -> bytes:
@@ -114,7 +104,7 @@ class BoardTranscript:
 
 
 class TranscriptRecorder:
-    """Holds the transcripts of all boards, by name. Pass `factories_for` to a simulated testbed."""
+    """Holds the transcripts of all boards, by name. Pass `create_recording_factories` to a simulated testbed."""
 
     def __init__(self) -> None:
         self.transcripts: dict[str, BoardTranscript] = {}
