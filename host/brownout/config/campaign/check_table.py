@@ -150,12 +150,6 @@ def _find_subjects(protocols: Iterable[str], operation_names: Iterable[str]) -> 
     return frozenset((*names, *(PROTOCOLS[name].acts_as for name in names if name in PROTOCOLS), *log_operations))
 
 
-def select_protocol_rows(protocols: Iterable[str], operation_names: Iterable[str] = ()) -> list[CheckRow]:
-    """The checks that any run of these protocols gets, whatever its campaign."""
-    facts = RunFacts({}, {}, _find_subjects(protocols, operation_names))
-    return [row for row in (*LEADING_ROWS, *_list_protocol_rows(), *TRAILING_ROWS) if row.applies(facts)]
-
-
 class ChecksPart(SubjectPart):
     """Which checks a subject gets. This is asked before a run too, to estimate the memory that they need."""
 
