@@ -19,7 +19,7 @@ pytestmark = pytest.mark.rest
 COMMANDS_THAT_RUN_BOARDS = [
     ("run", "demo", "--rig", "sim"),
     ("run", "demo", "--rig", "virtual"),
-    ("explore", "demo"),
+    ("explore", "demo", "--rig", "sim"),
     ("exhaustive",),
 ]
 

@@ -102,7 +102,7 @@ def test_histogram_percentile_is_bin_upper_bound(counts, bound):
 
 def test_unknown_benchmark_error_lists_allowed_names():
     with pytest.raises(UsageError, match="unknown measurement 'speed'; allowed: heap, decision") as raised:
-        main(["publish", "speed"], as_json=False)
+        main(["decision", "speed"], as_json=False)
     assert all(name in str(raised.value) for name in BENCHMARKS)
 
 
