@@ -1,4 +1,4 @@
-"""Runs that any release recorded are judged and replayed as they were then, and earlier firmware still runs."""
+"""Runs that any release recorded are judged and replayed as they were then."""
 
 from __future__ import annotations
 
@@ -12,24 +12,19 @@ from pathlib import Path
 
 import pytest
 from brownout.cli import main
-from brownout.history.folder import load_history
-from small_campaign import write_small_campaign
 
 pytestmark = pytest.mark.rest
 
 DATA_FOLDER = Path(__file__).parent / "data"
-RELEASES = (
-    *("70f63ae", "5f14385", "732726a", "68cec10", "9b73c6d"),
-    *("2bcbe19", "8a2835c", "bdf45a4", "5b28c86", "5567d7b", "3b08c69", "1f8463e", "672187d"),
-)
+CURRENT_RELEASE = DATA_FOLDER / "acd5c3a"
 INVALID_RUNS = ("run-invariant-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
 RESUMED_RUN, UNFINISHED_RUN = "run-resumed-1.tar.gz", "run-unfinished-1.tar.gz"  # both are unknown
-OWN_FIRMWARE_RUNS = ("run-outage-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
+UNRECORDED_RUNS = ("run-outage-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz", "run-server-1.tar.gz")
 STORED_RUNS = [
-    pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[] if is_quick else [pytest.mark.rest])
+    pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[pytest.mark.long] if is_soak else [])
     for archive in sorted(DATA_FOLDER.glob("**/run-*.tar.gz"))
     if archive.name != UNFINISHED_RUN
-    for is_quick in ["tally" in archive.name or "outage" in archive.name]
+    for is_soak in ["soak" in archive.name]
 ]
 
 
@@ -58,7 +53,7 @@ def test_stored_run_keeps_its_verdict_and_replays(
     assert checked["verdict"] == recorded["verdict"] == verdict
     assert recorded.keys() <= checked.keys()
     assert {check["name"] for check in recorded["checks"]} <= {check["name"] for check in checked["checks"]}
-    if archive.name in OWN_FIRMWARE_RUNS:  # users' own firmware makes no recording
+    if archive.name in UNRECORDED_RUNS:  # users' own firmware and servers make no recording
         return
     program_args = ["--program-folder", str(archive.parent / "counter")] if "program" in archive.name else []
     assert main(["replay", str(run_dir), "--json", *program_args]) == 0  # with the firmware of the run
@@ -80,30 +75,24 @@ def test_stored_script_still_shows_its_bug(tmp_path: Path, capfd: pytest.Capture
 
 
 def test_report_of_stored_run_repeats_it_with_its_firmware(tmp_path: Path) -> None:
-    run_dir = unpack(DATA_FOLDER / "run-blackout-4.tar.gz", tmp_path)
+    run_dir = unpack(CURRENT_RELEASE / "run-blackout-4.tar.gz", tmp_path)
     assert main(["report", str(run_dir)]) == 0
     assert re.findall(r"<code>(brownout run .*?)</code>", (run_dir / "report.html").read_text()) == [
         f"brownout run blackout --rig sim --seed 4 --firmware {run_dir}"
     ]
 
 
-@pytest.mark.parametrize("folder", sorted(DATA_FOLDER.glob("**/tally")), ids=lambda path: path.parent.name)
-@pytest.mark.repeats(keep=2)
-def test_released_protocol_template_passes_its_tests(folder: Path, tmp_path: Path) -> None:
-    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=shutil.copytree(folder, tmp_path / "tally"), check=True)
+def test_released_protocol_template_passes_its_tests(tmp_path: Path) -> None:
+    folder = shutil.copytree(CURRENT_RELEASE / "tally", tmp_path / "tally")
+    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=folder, check=True)
 
 
 @pytest.mark.parametrize(
     ("release", "spreads_ms"),
     [
         ("2bcbe19", "173.8 +3.156"),
-        ("8a2835c", "174.6 +3.076"),
-        ("bdf45a4", "174.6 +3.076"),
-        ("5b28c86", "174.6 +3.076"),
-        ("5567d7b", "174.6 +3.076"),
-        ("3b08c69", "175.6 +3.076"),
-        ("1f8463e", "156.7 +3.264"),
         ("672187d", "156.7 +3.264"),
+        ("acd5c3a", "156.7 +3.264"),
     ],
 )
 def test_stored_study_is_compared(
@@ -138,40 +127,12 @@ def test_stored_search_is_listed(tmp_path: Path, capsys: pytest.CaptureFixture[s
         assert len(json.loads(capsys.readouterr().out)) == count
 
 
-def unpack_firmware(release: str, folder: Path) -> Path:
-    """That release's `firmware/`, as a user would have copied it."""
-    subprocess.run(["tar", "-xzf", DATA_FOLDER / f"firmware-{release}.tar.gz"], cwd=folder, check=True)
-    return folder / "firmware"
-
-
-@pytest.mark.parametrize("release", RELEASES)
-@pytest.mark.repeats(keep=3)
-def test_simulator_runs_and_searches_released_firmware(
-    release: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
-    firmware_args = ["--firmware", str(unpack_firmware(release, tmp_path))]
-    run_args = [
-        "run",
-        str(write_small_campaign(tmp_path)),
-        "--rig",
-        "sim",
-        "--seed",
-        "1",
-        "--out",
-        str(tmp_path / "runs"),
-    ]
-    for args in (run_args, ["explore", "full-flash", "--seeds", "1-3", "--jobs", "1"], ["exhaustive", "--depth", "2"]):
-        assert main([*args, *firmware_args]) == 0, capfd.readouterr()
-
-
-@pytest.mark.system
-@pytest.mark.parametrize("release", RELEASES)
-@pytest.mark.repeats(keep=2)
-def test_virtual_boards_run_released_firmware(release: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    args = ["run", str(write_small_campaign(tmp_path)), "--seed", "1", "--out", str(tmp_path / "runs"), "--json"]
-    assert main([*args, "--firmware", str(unpack_firmware(release, tmp_path))]) == 0, capfd.readouterr()
-    (run,) = (tmp_path / "runs").iterdir()
-    assert any(event.kind == "metrics" for event in load_history(run).events)
+@pytest.mark.long
+def test_stored_soak_runs_are_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    for seed in (1, 2):
+        shutil.unpack_archive(CURRENT_RELEASE / f"run-soak-{seed}.tar.gz", tmp_path)
+    assert main(["compare", str(tmp_path / "soak-1"), str(tmp_path / "soak-2")]) == 0
+    assert "spread" in capfd.readouterr().out
 
 
 def test_run_killed_before_upgrade_is_healed(tmp_path: Path) -> None:

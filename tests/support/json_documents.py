@@ -1,8 +1,8 @@
 """Makes one of each kind of JSON document that Brownout prints or stores, and lists its keys.
 
-It uses only what every release offers. To record a release's keys, unpack that commit somewhere, and run
+To record a release's keys, unpack that commit somewhere, and run
 
-    PYTHONPATH=OLD/host:OLD/firmware:OLD/testbed python tests/support/json_documents.py > keys.json
+    PYTHONPATH=OLD/host:OLD/firmware:OLD/testbed python tests/support/json_documents.py > tests/released/data/keys.json
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any
 from brownout.output.live.follow import RunFollower
 from cli_runner import CliSession, run_in_process
 
-SAMPLES = Path(__file__).parents[1] / "released" / "data" / "8a2835c"
+SAMPLES = Path(__file__).parents[1] / "released" / "data" / "acd5c3a"
 Documents = Iterator[tuple[str, Any]]
 
 SOUND = """
