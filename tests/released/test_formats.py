@@ -73,7 +73,14 @@ def test_new_run_has_its_format_and_needs_no_upgrade(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        *("check RUN", "report RUN", "report RUN --format json", "replay RUN", "shrink RUN", "export RUN"),
+        *(
+            "check RUN",
+            "report RUN",
+            "report RUN --format json",
+            "replay RUN",
+            "shrink RUN",
+            "export RUN --format test",
+        ),
         *("export RUN --format csv", "bundle RUN", "calibrate RUN", "heal RUN", "watch RUN --once"),
         *("compare RUN OTHER", "compare OTHER RUN", "run demo --rig sim --firmware RUN"),
     ],

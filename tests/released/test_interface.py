@@ -17,7 +17,10 @@ COMMANDS = json.loads((RELEASE_FOLDER / "command-line.json").read_text())
 PUBLIC_NAMES = json.loads((RELEASE_FOLDER / "public.json").read_text())
 # That release had these only as the former names of something else.
 FORMER_COMMANDS = {"bench"}
-FORMER_MEMBERS = {"Run": {"connectivity"}}
+FORMER_MEMBERS = {
+    "Run": {"connectivity"},
+    "Rig": {"bench", "chip", "desk", "is_desk", "lab", "made", "models", "on_netem", "simulated", "virtual"},
+}
 
 
 def find_command(command_path: str) -> click.Command:

@@ -66,7 +66,7 @@ def runs(
     if since is not None:
         earliest_start = (datetime.now(UTC) - timedelta(hours=since)).strftime("%Y-%m-%dT%H:%M:%SZ")
     active_filters = {key: value for key, value in filters.items() if value is not None}
-    all_runs = summarize_runs(folder)
+    all_runs = summarize_runs(folder, lambda refusal: echo_line(refusal, err=True))
     lists_searches = not by_campaign and (not as_json or campaign == "power-cuts")  # programs take each row for a run
     if lists_searches and (searches := summarize_searches(folder)):
         all_runs = sorted(all_runs + searches, key=lambda row: str(row["started"] or ""), reverse=True)

@@ -5,7 +5,7 @@ Reads only manifests and verdicts, not events, so that hundreds of runs are list
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from itertools import takewhile
@@ -14,7 +14,7 @@ from typing import Any
 
 from ..errors import UsageError
 from ..subject_table import find_subject
-from .documents import find_format_refusal, read_manifest, read_verdict
+from .documents import NewerFormatError, find_format_refusal, read_manifest, read_verdict
 from .folder import MANIFEST, PLAN, REPORT, VERDICT
 from .in_progress import is_run_in_progress
 from .integrity import read_json_object
@@ -89,13 +89,19 @@ def summarize_run(folder: Path, manifest: Mapping[str, Any], verdict: Mapping[st
     }
 
 
-def summarize_runs(runs_folder: Path) -> list[dict[str, Any]]:
-    """Returns a row for each run in a folder, newest first. Unreadable runs are skipped."""
+def summarize_runs(runs_folder: Path, notify: Callable[[str], None] = lambda _refusal: None) -> list[dict[str, Any]]:
+    """Returns a row for each run in a folder, newest first. Unreadable runs are skipped.
+
+    notify: is told of each run that is skipped for its newer format.
+    """
     summaries = []
     for folder in list_run_folders(runs_folder):
         try:
             manifest = read_manifest(folder)
             verdict = read_verdict(folder, verify=False) if (folder / VERDICT).exists() else {}
+        except NewerFormatError as error:
+            notify(str(error))
+            continue
         except UsageError:
             continue
         summaries.append(summarize_run(folder, manifest, verdict))
