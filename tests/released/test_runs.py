@@ -76,6 +76,9 @@ def test_stored_script_still_shows_its_bug(tmp_path: Path, capfd: pytest.Capture
 
 def test_report_of_stored_run_repeats_it_with_its_firmware(tmp_path: Path) -> None:
     run_dir = unpack(CURRENT_RELEASE / "run-blackout-4.tar.gz", tmp_path)
+    # Whether or not the firmware has changed since that release, this run's differs from the installed one.
+    boards_file = run_dir / "flight" / "boards.json"
+    boards_file.write_text(json.dumps(json.loads(boards_file.read_text()) | {"source": "0" * 16}))
     assert main(["report", str(run_dir)]) == 0
     assert re.findall(r"<code>(brownout run .*?)</code>", (run_dir / "report.html").read_text()) == [
         f"brownout run blackout --rig sim --seed 4 --firmware {run_dir}"
