@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 from brownout.cli import main
+from brownout.history.documents import read_manifest
+from brownout.history.integrity import folder_checksums
 
 pytestmark = pytest.mark.rest
 
@@ -79,6 +81,8 @@ def test_report_of_stored_run_repeats_it_with_its_firmware(tmp_path: Path) -> No
     # Whether or not the firmware has changed since that release, this run's differs from the installed one.
     boards_file = run_dir / "flight" / "boards.json"
     boards_file.write_text(json.dumps(json.loads(boards_file.read_text()) | {"source": "0" * 16}))
+    manifest = read_manifest(run_dir) | {"files": folder_checksums(run_dir)}
+    (run_dir / "manifest.json").write_text(json.dumps(manifest))
     assert main(["report", str(run_dir)]) == 0
     assert re.findall(r"<code>(brownout run .*?)</code>", (run_dir / "report.html").read_text()) == [
         f"brownout run blackout --rig sim --seed 4 --firmware {run_dir}"

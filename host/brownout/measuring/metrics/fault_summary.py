@@ -40,8 +40,8 @@ MAIN_FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
     "gossip downtime": lambda row: row["during"]["outage"]["gossip"],
     "store catch-up": lambda row: row["catch_up"]["store"],
     "log catch-up": lambda row: row["catch_up"]["log"],
-    "boot": lambda row: row.get("boot"),  # the verdicts of earlier releases lack these two
-    "join": lambda row: row.get("join"),
+    "boot": lambda row: row["boot"],
+    "join": lambda row: row["join"],
 }
 FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
     ONSET_DOWNTIME: lambda row: row.get("onset_downtime"),
@@ -151,8 +151,8 @@ def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
         "onset_downtime": row.get("onset_downtime"),
         "outage": pick_main_downtime(row),
         "spread_ms": row["during"]["spread_ms"],
-        "boot": row.get("boot"),
-        "join": row.get("join"),
+        "boot": row["boot"],
+        "join": row["join"],
         "catch_up": max(needed, key=lambda catch_up: catch_up["ms"], default=None),
         "left_nobody_behind": bool(catch_ups) and not needed and read_state(row, RECOVERY) == NOTHING,
     }

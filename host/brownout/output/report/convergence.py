@@ -232,8 +232,8 @@ FAULT_COLUMNS: Columns = {
     "log downtime": lambda row: format_time(row["during"]["outage"]["log"]),
     "gossip downtime": lambda row: format_time(row["during"]["outage"]["gossip"]),
     "median spread": lambda row: format_statistic(row["during"]["spread_ms"], "p50"),
-    "boot": lambda row: format_time(row.get("boot")),  # the verdicts of earlier releases lack these two
-    "join": lambda row: format_time(row.get("join")),
+    "boot": lambda row: format_time(row["boot"]),
+    "join": lambda row: format_time(row["join"]),
     "store catch-up": lambda row: _format_catch_up(row, "store catch-up"),
     "log catch-up": lambda row: _format_catch_up(row, "log catch-up"),
     RECOVERY: lambda row: _format_catch_up(row, RECOVERY),
