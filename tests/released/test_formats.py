@@ -75,7 +75,7 @@ def test_new_run_has_its_format_and_needs_no_upgrade(tmp_path: Path) -> None:
     [
         *("check RUN", "report RUN", "report RUN --format json", "replay RUN", "shrink RUN", "bundle RUN"),
         *("export RUN --format test", "export RUN --format csv", "calibrate RUN", "heal RUN", "watch RUN --once"),
-        *("compare RUN OTHER", "compare OTHER RUN"),
+        *("compare RUN OTHER", "compare OTHER RUN", "run demo --rig sim --firmware RUN"),
     ],
 )
 def test_newer_run_is_refused_and_left_alone(command: str, tmp_path: Path, monkeypatch, capfd) -> None:
