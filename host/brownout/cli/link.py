@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -146,6 +147,11 @@ def _partition_boards(groups: Sequence[str], rig_name: str, as_json: bool, for_s
         )
     cuts = [[list(sources), list(targets)] for sources, targets in cuts_between_groups(board_groups)]
     _apply_link_fault(rig_name, as_json, for_s, "split", all_boards, {"cuts": cuts})
+
+
+partition = copy.copy(split)  # an alias
+partition.name, partition.hidden = "partition", True
+link.add_command(partition)
 
 
 @boards_command_decorator(link, for_option)
