@@ -6,6 +6,8 @@ import ast
 import importlib
 import json
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import brownout
@@ -60,6 +62,13 @@ def test_only_one_module_reads_the_documents() -> None:
     sources = {path: path.read_text(encoding="utf-8") for path in PACKAGE_FOLDER.rglob("*.py")}
     candidates = [path for path, source in sources.items() if any(name in source for name in DOCUMENT_NAMES)]
     assert [path for path in candidates if has_raw_read(sources[path])] == [PACKAGE_FOLDER / "history" / "documents.py"]
+
+
+def test_documents_are_read_without_importing_the_firmware() -> None:
+    """Otherwise `replay` and --firmware would silently use the installed one."""
+    script = "import sys, brownout.execution.recording.firmware, brownout.history.documents; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
+    assert "brownout.history.upgrade" in modules and "brownout_node" not in modules
 
 
 def test_new_run_has_its_format_and_needs_no_upgrade(tmp_path: Path) -> None:

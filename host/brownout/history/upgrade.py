@@ -2,6 +2,7 @@
 
 They work in memory, and never rewrite a folder, which has checksums. Each leaves today's documents as they are, and
 passes over what is malformed. Must not invent a key whose absence spares a run from a rule, such as `examination`.
+Must not import the firmware, since a manifest is read before the firmware is selected.
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ import re
 from pathlib import Path
 from typing import Any
 
-from ..protocols.registry import DEFAULT_PROTOCOLS
 from ..util import resources
 from .stored_sentences import was_tested
 
@@ -19,6 +19,7 @@ Document = dict[str, Any]
 FORMAT_KEY = "format"  # in the manifest; it holds for the whole folder
 FIRST_FORMAT = 1  # of a run whose manifest has no number
 RUN_FORMAT = 2  # of the runs that this release records
+FIRST_PROTOCOLS = ("membership", "gossip", "vote")  # what the boards ran before a plan named its protocols
 RECORDED_RIG_FILE_KEY = "recorded_rig_file"  # the `rig_file` of a manifest, if another has taken its place
 
 # The modules that the templates and the shipped checks of format 1 imported, and where their names are now.
@@ -53,7 +54,7 @@ def upgrade_manifest(manifest: Document) -> Document:
 def upgrade_plan(plan: Document, run_format: int) -> Document:
     if run_format == RUN_FORMAT:
         return plan
-    plan = {"protocols": list(DEFAULT_PROTOCOLS), "options": {}, "checker": None, "sources": {}} | plan
+    plan = {"protocols": list(FIRST_PROTOCOLS), "options": {}, "checker": None, "sources": {}} | plan
     if isinstance(plan["sources"], dict):
         plan["sources"] = {file: _upgrade_imports(str(source)) for file, source in plan["sources"].items()}
     return plan
