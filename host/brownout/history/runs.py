@@ -98,7 +98,7 @@ def summarize_runs(runs_folder: Path, notify: Callable[[str], None] = lambda _re
     for folder in list_run_folders(runs_folder):
         try:
             manifest = read_manifest(folder)
-            verdict = read_verdict(folder, verify=False) if (folder / VERDICT).exists() else {}
+            verdict: Mapping[str, Any] = read_verdict(folder, verify=False) if (folder / VERDICT).exists() else {}
         except NewerFormatError as error:
             notify(str(error))
             continue

@@ -88,7 +88,7 @@ def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMe
 
     prefers_verdict: a run that was judged in pieces is not analysed again, even if it fits into memory.
     """
-    verdict = read_verdict(folder, verify=False) if (folder / VERDICT).exists() else {}
+    verdict: Mapping[str, Any] = read_verdict(folder, verify=False) if (folder / VERDICT).exists() else {}
     own_values, own_details = read_own_metrics(verdict.get("checks", ()))
     is_verdict_enough = prefers_verdict and "pieces" in verdict and "costs" in verdict["metrics"]
     if values := summarise_verdict(verdict["metrics"]) if is_verdict_enough else summarise_long_run(folder):
