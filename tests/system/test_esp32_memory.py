@@ -183,7 +183,7 @@ def run_campaign(campaign: str, rig_file: Path, *extra_args: str) -> int:
     return main(["run", campaign, "--rig", str(rig_file), "--seed", "1", "--out", runs_dir, "--json", *extra_args])
 
 
-def test_board_that_an_earlier_release_accepted_runs_with_a_warning(
+def test_board_that_lacks_memory_runs_only_by_force_and_the_verdict_says_so(
     rig_file: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The firmware is said to have grown by so much that the board, which has not changed, is now too small for it.
@@ -192,9 +192,12 @@ def test_board_that_an_earlier_release_accepted_runs_with_a_warning(
     campaign_file = rig_file.with_name("campaign.toml")
     campaign_file.write_text('[campaign]\nname = "short"\nduration_s = 2.0\nvoters = 3\nboards = 3\n')
     runs_dir = str(rig_file.parent / "runs")
-    main(["run", str(campaign_file), "--rig", str(rig_file), "--seed", "1", "--out", runs_dir])
-    output = capsys.readouterr()
-    assert "b1, b2, b3: may run out of memory under load" in output.out + output.err
+    command = ["run", str(campaign_file), "--rig", str(rig_file), "--seed", "1", "--out", runs_dir]
+    assert main(command) == 4
+    assert "--force flashes it" in " ".join(capsys.readouterr().err.split())
+    main([*command, "--force", "--json"])
+    notes = json.loads(capsys.readouterr().out)["notes"]
+    assert "b1, b2, b3: too little memory for the worst case, flashed by --force" in notes
     assert list(Path(runs_dir).glob("*/verdict.json"))
 
 

@@ -265,7 +265,7 @@ def test_small_heap_is_rejected_before_writing(lab: LabUnderTest, firmware: Firm
     assert str(result.error) == (
         "board b1 has a heap of 221 KiB, and gossip, vote, membership, byzantine need 286 KiB on 3 boards, from files; "
         "try an image with this firmware frozen in, which needs 143 KiB (docs/reference/images.md), "
-        "fewer protocols or another board"
+        "fewer protocols or another board; --force flashes it all the same"
     )
     assert (
         flash_single_board(make_flash_target(lab, firmware), need_kib=fake_required_heap_kib).unchanged

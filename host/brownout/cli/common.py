@@ -55,7 +55,7 @@ FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 
 FORCE_HELP = (
     "Continue even if a board exceeds its wear budget: the limits on power cycles and flash erases in the rig file's "
-    "`[safety]` table."
+    "`[safety]` table. Flash a board even if it lacks memory."
 )
 force_option = click.option("--force", is_flag=True, help=FORCE_HELP)
 force_run_option = click.option(

@@ -147,6 +147,7 @@ class Manifest:
     boards: Sequence[Entries] = ()  # each one's versions and firmware files
     firmware_flashed: Entries = field(default_factory=dict)
     memory_limits: Entries = field(default_factory=dict)  # by board: the limits that fit its firmware to its memory
+    short_of_memory: Sequence[str] = ()  # the boards that were flashed only because of --force
     boots_within_s: Mapping[str, float] = field(default_factory=dict)  # by board: the time allowed for a boot
     broker: Entries = field(default_factory=dict)
     interpreter: Entries = field(default_factory=dict)  # `path` and `release` of the MicroPython of virtual boards

@@ -10,7 +10,7 @@ from ..config.rig.file import Rig
 from ..contracts import Support
 from ..errors import RigError, UsageError
 from ..hardware.flashing.board_heap import STOCK_ESP32_HEAP, require_enough_heap
-from ..hardware.flashing.heap_needs import heap_growth_kib, required_heap_kib
+from ..hardware.flashing.heap_needs import required_heap_kib
 from ..util.plurals import inflect
 from .bench import BenchSpec
 from .run_part import RunPart
@@ -63,7 +63,6 @@ def _find_lack_of_heap(run_plan: Plan, campaign: Campaign, rig: Rig) -> list[str
                     ("", ""),
                     mqtt,
                     has_recorder=rig.board(board.name).flight,
-                    tolerated_kib=heap_growth_kib(campaign.protocols),
                 )
             except RigError:
                 return [f"more memory than a stock ESP32 has{' with TLS' if mqtt['tls'] else ' on Wi-Fi'}"]

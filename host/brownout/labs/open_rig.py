@@ -158,11 +158,7 @@ class OpenRig:
             capacity_text = describe_capacity({**targets[0].config, **shared_limits})
             options.get("progress", quiet)(f"the boards have memory for {capacity_text}", 1, 1)
         if short_boards := [result.board for result in results if result.may_run_out_of_memory]:
-            remedy = "fewer protocols"
-            if self.rig.boards and any(target.config.get("flight") for target in targets):
-                remedy += ", or `flight = false` in the rig file,"
-            note = f"{', '.join(short_boards)}: may run out of memory under load; {remedy} would need less"
-            options.get("progress", quiet)(note, 1, 1)
+            options.get("progress", quiet)(f"{', '.join(short_boards)}: too little memory, flashed by --force", 1, 1)
         raise_if_flash_failed(results)
         return results
 
@@ -225,6 +221,7 @@ class OpenRig:
                 config=config_for_board(board),
                 no_prompt_advice=format_install_advice(models[board.model], board.name, self._local_port(board.name)),
                 is_remote=not self._local_port(board.name),
+                is_forced=self.rig.is_forced,
             )
             for board in boards
         ]

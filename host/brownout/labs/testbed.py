@@ -82,6 +82,7 @@ class Testbed(WatchedRig):
         self.flashed_hashes: dict[str, str] = {}
         self._flashed_hashes_by_board: dict[str, dict[str, str]] = {}
         self._limits_by_board: dict[str, dict[str, int]] = {}  # those that fit its firmware to its memory
+        self._boards_short_of_memory: list[str] = []
         self._must_restore_power = False
         self._powered_ns = 0
 
@@ -264,6 +265,8 @@ class Testbed(WatchedRig):
         for result in self.write_flash_targets(targets, genesis="always", reset=False, progress=self.progress):
             self.flashed_hashes |= result.hashes
             self._flashed_hashes_by_board[result.board] = result.hashes
+            if result.may_run_out_of_memory:
+                self._boards_short_of_memory.append(result.board)
             if result.limits:
                 self._limits_by_board[result.board] = result.limits
         for board in self.boards:
@@ -281,6 +284,8 @@ class Testbed(WatchedRig):
         metadata = {**super().facts(), "firmware_flashed": flashed}
         if self._limits_by_board:
             metadata[MEMORY_LIMITS_KEY] = self._limits_by_board
+        if self._boards_short_of_memory:
+            metadata["short_of_memory"] = self._boards_short_of_memory
         if self.rig.place.stretches_campaigns:  # the time that the slowest board took from power-on until it was ready
             ready_times_ns = [
                 event.received_ns for event in self.telemetry.events() if event.kind in ("boot", "connected")

@@ -65,6 +65,9 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     if not indexed_run.timeline.delays.is_empty and (note := describe_marks(document["metrics"])):
         document["notes"] = [*document.get("notes", ()), note]
     subject.add_to_verdict(document, indexed_run, checks)
+    if manifest.short_of_memory:
+        note = f"{', '.join(manifest.short_of_memory)}: too little memory for the worst case, flashed by --force"
+        document["notes"] = [*document.get("notes", ()), note]
     if manifest.untested_edit:
         document["notes"] = [*document.get("notes", ()), f"warning: {manifest.untested_edit}"]
     if manifest.trace_hash is not None:

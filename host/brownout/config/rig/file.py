@@ -148,6 +148,7 @@ class Rig:
     chosen: tuple[str, ...] | None = None  # the boards that campaigns may use; None means all
     tags: str | None = None  # the --where that chose them
     measured: tuple[str, float] | None = None  # the measured pace: (reason, slowdown relative to a Pico)
+    is_forced: bool = field(default=False, compare=False, repr=False)  # by --force
     place: LabConfig = field(default_factory=LabConfig)
     use: BoardUse | None = None  # see `in_use`
 
@@ -225,8 +226,11 @@ class Rig:
         return replace(self, use=self.use or BoardUse())
 
     def forced(self, force: bool = True) -> Rig:
-        """Returns the rig with budgets that still count usage but refuse nothing."""
-        return self.with_place(safety=replace(self.safety, forced=True)) if force and self.safety else self
+        """Returns the rig with budgets that count usage but refuse nothing. Boards that lack memory are flashed."""
+        if not force:
+            return self
+        rig = self.with_place(safety=replace(self.safety, forced=True)) if self.safety else self
+        return replace(rig, is_forced=True)
 
     def with_image(self, image: Path) -> Rig:
         """Returns the rig with this image on its emulated chips."""

@@ -84,7 +84,7 @@ def rerun_manifest_keys(
         *rig.place.cli_args,
     ]
     argv += ["--trust-switches"] if trust_switches else []
-    argv += ["--force"] if rig.safety is not None and rig.safety.forced else []
+    argv += ["--force"] if rig.is_forced and not rig.place.imports_firmware else []
     argv += ["--resume"] if resume else []
     return {"again": argv, **firmware_keys}
 

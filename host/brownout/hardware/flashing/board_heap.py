@@ -126,7 +126,7 @@ class HeapFit:
 
     has_line_numbers: False if the board is so tight that its modules should be built without them.
     spare_system_bytes: what an ESP32 on Wi-Fi keeps beyond the needs of its connection, if it keeps that much.
-    may_run_out: the board has too little memory, and is accepted only because earlier releases accepted it.
+    may_run_out: the board has too little memory, and is accepted only because of --force.
     room_bytes: the heap that is left for the stores and queues, beside the idle firmware.
     """
 
@@ -143,6 +143,7 @@ STOCK_ESP32_RAM_BYTES = 254 * 1024
 RAM_VARIATION_BYTES = 24 * 1024  # between images of one chip
 LARGER_AREAS_BYTES = 16 * 1024  # on later chips, Python takes two areas of 64 KiB instead of 56
 USUAL_BOARD_COUNT = 5
+FORCE_ADVICE = "--force flashes it all the same"
 
 
 def has_room_for_connection(heap: BoardHeap, esp32_ram_bytes: int | None, *, tls: bool) -> bool:
@@ -167,7 +168,7 @@ def require_enough_heap(
     mqtt_settings: Mapping[str, Any] | None = None,
     *,
     has_recorder: bool = True,
-    tolerated_kib: int = 0,
+    is_forced: bool = False,
     has_machine_code: bool = False,
 ) -> HeapFit:
     """Returns how the firmware fits. Raises RigError, with the numbers and what to try, if the board would run out.
@@ -175,7 +176,7 @@ def require_enough_heap(
     releases: (the release frozen into the board's image or "", the release to run).
     mqtt_settings: the board's settings for its connection to the broker.
     has_recorder: whether the board records its inputs for a replay.
-    tolerated_kib: the heap that a board with the firmware in files may lack without being refused.
+    is_forced: accept a board that would run out.
     has_machine_code: whether parts of its firmware are compiled to that, as on a Pico.
     """
     frozen_release, target_release = releases
@@ -196,8 +197,8 @@ def require_enough_heap(
         needs = replace(needs, has_line_numbers=is_frozen or heap.uses_romfs or is_comfortable)
         spare_bytes = needs.free_system_bytes() - needs.reserved_kib * 1024 if needs.shares_system_memory else None
         return HeapFit(needs.has_line_numbers, spare_bytes, room_bytes=needs.find_room_bytes())
-    if not is_frozen and needs.are_met(waived_kib=tolerated_kib):
-        return HeapFit(heap.uses_romfs, None, may_run_out=True, room_bytes=needs.find_room_bytes())
+    if is_forced:
+        return HeapFit(is_frozen or heap.uses_romfs, None, may_run_out=True, room_bytes=needs.find_room_bytes())
 
     source_text = "" if is_frozen else ", from ROMFS" if heap.uses_romfs else ", from files"
     if frozen_release and not is_frozen:
@@ -206,7 +207,7 @@ def require_enough_heap(
     remedies = needs.list_remedies()
     raise RigError(
         f"board {board} {needs.describe_capacity()}, and {', '.join(protocols)} need {required_kib} KiB"
-        f" on {board_count} boards{source_text}; try {', '.join(remedies[:-1])} or {remedies[-1]}"
+        f" on {board_count} boards{source_text}; try {', '.join(remedies[:-1])} or {remedies[-1]}; {FORCE_ADVICE}"
     )
 
 
@@ -251,17 +252,17 @@ class _HeapNeeds:
         unused_kib += 0 if self.has_recorder else RECORDER_KIB
         return self.required_kib - self.heap.scale_to_word_size(unused_kib)
 
-    def free_system_bytes(self, waived_kib: int = 0) -> int:
+    def free_system_bytes(self) -> int:
         # The heap grows only for what the board holds under load, which is less than the estimate with its margin.
-        held_kib = self._subtract_unused_kib(SPARE_KIB - LOAD_KIB + waived_kib)
+        held_kib = self._subtract_unused_kib(SPARE_KIB - LOAD_KIB)
         return self.heap.free_system_bytes(held_kib * 1024, is_divided=not self.tls_kib)
 
-    def are_met(self, spare_kib: int = 0, waived_kib: int = 0) -> bool:
-        """spare_kib: further system memory that must stay free. waived_kib: the heap that the board may lack."""
-        if self.required_kib - self.heap.scale_to_word_size(waived_kib) > self.heap.size_kib:
+    def are_met(self, spare_kib: int = 0) -> bool:
+        """spare_kib: further system memory that must stay free."""
+        if self.required_kib > self.heap.size_kib:
             return False
         demand_kib = self.reserved_kib + self.heap.scale_to_word_size(spare_kib)
-        return not self.shares_system_memory or self.free_system_bytes(waived_kib) >= demand_kib * 1024
+        return not self.shares_system_memory or self.free_system_bytes() >= demand_kib * 1024
 
     def find_room_bytes(self) -> int:
         """The heap that is left for the stores and queues, beside the idle firmware."""

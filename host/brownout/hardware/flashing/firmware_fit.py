@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from ...errors import RigError
 from ...protocols.registry import DEFAULT_PROTOCOLS
-from .board_heap import BoardHeap, HeapEstimator, HeapFit, require_enough_heap
+from .board_heap import FORCE_ADVICE, BoardHeap, HeapEstimator, HeapFit, require_enough_heap
 from .build import Firmware
-from .heap_needs import heap_growth_kib
 from .memory_limits import MemoryFit, choose_limits
 
 
@@ -20,6 +20,10 @@ class FirmwareFit(NamedTuple):
 
     code: HeapFit
     worst_case: MemoryFit
+
+    @property
+    def lacks_memory(self) -> bool:
+        return self.code.may_run_out or self.worst_case.spare_bytes < 0
 
 
 def fit_firmware(
@@ -32,8 +36,9 @@ def fit_firmware(
     frozen_release: str = "",
     has_machine_code: bool,
     is_new_cluster: bool,
+    is_forced: bool = False,
 ) -> FirmwareFit:
-    """Raises RigError if the board has too little memory for the code.
+    """Raises RigError if the board has too little memory for the code or for its worst case, unless `is_forced`.
 
     config: the board's config.json. frozen_release: the firmware that its image has frozen in.
     """
@@ -47,7 +52,7 @@ def fit_firmware(
         (frozen_release, firmware.release),
         config.get("mqtt"),
         has_recorder=bool(config.get("flight")),
-        tolerated_kib=heap_growth_kib(protocols),
+        is_forced=is_forced,
         has_machine_code=has_machine_code,
     )
     worst_case_fit = choose_limits(
@@ -57,4 +62,12 @@ def fit_firmware(
         is_esp32=bool(heap.system_regions),
         may_lower_keys=is_new_cluster,
     )
+    if worst_case_fit.spare_bytes < 0 and not is_forced:
+        remedies = "fewer protocols, fewer boards" + (
+            ", `flight = false` in the rig file" if config.get("flight") else ""
+        )
+        raise RigError(
+            f"board {board} has {-worst_case_fit.spare_bytes:,} bytes of heap too few for {', '.join(protocols)} with"
+            f" full stores and queues; try {remedies} or another board; {FORCE_ADVICE}"
+        )
     return FirmwareFit(code_fit, worst_case_fit)

@@ -59,23 +59,6 @@ ROSTER = 5
 BOARD_KIB = 0.16
 # </heap>
 
-# The KiB, as files, by which earlier releases accepted a board. `make heap` leaves them alone.
-RELEASED_NEEDS = {
-    "membership gossip vote": 100,
-    "membership vote breaker": 92,
-    "adversary byzantine": 129,
-    "membership commit": 81,
-    "vote commit": 99,
-    "membership gossip vote recovery": 100,
-    "gossip": 78,
-    "membership vote hand_over": 92,
-    "lifeguard gossip vote": 101,
-    "membership mirror": 88,
-    "membership sampling": 90,
-    "membership stake": 93,
-    "membership work": 82,
-}
-
 
 def required_heap_kib(protocols: Sequence[str], *, frozen: bool, boards: int, custom_bytes: int = 0) -> int:
     """Returns the KiB of heap that a 32-bit board needs for a campaign with these protocols and this many boards.
@@ -92,15 +75,6 @@ def required_heap_kib(protocols: Sequence[str], *, frozen: bool, boards: int, cu
     base_kib = min(_heap_upper_bound_kib(row.split(), requested_protocols, column) for row in rows)
     roster_kib = BOARD_KIB * max(0, boards - ROSTER)
     return math.ceil(base_kib + SPARE_KIB + roster_kib + FACTORS[0] * custom_bytes / 1024)
-
-
-def heap_growth_kib(protocols: Sequence[str]) -> int:
-    """Returns the KiB by which these protocols, as files, can need more heap than earlier releases demanded."""
-    growth_by_row = {row: max(0, NEEDS[row][0] - released_kib) for row, released_kib in RELEASED_NEEDS.items()}
-    if rows := _find_measured_rows(_select_shipped_protocols(protocols)):
-        return growth_by_row.get(rows[0], 0)
-    # Any row can be the nearest one to an unmeasured combination, whose extra code is rounded up to a whole KiB.
-    return max(growth_by_row.values()) + 1
 
 
 def _select_shipped_protocols(protocols: Sequence[str]) -> set[str]:

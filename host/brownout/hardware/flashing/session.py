@@ -76,6 +76,7 @@ class FlashTarget:
 
     is_freshly_reset: its chip was reset, and no program has run since.
     is_remote: it is plugged into another machine, and `port` only leads there.
+    is_forced: flash it even if it lacks memory.
     """
 
     board: str
@@ -86,6 +87,7 @@ class FlashTarget:
     no_prompt_advice: str = ""
     is_freshly_reset: bool = False
     is_remote: bool = False
+    is_forced: bool = False
 
 
 class HeapHeldError(UnresponsiveError):
@@ -110,7 +112,7 @@ class FlashResult:
     duration_s: float = 0.0
     error: str | None = None
     line_numbers: bool = True  # False if they were left out of the modules, because the board is short of memory
-    may_run_out_of_memory: bool = False  # it has less than its worst case needs, and was flashed all the same
+    may_run_out_of_memory: bool = False  # it has less than its worst case needs, and was flashed by --force
     limits: dict[str, int] = field(default_factory=dict)  # the keys of config.json that fit the firmware to its memory
     spare_bytes: int | None = None  # the heap that is left in the worst case; negative if it lacks that much
     uncounted_protocols: list[str] = field(default_factory=list)  # those whose own state is not in that worst case
@@ -341,7 +343,7 @@ class FlashSession:
         """Refuses a board with too little memory. For one that has only just enough, lowers the firmware's needs."""
         config = self.target.config
         try:
-            code_fit, worst_case_fit = fit_firmware(
+            fit = fit_firmware(
                 self.target.board,
                 self.heap,
                 self.target.firmware,
@@ -350,11 +352,13 @@ class FlashSession:
                 frozen_release=self.result.frozen,
                 has_machine_code=bool(self.target.model.architecture),
                 is_new_cluster=is_new_cluster,
+                is_forced=self.target.is_forced,
             )
         except RigError:
             self._end_flash_program(reset)  # the board keeps its old firmware
             raise
-        self.result.may_run_out_of_memory = code_fit.may_run_out
+        code_fit, worst_case_fit = fit
+        self.result.may_run_out_of_memory = fit.lacks_memory
         if not code_fit.has_line_numbers:
             self.target = replace(self.target, firmware=self.target.firmware.without_line_numbers())
             self.result.line_numbers = False
@@ -362,7 +366,6 @@ class FlashSession:
         self.result.limits = dict(worst_case_fit.limits)
         self.result.spare_bytes = worst_case_fit.spare_bytes
         self.result.uncounted_protocols = list_uncounted_protocols(config)
-        self.result.may_run_out_of_memory |= worst_case_fit.spare_bytes < 0
 
     def _require_enough_space(self, stale_paths: Sequence[str], files: Sequence[FirmwareFile], reset: bool) -> None:
         """Refuses an update that would not fit, because unlike a first flash it cannot be undone."""

@@ -17,7 +17,6 @@ from ...config.campaign.planner import Plan
 from ...config.faults.kinds import TRAP_ACTIONS
 from ...config.rig.boards import load_board_model
 from ...config.rig.file import Rig
-from ...errors import RigError
 from ...execution.recording.tap import HOST, RecordingWriter
 from ...hardware.flashing.board_heap import BoardHeap
 from ...hardware.flashing.build import build_firmware
@@ -108,6 +107,7 @@ class ChipTestbed(SimTestbed):
             tuple(plan.configuration.get("protocols", DEFAULT_PROTOCOLS)),
         )
         self._limits_by_board: dict[str, Mapping[str, int]] = {}
+        self._boards_short_of_memory: list[str] = []
         self.recording_writer: RecordingWriter | None = None
         if directory is not None:
             self.recording_writer = RecordingWriter(
@@ -138,13 +138,19 @@ class ChipTestbed(SimTestbed):
         """Returns the limits that `flash` gives a real Pico with this image."""
         custom_bytes = sum(len(file.data) for file in self.firmware.custom_files)
         estimate_heap_kib = partial(required_heap_kib, custom_bytes=custom_bytes)
-        try:
-            heap = BoardHeap(self.image.heap_bytes, WORD_BITS)
-            fit = fit_firmware(
-                name, heap, self.firmware, config, estimate_heap_kib, has_machine_code=True, is_new_cluster=True
-            )
-        except RigError:  # an emulated chip is never refused: the run shows what becomes of it
-            return {}
+        heap = BoardHeap(self.image.heap_bytes, WORD_BITS)
+        fit = fit_firmware(
+            name,
+            heap,
+            self.firmware,
+            config,
+            estimate_heap_kib,
+            has_machine_code=True,
+            is_new_cluster=True,
+            is_forced=self.rig.is_forced,
+        )
+        if fit.lacks_memory:
+            self._boards_short_of_memory.append(name)
         return fit.worst_case.limits
 
     def _release_resources(self) -> None:
@@ -159,6 +165,8 @@ class ChipTestbed(SimTestbed):
         del metadata["sim"]["image"]  # its path means nothing on another machine
         if self._limits_by_board:
             metadata[MEMORY_LIMITS_KEY] = self._limits_by_board
+        if self._boards_short_of_memory:
+            metadata["short_of_memory"] = self._boards_short_of_memory
         return {**metadata, "firmware_flashed": flashed, "image": image}
 
     def last_facts(self) -> dict[str, Any]:

@@ -60,7 +60,7 @@ class ServerVerdict(VerdictPart):
         if kinds.intersection(LINK_KINDS) and (limit := manifest.get(LINK_LIMIT_KEY)):
             notes.append(f"The link faults did not drop every packet: {limit}.")
         if notes:
-            document["notes"] = notes
+            document["notes"] = [*document.get("notes", ()), *notes]
 
 
 SUBJECT = ServerVerdict

@@ -102,7 +102,7 @@ def test_board_without_system_memory_is_rejected() -> None:
     assert heap_check_error_message(CSI_HEAP, 100, MQTT_WITHOUT_TLS) == ""
     error = heap_check_error_message(CSI_HEAP, 101, MQTT_WITHOUT_TLS)  # under load it holds 6 KiB more
     assert "b1 would keep 31 KiB for Wi-Fi and MQTT, which need 36" in error
-    assert error.endswith('try fewer protocols, its cable instead of Wi-Fi (mesh = "serial") or another board')
+    assert 'try fewer protocols, its cable instead of Wi-Fi (mesh = "serial") or another board; --force' in error
     assert heap_check_error_message(CSI_HEAP, 109, None) == "", "by its cable it lives"
     assert "would keep 37 KiB for Wi-Fi and MQTT, which need 61" in heap_check_error_message(
         CSI_HEAP, 100, MQTT_WITH_TLS
