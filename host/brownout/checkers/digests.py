@@ -11,11 +11,12 @@ from collections import Counter
 from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads.model import end_time_ns
 from ..history.finding_kinds import FindingKind, Remedy
+from ..history.held_versions import HELD_KIND
 from ..history.types import Check
 from ..protocols.programs.protocol import PROGRAM
 from ..util.plurals import format_count, inflect
 from .analysis.holdings.divergence import Divergence
-from .analysis.holdings.reported_holdings import HELD_KIND
+from .analysis.run.quiet_heals import find_last_effect_ns
 from .analysis.run.run import Run
 from .analysis.stats.interval_index import subtract_spans
 from .analysis.timeline.stretches import overlaps_of
@@ -93,7 +94,7 @@ def _check_every_stretch(run: Run, findings: Findings, protocol: str) -> None:
     divergence = Divergence(meter.holdings, run.timeline, run.ended_ns)
     long_periods = [period for period in divergence.whole_periods_ns if period[1] - period[0] >= run.converge_ns]
     writes = (operation for operation in run.history.operations if operation.value is not None)
-    changes = [(write.invoked_ns, end_time_ns(write)) for write in writes]
+    changes = [(write.invoked_ns, find_last_effect_ns(run, write)) for write in writes]
     changes += [(update.at_ns, update.at_ns) for update in meter.holdings.updates]
     for period in subtract_spans(long_periods, changes):
         for from_ns, until_ns in overlaps_of(run.stretches.across_standstills.of_cluster, *period, run.converge_ns):

@@ -127,11 +127,10 @@ class EventualityJudge:
         for stretch in stretches:
             if not stretch.calm:
                 continue
-            from_ns, spells = stretch.from_ns, stretch.list_spells()
+            spells = stretch.list_spells()
             if sum(self._judge(stretch, spells, span, findings) for span in stretch.calm):
                 tested_count += 1
-                failed_until_ns = max((spell.until_ns for spell in spells if spell.has_held is False), default=from_ns)
-                times_s.append(round((failed_until_ns - from_ns) / 1e9, 6))
+                times_s += (_measure_until_held_s(spells, span) for span in stretch.calm)
                 is_unfinished |= not _has_held_in_the_end(spells)
         divided_count = self._judge_across_mishaps(stretches, findings)
         if sentence := self._rules.unclear_results.get(EVENTUALLY):
@@ -247,6 +246,14 @@ class EventualityJudge:
             kind=FindingKind.CONTRADICTION if has_held else FindingKind.LATE,
             remedy=Remedy.RAISE_LIMIT if is_only_late else "",
         )
+
+
+def _measure_until_held_s(spells: Sequence[Spell], calm: Span) -> float:
+    """From the beginning of a calm time, where the limit begins too, until the rule last failed in it."""
+    from_ns, until_ns = calm
+    failures = (spell for spell in spells if spell.has_held is False and spell.from_ns < until_ns)
+    failed_until_ns = max([from_ns, *(min(spell.until_ns, until_ns) for spell in failures)])
+    return round((failed_until_ns - from_ns) / 1e9, 6)
 
 
 def _has_held_in_the_end(spells: Sequence[Spell]) -> bool:

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ..config.campaign.workload import IDLE_POLL_FACTOR
 from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent
 from .analysis.run.run import HEIGHT_KINDS, Run, implied_next_height
 from .evidence import Findings, deadline
 from .quorums import QuorumTimeline
 
-IDLE_POLL_FACTOR = 8  # times `fetch_period_ms`; see firmware/brownout_node/core/catchup.py
 STARTS_PER_BOUND = 20  # how finely time is sampled between two changes of the quorums
 
 

@@ -103,6 +103,8 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
     if not operations_after_heal and not run.outages and since_ns > run.zero_ns:
         _check_progress(run, findings, run.zero_ns)  # without a fault, listed operations count whenever they came
         return
+    if not operations_after_heal and run.manifest.runs_as_written:
+        return  # a script runs as written, and the other checks say whether the boards came to agree
     if not operations_after_heal:
         findings.open("no operation was tried after the last heal", remedy=Remedy.MORE_LOAD)
         return

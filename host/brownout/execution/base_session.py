@@ -347,7 +347,9 @@ class BaseSession:
         injector.end_repairs()
         self._wait_while(lambda: self.watch.is_any_boot_awaited() or injector.list_joining_boards())
         self._wait_while(lambda: not self.watch.is_calm)
-        if self.rig.place.is_wired or self.runs_step_by_step or injector.recovery_wait:
+        self._wait_while(injector.is_heal_quiet)
+        may_wait = self.rig.place.is_wired or self.runs_step_by_step or injector.patient_faults
+        if may_wait or (injector.quiet_from_ns and injector.campaign_clock.paused_ns):
             self.manifest["waited_s"] = round(injector.campaign_clock.paused_ns / 1e9, 1)
         if not (injector.lasting or self.plan.network):  # it would undo those too
             self.outlast_mishaps(self._try_to_heal)

@@ -132,6 +132,11 @@ class ClusterState:
             latest_events[protocol, event.board] = event
         self._converging_protocols.add(protocol)
 
+    @property
+    def has_digests(self) -> bool:
+        """Whether a shipped protocol that converges by itself has reported its state."""
+        return bool(self._converging_protocols)
+
     def custom_digests(self) -> dict[str, dict[str, str]]:
         """For users' own protocols: protocol -> board -> the last digest that it reported."""
         with self._changed:

@@ -15,8 +15,9 @@ from typing import Any, Protocol
 from brownout_node.core import schema
 
 from ..config.campaign.planner import Plan
+from ..config.campaign.quiet_heals import choose_quiet_heals
 from ..config.campaign.record_size import is_long_plan
-from ..config.campaign.workload import AFTERMATH_S, WorkloadPlan
+from ..config.campaign.workload import AFTERMATH_S, IDLE_POLL_FACTOR, WorkloadPlan
 from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig
 from ..consistency.protocols import ProtocolModels
@@ -25,6 +26,7 @@ from ..consistency.workloads import MODELS
 from ..contracts import Progress
 from ..hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, find_shared_limits, list_unmet_needs
 from ..history.absences import BOOT_LIMITS_KEY
+from ..history.held_versions import find_height_fields
 from ..history.reopening import iter_operations
 from ..history.types import (
     CLOSING,
@@ -49,8 +51,9 @@ from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
 from .faults.injector import FaultInjector
-from .faults.recovery_wait import RecoveryWait
 from .load.wire import WireFormat
+from .quiet.agreement import Agreement, ReportedAgreement
+from .quiet.heals import QuietHeals
 from .resumption import Resumption
 from .run_record import RunRecord, RunRecorder
 from .script.client_script import ClientScriptInjector
@@ -139,6 +142,7 @@ class RunSession(BaseSession):
             **super().initial_manifest(),
             **({DIGEST_CHANGES_KEY: list(digest_protocols)} if digest_protocols else {}),
             **({CONVERGING_KEY: converging} if converging else {}),
+            **({"runs_as_written": True} if self.plan.workload.get("operations") else {}),
         }
 
     def on_boards_up(self) -> None:
@@ -178,7 +182,7 @@ class RunSession(BaseSession):
         boot_limits_s = {board: self.rig.boots_within_s(board, measured_s) for board in self.testbed.names}
         self.watch.boot_limits_s = self.manifest[BOOT_LIMITS_KEY] = boot_limits_s
         self.watch.on_stall = self._campaign_clock.set_back  # so that the campaign gets all its time
-        self.workload.loop.should_pause = lambda: self.watch.is_gateway_away  # it needs its time to recover
+        self.workload.loop.is_rig_away = lambda: self.watch.is_gateway_away  # it needs its time to recover
         self.watch.on_absence_change = self.keep_to_survivors
         self.watch.note_missing_boards(self.testbed.lost_boards)
         self.watch.start(self.plan.duration_s, single_board_config(self.plan.timing).metrics_period_ms / 1e3)
@@ -285,7 +289,7 @@ class RunSession(BaseSession):
         return self._prepare_measuring(injector, workload)
 
     def _prepare_measuring(self, injector: FaultInjector, workload: Workload) -> FaultInjector:
-        """Lets clients ask around the faults, and random faults on boards wait for the last one's catch-up."""
+        """Lets clients ask around the faults, and fall silent for the quiet heals."""
         injector.stage_listeners.append(workload.around_faults.on_fault_record)
         if workload.plan.onset_per_s:
             injector.on_fault_coming = workload.around_faults.on_fault_coming
@@ -299,9 +303,26 @@ class RunSession(BaseSession):
 
         injector.stage_listeners.append(note_heal)
         if self.plan.random_faults and self.has_slow_steps:
-            injector.recovery_wait = RecoveryWait(self.plan.random_faults, self.plan.checks["converge_within_s"])
-            self.testbed.telemetry.subscribe(injector.recovery_wait.on_events)
+            injector.patient_faults = frozenset(self.plan.random_faults)
+        heals = choose_quiet_heals(self.plan.faults, workload.plan.quiet_heals, self.plan.seed)
+        if heals and not self.runs_step_by_step:
+            QuietHeals(heals, workload.loop, injector, self.watch_agreement(), self._find_agreement_limit_s())
         return injector
+
+    def watch_agreement(self) -> Agreement:
+        board_ids = {board.name: board.board for board in self.plan.boards}
+        height_fields, converging = find_height_fields(vars(self.plan)), self.manifest.get(CONVERGING_KEY, ())
+        agreement = ReportedAgreement(self.testbed.cluster_state, board_ids, height_fields, converging)
+        self.testbed.telemetry.subscribe(agreement.on_events, with_earlier=True)
+        return agreement
+
+    def _find_agreement_limit_s(self) -> float:
+        """The longest of the deadlines by which the checks want the boards to have caught up."""
+        limit_s = float(self.plan.checks["converge_within_s"])
+        if not filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols):
+            return limit_s
+        idle_poll_s = IDLE_POLL_FACTOR * int(single_board_config(self.plan.timing).fetch_period_ms) / 1e3
+        return max(limit_s, float(self.plan.checks["progress_within_s"]) + idle_poll_s)
 
     def create_step_injector(self, workload: LedWorkload, start_ns: int) -> StepInjector:
         cluster = cluster_id_for_seed(self.plan.seed)

@@ -140,6 +140,7 @@ class Manifest:
     expects: Sequence[str] = ()  # the checks that should find a violation
     digest_changes: Sequence[str] = ()  # the protocols whose boards report each change of their digest
     converging: Sequence[str] = ()  # the users' protocols that promise that all boards reach the same state
+    runs_as_written: bool = False  # it lists its operations, and needs none after the last heal; earlier releases did
     weather: Entries = field(default_factory=dict)  # the simulator's random loss and delay
     pace: str = ""  # says why the campaign was slowed down, if the boards' measured speed was the reason
 

@@ -23,7 +23,16 @@ class StoredWorkload:
     availability: float = 0.0
     operation_timeout_s: float = 5.0
     onset_per_s: float = 0.0
+    quiet_heals: float = 0.0
+    clients: int = 0
+    operations_per_s: float = 0.0
+    rumours_per_s: float = 0.0
+    mix: Entries = field(default_factory=dict)
     operations: Sequence[Entries] = ()  # if there are any, clients did only these
+
+    @property
+    def has_random_load(self) -> bool:
+        return not self.operations and bool(self.rumours_per_s or (self.clients and self.mix and self.operations_per_s))
 
 
 @dataclass(frozen=True)
@@ -35,7 +44,7 @@ class StoredPlan:
     protocols: Sequence[str] = DEFAULT_PROTOCOLS
     options: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     timing: Mapping[str, int] = field(default_factory=dict)
-    workload: StoredWorkload = StoredWorkload()
+    workload: StoredWorkload = field(default_factory=StoredWorkload)
     checks: Entries = field(default_factory=dict)
     faults: Sequence[Entries] = ()
     left_out: Sequence[str] = ()

@@ -49,6 +49,7 @@ TIMING_GROUPS = (
     ("probe_period_ms", "probe_timeout_ms", "suspicion_ms"),
 )
 TIMERS_ONLY_PROBABILITY = 0.5  # the fraction of runs in which boards neither catch up early nor skip absent voters
+QUIET_HEAL_SHARES = (0.0, 0.0, 0.5, 1.0)
 AGED_PERIOD = 11  # one seed in so many has old boards; it is prime, so that they meet every theme
 LOSSLESS_NOISE = NetworkNoise(duplicate_percent=10.0, late_percent=10.0, late_ms=300.0)
 
@@ -99,6 +100,7 @@ def draw_swarm_run(campaign: Campaign, seed: int) -> SwarmRun:
         drawn = _vary_reliance_on_timers(drawn, Random(f"timers {campaign.name}:{seed}"))
     drawn, excluded = endings.with_ending(original, drawn, run.faulty_s, seed), list_excluded_kinds(original)
     drawn = replace(drawn, faults=tuple(fault for fault in drawn.faults if fault.kind not in excluded))
+    drawn = _vary_quiet_heals(drawn, Random(f"quiet heals {campaign.name}:{seed}"))
     is_aged = seed % AGED_PERIOD == 0 and not custom_protocols.has_own_code(campaign)
     return replace(run, campaign=drawn, noise=replace(drop_excluded_noise(run.noise, excluded), aged=is_aged))
 
@@ -108,6 +110,13 @@ def _vary_reliance_on_timers(campaign: Campaign, random: Random) -> Campaign:
     if random.random() < TIMERS_ONLY_PROBABILITY:
         return replace(campaign, timing={"catch_up_early": 0, "notice_absence": 0, **campaign.timing})
     return campaign
+
+
+def _vary_quiet_heals(campaign: Campaign, random: Random) -> Campaign:
+    """Some bugs need requests during a recovery, and others are repaired by them."""
+    if not campaign.workload.quiet_heals:
+        return campaign
+    return replace(campaign, workload=replace(campaign.workload, quiet_heals=random.choice(QUIET_HEAL_SHARES)))
 
 
 def _shorten_to_burst(run: SwarmRun) -> SwarmRun:

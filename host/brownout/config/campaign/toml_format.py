@@ -100,6 +100,8 @@ def _list_defaults(campaign: Campaign) -> dict[str, Any]:
     defaults["progress_needs"] = promised_progress(campaign.protocols)
     if campaign.workload.around_faults_per_s:
         del defaults["onset_per_s"]
+    if campaign.workload.has_random_load:
+        del defaults["quiet_heals"]
     if "work" in campaign.protocols:
         del defaults["operation_timeout_s"], defaults["progress_within_s"]
     return defaults

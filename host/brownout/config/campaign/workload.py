@@ -39,6 +39,9 @@ AFTERMATH_S = 5.0  # an outage that begins this soon after a fault has ended bel
 # requests, and a dead board's turn to propose may not have come. So they also go on until so many have been answered.
 ONSET_LEAD_S, ONSET_S, ONSET_ANSWER_COUNT = 0.05, 0.3, 7
 USUAL_ONSET_PER_S = 50.0
+USUAL_QUIET_HEALS = 0.75
+IDLE_POLL_FACTOR = 8  # times `fetch_period_ms`; see firmware/brownout_node/core/catchup.py
+TABLES_OF_SHRUNK_CAMPAIGNS = ("chance", "step", "wait")
 KEYS_OF_SAVED_CAMPAIGNS = ("odd", "long_values", "full_s", "ebb", "availability", "spare_clients", "quiet_s")
 MAX_TIMEOUT_S = 600
 SCRIPTED_WORKLOAD_KEYS = (
@@ -125,6 +128,10 @@ class WorkloadPlan:
         "how often, at most, the boards are asked from just before a fault acts or ends until they serve 0.3 s after"
         " it. That gives the [onset downtime](../concepts/convergence.md#downtime). Boards that answer slowly are asked"
         " less often. With `around_faults_per_s`, the default is 50", 0.0, stretch=LOAD)
+    quiet_heals: float = declare(SHARE,
+        "the share of the faults that end with a [quiet heal](../concepts/convergence.md#quiet-heals): clients send"
+        " nothing until the boards agree. Only these give a recovery and a catch-up. With a random load the default is"
+        " 0.75, except in a file that `shrink` or a run has written; 0 turns them off", 0.0)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
         "how long a client waits for an answer, including retries, before it gives up. The final reads at the end of a"
         " run use `progress_within_s` instead. With the protocol `work`, the default is eight times what its"
@@ -173,13 +180,17 @@ class WorkloadPlan:
         """Whether clients make any request while the campaign lasts."""
         return bool(self.operations or self.rumours_per_s or (self.clients and self.mix and self.operations_per_s))
 
+    @property
+    def has_random_load(self) -> bool:
+        return self.has_load and not self.operations
+
     def operation_spec(self, operation: str) -> ClientOperation:
         return workloads.operation_definition(self.model, operation)
 
     def to_json(self) -> dict[str, Any]:
         """A campaign without the newest keys keeps the plan that earlier releases gave it."""
         document = asdict(self)
-        for name in ("around_faults_per_s", "onset_per_s"):
+        for name in ("around_faults_per_s", "onset_per_s", "quiet_heals"):
             if not document[name]:
                 del document[name]
         return document
@@ -218,7 +229,7 @@ def read_workload(
     # Without gossip any value is accepted, and draws a warning.
     types = {} if "gossip" in protocols else {"rumours_per_s": ValueType("anything")}
     values = keys.read(table, consistency=TEXT.read_by(_read_consistency_level, model=model), **types)
-    # The campaign in a run's folder names every key. If it lacks this one, its run had no dense probes.
+    # The campaign in a run's folder names every key. If it lacks a newer one, its run did without that.
     is_saved = all(name in table for name in KEYS_OF_SAVED_CAMPAIGNS)
     if values["around_faults_per_s"] and "onset_per_s" not in table and not is_saved:
         values["onset_per_s"] = USUAL_ONSET_PER_S
@@ -227,7 +238,11 @@ def read_workload(
     is_idle = not (operations or model or (values["clients"] and values["operations_per_s"]))
     usual_mix = {} if is_idle and PROGRAM in protocols else workloads.default_mix(model, protocols)
     values |= {"mix": mix or usual_mix, **dict.fromkeys(types, 0.0)}
-    return WorkloadPlan(**values, operations=operations)
+    workload = WorkloadPlan(**values, operations=operations)
+    keeps_trace = is_saved or any(name in document for name in TABLES_OF_SHRUNK_CAMPAIGNS)
+    if workload.has_random_load and "quiet_heals" not in table and not keeps_trace:
+        return replace(workload, quiet_heals=USUAL_QUIET_HEALS)
+    return workload
 
 
 def _read_workload_model(table: TomlTable, protocols: tuple[str, ...]) -> str | None:

@@ -11,18 +11,18 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from ...config.campaign.slow_boots import planned_end_s, restarts_boards
 from ...config.faults import kinds
 from ...config.faults.planned import PlannedFault, link_rules
 from ...errors import RigError
-from ...history.types import FaultRecord
+from ...history.types import QUIET_FROM_NS, FaultRecord, FaultStage
 from ...util.clock import Task
 from . import boards, brokers, devices, flash_clock_heap, links, pause_uptime, power, radio, sag, traps, world
 from .campaign_clock import CampaignClock
 from .failures import end_failed_fault, keep_repairing
 from .lifecycle import ActiveFault, SharedFaultState
-from .recovery_wait import RecoveryWait
 from .testbed import FaultTestbed
 
 POLL_INTERVAL_S = 0.1  # how often a fault that is due looks whether it may begin
@@ -35,7 +35,7 @@ class FaultInjector(SharedFaultState):
     """Runs the faults of one plan against a testbed, recording through `record`."""
 
     has_steps_left = False  # a script is not over yet, even if the campaign's clock has reached its end
-    recovery_wait: RecoveryWait | None = None  # the session sets it, if some faults wait for the last one's catch-up
+    patient_faults: frozenset[str] = frozenset()  # these wait for slow switches and boots on any rig
 
     def __init__(
         self,
@@ -48,6 +48,8 @@ class FaultInjector(SharedFaultState):
         self.faults = list(faults)
         # It is told of each fault up to NOTICE_S ahead, with the seconds until the fault is due.
         self.on_fault_coming: Callable[[PlannedFault, float], None] | None = None
+        self.is_heal_quiet: Callable[[], bool] = lambda: False  # while it is true, no fault begins
+        self.quiet_from_ns: dict[str, int] = {}  # fault -> when the clients fell silent for its heal
         self.errors: list[Exception] = []  # those that have ended faults, for a caller that needs each of its faults
         self._repairs: list[Task] = []  # each tries to undo what a failed fault has left
         self._is_campaign_over = testbed.clock.signal()
@@ -63,6 +65,13 @@ class FaultInjector(SharedFaultState):
         self._networked_boards = {*names} - {*self.testbed.cluster_state.list_unconnected(names)}
         for _ in range(MAX_WAITING_FAULTS):
             self._schedule_next_fault()
+
+    def record_stage(
+        self, fault: PlannedFault, stage: FaultStage, boards: tuple[str, ...], evidence: Mapping[str, Any]
+    ) -> None:
+        if stage is FaultStage.HEALED and fault.id in self.quiet_from_ns:
+            evidence = {**evidence, QUIET_FROM_NS: self.quiet_from_ns[fault.id]}
+        super().record_stage(fault, stage, boards, evidence)
 
     def rank_stand_ins(self, fault: PlannedFault) -> Sequence[str]:
         """The rig can surely apply a kind of fault to the boards for which the plan has that kind."""
@@ -111,9 +120,10 @@ class FaultInjector(SharedFaultState):
         """Waits for the fault's start time, or until the run is aborted.
 
         Real switches and boots may take longer than the plan allows. The campaign's clock then stands still, as it does
-        while a gateway or the broker is away, and while a random fault waits for the boards to catch up.
+        while a gateway or the broker is away, and until a quiet heal is over.
         """
-        clock, is_wired = self.campaign_clock, self.testbed.rig.place.is_wired
+        clock = self.campaign_clock
+        is_patient = self.testbed.rig.place.is_wired or fault.id in self.patient_faults
         if self.on_fault_coming is not None:
             while (remaining_s := fault.at_s - clock.elapsed_s()) > NOTICE_S and not self.stop.is_set():
                 self.stop.wait(remaining_s - NOTICE_S / 2)
@@ -123,8 +133,8 @@ class FaultInjector(SharedFaultState):
             self.watch.look()  # a stall that it finds sets the clock back
             remaining_s = fault.at_s - clock.elapsed_s()
             if remaining_s <= ROUNDING_S:
-                is_behind = bool(self.watch.obstacle) or (is_wired and self._is_hardware_behind(fault))
-                is_behind |= self._should_await_recovery(fault)
+                is_behind = bool(self.watch.obstacle) or (is_patient and self._is_hardware_behind(fault))
+                is_behind |= self.is_heal_quiet()
                 clock.set_paused(paused=is_behind)
                 if not is_behind:
                     return
@@ -136,24 +146,15 @@ class FaultInjector(SharedFaultState):
             return any(other.at_s < fault.at_s and planned_end_s(other) <= fault.at_s for other in unfinished)
         return bool(self.list_joining_boards())
 
-    def _should_await_recovery(self, fault: PlannedFault) -> bool:
-        """Whether this is a random fault, and the boards are still on their way back from the faults before it."""
-        wait, now_ns = self.recovery_wait, self.testbed.now_ns()
-        if wait is None or fault.id not in wait.fault_ids:
-            return False
-        if self._is_hardware_behind(fault):
-            wait.on_boards_joining(now_ns)
-            return True
-        if self._unfinished:  # the campaign lets these faults overlap
-            return False
-        return wait.is_catching_up({*self.testbed.names} - self._list_cut_off_boards(), now_ns)
+    def list_faults_in_place(self) -> list[PlannedFault]:
+        return list(self._unfinished.values())
 
-    def _list_cut_off_boards(self) -> frozenset[str]:
+    def list_cut_off_boards(self) -> frozenset[str]:
         return frozenset(self.watch.absent_boards).union(*(active.boards for active, _confirm in self.lasting))
 
     def list_joining_boards(self) -> list[str]:
         """The boards that a fault has restarted, and that still have time to reach their broker."""
-        now_ns, cut_off_boards = self.testbed.now_ns(), self._list_cut_off_boards()
+        now_ns, cut_off_boards = self.testbed.now_ns(), self.list_cut_off_boards()
         restarted_boards = [
             board
             for board, restarted_ns in list(self._restarted_ns.items())
@@ -185,8 +186,6 @@ class FaultInjector(SharedFaultState):
                 self._restarted_ns |= dict.fromkeys(active.boards, self.testbed.now_ns())
             if not any(other is active for other, _confirm in self.lasting):
                 self.watch.on_fault_ended(fault.id)
-            if self.recovery_wait is not None:
-                self.recovery_wait.on_fault_ended(self.testbed.now_ns())
             del self._unfinished[fault.id]
 
 

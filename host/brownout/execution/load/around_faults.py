@@ -300,12 +300,8 @@ class FaultClient:
 
     def _ask(self, slot: ClientSlot, boards: list[str], due_s: float) -> PendingOperation:
         loop, name = self._loop, self._operation
-        spec = loop.operation_spec(name)
-        context = loop.pool.describe_next_operation(slot, name, loop.plan.keys)
-        key = spec.key(context)
-        value = None if spec.value is None else spec.value(context, key)
-        expected = None if spec.expected is None else spec.expected(context, key)
-        if spec.stays:
+        request_fields = loop.generate_request(slot, name)
+        if loop.operation_spec(name).stays:
             boards = [loop.boards[slot.client % len(loop.boards)]]
         timeout_s = loop.attempt_timeout_s if self._is_for_store else loop.plan.operation_timeout_s
-        return loop.start_operation(slot, (name, key, value, expected), boards, timeout_s, not_before_s=due_s)
+        return loop.start_operation(slot, request_fields, boards, timeout_s, not_before_s=due_s)

@@ -117,6 +117,10 @@ class KeptKeyClients(RequestSource):
         """Makes the next request of a client that writes keys, leaves them alone, and reads them much later."""
         if self._loop.is_draining:
             return
+        if self._loop.is_silent:
+            retry_s = self._loop.task.now_s() + kept_keys.INTERVAL_S
+            self._loop.task.call_at(retry_s, partial(self._keep_keys, script, slot, last))
+            return
         slot = slot or self._loop.pool.create_slot("kept keys", is_gossip=True)
         name, key, value = next(script) if last is None else script.send(last)
         boards = slot.random.sample(self._loop.boards, len(self._loop.boards))

@@ -120,7 +120,7 @@ class FaultEdges:
 
         # The duration counts from the last switch.
         in_effect_ns = max((change.latest_ns for change in observed_changes([record])), default=record.at_ns)
-        followed.due_end_s = self._to_task_s(in_effect_ns) + _find_planned_length_s(fault)
+        followed.due_end_s = self._to_task_s(in_effect_ns) + find_planned_length_s(fault)
         delay_s = max(self._end_delays_s.get((fault.kind, board), 0.0) for board in record.boards or [""])
         end_s = followed.due_end_s + delay_s
 
@@ -160,7 +160,7 @@ def find_avoided_boards(fault: PlannedFault, record: FaultRecord) -> set[str]:
     return set(record.boards) - set(max(groups, key=len) if groups else ())
 
 
-def _find_planned_length_s(fault: PlannedFault) -> float:
+def find_planned_length_s(fault: PlannedFault) -> float:
     """A flapping link ends when it returns for the last time, in the middle of its last cycle."""
     kind = kind_named(fault.kind)
     is_flapping = kind.is_intermittent and kind.handler == LINKS

@@ -94,6 +94,10 @@ class RandomClients(RequestSource):
         task, latest = self._loop.task, schedule.latest
         if self._loop.is_draining or schedule not in self._overdue_schedules:
             return
+        if self._loop.is_silent:
+            self._overdue_schedules.remove(schedule)
+            self._schedule_next_operation(schedule)
+            return
         if latest is not None and not latest.has_ended:
             if latest.is_held:
                 return  # It is tried again when that is released.

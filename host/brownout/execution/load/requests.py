@@ -53,6 +53,7 @@ class PendingOperation:
     has_ended: bool = False
     names_one_board: bool = False  # in its script
     was_stuck: bool = False  # a spare client stepped in while it was pending
+    has_missed_retry: bool = False  # because of a quiet heal
     is_held: bool = False  # it is recorded, and waits for the disk or for its time, which is `sent_s`
     disk_wait_s: float = 0.0  # by how much the disk has made it late
     when_released: list[Callable[[], None]] = field(default_factory=list)
@@ -100,7 +101,8 @@ class RequestLoop:
         self.end_listeners: list[Callable[[PendingOperation], None]] = []
         self.defers_retries = False  # while it is true, a scripted request that names one board is not sent again
         self.is_draining = False  # the load is over, and sources start no more operations
-        self.should_pause: Callable[[], bool] = lambda: False  # while it is true, the random load skips its turns
+        self.is_rig_away: Callable[[], bool] = lambda: False
+        self.is_silent = False  # a quiet heal is under way
         self.is_healed = False  # no further fault will come
         self.zero_s = 0.0  # the campaign's time zero, by the task's clock
         self._pending_operations: dict[tuple[int, int], PendingOperation] = {}
@@ -137,7 +139,32 @@ class RequestLoop:
         if self.is_draining and not self._pending_operations:
             self._drained.set()
 
+    # Pauses.
+
+    def should_pause(self) -> bool:
+        """While it is true, the random load skips its turns."""
+        return self.is_silent or self.is_rig_away()
+
+    def begin_silence(self) -> None:
+        """From now on no request is sent again, and sources start none that makes boards talk."""
+        self.is_silent = True
+
+    def end_silence(self) -> None:
+        """Readers of the record count on tries at even intervals, so a request that has missed one is given up."""
+        self.is_silent = False
+        for pending in list(self._pending_operations.values()):
+            if pending.has_missed_retry:
+                self.give_up(pending)
+
     # Sending.
+
+    def generate_request(self, slot: ClientSlot, name: str) -> RequestFields:
+        """An ordinary request of that kind, as this client's next."""
+        spec, context = self.operation_spec(name), self.pool.describe_next_operation(slot, name, self.plan.keys)
+        key = spec.key(context)
+        value = None if spec.value is None else spec.value(context, key)
+        expected = None if spec.expected is None else spec.expected(context, key)
+        return name, key, value, expected
 
     def elapsed_s(self) -> float:
         return self.task.now_s() - self.zero_s
@@ -244,6 +271,9 @@ class RequestLoop:
             return
         spec = self.operation_spec(pending.operation.operation)
         if pending.send_count and not self.wire.can_retry(spec):
+            return
+        if pending.send_count and self.is_silent:
+            pending.has_missed_retry = True
             return
         for copy_index in range(min(pending.fanout, len(pending.boards))):
             board = pending.boards[pending.send_count % len(pending.boards) if spec.elsewhere else 0]

@@ -14,9 +14,10 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from ...checkers.analysis.holdings.gossip_spread import SpreadMeter
+from ...checkers.analysis.run.quiet_heals import find_quiet_from_ns, find_unaided_until_ns
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.run.verdict_part import VerdictPart
-from ...checkers.analysis.service.waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS
+from ...checkers.analysis.service.waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS, Waits
 from ...checkers.analysis.stats.distribution import Duration, duration_percentile
 from ...checkers.analysis.stats.interval_index import Span
 from ...checkers.analysis.timeline.board_lives import CONNECTED_KINDS, NEVER_NS
@@ -36,6 +37,7 @@ from .fault_summary import (
     NOTHING,
     ONSET_DOWNTIME,
     RECOVERY,
+    UNDER_LOAD,
     name_key,
     name_longest_part,
 )
@@ -57,6 +59,8 @@ class Case(NamedTuple):
     def to_json(self) -> dict[str, Any] | None:
         if self.duration is None:
             return None
+        if self.state == UNDER_LOAD:
+            return {**self.duration.to_json(), UNDER_LOAD: True}
         if self.cut_short_after_ms is None:
             return self.duration.to_json()
         return {**self.duration.to_json(), CUT_SHORT_KEY: round(self.cut_short_after_ms, 3)}
@@ -68,6 +72,7 @@ class FaultFigures:
     def __init__(self, run: Run, fault: Outage) -> None:
         self._run, self._fault = run, fault
         self.beginning, self.end = run.date_beginning(fault), run.date_end(fault)
+        self.quiet_from_ns = find_quiet_from_ns(run, fault)
         self.is_judged = fault.fault in run.effective and not run.timeline.mishaps_touching(fault.fault)
 
     @cached_property
@@ -170,7 +175,7 @@ class FaultFigures:
     def _measure_downtime(self, name: str) -> Case:
         waits = self._run.waits[name]
         from_ns, until_ns = self.find_downtime_span_ns(name)
-        downtime = waits.measure_fault_downtime(self.beginning, self.end, until_ns)
+        downtime = waits.measure_fault_downtime(self.beginning, self.end, until_ns, self._find_silence_ns(waits))
         if downtime is None:
             return Case(None)
         if self._was_host_away():
@@ -205,8 +210,12 @@ class FaultFigures:
             return Case(None)
         waits = run.waits[LOG] if run.waits[LOG].requests else run.waits[GOSSIP]
         gaps_ns: list[Span] = []
-        for edge in (self.beginning, self.end) if self._fault.until_ns is not None else (self.beginning,):
+        silence_ns = self._find_silence_ns(waits)
+        has_probed_end = self._fault.until_ns is not None and silence_ns is None
+        for edge in (self.beginning, self.end) if has_probed_end else (self.beginning,):
             edge_gaps_ns = waits.list_onset_gaps(edge, self.beginning)
+            if silence_ns is not None:
+                edge_gaps_ns = [gap_ns for gap_ns in edge_gaps_ns if gap_ns[0] < silence_ns[0]]
             if edge_gaps_ns:  # what begins after the next fault belongs to that
                 next_ns = self._find_next_beginning_ns(edge.at_ns, edge_gaps_ns[-1][1])
                 gaps_ns += (gap_ns for gap_ns in edge_gaps_ns if gap_ns[0] < next_ns)
@@ -226,6 +235,12 @@ class FaultFigures:
             own_part = waits.measure_longest_of_gaps(own_gaps_ns, self.beginning, self.end)
             return Case(downtime, CUT_SHORT, min(downtime.ms, own_part.ms))
         return Case(downtime, MEASURED)
+
+    def _find_silence_ns(self, waits: Waits) -> Span | None:
+        """The time of a quiet heal in which nobody asked for service. None if an outage went on into it."""
+        if self.quiet_from_ns is None:
+            return None
+        return waits.find_silence_ns(self.quiet_from_ns, self.end.latest_ns)
 
     def _find_next_beginning_ns(self, from_ns: int, until_ns: int) -> int:
         """When the first later fault began within that period; NEVER_NS if none did."""
@@ -265,12 +280,28 @@ class FaultFigures:
         for figure, meter in self._meters.items():
             if meter is not None:
                 duration = meter.measure_catch_up(start)
-                cases[figure] = self._classify(duration, start.at_ns)
+                cases[figure] = self._classify_catch_up(duration, start.at_ns)
                 if not meter.was_any_left_behind(start, duration, usual_ms):
                     cases[figure] = Case(duration, NOTHING)
             elif figure == "store catch-up":
-                cases[figure] = self._classify(VerdictPart.of(run.subject).measure_catch_up(run, start), start.at_ns)
+                watched = VerdictPart.of(run.subject).measure_catch_up(run, start)
+                cases[figure] = self._classify_catch_up(watched, start.at_ns)
         return cases
+
+    def _classify_catch_up(self, duration: Duration | None, from_ns: int) -> Case:
+        """Like `_classify`, for a time that ends when the boards agree."""
+        case = self._classify(duration, from_ns)
+        if duration is None or case.state == NOT_JUDGED:
+            return case
+        unaided_until_ns = find_unaided_until_ns(self._run, self._fault)
+        sample_ms = duration.ms if case.cut_short_after_ms is None else case.cut_short_after_ms
+        if from_ns + round(sample_ms * 1e6) <= unaided_until_ns:
+            return case
+        # Boards that have used up their deadline must not drop out of the summaries, where they are the slowest.
+        if unaided_until_ns - self._catch_up_start.at_ns >= self._run.converge_ns:
+            unaided_ms = (unaided_until_ns - from_ns) / 1e6
+            return Case(Duration(unaided_ms, is_unfinished=True, is_uncertain=duration.is_uncertain), MEASURED)
+        return Case(duration, UNDER_LOAD)
 
     # Recovery.
 
@@ -299,7 +330,7 @@ class FaultFigures:
         duration = catch_up._replace(
             ms=before_ms + catch_up.ms, error_ms=catch_up.error_ms + self._fault.power_return_error_ms()
         )
-        return Case(duration, NOTHING) if state == NOTHING else self._classify(duration, self.released_ns)
+        return Case(duration, NOTHING) if state == NOTHING else self._classify_catch_up(duration, self.released_ns)
 
     def describe_recovery(self) -> dict[str, Any] | None:
         """The recovery as JSON, with its parts, and the `board` that held up the longest of them.

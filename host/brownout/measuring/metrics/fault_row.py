@@ -37,6 +37,7 @@ class MeasuredFault(TypedDict):
     boards: list[str]
     parameters: dict[str, Any]
     is_judged: bool
+    is_quiet: bool  # the clients fell silent for its heal
     began_s: float
     released_s: float  # when the power or the links returned
     lasted_ms: float | None

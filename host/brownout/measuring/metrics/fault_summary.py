@@ -1,10 +1,11 @@
 """The table of a run's faults, from which every summary of them is made, for runs and for studies.
 
-fault_row.py declares a row. Each of its figures has one of four states:
+fault_row.py declares a row. Each of its figures has one of five states:
 
     measured      it is a sample
     cut short     another fault came before it had ended; the time until then is a sample, as a lower bound
     nothing       there was nothing to measure, as when a split has left no board behind; it is only counted
+    under load    a request may have ended this catch-up or recovery, so it is a lower bound; it is only counted
     not judged    the fault was not proven, or a mishap touched it; it is only counted
 
 Must not measure.
@@ -23,6 +24,7 @@ from ...checkers.analysis.stats.distribution import Duration, summarise_duration
 FaultRow = Mapping[str, Any]
 DurationJson = Mapping[str, Any]
 MEASURED, CUT_SHORT, NOTHING, NOT_JUDGED = "measured", "cut_short", "nothing", "not_judged"
+UNDER_LOAD = "under_load"
 CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
 RECOVERY, ONSET_DOWNTIME = "recovery", "onset downtime"
 MEDIAN_INTERVAL_KEY = "p50_interval_ms"  # in a summary
@@ -70,7 +72,7 @@ def read_state(row: FaultRow, figure: str) -> str:
 def read_sample(row: FaultRow, figure: str) -> Duration | None:
     """What the fault adds to a summary of that figure."""
     value, state = FIGURES[figure](row), read_state(row, figure)
-    if value is None or state in (NOTHING, NOT_JUDGED):
+    if value is None or state in (NOTHING, UNDER_LOAD, NOT_JUDGED):
         return None
     duration = Duration.from_json(value)
     if state == CUT_SHORT:

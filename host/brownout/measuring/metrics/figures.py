@@ -255,6 +255,7 @@ class RunFigures:
             "boards": [board for board in run.boards if board in fault.applied.boards],
             "parameters": figures.list_parameters(),
             "is_judged": figures.is_judged,
+            "is_quiet": figures.quiet_from_ns is not None,
             "began_s": round(run.since_s(from_ns), 3),
             "released_s": round(run.since_s(figures.released_ns), 3),
             "lasted_ms": round_significant((until_ns - from_ns) / 1e6),

@@ -26,6 +26,7 @@ from ...measuring.metrics.fault_summary import (
     NOTHING,
     ONSET_DOWNTIME,
     RECOVERY,
+    UNDER_LOAD,
     has_left_nobody_behind,
     rank_worst_first,
     summarise_by_kind,
@@ -36,6 +37,7 @@ from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
 from .timelines import draw_fault_shading, run_time_scale
 
+UNDER_LOAD_TEXT = "under load"  # in place of a catch-up that a request may have ended
 NO_VALUE, NOBODY_BEHIND = "–", "nobody behind"
 MIN_SHOWN_ERROR_MS = 10
 MARKS_NOTE = (
@@ -124,6 +126,8 @@ def format_time(duration: Figures | None) -> str:
     """Formats a duration of verdict.json as what is known of it: `170 ms`, `170 ± 40 ms` or `≤ 340 ms`."""
     if duration is None:
         return NO_VALUE
+    if duration.get(UNDER_LOAD):
+        return UNDER_LOAD_TEXT
     text = format_ms(duration["ms"])
     if _is_within_error(duration["ms"], duration):
         bound_ms, duration = _find_known_bound(duration["ms"], duration)
@@ -242,6 +246,12 @@ FAULT_COLUMNS: Columns = {
     "first cleared": lambda row: _format_view(row["membership"]["heal"], "first"),
     "all cleared": lambda row: _format_view(row["membership"]["heal"], "last"),
 }
+COUNTED_STATES = {
+    CUT_SHORT: "cut short",
+    NOTHING: "nothing to measure",
+    NOT_JUDGED: "not judged",
+    UNDER_LOAD: UNDER_LOAD_TEXT,
+}
 TERMINAL_COLUMNS = (ONSET_DOWNTIME, "log downtime", "median spread", "store catch-up", "log catch-up", "boot", "join")
 PERIOD_COLUMNS: Columns = {
     "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
@@ -277,14 +287,15 @@ def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tu
     rows = [
         [f"{kind}: {name}", f"{summary[name]['count']} of {summary['count']}"]
         + [format_statistic(summary[name], statistic) for statistic in ("p50", "p99", "max")]
-        + [str(summary[name]["states"].get(state, NO_VALUE)) for state in (CUT_SHORT, NOTHING, NOT_JUDGED)]
+        + [str(summary[name]["states"].get(state, NO_VALUE)) for state in COUNTED_STATES]
         + [format_median_interval(summary[name]) or NO_VALUE]
         for kind, summary in summaries.items()
         for name in figure_names
         if summary[name]["count"]
     ]
-    counts_header = ["cut short", "nothing to measure", "not judged"]
-    return Table(["kind", "faults", "median", "p99", "worst", *counts_header, "median's interval of 95 %"], rows)
+    return Table(
+        ["kind", "faults", "median", "p99", "worst", *COUNTED_STATES.values(), "median's interval of 95 %"], rows
+    )
 
 
 def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:

@@ -21,6 +21,7 @@ from ...measuring.metrics.fault_summary import (
     NOTHING,
     RECOVERY,
     RECOVERY_PARTS,
+    UNDER_LOAD,
     FaultRow,
     group_by_kind,
     list_samples,
@@ -41,7 +42,7 @@ TOP, BOTTOM, ROW_HEIGHT = 14.0, 154.0, 14.0
 MIN_SHOWN_MS = 10.0  # a quicker recovery is drawn at this height
 MIN_FAULTS_PER_MEDIAN, MAX_MEDIANS = 8, 8  # of the line that follows a kind over the run
 MAX_TITLED_POINTS = 4000  # more points get no tooltips, which keeps the page small
-UNSAMPLED_ROWS = {NOTHING: "nobody behind", NOT_JUDGED: "not judged"}
+UNSAMPLED_ROWS = {NOTHING: "nobody behind", UNDER_LOAD: "under load", NOT_JUDGED: "not judged"}
 PART_STYLES = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging"}
 BAR_HEIGHT, BAR_LABEL_WIDTH = 22.0, 430.0
 LAG_STYLES = {"store": "first", "log": "second"}

@@ -15,6 +15,7 @@ from ...measuring.metrics.fault_summary import (
     ONSET_DOWNTIME,
     RECOVERY,
     RECOVERY_PARTS,
+    UNDER_LOAD,
     FaultRow,
     group_by_kind,
     name_longest_part,
@@ -24,7 +25,7 @@ from ...measuring.metrics.fault_summary import (
 )
 from .convergence import NO_VALUE, Table, format_median_interval, format_ms, format_statistic, format_time
 
-UNSAMPLED_WORDS = {NOTHING: "left nobody behind", NOT_JUDGED: "not judged"}
+UNSAMPLED_WORDS = {NOTHING: "left nobody behind", UNDER_LOAD: "healed under load", NOT_JUDGED: "not judged"}
 MEDIAN_FIGURES = (RECOVERY, "store catch-up", "log catch-up", ONSET_DOWNTIME, "log downtime")
 MAX_NAMED_KINDS = 4
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import accumulate
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
@@ -56,6 +56,36 @@ class MarkerHistory:
         reads = self._reads[board]
         later_reads = (reads[index] for index in range(bisect_left(reads, (from_ns,)), len(reads)))
         return next((at_ns for at_ns, number in later_reads if number >= latest_number), FOREVER_NS)
+
+
+class MarkerAgreement:
+    """The Agreement of servers, by which a quiet heal ends. `note_end` must get each request that has ended."""
+
+    connected_ns = 0
+
+    def __init__(self) -> None:
+        self._written_number = self._awaited_number = 0
+        self._read_numbers: dict[str, int] = {}  # board -> its last answer since `begin`
+
+    def note_end(self, operation: Operation) -> None:
+        if operation.key != MARKER_KEY or not operation.succeeded_ns:
+            return
+        if operation.operation == "put":
+            self._written_number = max(self._written_number, _parse_number(operation.value))
+        else:
+            self._read_numbers[operation.board] = _parse_number(operation.result)
+
+    def can_watch(self) -> bool:
+        return self._written_number > 0
+
+    def begin(self, boards: Collection[str]) -> None:
+        self._awaited_number, self._read_numbers = self._written_number, {}
+
+    def have_agreed(self, boards: Collection[str]) -> bool:
+        return all(self._read_numbers.get(board, 0) >= self._awaited_number for board in boards)
+
+    def give_up(self, boards: Collection[str]) -> None:
+        """The next heal waits for them again."""
 
 
 _markers_by_run: WeakKeyDictionary[Run, MarkerHistory] = WeakKeyDictionary()

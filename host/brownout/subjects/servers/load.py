@@ -135,9 +135,11 @@ class ServerWitnesses(RequestSource):
         if self._loop.is_draining:
             return
         self._loop.task.call_at(self._loop.task.now_s() + MARKER_INTERVAL_S, self._write_and_read_marker)
-        number = next(self._marker_numbers)
         for board in self._loop.boards:
             self._ask_as_witness(("get", MARKER_KEY, None, None), board)
+        if self._loop.is_silent:
+            return
+        number = next(self._marker_numbers)
         writer = self._loop.boards[number % len(self._loop.boards)]
         self._ask_as_witness(("put", MARKER_KEY, str(number), None), writer)
         if self.keeps_keys:
@@ -147,7 +149,7 @@ class ServerWitnesses(RequestSource):
         """Overwrites the key only once a read has shown what it held."""
 
         def write(read: Operation) -> None:
-            if read.succeeded_ns and not self._loop.is_draining:
+            if read.succeeded_ns and not (self._loop.is_draining or self._loop.is_silent):
                 self._ask_as_witness(("put", key, value, None), board, lambda _: self._kept_keys_in_use.remove(key))
             else:
                 self._kept_keys_in_use.remove(key)

@@ -8,6 +8,7 @@ from ...execution.clients import Workload
 from ...execution.session import FINAL_READ_INTERVAL_S, RunSession
 from ...execution.survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY
 from .campaign import WEAK_LEVELS
+from .catch_up import MarkerAgreement
 from .check_final_values import find_disagreements, select_operations
 from .load import ServerWitnesses
 from .manifest_keys import SHARES_WRITES_KEY
@@ -31,6 +32,11 @@ class ServerSession(RunSession):
         workload.sources.append(self._witnesses)
         workload.may_leave_to_leader = self._may_leave_to_leader
         return workload
+
+    def watch_agreement(self) -> MarkerAgreement:
+        agreement = MarkerAgreement()
+        self.workload.loop.end_listeners.append(lambda pending: agreement.note_end(pending.operation))
+        return agreement
 
     def _may_leave_to_leader(self, operation: str) -> bool:
         """Only a write, and only if some boards refused writes from the start (readiness.py)."""

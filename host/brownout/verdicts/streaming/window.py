@@ -11,7 +11,6 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ...checkers.analysis.holdings.reported_holdings import HELD_KIND
 from ...checkers.analysis.run.run import Run, implied_next_height
 from ...checkers.analysis.timeline.boots import Boot
 from ...checkers.analysis.timeline.unplanned import CLOCK_KINDS, MIN_METRICS_EVENTS
@@ -22,6 +21,7 @@ from ...config.faults.kinds import OFF_WHEN_TRIGGERED, kind_named
 from ...history.events import decode_omitted_events
 from ...history.examination import split_off_examination
 from ...history.folder import sort_events
+from ...history.held_versions import HELD_KIND
 from ...history.outliers import select_genuine_events
 from ...history.piece import FOREVER_NS, Piece
 from ...history.reader import Recorded

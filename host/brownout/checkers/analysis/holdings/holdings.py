@@ -15,8 +15,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from ....config.faults.kinds import CABLE_KINDS, STEPS_AND_WAITS, kind_named
-from ....protocols.registry import filter_protocols, vote_steps_by_event
-from ....protocols.votes import DECISION, HEIGHT_SUBJECT
+from ....history.held_versions import find_height_fields, read_next_height
 from ..timeline.board_lives import NEVER_NS
 from ..timeline.link_faults import HOST
 from ..timeline.run_index import RunIndex
@@ -173,25 +172,14 @@ def iter_unheard_periods(run: RunIndex, timeline: Timeline) -> Iterator[tuple[in
 
 def build_log_holdings(run: RunIndex, timeline: Timeline) -> Holdings | None:
     """How long each board's log was; None if the boards keep none. Each height is an update from its first decision."""
-    steps = vote_steps_by_event(run.history.plan).values()
-    decisions = [step for step in steps if step.name == DECISION and step.subject == HEIGHT_SUBJECT]
-    decision = next((step for step in decisions if filter_protocols(lambda row: row.decides, [step.protocol])), None)
-    if decision is None:
+    height_fields = find_height_fields(run.history.plan)
+    if not height_fields:
         return None
-    prefix = decision.event.removesuffix("decided")
-    # event -> (the field, and what to add to it) that gives the first height that the board lacks
-    next_height_fields = {
-        decision.event: ("height", 1),
-        f"{prefix}caught_up": ("next", 0),
-        f"{prefix}standing" if prefix else "boot": ("next_height", 0),
-    }
     happened_ns = run.times.happened_ns
-    changes = [
-        (happened_ns(event), event.board, event.fields[name] + offset)
-        for kind, (name, offset) in next_height_fields.items()
-        for event in run.by_kind.get(kind, ())
-        if name in event.fields
-    ]
+    changes = []
+    for event in (event for kind in height_fields for event in run.by_kind.get(kind, ())):
+        if (next_height := read_next_height(event, height_fields)) is not None:
+            changes.append((happened_ns(event), event.board, next_height))
     wiped_boots = (boot for boots in run.boots.values() for boot in boots if boot.lost_journal)
     changes += [(happened_ns(boot.events[0]), boot.board, -1) for boot in wiped_boots]
     holdings, longest = Holdings(), 1

@@ -8,24 +8,23 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+from ....history.held_versions import MIRROR_KINDS, MIRROR_VECTOR_KIND, MIRROR_WRITE_KINDS
 from ..timeline.board_lives import NEVER_NS
 from ..timeline.run_index import RunIndex
 from ..timeline.timeline import Timeline
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 
-WRITE_KINDS = ("incremented", "added", "assigned")
-VECTOR_KIND = "mirror_seen"
 WIPE = -1  # in place of a line
 
 
 def build_mirror_holdings(run: RunIndex, timeline: Timeline) -> Holdings | None:
     """None if nothing was written, or the firmware is of a release that did not report its vectors."""
-    if not run.by_kind.get(VECTOR_KIND) or not any(map(run.by_kind.get, WRITE_KINDS)):
+    if not run.by_kind.get(MIRROR_VECTOR_KIND) or not any(map(run.by_kind.get, MIRROR_WRITE_KINDS)):
         return None
     happened_ns = run.times.happened_ns
     changes = [
-        (happened_ns(event), event.board, event.fields["line"], event.fields["number"], kind in WRITE_KINDS)
-        for kind in (*WRITE_KINDS, "mirrored", VECTOR_KIND)
+        (happened_ns(event), event.board, event.fields["line"], event.fields["number"], kind in MIRROR_WRITE_KINDS)
+        for kind in MIRROR_KINDS
         for event in run.by_kind.get(kind, ())
         if event.fields["number"]
     ]

@@ -10,13 +10,12 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from ....history.types import BoardEvent
+from ....history.held_versions import HELD_KIND, read_held_version
 from ..timeline.board_lives import CLOCK_SLACK_NS, NEVER_NS
 from ..timeline.run_index import RunIndex
 from ..timeline.timeline import Timeline
 from .holdings import Holdings, Update, find_event_gaps_ns, iter_unheard_periods
 
-HELD_KIND = "update_held"
 HELD_KINDS = frozenset((HELD_KIND,))
 DIGEST_KINDS = frozenset(("digest",))
 Version = tuple[int, int]  # version, writer
@@ -41,7 +40,7 @@ def build_reported_holdings(run: RunIndex, timeline: Timeline) -> Holdings | Non
                 holdings.record_loss(at_ns, board)
                 holdings.states.append((at_ns, board, 0))
             for event in uptime.boot.of(HELD_KINDS):
-                update = key, version = event.fields["key"], _read_version(event)
+                update = key, version = event.fields["key"], read_held_version(event)
                 if version <= (old_version := versions.get(key, NO_VERSION)):
                     continue
                 if event.now_ms:
@@ -106,7 +105,7 @@ def _iter_unreported_stores(run: RunIndex, timeline: Timeline) -> Iterator[tuple
         # The doubt ends with the report after which nothing that it has kept is missing.
         for event in uptime.boot.of(HELD_KINDS):
             key = event.fields["key"]
-            if key in missing_versions and _read_version(event) >= missing_versions[key]:
+            if key in missing_versions and read_held_version(event) >= missing_versions[key]:
                 del missing_versions[key]
                 until_ns = run.times.happened_ns(event) if event.sequence > first.sequence else until_ns
         if missing_versions or until_ns > uptime.from_ns:
@@ -123,16 +122,12 @@ def _find_versions_by_digest(run: RunIndex, timeline: Timeline) -> dict[object, 
         for event in sorted((*boot.of(HELD_KINDS), *boot.of(DIGEST_KINDS)), key=lambda event: event.sequence):
             if event.kind == HELD_KIND:
                 key = event.fields["key"]
-                versions[key] = max(_read_version(event), versions.get(key, NO_VERSION))
+                versions[key] = max(read_held_version(event), versions.get(key, NO_VERSION))
             elif event.fields["digest"] and event.fields["digest"] in wanted_digests:
                 sightings.append((run.times.happened_ns(event), event.fields["digest"], dict(versions)))
     # Only the first counts, so that a digest which never changes vouches for nothing.
     sightings.sort(key=lambda sighting: sighting[0], reverse=True)
     return {digest: versions for _at_ns, digest, versions in sightings}
-
-
-def _read_version(event: BoardEvent) -> Version:
-    return event.fields["version"], event.fields["writer"]
 
 
 def _do_digests_contradict(run: RunIndex, fingerprints: Mapping[str, int]) -> bool:

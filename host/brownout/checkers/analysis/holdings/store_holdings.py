@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from brownout_node.core import codec
 
 from ....config.faults.kinds import BYZANTINE_KINDS
+from ....history.held_versions import read_store_version
 from ....history.types import BoardEvent
 from ....protocols.operations import GOSSIP_OPERATIONS
 from ..timeline.board_lives import CLOCK_SLACK_NS, NEVER_NS, Uptime
@@ -52,9 +53,8 @@ Change = tuple[int, str, str, Item | None]  # time, board, HOLD | FORGET | WIPE,
 
 def read_item(fields: Mapping[str, Any], board_id: int) -> Item:
     """The update that an event of that board reports."""
-    return _make_item(
-        fields["key"], fields.get("value"), fields["stamp"], fields.get("writer", board_id), fields.get("number", 0)
-    )
+    stamp, writer = read_store_version(fields, board_id)
+    return _make_item(fields["key"], fields.get("value"), stamp, writer, fields.get("number", 0))
 
 
 @lru_cache(maxsize=4096)

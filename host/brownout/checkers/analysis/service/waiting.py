@@ -19,7 +19,8 @@ from ....history.fault_dates import Dated
 from ....history.types import Operation, Outcome
 from ....protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
 from ..stats.distribution import Duration
-from ..stats.interval_index import IntervalIndex, Span
+from ..stats.interval_index import IntervalIndex, Span, subtract_spans
+from ..timeline.board_lives import NEVER_NS
 from ..timeline.delays import Delays
 from ..timeline.judged_time import JudgedTime
 from ..timeline.run_index import RunIndex
@@ -31,6 +32,7 @@ LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself;
 REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
 ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
 RETURN_NS = 2_000_000_000  # waiting that begins this soon after a fault's end may show that service has not returned
+RECENT_ANSWER_NS = 50_000_000
 NOTABLE_OUTAGE_NS = 500_000_000  # a shorter one may be an ordinary wait
 
 
@@ -196,8 +198,24 @@ class Waits:
                 return max(end_ns, self.find_return_ns(healed_ns))
         return max(until_ns, self.find_return_ns(healed_ns))
 
-    def measure_fault_downtime(self, beginning: Dated, end: Dated, aftermath_end_ns: int) -> Duration | None:
-        """The longest outage until the end of the fault's aftermath, with its error. None if nobody has asked."""
+    def find_silence_ns(self, quiet_from_ns: int, healed_ns: int) -> Span | None:
+        """From the last answer before a quiet heal until the next request. None if service was not there before it.
+
+        The last write is sent as the silence begins, so an answer between then and the heal shows service.
+        """
+        served_count = bisect_right(self.served_ns, healed_ns)
+        if not served_count or self.served_ns[served_count - 1] < quiet_from_ns - RECENT_ANSWER_NS:
+            return None
+        index = bisect_left(self._planned_ns, healed_ns)
+        return self.served_ns[served_count - 1], self._planned_ns[index] if index < len(self.requests) else NEVER_NS
+
+    def measure_fault_downtime(
+        self, beginning: Dated, end: Dated, aftermath_end_ns: int, silence_ns: Span | None = None
+    ) -> Duration | None:
+        """The longest outage until the end of the fault's aftermath, with its error. None if nobody has asked.
+
+        silence_ns: the figure says nothing about that time, in which no client wanted service.
+        """
         from_ns, until_ns = beginning.at_ns, max(beginning.at_ns, end.at_ns)
         downtime = self.measure_downtime(from_ns, until_ns, aftermath_end_ns)
         if downtime is None and not self.planned_between(from_ns, aftermath_end_ns):
@@ -211,7 +229,9 @@ class Waits:
         # answer to a request that came after the fault.
         latest_end_ns = max(beginning.latest_ns, end.latest_ns)
         sure_return_ns = self._find_first_answer_ns(latest_end_ns) or self.find_return_ns(latest_end_ns)
-        longest_ms = self._measure_longest_gap_ms(beginning.earliest_ns, max(sure_return_ns, aftermath_end_ns))
+        span_ns = beginning.earliest_ns, max(sure_return_ns, aftermath_end_ns)
+        asked_ns = subtract_spans([span_ns], [silence_ns]) if silence_ns else [span_ns]
+        longest_ms = max((self._measure_longest_gap_ms(*part_ns) for part_ns in asked_ns), default=0.0)
 
         # A load may end with requests to boards that never serve, such as followers. If service had returned before,
         # that does not show that it has gone again, and so gives no lower bound.

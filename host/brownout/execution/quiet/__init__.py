@@ -1,0 +1,1 @@
+"""Quiet heals: the clients fall silent when a fault ends, until the boards agree."""
