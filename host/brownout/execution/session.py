@@ -304,7 +304,7 @@ class RunSession(BaseSession):
         injector.stage_listeners.append(note_heal)
         if self.plan.random_faults and self.has_slow_steps:
             injector.patient_faults = frozenset(self.plan.random_faults)
-        heals = choose_quiet_heals(self.plan.faults, workload.plan.quiet_heals, self.plan.seed)
+        heals = choose_quiet_heals(self.plan.faults, len(self.plan.boards), workload.plan.quiet_heals, self.plan.seed)
         if heals and not self.runs_step_by_step:
             QuietHeals(heals, workload.loop, injector, self.watch_agreement(), self._find_agreement_limit_s())
         return injector

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from random import Random
 
-from ..faults.kinds import FOR_GOOD, SLOWED, kind_named
+from ..faults.kinds import FOR_GOOD, POWERS_OFF, SLOWED, kind_named
 from ..faults.planned import PlannedFault
 
 # Faults that follow each other more closely are meant to hit boards that have not recovered.
@@ -14,11 +14,13 @@ MIN_PAUSE_S = 1.0
 Heal = tuple[PlannedFault, ...]  # faults that end together
 
 
-def choose_quiet_heals(faults: Sequence[PlannedFault], share: float, seed: int) -> list[Heal]:
+def choose_quiet_heals(faults: Sequence[PlannedFault], board_count: int, share: float, seed: int) -> list[Heal]:
     """About that share of the heals that can be quiet, and at least one for each kind of fault among them."""
     if not share:
         return []
-    candidates = _list_candidates(faults)
+    possible = _list_candidates(faults)
+    # Nobody falls behind while all boards are off. Such a heal keeps its probes, unless the run has no other.
+    candidates = [heal for heal in possible if not _stops_all_at_once(heal[0], board_count)] or possible[-1:]
     # The draw goes by the fault's time, so that `shrink` can remove other faults without changing it.
     chosen = [heal for heal in candidates if Random(f"{seed} quiet heal {heal[0].at_s}").random() < share]
     covered_kinds = {fault.kind for heal in chosen for fault in heal}
@@ -56,6 +58,11 @@ def _list_candidates(faults: Sequence[PlannedFault]) -> list[Heal]:
         if has_pause and blocked_until_s <= end_s:
             candidates.append(tuple(heal))
     return candidates
+
+
+def _stops_all_at_once(fault: PlannedFault, board_count: int) -> bool:
+    is_cut = kind_named(fault.kind).power_effect == POWERS_OFF
+    return is_cut and len(fault.boards) == board_count and not fault.parameters.get("stagger_s")
 
 
 def _find_end_s(fault: PlannedFault) -> float:
