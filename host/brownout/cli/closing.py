@@ -276,7 +276,8 @@ def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int
     if len(metrics["faults"]) > convergence.MAX_FAULTS_IN_ORDER:
         lines += _summarise_faults(metrics["faults"], layout, max_faults)
     else:
-        header, rows = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
+        table = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
+        header, rows = convergence.drop_gaps_between_requests(table)
         lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
     if note := convergence.explain_marks(text for text, _style in lines):
         lines += layout.wrap("", note, "dim")
@@ -289,7 +290,7 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_f
     from ..output.report import convergence, recovery_text, remarks
 
     has_room = max_faults >= MAX_FAULTS_SHOWN
-    header, rows = recovery_text.median_table(faults)
+    header, rows = convergence.drop_gaps_between_requests(recovery_text.median_table(faults))
     shown_rows = rows if has_room else rows[:MAX_FOLDED_KINDS_SHOWN]
     lines = [(line, "") for line in _fit_table([header, *shown_rows], layout.width)] if rows else []
     for row in list_slowest(faults)[:1]:
@@ -297,8 +298,9 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_f
     for remark in remarks.list_remarks(faults, "{:.0f} s".format):
         lines += layout.wrap("remark     ", remark, "yellow")
     header, fault_rows = convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)
-    if has_room and fault_rows:
-        lines += [(line, "") for line in _fit_table([header, *fault_rows[:max_faults]], layout.width)]
+    header, slowest_rows = convergence.drop_gaps_between_requests(convergence.Table(header, fault_rows[:max_faults]))
+    if has_room and slowest_rows:
+        lines += [(line, "") for line in _fit_table([header, *slowest_rows], layout.width)]
         omitted_text = format_count(len(fault_rows) - max_faults, "more is", "more are")
         lines += layout.wrap("", f"these are the slowest faults; {omitted_text} in faults.csv, beside the report")
     elif len(shown_rows) < len(rows):

@@ -16,6 +16,7 @@ from .integrity import read_json_object, translate_read_errors
 from .study_folder import MARK_COLUMNS, RUNS_PARQUET, SUMMARY
 
 STUDY_FORMAT = 2
+QUIET_HEALS_KEY = "has_quiet_heals"  # in the summary
 FORMER_METRIC_NAMES = {  # the former name -> today's
     "rumour_to_all_ms": "spread_ms",
     "rumour_to_all_mean_ms": "spread_mean_ms",
@@ -37,6 +38,7 @@ class StoredStudy(NamedTuple):
     rows: list[dict[str, Any]]
     own_metrics: dict[str, Any]
     main_metrics: list[str]
+    has_quiet_heals: bool = False
 
 
 def read_study(folder: Path | str) -> list[dict[str, Any]]:
@@ -49,6 +51,7 @@ def open_study(folder: Path) -> StoredStudy:
     summary = read_json_object(folder, SUMMARY) if (folder / SUMMARY).exists() else {}
     _require_known_format(folder, summary)
     study = StoredStudy(_read_rows(folder), summary.get("own_metrics", {}), summary.get("main_metrics", []))
+    study = study._replace(has_quiet_heals=summary.get(QUIET_HEALS_KEY, False))
     return study if summary.get("format") == STUDY_FORMAT else _translate_former_names(study)
 
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 from ..checkers.analysis.service.latency import operation_latencies_ms
 from ..checkers.analysis.stats.distribution import percentile
@@ -25,7 +26,9 @@ from ..errors import UsageError
 from ..history.folder import load_history
 from ..history.types import History
 from ..labs.simulated import SimSpec, require_sim_spec
+from ..labs.simulated.board import MAX_BOOT_JITTER_MS
 from ..labs.simulated.runs import simulate
+from ..measuring.metrics.fault_summary import list_samples
 from ..measuring.metrics.figures import measure_run
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
 from ..util.toml_reader import TomlTable
@@ -39,6 +42,7 @@ STEP_FACTORS = (2.0, 1.4, 1.15)  # the step size of each pass: a time is multipl
 MAX_SIMULATIONS = 60
 MIN_TIME_MS, MAX_TIME_MS = 0.001, 1000.0
 LOG_FLOOR_MS = 0.1  # shorter times are rounded up to this before taking logarithms
+START_FIGURES = {"boot_ms": "boot", "connect_ms": "join"}  # a key of [sim] -> the figure of faults that gives it
 PERCENTILES = range(5, 100, 5)
 
 DurationSamples = Mapping[str, Sequence[float]]  # name -> sorted milliseconds
@@ -110,12 +114,16 @@ class DistributionComparison:
 
 @dataclass(frozen=True)
 class CalibrationResult:
-    """before, after: the [sim] tables. tries: the number of simulations."""
+    """before, after: the [sim] tables. tries: the number of simulations.
+
+    left_out: the keys of START_FIGURES that the run has not measured.
+    """
 
     before: SimSpec
     after: SimSpec
     comparisons: tuple[DistributionComparison, ...]
     tries: int
+    left_out: tuple[str, ...] = ()
 
 
 def kolmogorov_smirnov_distance(sample: Iterable[float], other_sample: Iterable[float]) -> float:
@@ -185,6 +193,8 @@ def calibrate(
     fitted_names = [name for name, values in measured_samples.items() if len(values) >= MIN_SAMPLES]
     if not fitted_names:
         raise UsageError(f"too few samples to fit: it takes {MIN_SAMPLES} operations, decisions, updates or messages")
+    start_times_ms = _measure_start_times_ms(history)
+    rigs_spec, initial_spec = initial_spec, replace(initial_spec, **start_times_ms)
     simulated_plan = replace(plan, rig=rig.name, rung=rig.rung)
     samples_by_spec: dict[SimSpec, DurationSamples] = {}
 
@@ -209,12 +219,25 @@ def calibrate(
         mean_fit_error,
         lambda: len(samples_by_spec) >= MAX_SIMULATIONS,
     )
-    samples_before_and_after = simulated_samples(initial_spec), simulated_samples(fitted_spec)
+    samples_before_and_after = simulated_samples(rigs_spec), simulated_samples(fitted_spec)
     comparisons = tuple(
         _compare_distribution(name, name in fitted_names, values, *samples_before_and_after)
         for name, values in measured_samples.items()
     )
-    return CalibrationResult(initial_spec, fitted_spec, comparisons, len(samples_by_spec))
+    left_out = tuple(name for name in START_FIGURES if name not in start_times_ms)
+    return CalibrationResult(rigs_spec, fitted_spec, comparisons, len(samples_by_spec), left_out)
+
+
+def _measure_start_times_ms(history: History) -> dict[str, Any]:
+    """The keys of START_FIGURES that the run has measured, with their medians."""
+    rows = measure_run(history).fault_rows(())
+    times_ms = {}
+    for name, figure in START_FIGURES.items():
+        samples = [sample.ms for sample in list_samples(rows, figure) if not sample.is_unfinished]
+        if samples:
+            added_ms = MAX_BOOT_JITTER_MS / 2 if figure == "boot" else 0.0
+            times_ms[name] = round(max(0.0, median(samples) - added_ms), 1)
+    return times_ms
 
 
 def _fit_delays(

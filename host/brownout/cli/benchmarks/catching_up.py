@@ -1,7 +1,7 @@
 """Measures how long boards take to catch up after a fault, by default and with timers alone. Times are simulated.
 
 With timers alone, `catch_up_early` and `notice_absence` are 0.
-The runs have the load of the campaign `soak`. A fault counts only if it left a board behind.
+The runs have the load of the campaign `soak`, and every heal is quiet. A fault counts only if it left a board behind.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ def make_campaign(case: Case, is_early: int, fault_count: int = FAULTS_PER_RUN) 
         "sim": dict(case.sim),
         "fault": faults,
     }
-    return replace(parse_campaign(TomlTable(document, "bench")), workload=soak.workload)
+    return replace(parse_campaign(TomlTable(document, "bench")), workload=replace(soak.workload, quiet_heals=1.0))
 
 
 def iter_catch_ups(history: History) -> Iterator[CatchUp]:

@@ -132,6 +132,12 @@ def command_for_campaign(file: Path, run: Path, rig: str = "sim") -> str:
     return format_command(["run", str(file), "--rig", rig], firmware_folder, relative=True)
 
 
+def find_campaign_argument(run: Path) -> str | None:
+    """The name or file by which a command finds the run's campaign; None if the run has not recorded it."""
+    argv = _read_rerun_argv(run, read_manifest(run))
+    return _relative_path_if_unambiguous(argv[1]) if len(argv) > 1 else None
+
+
 def command_for_test(file: Path, run: Path) -> str | None:
     """Returns the command that makes an exported test fail, or None if it fails with the installed firmware."""
     firmware_folder = _firmware_argument(run, read_manifest(run))
@@ -180,7 +186,9 @@ def _guess_rerun_argv(run: Path, manifest: Mapping[str, Any]) -> list[str]:
         return []
     workload = current_plan["workload"] | recorded_plan.get("workload", {})  # today's plans have more keys
     is_same_plan = current_plan["faults"] == recorded_plan.get("faults") and workload == current_plan["workload"]
-    return rerun_argv(campaign.name, rig.name, manifest["seed"]) if is_same_plan else []
+    # A run that did not record its command is older than quiet heals.
+    settings = ["--set", "workload.quiet_heals=0"] if campaign.workload.quiet_heals and campaign.kinds else []
+    return [*rerun_argv(campaign.name, rig.name, manifest["seed"]), *settings] if is_same_plan else []
 
 
 def format_command(argv: Sequence[str], firmware_folder: Path | None, *, relative: bool = False) -> str:

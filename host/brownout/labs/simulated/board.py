@@ -38,6 +38,7 @@ from .shared_roster import build_config
 from .uplink import MAX_SILENCE_NS, SimUplink
 from .watchdog import EndlessLoopError
 
+MAX_BOOT_JITTER_MS = 20.0  # so that ticks of different boards fall at different times
 TELEMETRY_DELAY_NS = TELEMETRY_DELAY_MS * 1_000_000
 RESTART_NS = 50_000_000  # from a crash to power-on
 IMPLEMENTATION = "cpython sim"
@@ -183,7 +184,7 @@ class SimBoard(PoweredBoard, Replica):
         self.power_on_count += 1
         self._unreadable_ms = 0  # how long this boot has waited for its flash
         self.exit_reason = ""
-        jitter_ns = int(self._random.random() * 20e6)  # so that ticks of different boards fall at different times
+        jitter_ns = int(self._random.random() * (MAX_BOOT_JITTER_MS * 1e6))
         self.engine.call_at(
             self.engine.now_ns + int(self.spec.boot_ms * 1e6) + jitter_ns, self._run_boot, self.generation, cause
         )

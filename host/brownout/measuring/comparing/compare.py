@@ -86,6 +86,7 @@ def compare_groups(groups: Groups) -> dict[str, Any]:
         "metrics": rows,
         FAULTS: nights[FAULTS] if nights and has_fault_intervals else None,
         "nights": nights,
+        "are_heals_alike": groups.are_heals_alike,
         "differences": list(groups.differences or ()),
     }
 
@@ -238,6 +239,8 @@ def explain_doubt(row: Mapping[str, Any]) -> str | None:
 
 def explain_inconclusive(document: Mapping[str, Any], asked_names: Sequence[str] = ()) -> str | None:
     """Why a regression could have gone unnoticed, or None. asked_names: the metrics that the user has chosen."""
+    if not document.get("are_heals_alike", True):
+        return "only some of these runs had quiet heals, so their recoveries cannot be compared; repeat the others"
     if document.get("nights"):
         return _explain_inconclusive_nights(document, asked_names)
     for row in document["metrics"]:

@@ -19,7 +19,7 @@ from ...history.stored_study import StoredStudy, open_study
 from ...history.study_folder import FAILED, FIRMWARE, is_study_folder
 from ...util.toml_reader import spelling_hint
 from ..metrics.kind_metrics import FaultSamples, list_kind_metrics
-from .run_setups import Difference, Setup, list_differences
+from .run_setups import Difference, Setup, have_like_heals, list_differences
 from .run_summary import metric_label
 from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
@@ -63,6 +63,7 @@ class Groups(NamedTuple):
     main_metrics: those that the studies show first, or that a server and a log have in common.
     notes: what was done about runs that an earlier release has measured.
     differences: between runs that are named by their folders; None if their plans are not known.
+    are_heals_alike: all have quiet heals, or none has.
     """
 
     key: str
@@ -72,6 +73,7 @@ class Groups(NamedTuple):
     main_metrics: Sequence[str] = ()
     notes: Sequence[str] = ()
     differences: Sequence[Difference] | None = None
+    are_heals_alike: bool = True
 
 
 def read_groups(paths: Sequence[Path], key: str | None, progress: Progress, *, is_thorough: bool = False) -> Groups:
@@ -142,7 +144,8 @@ def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress)
         main_metrics = list(dict.fromkeys([*like_metrics, *main_metrics]))
         notes.append(SERVER_NOTE)
     trials = {group: _join_by_seed(run for run in runs if run.group == group) for group in cells_by_group}
-    return Groups(key, trials, skipped, own_metrics, main_metrics, notes)
+    are_heals_alike = len({study.has_quiet_heals for study in studies.values()}) == 1
+    return Groups(key, trials, skipped, own_metrics, main_metrics, notes, are_heals_alike=are_heals_alike)
 
 
 def _sort_rows_into_cells(
@@ -231,7 +234,8 @@ def group_run_folders(
             manifests[run].get("seed"), [metrics.verdict], figures, metrics.faults, metrics.stretches, duration_s
         )
         trials.setdefault(group_name, []).append(trial)
-    return Groups(key, trials, skipped, own_metrics, like_metrics, notes, list_differences(list(setups.values())))
+    differences = list_differences(list(setups.values()))
+    return Groups(key, trials, skipped, own_metrics, like_metrics, notes, differences, have_like_heals(setups.values()))
 
 
 def _read_plan(run: Path) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from ...history.documents import read_verdict
 from ...history.folder import count_events
 from ...history.integrity import VERDICT
 from ..degradation.costs import summarise_costs
+from ..metrics.fault_summary import set_aside_loaded_heals
 from ..metrics.kind_metrics import summarise_faults
 from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
 
@@ -40,7 +41,7 @@ def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
     for name in ("commit", "takeover"):
         figures[f"failover_{name}_ms"] = _pick_statistic(metrics.get("failover", {}).get(f"{name}_ms", {}), "p50")
 
-    figures |= summarise_faults(metrics["faults"], name_main_downtime(metrics))
+    figures |= summarise_faults(set_aside_loaded_heals(metrics["faults"]), name_main_downtime(metrics))
     figures |= summarise_costs(metrics.get("costs"))
     return {name: round_figure(figure) for name, figure in figures.items() if figure}
 

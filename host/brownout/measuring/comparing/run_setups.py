@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from statistics import median
 from typing import Any, NamedTuple, TypedDict
@@ -50,6 +50,12 @@ def list_differences(setups: Sequence[Setup]) -> list[Difference]:
 def select_unlike(differences: Sequence[Difference]) -> list[Difference]:
     """Those that change the measurement itself."""
     return [difference for difference in differences if difference["aspect"] != FIRMWARE]
+
+
+def have_like_heals(setups: Iterable[Setup]) -> bool:
+    """Under a random load, a run without quiet heals has no recovery, or only the gap between its own requests."""
+    plans = [setup.plan for setup in setups if setup.plan.get("faults")]
+    return len({bool(plan.get("workload", {}).get("quiet_heals")) for plan in plans}) <= 1
 
 
 def _contrast(first: object, second: object) -> str:

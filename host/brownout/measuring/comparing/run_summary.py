@@ -53,6 +53,7 @@ METRIC_LABELS = {
     "gossip_downtime_ms": "downtime of the gossip store during a fault, ms",
     "calm_write_ms": "latency of a write between faults, ms",
     "fault_write_ms": "latency of a write during a fault, ms",
+    "leaderless_time_ms": "time without a leader after a fault that took the leader away, ms",
     "failover_commit_ms": "from the proposer's power cut to the next decision, ms",
     "failover_takeover_ms": "time until another board replaces a dead proposer or leader, ms",
     "first_suspicion_ms": "time from a fault to the first suspicion, ms",

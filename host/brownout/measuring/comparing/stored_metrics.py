@@ -25,6 +25,7 @@ from ...history.folder import MANIFEST, VERDICT
 from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
 from ...subject_table import find_subject
 from ..degradation.costs import measure_costs
+from ..metrics.fault_summary import set_aside_loaded_heals
 from ..metrics.kind_metrics import FaultSamples, list_fault_samples, list_kind_metrics
 from ..metrics.run_database import RunDatabase
 from ..metrics.traffic import measure_traffic
@@ -96,7 +97,9 @@ def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMe
         metrics.is_dated_late = any("lasted_error_ms" not in row for row in verdict["metrics"]["faults"])
         metrics.has_earlier_summaries = any("states" not in row for row in verdict["metrics"]["faults"])
         if not (metrics.is_dated_late or metrics.has_earlier_summaries):
-            metrics.faults = list_fault_samples(verdict["metrics"]["faults"], name_main_downtime(verdict["metrics"]))
+            metrics.faults = list_fault_samples(
+                set_aside_loaded_heals(verdict["metrics"]["faults"]), name_main_downtime(verdict["metrics"])
+            )
     else:
         with RunDatabase(folder) as database:
             values = summarise_run(database.figures, measure_traffic(database))

@@ -10,10 +10,12 @@ counts as connecting too. Gives no verdicts.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
 from ...checkers.analysis.holdings.gossip_spread import SpreadMeter
+from ...checkers.analysis.holdings.state_part import Term
 from ...checkers.analysis.run.quiet_heals import find_quiet_from_ns, find_unaided_until_ns
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.run.verdict_part import VerdictPart
@@ -32,6 +34,7 @@ from .fault_summary import (
     CUT_SHORT,
     CUT_SHORT_KEY,
     FIGURES,
+    LEADERLESS,
     MEASURED,
     NOT_JUDGED,
     NOTHING,
@@ -41,6 +44,7 @@ from .fault_summary import (
     name_key,
     name_longest_part,
 )
+from .leaderless import measure_leaderless_time
 from .recovery import measure_boots, measure_joins
 
 DOWNTIMES = {LOG: "log downtime", GOSSIP: "gossip downtime"}
@@ -69,8 +73,8 @@ class Case(NamedTuple):
 class FaultFigures:
     """The figures of one fault. `cases` has one for each of FIGURES."""
 
-    def __init__(self, run: Run, fault: Outage) -> None:
-        self._run, self._fault = run, fault
+    def __init__(self, run: Run, fault: Outage, terms: Sequence[Term] = ()) -> None:
+        self._run, self._fault, self._terms = run, fault, terms
         self.beginning, self.end = run.date_beginning(fault), run.date_end(fault)
         self.quiet_from_ns = find_quiet_from_ns(run, fault)
         self.is_judged = fault.fault in run.effective and not run.timeline.mishaps_touching(fault.fault)
@@ -84,6 +88,7 @@ class FaultFigures:
         cases["boot"] = self._classify(duration_percentile(measure_boots(run, fault), 100), self.released_ns)
         cases["join"] = self._classify(duration_percentile(measure_joins(run, fault), 100), self.end.at_ns)
         cases[RECOVERY] = self._measure_recovery()
+        cases[LEADERLESS] = self._measure_leaderless_time()
         departures, returns = ([change.until_right for change in changes] for changes in self.view_changes)
         for figure, durations, percent, from_ns in (
             ("first suspicion", departures, 0, self.beginning.at_ns),
@@ -254,6 +259,22 @@ class FaultFigures:
         mishaps = self._run.timeline.mishaps_between(self.beginning.at_ns, self.end.at_ns)
         stalls = filter(is_stall_of_host, mishaps)
         return any(stall.is_break or stall.until_ns - stall.from_ns > timeout_ns for stall in stalls)
+
+    def _measure_leaderless_time(self) -> Case:
+        """It counts until the boards' time to recover is over, or the next fault comes."""
+        if not self._terms:
+            return Case(None)
+        run, from_ns = self._run, self.beginning.at_ns
+        last_ns = min(run.ended_ns, self._catch_up_start.at_ns + run.progress_ns)
+        until_ns = min(last_ns, self._find_next_beginning_ns(from_ns, last_ns))
+        duration = measure_leaderless_time(run, self._terms, self.beginning, until_ns)
+        if duration is None or not (duration.ms or duration.is_unfinished):
+            return Case(duration)
+        if not run.judged_time.covers(from_ns, min(until_ns, max(self.end.at_ns, from_ns + round(duration.ms * 1e6)))):
+            return Case(duration, NOT_JUDGED)
+        if duration.is_unfinished and until_ns < last_ns:
+            return Case(duration, CUT_SHORT, duration.ms)
+        return Case(duration, MEASURED)
 
     # Catch-up.
 

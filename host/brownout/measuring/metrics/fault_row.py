@@ -44,6 +44,7 @@ class MeasuredFault(TypedDict):
     lasted_error_ms: float | None
     dated_within_ms: dict[str, float | None]  # the errors of the moments `fault`, `heal` and `boot`
     onset_downtime: NotRequired[Time]
+    leaderless_time: NotRequired[Time]
     boot: Time | None
     join: Time | None
     catch_up: CatchUps

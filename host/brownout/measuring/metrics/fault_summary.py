@@ -27,6 +27,7 @@ MEASURED, CUT_SHORT, NOTHING, NOT_JUDGED = "measured", "cut_short", "nothing", "
 UNDER_LOAD = "under_load"
 CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
 RECOVERY, ONSET_DOWNTIME = "recovery", "onset downtime"
+LEADERLESS = "leaderless time"
 MEDIAN_INTERVAL_KEY = "p50_interval_ms"  # in a summary
 RECOVERY_PARTS = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging data"}
 
@@ -54,6 +55,7 @@ FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
     "all suspect": lambda row: _read_view(row, "fault", "last"),
     "first cleared": lambda row: _read_view(row, "heal", "first"),
     "all cleared": lambda row: _read_view(row, "heal", "last"),
+    LEADERLESS: lambda row: row.get("leaderless_time"),
 }
 
 
@@ -67,6 +69,12 @@ def read_state(row: FaultRow, figure: str) -> str:
     if name_key(figure) in row.get("states", ()):
         return str(row["states"][name_key(figure)])
     return MEASURED if FIGURES[figure](row) else NOTHING
+
+
+def set_aside_loaded_heals(rows: Iterable[FaultRow]) -> list[FaultRow]:
+    """For a comparison of stored rows. Those of earlier releases count catch-ups that a request may have ended."""
+    states = {name_key(figure): UNDER_LOAD for figure in (RECOVERY, "store catch-up", "log catch-up", "own catch-up")}
+    return [row if "is_quiet" in row else {**row, "states": {**row.get("states", {}), **states}} for row in rows]
 
 
 def read_sample(row: FaultRow, figure: str) -> Duration | None:
@@ -140,6 +148,11 @@ def name_longest_part(recovery: DurationJson) -> str:
     return max(RECOVERY_PARTS, key=recovery.__getitem__)
 
 
+def keeps_log(rows: Sequence[FaultRow]) -> bool:
+    """If not, the figures that are stored as the log's are those of the user's own operations."""
+    return all(row.get("during", {}).get("has_log", True) for row in rows[:1])
+
+
 def pick_main_downtime(row: FaultRow) -> DurationJson | None:
     """That of the log, or else that of the gossip store."""
     return FIGURES["log downtime"](row) or FIGURES["gossip downtime"](row)
@@ -151,6 +164,7 @@ def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
     needed = [catch_up for figure, catch_up in catch_ups.items() if not has_left_nobody_behind(row, figure)]
     return {
         "onset_downtime": row.get("onset_downtime"),
+        **({"leaderless_time": row["leaderless_time"]} if read_state(row, LEADERLESS) == MEASURED else {}),
         "outage": pick_main_downtime(row),
         "spread_ms": row["during"]["spread_ms"],
         "boot": row["boot"],

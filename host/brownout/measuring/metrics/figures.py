@@ -40,9 +40,9 @@ from ...history.types import History
 from .failover import FailOver, measure_failovers
 from .fault_figures import DOWNTIMES, FaultFigures
 from .fault_row import MeasuredFault, Time, Views
-from .fault_summary import ONSET_DOWNTIME
+from .fault_summary import LEADERLESS, ONSET_DOWNTIME
 from .kind_metrics import list_metric_samples
-from .leaders import measure_leader_changes
+from .leaders import list_terms, measure_leader_changes
 
 STALENESS_DELAYS_MS = (10, 100, 1000)
 MAX_ROUNDS = 23
@@ -164,6 +164,7 @@ class RunFigures:
             },
             "false_suspicions": self._count_false_alarms("false_suspicions", from_ns, until_ns),
             "false_deaths": self._count_false_alarms("false_deaths", from_ns, until_ns),
+            "has_log": run.has_log or run.log is not None,
         }
 
     @property
@@ -225,7 +226,8 @@ class RunFigures:
 
     @cached_property
     def _figures_by_fault(self) -> dict[str, FaultFigures]:
-        return {fault.fault: FaultFigures(self.run, fault) for fault in self._faults}
+        terms = list_terms(self.run)
+        return {fault.fault: FaultFigures(self.run, fault, terms) for fault in self._faults}
 
     @property
     def main_downtime(self) -> str:
@@ -279,6 +281,8 @@ class RunFigures:
             row["own_catch_up"] = own_catch_up
         if onset_downtime := cases[ONSET_DOWNTIME]:
             row["onset_downtime"] = onset_downtime
+        if leaderless_time := cases[LEADERLESS]:
+            row["leaderless_time"] = leaderless_time
         for phase in ALL_PHASES:
             if phase in periods:
                 row[phase] = periods[phase]

@@ -27,7 +27,7 @@ KIND_METRICS = {
 # A user's check may have taken one of these names before Brownout had it, and then keeps it.
 LATER_METRICS = (
     *("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_cleared_ms", "all_cleared_ms"),
-    *("calm_write_ms", "fault_write_ms", "onset_downtime_ms"),
+    *("calm_write_ms", "fault_write_ms", "onset_downtime_ms", "leaderless_time_ms"),
     *("calm_messages_per_s", "erases_per_hour", "flash_life_days", "journal_bytes", "journal_fill_share"),
     *("memory_bytes", "least_free_memory_bytes"),
 )

@@ -9,15 +9,19 @@ from bisect import bisect_right
 
 from ...checkers.analysis.holdings.state_part import StatePart, Term
 from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.timeline.board_lives import NEVER_NS
 from ...protocols.programs.lines import LEADS_EVENT
 from ...protocols.votes import parse_literal_assignments
 from .failover import FAILOVER_KINDS, FailOver, longest_gap_ms
+
+MAX_CARRIED_TERMS = 16
+REDATING_NS = 100_000_000
 
 
 def measure_leader_changes(run: Run) -> list[FailOver]:
     """One entry for each power cut that hit the board which had last taken the lead, in time order."""
     cuts = sorted((outage for outage in run.outages if outage.kind in FAILOVER_KINDS), key=lambda cut: cut.from_ns)
-    if not cuts or not (leads := StatePart.of(run.subject).list_terms(run.timeline) or _list_reported_terms(run)):
+    if not cuts or not (leads := list_terms(run)):
         return []
     times_ns = [term.from_ns for term in leads]
     answers_ns = sorted(at_ns for operation in run.history.operations if (at_ns := operation.succeeded_ns))
@@ -41,6 +45,18 @@ def measure_leader_changes(run: Run) -> list[FailOver]:
             )
         )  # fmt: skip
     return failovers
+
+
+def list_terms(run: Run) -> list[Term]:
+    """In the order in which they began. In a long run, a leader may be older than the piece."""
+    if terms := StatePart.of(run.subject).list_terms(run.timeline):
+        return terms
+    reported = _list_reported_terms(run)
+    own = [term for term in reported if run.piece.has(term.from_ns)]
+    carried = run.piece.add_up("terms", own, lambda earlier, later: earlier[-MAX_CARRIED_TERMS:] + later)
+    # Each piece dates an event anew, so an earlier one's term counts only if this piece lacks its event.
+    first_ns = reported[0].from_ns - REDATING_NS if reported else NEVER_NS
+    return [term for term in carried if term.from_ns < first_ns] + reported
 
 
 def _list_reported_terms(run: Run) -> list[Term]:

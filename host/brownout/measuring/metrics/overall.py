@@ -54,7 +54,7 @@ def add_up_overall(figures: RunFigures) -> dict[str, Any]:
     for name in ("false_suspicions", "false_deaths"):
         alarms, count = add_up_marks(name, period[name]), piece.add_up(name, (period[name] or {"count": 0})["count"])
         totals[name] = alarms and {**alarms, "count": count, "per_minute": round(count * 60e9 / judged_ns, 3)}
-    return totals
+    return totals | {"has_log": period["has_log"]}
 
 
 def _choose_longer(*durations: dict[str, Any] | None) -> dict[str, Any] | None:

@@ -21,6 +21,7 @@ from ...measuring.metrics.fault_summary import (
     CUT_SHORT,
     CUT_SHORT_KEY,
     FIGURES,
+    LEADERLESS,
     MEDIAN_INTERVAL_KEY,
     NOT_JUDGED,
     NOTHING,
@@ -28,6 +29,7 @@ from ...measuring.metrics.fault_summary import (
     RECOVERY,
     UNDER_LOAD,
     has_left_nobody_behind,
+    keeps_log,
     rank_worst_first,
     summarise_by_kind,
 )
@@ -235,6 +237,7 @@ FAULT_COLUMNS: Columns = {
     ONSET_DOWNTIME: lambda row: format_time(FIGURES[ONSET_DOWNTIME](row)),
     "log downtime": lambda row: format_time(row["during"]["outage"]["log"]),
     "gossip downtime": lambda row: format_time(row["during"]["outage"]["gossip"]),
+    LEADERLESS: lambda row: format_time(FIGURES[LEADERLESS](row)),
     "median spread": lambda row: format_statistic(row["during"]["spread_ms"], "p50"),
     "boot": lambda row: format_time(row["boot"]),
     "join": lambda row: format_time(row["join"]),
@@ -252,7 +255,11 @@ COUNTED_STATES = {
     NOT_JUDGED: "not judged",
     UNDER_LOAD: UNDER_LOAD_TEXT,
 }
-TERMINAL_COLUMNS = (ONSET_DOWNTIME, "log downtime", "median spread", "store catch-up", "log catch-up", "boot", "join")
+DOWNTIME_COLUMNS = (ONSET_DOWNTIME, "log downtime", "downtime")
+TERMINAL_COLUMNS = (
+    *(LEADERLESS, ONSET_DOWNTIME, "log downtime", "median spread"),
+    *("store catch-up", "log catch-up", "boot", "join"),
+)
 PERIOD_COLUMNS: Columns = {
     "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
     "median spread": lambda period: format_statistic(period["spread_ms"], "p50"),
@@ -278,14 +285,32 @@ def fault_table(faults: Sequence[Figures], columns: Sequence[str] = tuple(FAULT_
         (f"{row['fault']} {row['kind']}" + ("" if row.get("is_judged", True) else ", not judged"), row)
         for row in faults
     ]
-    return _build_table("fault", labelled, {name: FAULT_COLUMNS[name] for name in columns})
+    has_log = keeps_log(faults)
+    return _build_table("fault", labelled, {name_column(name, has_log): FAULT_COLUMNS[name] for name in columns})
+
+
+def name_column(name: str, has_log: bool) -> str:
+    """Without a log, what is stored as `log downtime` is the downtime of the user's own operations."""
+    return name if has_log else name.replace("log ", "")
+
+
+def drop_gaps_between_requests(table: Table) -> Table:
+    """Leaves out each downtime that is only an upper bound in every row: no request has met an outage there."""
+    columns = zip(table.header, *table.rows, strict=True)
+    kept = [
+        (name, *cells)
+        for name, *cells in columns
+        if name not in DOWNTIME_COLUMNS or not all(cell.startswith(("≤", NO_VALUE)) for cell in cells)
+    ]
+    header, *rows = (list(row) for row in zip(*kept, strict=True))
+    return Table(header, rows if len(header) > 1 else [])
 
 
 def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tuple(FIGURES)) -> Table:
     """One row for each kind of fault and each figure that it has. No rows if there are few faults."""
     summaries = summarise_by_kind(faults) if len(faults) > MAX_FAULTS_IN_ORDER else {}
     rows = [
-        [f"{kind}: {name}", f"{summary[name]['count']} of {summary['count']}"]
+        [f"{kind}: {name_column(name, keeps_log(faults))}", f"{summary[name]['count']} of {summary['count']}"]
         + [format_statistic(summary[name], statistic) for statistic in ("p50", "p99", "max")]
         + [str(summary[name]["states"].get(state, NO_VALUE)) for state in COUNTED_STATES]
         + [format_median_interval(summary[name]) or NO_VALUE]
@@ -303,7 +328,8 @@ def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:
     labelled = [
         (f"{phase} {row['fault']} {row['kind']}", row[phase]) for row in faults for phase in ALL_PHASES if phase in row
     ]
-    return _build_table("period", [("whole run", overall), *labelled], PERIOD_COLUMNS)
+    columns = {name_column(name, overall.get("has_log", True)): cell for name, cell in PERIOD_COLUMNS.items()}
+    return _build_table("period", [("whole run", overall), *labelled], columns)
 
 
 def _build_table(label_header: str, labelled_rows: Sequence[tuple[str, Figures]], columns: Columns) -> Table:
@@ -319,6 +345,7 @@ def describe_headline_figures(figures: Figures) -> str:
     texts = {
         ONSET_DOWNTIME: format_time(figures.get("onset_downtime")),
         "downtime": format_time(figures.get("outage")),
+        LEADERLESS: format_time(figures.get("leaderless_time")),
         "spread": format_statistic(figures.get("spread_ms", {"count": 0}), "p50"),
         **{name: format_time(figures[name]) for name in ("boot", "join") if _is_noticeable(figures.get(name))},
         "catch-up": format_time(figures.get("catch_up")),

@@ -13,6 +13,7 @@ from ...history.study_folder import FAULTS_CSV, write_table
 from ...measuring.metrics.fault_summary import (
     CUT_SHORT_KEY,
     FIGURES,
+    LEADERLESS,
     MAIN_FIGURES,
     NOT_JUDGED,
     ONSET_DOWNTIME,
@@ -48,8 +49,10 @@ def list_fault_columns(*, has_names: bool) -> list[str]:
         *("shape", "parameters", *FURTHER_COLUMNS, *RECOVERY_PARTS, "slowest_board", TOUCHED_BY_KEY),
         *(*FURTHER_ERROR_COLUMNS.values(), *STATE_COLUMNS.values(), *CUT_SHORT_COLUMNS.values()),
     ]
-    # The newest figure comes last, so that the columns of earlier releases keep their places.
-    return sorted(columns, key=lambda column: column.startswith(name_key(ONSET_DOWNTIME)))
+    # The newer figures come last, so that the columns of earlier releases keep their places.
+    prefixes = name_key(LEADERLESS), name_key(ONSET_DOWNTIME)
+    columns.sort(key=lambda column: [column.startswith(prefix) for prefix in prefixes])
+    return [*columns, "is_quiet"]
 
 
 def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str, Any]]:
@@ -74,6 +77,7 @@ def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str
 def _read_figures(figures: FaultRow) -> dict[str, Any]:
     """The columns MARKS name the columns whose values have that mark."""
     cells = {"lasted_ms": figures["lasted_ms"], "lasted_error_ms": figures.get("lasted_error_ms")}
+    cells["is_quiet"] = "true" if figures.get("is_quiet") else "false"
     values = {column: value for column, read in FIGURE_COLUMNS.items() if (value := read(figures))}
     for column, value in values.items():
         cells[column] = value["ms"]

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from ...checkers.analysis.stats.distribution import duration_to_json
 from ...measuring.metrics.fault_summary import (
     CUT_SHORT,
+    LEADERLESS,
     NOT_JUDGED,
     NOTHING,
     ONSET_DOWNTIME,
@@ -18,15 +19,16 @@ from ...measuring.metrics.fault_summary import (
     UNDER_LOAD,
     FaultRow,
     group_by_kind,
+    keeps_log,
     name_longest_part,
     read_sample,
     summarise_by_kind,
     summarise_figure,
 )
-from .convergence import NO_VALUE, Table, format_median_interval, format_ms, format_statistic, format_time
+from .convergence import NO_VALUE, Table, format_median_interval, format_ms, format_statistic, format_time, name_column
 
 UNSAMPLED_WORDS = {NOTHING: "left nobody behind", UNDER_LOAD: "healed under load", NOT_JUDGED: "not judged"}
-MEDIAN_FIGURES = (RECOVERY, "store catch-up", "log catch-up", ONSET_DOWNTIME, "log downtime")
+MEDIAN_FIGURES = (RECOVERY, "store catch-up", "log catch-up", LEADERLESS, ONSET_DOWNTIME, "log downtime")
 MAX_NAMED_KINDS = 4
 
 
@@ -93,4 +95,5 @@ def median_table(rows: Sequence[FaultRow]) -> Table:
         if ONSET_DOWNTIME in figures and (interval := format_median_interval(summary[ONSET_DOWNTIME])):
             medians[figures.index(ONSET_DOWNTIME)] += f" {interval}"
         table_rows.append([kind, f"{count} of {summary['count']}", *medians])
-    return Table(["medians", "faults", *figures], table_rows if figures else [])
+    names = [name_column(figure, keeps_log(rows)) for figure in figures]
+    return Table(["medians", "faults", *names], table_rows if figures else [])

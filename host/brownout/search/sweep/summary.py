@@ -18,7 +18,7 @@ from ...config.campaign.fit import fit_campaign_to_rig
 from ...config.campaign.planner import load_code_of
 from ...config.campaign.settings import format_setting_value, parse_setting_quantity
 from ...history.runs import BUNDLED_FIRMWARE
-from ...history.stored_study import STUDY_FORMAT
+from ...history.stored_study import QUIET_HEALS_KEY, STUDY_FORMAT
 from ...history.study_folder import (
     BOARDS,
     CURVES_CSV,
@@ -85,6 +85,7 @@ def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
         "labels": dict(spec.labels),
         "demands": demands.to_json(),
         "cells": cells,
+        QUIET_HEALS_KEY: any(cell.campaign.workload.quiet_heals and cell.campaign.kinds for cell in study.cells),
     }
     write_run_tables(store.folder, _list_run_columns(summary), _iter_table_rows(study, store, cells))
     write_table(store.folder / FAULTS_CSV, _iter_fault_rows(study, store, cells))

@@ -50,9 +50,13 @@ class MarkerHistory:
     def has_write_before(self, at_ns: int) -> bool:
         return bisect_right(self._write_times_ns, at_ns) > 0
 
+    def find_latest_number(self, at_ns: int) -> int:
+        count = bisect_right(self._write_times_ns, at_ns)
+        return self._highest_numbers[count - 1] if count else 0
+
     def find_caught_up_ns(self, board: str, from_ns: int) -> int:
         """When the board first served what was the latest value at `from_ns`; FOREVER_NS if it never did."""
-        latest_number = self._highest_numbers[bisect_right(self._write_times_ns, from_ns) - 1]
+        latest_number = self.find_latest_number(from_ns)
         reads = self._reads[board]
         later_reads = (reads[index] for index in range(bisect_left(reads, (from_ns,)), len(reads)))
         return next((at_ns for at_ns, number in later_reads if number >= latest_number), FOREVER_NS)
@@ -91,13 +95,27 @@ class MarkerAgreement:
 _markers_by_run: WeakKeyDictionary[Run, MarkerHistory] = WeakKeyDictionary()
 
 
+def _index_markers(run: Run) -> MarkerHistory:
+    if run not in _markers_by_run:
+        _markers_by_run[run] = MarkerHistory(all_operations(run.history))
+    return _markers_by_run[run]
+
+
+def find_stale_read(run: Run, recovered_ns: int, from_ns: int, until_ns: int) -> Operation | None:
+    """A read from that period whose answer was older than the latest marker at `recovered_ns`."""
+    latest_number = _index_markers(run).find_latest_number(recovered_ns)
+    for read in all_operations(run.history):
+        is_answer = read.key == MARKER_KEY and read.operation == "get" and read.succeeded_ns
+        if is_answer and from_ns <= read.invoked_ns < until_ns and _parse_number(read.result) < latest_number:
+            return read
+    return None
+
+
 def measure_catch_up(run: Run, recovered_ns: int) -> Duration | None:
     """As for any other subject, a board counts only for as long as it runs."""
     from ...checkers.analysis.stats.distribution import Duration
 
-    if run not in _markers_by_run:
-        _markers_by_run[run] = MarkerHistory(all_operations(run.history))
-    markers, boards = _markers_by_run[run], run.timeline.period_at(recovered_ns).running
+    markers, boards = _index_markers(run), run.timeline.period_at(recovered_ns).running
     if not boards or not markers.has_write_before(recovered_ns):
         return None
     running_sets = run.timeline.running_sets

@@ -10,8 +10,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
+from ...checkers.analysis.run.quiet_heals import find_quiet_from_ns, find_unaided_until_ns
 from ...checkers.analysis.run.run import Run
-from ...checkers.evidence import Findings
+from ...checkers.analysis.timeline.stretches import overlaps_of
+from ...checkers.evidence import Findings, deadline
 from ...consistency.workloads.model import (
     WorkloadProblem,
     end_time_ns,
@@ -24,7 +26,7 @@ from ...history.finding_kinds import FindingKind
 from ...history.types import CLOSING, Check, Operation
 from ...util.plurals import format_count
 from .campaign import WEAK_LEVELS
-from .catch_up import MARKER_KEY
+from .catch_up import MARKER_KEY, find_stale_read
 from .load import KEPT_KEYS, NEVER_WRITTEN, OWN_CAS_PREFIX
 from .replaced_values import WRITES, ReplacedValues, answering_board
 
@@ -104,6 +106,21 @@ def find_lasting_mismatches(operations: Iterable[Operation]) -> Iterator[list[Op
     return (series for series in tries.values() if series[-1].status == "mismatch")
 
 
+def _check_quiet_heals(run: Run, findings: Findings) -> None:
+    """Checks that no server was still behind once the clients had been quiet for the whole limit."""
+    for fault in run.outages_in_piece:
+        if find_quiet_from_ns(run, fault) is None or run.timeline.mishaps_touching(fault.fault):
+            continue
+        from_ns = run.timeline.recovered_ns(fault)
+        due_ns = run.timeline.find_deadline_ns(from_ns, run.converge_ns, ())
+        is_calm = overlaps_of(run.stretches.across_standstills.of_cluster, from_ns, due_ns, run.converge_ns)
+        if is_calm and (read := find_stale_read(run, from_ns, due_ns, find_unaided_until_ns(run, fault))):
+            detail = f"{read.board} still lacked a write {run.converge_ns / 1e9:g} s after {fault.fault} had ended"
+            missed = deadline(due_ns - run.converge_ns, run.converge_ns, "converge_within_s")
+            findings.wrong(detail, read, causes=[missed], kind=FindingKind.LATE, board=read.board)
+            return
+
+
 def check(run: Run) -> Check:
     findings, operations = Findings("final_values", run.piece), select_operations(all_operations(run.history))
     consistency = run.plan.workload.consistency
@@ -111,6 +128,7 @@ def check(run: Run) -> Check:
         for read in find_invented_values(all_operations(run.history)):
             answer = f"matched {read.expected!r}" if read.operation == "cas" else f"answered {read.result!r}"
             findings.wrong(f"{read.answered} {answer} for {read.key!r}, which no client wrote", read)
+    _check_quiet_heals(run, findings)
     if not run.piece.is_last or not run.finished:
         return findings.not_tested("the run did not reach its final reads")
     if run.lacks_quorum:
