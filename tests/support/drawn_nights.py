@@ -55,6 +55,7 @@ def _build_row(index, at_s, kind, board, lasted_ms, times_ms):
         "boards": [board],
         "parameters": {},
         "is_judged": True,
+        "is_quiet": True,
         "began_s": at_s,
         "released_s": at_s + lasted_ms / 1000,
         "lasted_ms": lasted_ms,

@@ -22,6 +22,7 @@ clients = 2
 operations_per_s = 12.0
 mix = { bput = 1 }
 spare_clients = 0
+quiet_heals = 0
 [[fault]]
 kind = "loss"
 percent = 50

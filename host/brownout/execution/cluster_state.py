@@ -176,13 +176,16 @@ class ClusterState:
     def find_foreign_board(self, since_ns: int) -> tuple[str, int] | None:
         """Returns (a board that has booted since then and takes this run for another, when that boot was reported).
 
-        One rejected message may be a stray one of an earlier run, so it takes several. One must be from this host,
-        since the other boards reject the foreign board's messages too. A board reports only its first rejections.
+        One rejected message may be a stray one of an earlier run, so it takes several. One must be from this host, or
+        they must come from most boards, since the others reject the foreign board's messages too. A board reports only
+        its first rejections, and in a quiet heal none of those is from the host.
         """
         with self._changed:
             for (board, number), rejections in self._foreign_rejections.items():
                 boot = self._boot_events.get(board)
-                is_foreign = len(rejections) > 1 and any(event.fields["source"] == schema.HOST for event in rejections)
+                sources = {event.fields["source"] for event in rejections}
+                is_from_most = len(sources) > max(1, (len(self._boot_events) - 1) // 2)
+                is_foreign = len(rejections) > 1 and (schema.HOST in sources or is_from_most)
                 if is_foreign and boot is not None and boot.boot == number and boot.received_ns > since_ns:
                     return board, min(boot.received_ns, rejections[0].received_ns)
         return None

@@ -129,14 +129,14 @@ PROTOCOL = Still
     assert run_on_sim(tmp_path / "still.toml").verdict == verdict
 
 
-def test_script_gets_a_remedy_that_it_can_follow(tmp_path):
+def test_script_needs_no_operation_after_its_last_fault(tmp_path):
     def run_script(*times_s):
         requests = ", ".join(f'{{ at_s = {at_s}, operation = "bump", key = "a" }}' for at_s in times_s)
         steps = f'fault = [{{ kind = "blackout", at_s = 1, for_s = 0.5 }}]\noperation = [{requests}]'
         return run_on_sim(write_peak(tmp_path, steps=steps, duration_s=3))
 
-    assert "add an [[operation]] after the last fault" in find_check(run_script(0.5), "liveness")["remedy"]
-    assert run_script(0.5, 2.5).verdict == "valid"
+    runs = run_script(0.5), run_script(0.5, 2.5)
+    assert [(run.verdict, find_check(run, "liveness")["tested"]) for run in runs] == [("valid", False), ("valid", True)]
 
 
 def test_write_of_a_client_begins_the_limit_of_eventually_again(tmp_path):
@@ -144,7 +144,7 @@ def test_write_of_a_client_begins_the_limit_of_eventually_again(tmp_path):
     steps = 'operation = [{ at_s = 2, operation = "bump", key = "a" }]'
     check = find_check(run_on_sim(write_peak(tmp_path, rule, steps=steps, duration_s=2.5)), "eventually")
     assert check["verdict"] == "valid"
-    assert check["measures"]["eventually_s"]["value"] > 2  # the boards did differ, long after the limit
+    assert check["measures"]["eventually_s"]["value"] < 0.5  # it counts from the write, as the limit does
 
 
 @pytest.mark.parametrize(("later_kind", "verdict"), [("cycle", "valid"), ("isolate", "unknown")])

@@ -100,8 +100,7 @@ def _list_defaults(campaign: Campaign) -> dict[str, Any]:
     defaults["progress_needs"] = promised_progress(campaign.protocols)
     if campaign.workload.around_faults_per_s:
         del defaults["onset_per_s"]
-    if campaign.workload.has_random_load:
-        del defaults["quiet_heals"]
+    defaults["quiet_heals"] = None if campaign.workload.has_random_load else 0.0
     if "work" in campaign.protocols:
         del defaults["operation_timeout_s"], defaults["progress_within_s"]
     return defaults

@@ -130,8 +130,8 @@ class WorkloadPlan:
         " less often. With `around_faults_per_s`, the default is 50", 0.0, stretch=LOAD)
     quiet_heals: float = declare(SHARE,
         "the share of the faults that end with a [quiet heal](../concepts/convergence.md#quiet-heals): clients send"
-        " nothing until the boards agree. Only these give a recovery and a catch-up. With a random load the default is"
-        " 0.75, except in a file that `shrink` or a run has written; 0 turns them off", 0.0)
+        " nothing until the boards agree. Only these give a recovery and a catch-up. 0 turns them off, which is the"
+        " default in a file that `shrink` or a run has written", 0.0)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
         "how long a client waits for an answer, including retries, before it gives up. The final reads at the end of a"
         " run use `progress_within_s` instead. With the protocol `work`, the default is eight times what its"
@@ -213,7 +213,7 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "The requests that clients on your computer send to the boards. If the campaign scripts them with `[[operation]]`"
     " tables, this table may have only `operation_timeout_s`, `model`, `consistency`, `availability`,"
     " `keys` (for generated values), `is_brief` and `until_served`.",
-    keys_of(WorkloadPlan))  # fmt: skip
+    keys_of(WorkloadPlan)).with_defaults(quiet_heals=USUAL_QUIET_HEALS)  # fmt: skip
 
 
 def read_workload(
@@ -240,8 +240,8 @@ def read_workload(
     values |= {"mix": mix or usual_mix, **dict.fromkeys(types, 0.0)}
     workload = WorkloadPlan(**values, operations=operations)
     keeps_trace = is_saved or any(name in document for name in TABLES_OF_SHRUNK_CAMPAIGNS)
-    if workload.has_random_load and "quiet_heals" not in table and not keeps_trace:
-        return replace(workload, quiet_heals=USUAL_QUIET_HEALS)
+    if not workload.has_random_load or (keeps_trace and "quiet_heals" not in table):
+        return replace(workload, quiet_heals=0.0)
     return workload
 
 

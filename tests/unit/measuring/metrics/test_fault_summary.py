@@ -33,6 +33,7 @@ voters = {voters}
 [workload]
 operations_per_s = 3
 rumours_per_s = {rumours_per_s}
+quiet_heals = 1
 [checks]
 unjudged_faults_percent = 50
 {more}

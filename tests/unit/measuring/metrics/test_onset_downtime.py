@@ -76,7 +76,7 @@ def test_interval_of_a_median_narrows_and_holds_it():
 def test_probes_are_dense_only_at_the_edges_with_a_drawn_phase():
     phases_ms = set()
     for seed in range(3):
-        history = simulate_draw(Draw(3, 7, SOAK_LOAD, format_fault("isolate", 2, 4), []), seed)
+        history = simulate_draw(Draw(3, 7, f"{SOAK_LOAD}\nquiet_heals = 0", format_fault("isolate", 2, 4), []), seed)
         sent_ns = [operation.invoked_ns for operation in history.operations]
         edges_ns = [record.at_ns for record in history.faults if record.stage in ("applied", "healed")]
         for edge_ns in edges_ns:
