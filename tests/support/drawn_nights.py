@@ -62,6 +62,8 @@ def _build_row(index, at_s, kind, board, lasted_ms, times_ms):
         "states": {key: "measured" if key in measured else "nothing" for key in map(name_key, FIGURES)},
         "during": {"outage": {"log": describe(downtime_ms), "gossip": None}},
         "catch_up": {"store": describe(times_ms["exchanging_ms"]), "log": None},
+        "boot": None,
+        "join": None,
         "membership": {"fault": None, "heal": None},
         "recovery": {**describe(sum(times_ms.values())), **times_ms, "board": board},
     }

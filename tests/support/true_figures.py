@@ -443,7 +443,11 @@ class Truth:
     def bound_fault_downtime(self, name, begin, end):
         requests = self.requests[name]
         high_ms = self.bound_downtime(name, begin, max(end, self.find_return(requests, end))).high_ms
-        return self.bound_downtime(name, begin, end, self.downtime(requests, begin, end))._replace(high_ms=high_ms)
+        # A request that is not retried during a quiet heal does not show that its client wanted service then.
+        silences = (record.evidence.get("quiet_from_ns", -1) for record in self.history.faults)
+        quiet_from = next((at for at in silences if begin <= at <= end), None)
+        waited = self.downtime(requests, begin, end) if quiet_from is None else self.outage(requests, begin, quiet_from)
+        return self.bound_downtime(name, begin, end, waited)._replace(high_ms=high_ms)
 
     def downtime(self, requests, begin, end):
         """As clients see it. It lasts until a request is served that came after the fault."""

@@ -122,7 +122,8 @@ class EventualityJudge:
 
     def check(self) -> Check:
         run, findings = self._run, Findings("eventually", kind=FindingKind.LATE)
-        times_s, is_unfinished, tested_count = [], False, 0
+        times_s: list[float] = []
+        is_unfinished, tested_count = False, 0
         stretches = self.call_rule()
         for stretch in stretches:
             if not stretch.calm:

@@ -45,6 +45,7 @@ voters = 3
 protocols = ["gossip"]
 [workload]
 rumours_per_s = 3
+quiet_heals = 0
 [checks]
 converge_within_s = 3
 """

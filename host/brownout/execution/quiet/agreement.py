@@ -102,7 +102,8 @@ class ReportedAgreement:
             self._awaited = {}
             for board in boards:
                 for item, version in self._versions[board].items():
-                    self._awaited[item] = max(version, self._awaited.get(item, version))
+                    if item not in self._awaited or self._awaited[item] < version:
+                        self._awaited[item] = version
             # A board that is stuck would make every later heal wait in vain, so it counts only once it has moved.
             self._given_up = {board: old for board, old in self._given_up.items() if self._list_lacking(board, old)}
 

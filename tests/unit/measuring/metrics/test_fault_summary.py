@@ -149,7 +149,10 @@ def test_break_of_a_stored_night_spoils_no_later_catch_up(tmp_path):
 def test_catch_up_into_the_next_fault_is_a_lower_bound(tmp_path):
     """b3 has power at 2 s, boots, and has joined about 1.2 s later. By then it is split off."""
     faults = [('kind = "cut", select = ["b3"]', 0.5, 1.5), ('kind = "split", groups = [["b1", "b2"], ["b3"]]', 2.6, 2)]
-    campaign = parse_campaign_text(write_campaign(faults, 5, more="[sim]\nconnect_ms = 1000"))
+    writes = (f'{{ at_s = {at_s}, operation = "write", key = "g{at_s}", boards = ["b1"] }}' for at_s in (1, 4))
+    text = write_campaign(faults, 5, more="operations_at_least = 1\n[sim]\nconnect_ms = 1000")
+    script = f"operation = [{', '.join(writes)}]" + re.sub(r"\[workload\][^[]*", "", text)
+    campaign = parse_campaign_text(script)
     result = run(campaign, SIM_RIG, 1, tmp_path)
     cut, split = csv.DictReader((result.folder / "faults.csv").read_text().splitlines())
     assert float(cut["store_catch_up_ms"]) > 1300, "a single catch-up keeps its definition"
