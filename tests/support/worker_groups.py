@@ -14,6 +14,7 @@ LONG_WAITING_FILES = {  # a file -> the workers that share it; five boards under
 }
 SHARED_WORKER_FILES = {  # a file -> the one whose worker it shares
     "tests/system/test_report_browser.py": "tests/system/test_live_browser.py",  # and its browser
+    "tests/system/test_pages.py": "tests/system/test_live_browser.py",
     # They read and write one folder of the machine, as a gateway has it to itself.
     "tests/unit/hardware/gateway/test_gateway_leases.py": "tests/unit/hardware/gateway/test_hostile_commands.py",
 }

@@ -19,6 +19,7 @@ def browser(session_browser: Browser) -> Iterator[Browser]:
     """A window as if it had just been opened, and a test that fails if a page in it had an error."""
     session_browser.errors.clear()
     yield session_browser
+    session_browser.evaluate("try { localStorage.clear(); } catch {}")  # the theme; a sandboxed page has no storage
     session_browser.send_command("Emulation.clearDeviceMetricsOverride")
     session_browser.set_dark_mode(False)
     session_browser.open("about:blank")

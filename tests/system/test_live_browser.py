@@ -5,18 +5,13 @@ shown, pages keep to themselves, and the buttons switch a lab's boards only for 
 from __future__ import annotations
 
 import json
-import os
 import re
 import socket
 import subprocess
 import threading
 import time
-import urllib.error
-import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
@@ -30,6 +25,7 @@ from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import HistoryBuilder
 from live_runs import LiveRunWriter
 from outage_nights import BACKTRACE, script_outage_night
+from served_pages import send_http_request, serve_runs
 from virtual_lab_helpers import start_lab
 
 pytestmark = [pytest.mark.rest, pytest.mark.system]
@@ -40,40 +36,6 @@ name = "short"
 duration_s = 3.0
 voters = 3
 """
-
-
-@contextmanager
-def serve_runs(runs_dir: Path, *args: str, state_dir: Path | None = None) -> Iterator[dict[str, str]]:
-    """`brownout serve`, and the addresses that it printed."""
-    command = [*BROWNOUT_ARGV, "serve", str(runs_dir), "--port", "0", *args]
-    environment = {**os.environ, "XDG_STATE_HOME": str(state_dir or runs_dir)}
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment
-    ) as process:
-        assert process.stdout is not None and process.stderr is not None
-        urls = {}
-        for _ in range(3 if "--control" in args else 2):
-            name, _, url = process.stdout.readline().strip().partition(" ")
-            urls[name] = url.strip()
-        try:
-            yield urls
-        finally:
-            process.terminate()
-            _, stderr = process.communicate(timeout=60)
-            urls["said"] = stderr
-    assert process.returncode == 0, stderr
-
-
-def send_http_request(url: str, method: str = "GET", body: Any = None, **headers: str) -> tuple[int, str]:
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(
-        url, data, {name.replace("_", "-"): value for name, value in headers.items()}, method=method
-    )
-    try:
-        with urllib.request.urlopen(request, timeout=60) as response:
-            return response.status, response.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read().decode()
 
 
 @pytest.mark.needs("chromium")
@@ -227,7 +189,7 @@ def test_past_runs_reports_and_comparison_open(browser: Browser, tmp_path: Path)
         assert browser.evaluate("getComputedStyle(document.documentElement).backgroundColor") != initial_background
         browser.evaluate("document.querySelector('#theme').click()")
         browser.open(f"{urls['runs']}compare?run={folder.name}&by=seed")
-        assert "it must make two" in browser.evaluate("document.querySelector('#wrong').textContent")
+        assert "Tick at least two runs" in browser.evaluate("document.querySelector('#wrong').textContent")
         browser.open(f"{urls['runs']}run/{folder.name}")
         browser.wait_until("document.querySelector('#content').dataset.ready === '1'")
         browser.wait_until("document.querySelectorAll('#boards [data-board]').length === 5")

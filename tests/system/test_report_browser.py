@@ -10,11 +10,11 @@ import pytest
 from brownout import load_rig, run
 from brownout.cli.benchmarks import nights
 from brownout.labs.simulated.runs import Simulated
-from brownout.measuring.comparing.compare import compare_runs
 from brownout.output.report import write_report
 from brownout.output.report.comparison import write_comparison
 from brownout.verdicts import check_run_folder
 from browser import Browser
+from compared_runs import compare_runs
 from eventful_runs import build_eventful_history, write_run_folder
 from history_builder import event_matcher
 from outage_nights import script_outage_night

@@ -29,6 +29,7 @@ from .evidence import summarise_check
 from .order import drop_doubts_beside_violation
 from .second_opinion import run_excusing_surroundings
 
+REMEDIES_FOR_TOO_LITTLE = (Remedy.MORE_LOAD, Remedy.MORE_OPERATIONS, Remedy.LET_FAULTS_COME, Remedy.ADD_A_CHECK)
 NOTHING_TESTED = (
     "no check had anything to test: give the campaign operations that the boards answer, or a check of your own"
 )
@@ -134,10 +135,13 @@ def require_tests(run: Run, checks: list[Check]) -> list[Check]:
 
 
 def _fit_remedy(run: Run, check: Check) -> Check:
-    """Replaces a remedy that names a key which this campaign cannot have."""
+    """Replaces a remedy that names a key which this campaign cannot have, or that an interrupted run does not need."""
     replacements = dict(VerdictPart.of(run.subject).remedies)
     if run.plan.workload.operations:
         replacements[Remedy.MORE_LOAD] = Remedy.MORE_OPERATIONS
+    if not run.finished:  # what is missing was still to come, so neither the rig nor the campaign needs mending
+        remedy = Remedy.WAIT if run.manifest.is_in_progress else Remedy.RUN_TO_END
+        replacements |= dict.fromkeys(REMEDIES_FOR_TOO_LITTLE, remedy)
     return replace(check, remedy=replacements[check.remedy]) if check.remedy in replacements else check
 
 

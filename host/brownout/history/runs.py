@@ -5,6 +5,7 @@ Reads only manifests and verdicts, not events, so that hundreds of runs are list
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -21,12 +22,13 @@ from .integrity import read_json_object
 
 DEFAULT_RUNS_FOLDER = Path("runs")
 LATEST = "latest"
+START_TIME_PATTERN = re.compile(r"\d{8}T\d{6}(?=Z-)")
 BUNDLED_FIRMWARE = "shipped"  # the firmware name if the run specified none
 
 
 def list_run_folders(runs_folder: Path) -> list[Path]:
-    """Returns the run folders in `runs_folder`, newest first. Their names begin with the start time."""
-    return sorted((path.parent for path in runs_folder.glob(f"*/{MANIFEST}")), key=_rank_by_start, reverse=True)
+    """Returns the run folders in `runs_folder`, newest first."""
+    return sorted((path.parent for path in runs_folder.glob(f"*/{MANIFEST}")), key=rank_by_start, reverse=True)
 
 
 def list_readable_runs(runs_folder: Path) -> list[Path]:
@@ -34,13 +36,24 @@ def list_readable_runs(runs_folder: Path) -> list[Path]:
     return [folder for folder in list_run_folders(runs_folder) if not find_format_refusal(folder)]
 
 
-def _rank_by_start(run: Path) -> tuple[str, int, str]:
+def rank_by_start(run: Path) -> tuple[str, int, str]:
     """A name gives only the second. Within it, the plan's age decides, since that file is written at the start."""
     try:
         planned_ns = (run / PLAN).stat().st_mtime_ns
     except OSError:
         planned_ns = 0
-    return run.name.partition("Z-")[0], planned_ns, run.name
+    return _read_start_time(run), planned_ns, run.name
+
+
+def _read_start_time(run: Path) -> str:
+    """Such as 20270105T170842. A folder's name begins with it, unless somebody has renamed the folder."""
+    if match := START_TIME_PATTERN.match(run.name):
+        return match[0]
+    try:
+        started_utc = read_manifest(run).get("started_utc", "")
+    except UsageError:
+        return ""
+    return re.sub("[-:Z]", "", str(started_utc))
 
 
 def newest_run_folder(runs_folder: Path = DEFAULT_RUNS_FOLDER) -> Path:

@@ -13,7 +13,6 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from math import inf
 from operator import itemgetter
-from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.run.own_metrics import HIGHER, LOWER
@@ -25,7 +24,6 @@ from ...checkers.analysis.stats.confidence import (
     round_significant,
 )
 from ...checkers.analysis.stats.permutation import compute_p_values
-from ...contracts import Progress, quiet
 from ..degradation.costs import HIGHER_IS_BETTER
 from ..metrics.kind_metrics import NIGHT_METRICS, divide_by_kind, list_kind_metrics
 from .compare_nights import (
@@ -37,22 +35,13 @@ from .compare_nights import (
     describe_nights,
     find_sample_key,
 )
-from .groups import Groups, Trial, group_run_folders
+from .groups import Groups, Trial
 from .night_limits import find_negligible_change, is_mean_worse
 from .run_setups import select_unlike
 from .run_summary import MAIN_METRICS, summarise_runs
 
 MAX_MAIN_METRICS, MAX_OTHER_CHANGES = 6, 4
 MIN_FAULTS = 10  # of one kind, on each side; about so many give an interval
-
-
-def compare_runs(runs: Sequence[Path], group_by: str, progress: Progress = quiet) -> dict[str, Any]:
-    """Compares run folders. Raises UsageError unless there are at least two groups.
-
-    group_by: a key of the manifests. `firmware` groups by the --firmware folder, or by the boards'
-    files if the folder is the same.
-    """
-    return compare_groups(group_run_folders(dict.fromkeys(runs, ()), group_by, progress))
 
 
 def compare_groups(groups: Groups) -> dict[str, Any]:

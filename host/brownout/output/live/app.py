@@ -20,29 +20,30 @@ import anyio.to_thread
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.requests import Request
-from starlette.responses import FileResponse, HTMLResponse, JSONResponse, PlainTextResponse, Response, StreamingResponse
+from starlette.responses import HTMLResponse, JSONResponse, PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ...errors import RigError, UsageError
-from ...history import folder
+from ...history.folder import REPORT
 from ...history.runs import summarize_campaigns
-from ...measuring.comparing.compare import compare_runs
-from ..report import comparison, templates
+from ..report import templates
 from . import guard, metrics
+from .comparing import build_comparison_context, manifest_grouping_keys
 from .control import RigControl
 from .follow import RunFollower, encode_server_sent_event
-from .run_registry import MAX_RUNS_PER_PAGE, RunRegistry, manifest_grouping_keys
+from .run_files import MEDIA_TYPE_BY_SUFFIX, find_served_file, read_version
+from .run_registry import MAX_RUNS_PER_PAGE, RunRegistry
 from .viewer_queue import ViewerQueue
 
 HEARTBEAT_INTERVAL_S = 1.0
 MAX_VIEWERS = 64
-CHART_SCRIPTS = ("fit.js", "pens.js")  # scripts for pages that show the report's drawings
 LIVE_FOLDER = Path(__file__).parent
 REPORT_FOLDER = LIVE_FOLDER.parent / "report"  # the style sheet and drawing scripts are shared with the report
 # A report may run its own scripts and save images. It has no origin, so it cannot make requests to this server.
 REPORT_SECURITY_POLICY = "sandbox allow-scripts allow-downloads; default-src 'none'; script-src 'unsafe-inline'; "
 REPORT_SECURITY_POLICY += "style-src 'unsafe-inline'; img-src data: blob:"
+WAY_BACK = '<nav aria-label="Pages"><a href="/">Runs</a><a href="/live">Live</a></nav>'  # it is added to each report
 
 
 class HostCheckMiddleware:
@@ -80,7 +81,9 @@ class WebApp:
             Route("/live/events", self.serve_event_stream),
             Route("/run/{name}", self.serve_run_page),
             Route("/run/{name}/events", self.serve_event_stream),
-            Route("/run/{name}/report", self.serve_report),
+            Route("/run/{name}/version", self.serve_version),
+            Route("/run/{name}/report", self.serve_file),
+            Route("/run/{name}/{file:path}", self.serve_file),
             Route("/compare", self.serve_comparison),
             Route("/metrics", self.serve_metrics),
         ]
@@ -117,23 +120,11 @@ class WebApp:
 
     # Pages.
 
-    def _render_page(self, template: str, *scripts: str, **values: Any) -> HTMLResponse:
+    def _render_page(self, template: str, **values: Any) -> HTMLResponse:
         self.last_activity_s = time.monotonic()
         nonce = secrets.token_urlsafe(16)
-        chart_scripts = [
-            (REPORT_FOLDER / name).read_text(encoding="utf-8") for name in CHART_SCRIPTS if values.get("drawings")
-        ]
-        style = (REPORT_FOLDER / "style.css").read_text(encoding="utf-8") + (LIVE_FOLDER / "live.css").read_text(
-            encoding="utf-8"
-        )
         html = self._templates.get_template(template).render(
-            style=style,
-            nonce=nonce,
-            scripts=[(LIVE_FOLDER / script).read_text(encoding="utf-8") for script in ("page.js", *scripts)]
-            + chart_scripts,
-            control=self.control is not None,
-            single=self.is_single_run,
-            **values,
+            nonce=nonce, control=self.control is not None, single=self.is_single_run, **values
         )
         policy = (
             f"default-src 'none'; style-src 'unsafe-inline'; script-src 'nonce-{nonce}'; connect-src 'self'; "
@@ -166,6 +157,7 @@ class WebApp:
             "most": MAX_RUNS_PER_PAGE,
             "base": str(self.registry.runs_folder),
         }
+        studies = self.registry.list_studies()
         query_suffix = "".join(f"&{name}={quote(value)}" for name, value in filters.items() if value)
         context |= {
             "asked": filters,
@@ -173,60 +165,53 @@ class WebApp:
             "history": summarize_campaigns(rows),
             "words": query_suffix,
         }
-        return self._render_page("runs.html", rows=page_rows, keys=group_keys, by="campaign", **context)
+        return self._render_page("runs.html", rows=page_rows, keys=group_keys, studies=studies, **context)
 
     async def serve_run_page(self, request: Request) -> Response:
         name = request.path_params.get("name")
         if name is not None:
             await anyio.to_thread.run_sync(self.registry.get_follower, name)
-        newest_run_name = None
-        if name is None and not self.is_single_run and self.registry.newest_follower() is None:
-            newest_run_name = next(
-                (row["name"] for row in await anyio.to_thread.run_sync(self.registry.run_rows)), None
-            )
-        context = {
-            "events": f"{request.url.path}/events",
-            "base": str(self.registry.runs_folder),
-            "newest": newest_run_name,
-        }
-        return self._render_page("run.html", "plots.js", "room.js", "live.js", **context)
+        address = "/live" if name is None else f"/run/{quote(name)}"
+        return self._render_page("run.html", address=address, base=str(self.registry.runs_folder))
 
-    async def serve_report(self, request: Request) -> Response:
-        follower = await anyio.to_thread.run_sync(self.registry.get_follower, request.path_params["name"])
+    def serve_version(self, request: Request) -> Response:
+        """The page of a run that is over asks for this, to learn whether the run has changed."""
+        return PlainTextResponse(read_version(self.registry.find_folder(request.path_params["name"])))
+
+    def serve_file(self, request: Request) -> Response:
+        """The report of a run or a study, or a file that it links to."""
         self.last_activity_s = time.monotonic()
-        path = follower.folder / folder.REPORT
-        if not path.exists():
-            raise UsageError(f"{follower.folder.name} has no report yet")
-        return FileResponse(path, media_type="text/html", headers={"content-security-policy": REPORT_SECURITY_POLICY})
+        folder = self.registry.find_folder(request.path_params["name"])
+        path = find_served_file(folder, request.path_params.get("file", REPORT))
+        content = path.read_bytes()
+        if path.suffix == ".html":
+            content = content.replace(b"</header>", f"</header>{WAY_BACK}".encode(), 1)
+        headers = {"content-security-policy": REPORT_SECURITY_POLICY, "x-content-type-options": "nosniff"}
+        return Response(content, media_type=MEDIA_TYPE_BY_SUFFIX[path.suffix], headers=headers)
 
-    async def serve_comparison(self, request: Request) -> Response:
-        names, group_key = request.query_params.getlist("run"), request.query_params.get("by", "").strip() or "campaign"
-        rows = await anyio.to_thread.run_sync(self.registry.run_rows)
-        result, error_message = None, None
-        if names:
-            known_names = {row["name"] for row in rows}
-            folders = [self.registry.runs_folder / name for name in names if name in known_names]
-            try:
-                result = await anyio.to_thread.run_sync(compare_runs, folders, group_key)
-            except (UsageError, RigError) as error:
-                error_message = str(error)
-        chart_context = {} if result is None else comparison.comparison_context(result)
-        # Keys that split the chosen runs into two groups or, if none are chosen, all runs into a few groups.
-        all_names = [row["name"] for row in rows]
-        group_keys = (
-            manifest_grouping_keys(self.registry.manifests(names), 2)
-            if names
-            else manifest_grouping_keys(self.registry.manifests(all_names))
+    def serve_comparison(self, request: Request) -> Response:
+        """Query parameters: `run` for each run, `by` (what to group by), and `swap` (the newest is the baseline)."""
+        query = request.query_params
+        rows = self.registry.run_rows()
+        is_swapped = "swap" in query
+        names = [row["name"] for row in rows if row["name"] in query.getlist("run")]
+        if not is_swapped:
+            names.reverse()
+        key = query.get("by", "").strip() or None
+        context: dict[str, Any] = {"document": None, "wrong": None}
+        if "run" in query or "by" in query:  # the form was sent
+            context = build_comparison_context([self.registry.runs_folder / name for name in names], key)
+        swapped = request.url.remove_query_params("swap") if is_swapped else request.url.include_query_params(swap=1)
+        return self._render_page(
+            "compare.html",
+            rows=rows,
+            chosen=names,
+            keys=manifest_grouping_keys(self.registry.manifests(names or [row["name"] for row in rows])),
+            by=key,
+            is_swapped=is_swapped,
+            swap_link=f"/compare?{swapped.query}",
+            **context,
         )
-        context = {
-            "rows": rows,
-            "chosen": set(names),
-            "keys": group_keys,
-            "by": group_key,
-            "document": result,
-            "wrong": error_message,
-        }
-        return self._render_page("compare.html", **context, **chart_context)
 
     async def serve_metrics(self, _request: Request) -> Response:
         text = await anyio.to_thread.run_sync(metrics.render_metrics, self.registry.followers())
@@ -246,12 +231,16 @@ class WebApp:
         """Yields a snapshot, then updates. Sends a new snapshot if the client lags or another run begins."""
         viewer = ViewerQueue(asyncio.get_running_loop())
         current_follower: RunFollower | None = None
-        final_event = "goodbye"
+        final_message = encode_server_sent_event("goodbye", {})
+        has_told_idle = False
         self.viewers.add(viewer)
         try:
             yield b"retry: 1000\n\n"
             while not self.closing_event.is_set():
-                target_follower = pinned_follower or self.registry.newest_follower()
+                target_follower = pinned_follower or await anyio.to_thread.run_sync(self.registry.newest_follower)
+                if target_follower is None and current_follower is not None:
+                    final_message = encode_server_sent_event("removed", {})
+                    break
                 if target_follower is None:
                     yield b": nothing goes on\n\n"
                     await asyncio.sleep(0.2)
@@ -259,20 +248,26 @@ class WebApp:
                 if target_follower is not current_follower or viewer.has_lagged:
                     if current_follower is not None and target_follower is not current_follower:
                         current_follower.unsubscribe(viewer)
-                    current_follower = target_follower
+                    current_follower, has_told_idle = target_follower, False
                     yield await anyio.to_thread.run_sync(current_follower.subscribe, viewer)
                     self.snapshot_sent.set()
                 message = await viewer.wait_for_messages(HEARTBEAT_INTERVAL_S)
                 if message is not None:
                     yield message
-                elif not viewer.has_lagged:
-                    if pinned_follower is not None and pinned_follower.has_ended:
-                        final_event = "complete"  # frees one of the browser's six connections per server
-                        break
+                elif viewer.has_lagged:
+                    continue
+                elif pinned_follower is not None and pinned_follower.has_ended:
+                    # This frees one of the browser's six connections per server.
+                    final_message = encode_server_sent_event("complete", {"version": pinned_follower.version})
+                    break
+                elif target_follower.has_ended and not has_told_idle:
+                    has_told_idle = True
+                    yield encode_server_sent_event("idle", {})
+                else:
                     yield b": still here\n\n"
             if current_follower is not None:
                 yield await anyio.to_thread.run_sync(current_follower.subscribe, viewer)
-            yield encode_server_sent_event(final_event, {})
+            yield final_message
         finally:
             self.viewers.discard(viewer)
             self.last_activity_s = time.monotonic()
@@ -283,7 +278,7 @@ class WebApp:
 
     async def serve_control_page(self, _request: Request) -> Response:
         assert self.control is not None
-        return self._render_page("control.html", "control.js", boards=self.control.boards, rig=self.control.rig_name)
+        return self._render_page("control.html", boards=self.control.boards, rig=self.control.rig_name)
 
     async def handle_control_request(self, request: Request) -> Response:
         """POST with the token: {"action": .., "boards": [..]}."""
@@ -321,5 +316,5 @@ async def _read_json_body(request: Request) -> dict[str, Any]:
 
 def _matches_filters(row: Mapping[str, Any], find: str, verdict: str) -> bool:
     """True if a run has that verdict, and each search word occurs in one of its columns."""
-    text = " ".join(str(row[name]) for name in ("campaign", "seed", "firmware", "rung", "rig", "found")).lower()
+    text = " ".join(str(row[name]) for name in ("name", "campaign", "seed", "firmware", "rung", "rig", "found")).lower()
     return verdict in ("", row["verdict"]) and all(word in text for word in find.lower().split())

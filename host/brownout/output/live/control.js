@@ -1,7 +1,7 @@
 // The switches: each button posts its action, with the token from the URL that `brownout serve` printed.
 "use strict";
 if (location.hash.startsWith("#token=")) {
-  keep("token", location.hash.slice(7));
+  sessionStorage.setItem("token", location.hash.slice(7));
   history.replaceState(null, "", location.pathname); // remove the token from the address bar and the history
 }
 const said = document.getElementById("said");
@@ -13,7 +13,7 @@ async function ask(button) {
   try {
     const answer = await fetch("/control/" + what, {
       method: "POST",
-      headers: { authorization: "Bearer " + (kept("token") || ""), "content-type": "application/json" },
+      headers: { authorization: "Bearer " + (sessionStorage.getItem("token") || ""), "content-type": "application/json" },
       body: JSON.stringify(action ? { action, boards } : {}),
     });
     const told = await answer.json();

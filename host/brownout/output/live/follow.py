@@ -6,11 +6,14 @@ a run can be followed from another process, and a finished run is read in the sa
 
 from __future__ import annotations
 
+import heapq
 import json
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from itertools import islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, cast
 
@@ -35,6 +38,7 @@ from ...history.reader import iter_table_events
 from ...history.types import EXAMINATION_KEY
 from ...history.verdict import VerdictDocument
 from ...history.writer import EVENT_FIELD_NAMES
+from .run_files import is_inside, read_version, require_no_link_out
 from .state import LiveState
 from .viewer_queue import ViewerQueue
 
@@ -42,6 +46,9 @@ POLL_INTERVAL_S = 0.05
 MIN_CHECK_INTERVAL_S = 2.0  # minimum interval between two checks of the run so far
 MAX_CHECK_CPU_FRACTION = 0.05  # the share of a processor that those checks may use
 MAX_LINE_DELAY_NS = 300_000_000  # lines may arrive this late, so only earlier seconds are complete
+MAX_LINES_PER_POLL = 5000
+Line = Mapping[str, Any]
+TimedLine = tuple[int, Callable[[Line], None], Line]  # when it was recorded, and what takes it
 DOCUMENT_READERS: dict[str, Callable[[Path], Any]] = {
     MANIFEST: read_manifest,
     PLAN: read_plan,
@@ -55,12 +62,13 @@ class WatchedJsonFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._read = DOCUMENT_READERS[path.name]
-        self.last_contents: dict[str, Any] | None = None  # its contents when it last changed
         self._signature: tuple[int, int, int] | None = None
 
     def read_if_changed(self) -> dict[str, Any] | None:
         """Returns the contents if they have changed since the last call, otherwise None."""
         try:
+            if self.path.is_symlink() and not is_inside(self.path, self.path.parent):
+                return None
             stat = self.path.stat()
             signature = (stat.st_ino, stat.st_mtime_ns, stat.st_size)
             if signature == self._signature:
@@ -69,8 +77,7 @@ class WatchedJsonFile:
         except (OSError, UsageError):
             return None
         self._signature = signature
-        self.last_contents = contents
-        return self.last_contents
+        return cast("dict[str, Any]", contents)
 
 
 class RunFollower:
@@ -90,12 +97,10 @@ class RunFollower:
         self._manifest: dict[str, Any] = {}
         self._json_files = {name: WatchedJsonFile(folder / name) for name in (MANIFEST, PLAN, VERDICT)}
         self._event_tail = JsonLinesTail(folder / EVENTS_LIVE)
-        self._other_tails = (
-            (JsonLinesTail(folder / FAULTS), self.state.on_fault),
-            (JsonLinesTail(folder / OPERATIONS), self.state.on_operation),
-            (JsonLinesTail(folder / GAPS), self.state.on_gap),
-            (JsonLinesTail(folder / NEWS), self.state.on_news),
-        )
+        self._tails = {name: JsonLinesTail(folder / name) for name in (FAULTS, OPERATIONS, GAPS, NEWS)}
+        self._unread_lines: Iterator[TimedLine] | None = None
+        self._version = read_version(folder)
+        self._had_finished = False
         self._has_read_finished_events = False
         self._stop_requested = threading.Event()
         self._thread: threading.Thread | None = None
@@ -154,18 +159,35 @@ class RunFollower:
         self._stop_requested.set()
         if self._thread is not None:
             self._thread.join(5)
-        for tail in (self._event_tail, *(tail for tail, _handler in self._other_tails)):
+        for tail in (self._event_tail, *self._tails.values()):
             tail.close()
+
+    @property
+    def version(self) -> str:
+        """That of the folder, when it was last read."""
+        return self._version
+
+    def is_outdated(self) -> bool:
+        """Whether the run has been judged, resumed or reported on since this follower read it to its end."""
+        return self.has_ended and read_version(self.folder) != self._version
 
     # Reading.
 
     def poll(self) -> bool:
         """Reads new data and notifies the viewers. Returns True if more can be read right away."""
         with self._lock:
-            # check first, so that everything written before the end is read below
-            had_finished = self._has_finished_writing()
-            has_more = self._read_new_data()
-            self._update_run_state(had_finished and not has_more)
+            if self._unread_lines is None:
+                require_no_link_out(self.folder)
+                # These are read first, so that everything that was written before the end is among the lines.
+                self._version = read_version(self.folder)
+                self._had_finished = self._has_finished_writing()
+                self._read_plan()
+                self._unread_lines = self._merge_new_lines()
+            has_more = self._take_lines(self._unread_lines)
+            if not has_more:
+                self._unread_lines = None
+                self._read_verdict()
+            self._update_run_state(self._had_finished and not has_more)
             changes = self.state.pop_changes()
             if changes is not None:
                 self._add_newest_event_receive_time(changes)
@@ -188,35 +210,49 @@ class RunFollower:
             or ("reason" in self._manifest and self._manifest["reason"] != "interrupted")
         )
 
-    def _read_new_data(self) -> bool:
+    def _read_plan(self) -> None:
         contents = self._json_files[PLAN].read_if_changed()
         if contents is not None:
             self.state.on_plan(contents)
-        has_more = False
-        for tail, handler in self._other_tails:
-            lines, tail_has_more = tail.read_new_lines()
-            has_more = has_more or tail_has_more
-            for line in lines:
-                handler(line)
-        lines, tail_has_more = self._event_tail.read_new_lines()
-        for line in lines:
-            self.state.on_event(line)
-        start_ns = self._monotonic_start_ns()
-        if start_ns is not None:
-            now_ns = self._clock() - start_ns
-            if lines:
-                self.lag_s = max(0.0, (now_ns - max(line["received_ns"] for line in lines)) / 1e9)
-                self.worst_lag_s = max(self.worst_lag_s, self.lag_s)
-            if not self.has_ended and not self._manifest.get("finished"):
-                self.state.advance_time_to(max(0, now_ns - MAX_LINE_DELAY_NS))
-        self._read_finished_run_events()
+
+    def _read_verdict(self) -> None:
         contents = self._json_files[VERDICT].read_if_changed()
         if contents is not None:
             self.state.on_verdict(cast("VerdictDocument", contents))
-        return has_more or tail_has_more
 
-    def _read_finished_run_events(self) -> None:
-        """Reads the events of a run that ended before it was followed."""
+    def _merge_new_lines(self) -> Iterator[TimedLine]:
+        """The new lines of all files in the order of time, so that a stored run reads like one that is going on."""
+        state, tails = self.state, self._tails
+        faults = ((line["at_ns"], state.on_fault, line) for line in _iter_new_lines(tails[FAULTS]))
+        operations = ((line["time_ns"] or 0, state.on_operation, line) for line in _iter_new_lines(tails[OPERATIONS]))
+        events = ((line["received_ns"], state.on_event, line) for line in self._iter_new_events())
+        gaps = ((0, state.on_gap, line) for line in _iter_new_lines(tails[GAPS]))
+        began_ns = self._manifest.get("began_ns", 0)
+        news = ((began_ns + round(line["at_s"] * 1e9), state.on_news, line) for line in _iter_new_lines(tails[NEWS]))
+        return heapq.merge(faults, operations, events, gaps, news, key=itemgetter(0))
+
+    def _take_lines(self, lines: Iterator[TimedLine]) -> bool:
+        """Hands a limited number of them to the state. Returns whether more may be left."""
+        batch = list(islice(lines, MAX_LINES_PER_POLL))
+        for _at_ns, take, line in batch:
+            take(line)
+        has_more = len(batch) == MAX_LINES_PER_POLL
+        start_ns = self._monotonic_start_ns()
+        if start_ns is None:
+            return has_more
+        now_ns = self._clock() - start_ns
+        event_times_ns = [at_ns for at_ns, take, _line in batch if take == self.state.on_event]
+        if event_times_ns:
+            self.lag_s = max(0.0, (now_ns - max(event_times_ns)) / 1e9)
+            self.worst_lag_s = max(self.worst_lag_s, self.lag_s)
+        if not has_more and not self.has_ended and not self._manifest.get("finished"):
+            self.state.advance_time_to(max(0, now_ns - MAX_LINE_DELAY_NS))
+        return has_more
+
+    def _iter_new_events(self) -> Iterator[Line]:
+        yield from _iter_new_lines(self._event_tail)
+
+        # A run that ended before it was followed has its events in a table.
         if self._has_read_finished_events or self._event_tail.is_open or not (self.folder / EVENTS).exists():
             return
         self._has_read_finished_events = True
@@ -224,7 +260,7 @@ class RunFollower:
         end_ns = manifest.get(EXAMINATION_KEY, {}).get("from_ns", float("inf"))
         for event in iter_table_events(self.folder):
             if event.received_ns <= end_ns:
-                self.state.on_event({name: getattr(event, name) for name in EVENT_FIELD_NAMES})
+                yield {name: getattr(event, name) for name in EVENT_FIELD_NAMES}
 
     def _monotonic_start_ns(self) -> int | None:
         """When the run began, on this machine's monotonic clock; None if it uses another clock or has ended."""
@@ -280,6 +316,13 @@ class RunFollower:
         """Calls `reader` with the state, which does not change during the call."""
         with self._lock:
             return reader(self.state)
+
+
+def _iter_new_lines(tail: JsonLinesTail) -> Iterator[Line]:
+    has_more = True
+    while has_more:
+        lines, has_more = tail.read_new_lines()
+        yield from lines
 
 
 def encode_server_sent_event(event: str, payload: Mapping[str, Any]) -> bytes:

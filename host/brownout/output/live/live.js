@@ -51,7 +51,6 @@ function fill(id, rows, empty) {
 // Incoming data.
 function take(change, whole) {
   const begins = !whole && change.run && change.run.began_ns !== picture.run.began_ns;
-  seen("newest")?.remove();
   if (whole) picture = { ...change, curves: new Map() };
   if (begins) picture.curves.clear();
   for (const [name, value] of Object.entries(change)) {
@@ -348,15 +347,19 @@ const drawers = {
 
 // The connection to the server.
 function connect() {
-  source = new EventSource(main.dataset.events);
+  source = new EventSource(`${main.dataset.address}/events`);
   source.addEventListener("open", () => say("connected", true));
   source.addEventListener("error", () => { if (!over) say("connection lost; reconnecting", false); });
   source.addEventListener("snapshot", (event) => take(JSON.parse(event.data), true));
   source.addEventListener("update", (event) => { if (picture) take(JSON.parse(event.data), false); });
-  source.addEventListener("complete", () => {
+  source.addEventListener("idle", () => say("no run is going on; this is the newest", true));
+  source.addEventListener("snapshot", () => say("connected", true));
+  source.addEventListener("removed", () => location.reload());
+  source.addEventListener("complete", (event) => {
     over = true;
     source.close();
     say("the run is over", true);
+    waitForChange(JSON.parse(event.data).version);
   });
   source.addEventListener("goodbye", () => {
     over = true;
@@ -364,6 +367,18 @@ function connect() {
     say("the server has stopped; this is the last state it sent", true);
     seen("report").removeAttribute("href");
   });
+}
+// A run that is over may still be judged again, resumed or removed.
+const ENDED_LOOK_MS = 2000;
+function waitForChange(version) {
+  const timer = setInterval(async () => {
+    const response = await fetch(`${main.dataset.address}/version`).catch(() => null);
+    if (response === null || await response.text() === version) return;
+    clearInterval(timer);
+    over = !response.ok;
+    if (response.ok) connect();
+    else say("this run has been removed", false);
+  }, ENDED_LOOK_MS);
 }
 // A browser has six connections per server for all its tabs, so a hidden tab closes its own and only polls
 // occasionally. With `run --live` the server stays only while it has a viewer, so there a tab keeps its connection.

@@ -6,21 +6,51 @@ Runs in progress are followed even without a viewer, for the metrics; a few fini
 from __future__ import annotations
 
 import threading
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable
+from itertools import count
 from pathlib import Path
 from typing import Any
 
 from ...errors import UsageError
-from ...history.folder import MANIFEST, TRIALS_KEY, VERDICT
+from ...history.folder import MANIFEST, REPORT, TRIALS_KEY, VERDICT
 from ...history.in_progress import is_run_in_progress
-from ...history.runs import summarize_run
+from ...history.runs import rank_by_start, summarize_run
+from ...history.study_folder import SUMMARY
 from .follow import RunFollower, WatchedJsonFile
+from .run_files import read_version
 
 SCAN_INTERVAL_S = 0.25
+SCANS_PER_FULL_SCAN = 8  # a folder may hold thousands of ended runs, and they seldom change
 MAX_ENDED_FOLLOWERS = 4  # followers of finished runs to keep
 MAX_RUNS_PER_PAGE = 500
-MAX_GROUPS = 6
+
+
+class ListedRun:
+    """A run's manifest and its row in the list, as they were at the last call of `refresh`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.manifest: dict[str, Any] = {}
+        self.row: dict[str, Any] = {}  # empty until the manifest could be read
+        self.start_rank = ("", 0, "")
+        self._version = ""
+
+    @property
+    def has_ended(self) -> bool:
+        return bool(self.row) and not self.row["going"]
+
+    def refresh(self) -> None:
+        version = read_version(self.folder)
+        if version == self._version and self.has_ended:
+            return
+        manifest = WatchedJsonFile(self.folder / MANIFEST).read_if_changed()
+        if manifest is None:
+            self.row = {}
+            return
+        verdict = WatchedJsonFile(self.folder / VERDICT).read_if_changed()
+        self.manifest, self._version = manifest, version
+        self.row = summarize_run(self.folder, manifest, verdict or {})
+        self.start_rank = rank_by_start(self.folder)
 
 
 class RunRegistry:
@@ -29,11 +59,9 @@ class RunRegistry:
     def __init__(self, runs_folder: Path, only_pid: int | None = None) -> None:
         self.runs_folder = runs_folder
         self.only_pid = only_pid
-        self._manifests: dict[str, dict[str, Any]] = {}
-        self._verdict_files: dict[str, WatchedJsonFile] = {}
-        self._rows: dict[str, dict[str, Any]] = {}
-        self._ended_runs: set[str] = set()
-        self._followers: dict[str, RunFollower] = {}
+        self._runs: dict[str, ListedRun] = {}
+        self._newest_name: str | None = None
+        self._followers: dict[str, RunFollower] = {}  # by the run's name, or by RUN/TRIAL
         self._lock = threading.RLock()
         self._stop_requested = threading.Event()
         self._thread: threading.Thread | None = None
@@ -44,10 +72,10 @@ class RunRegistry:
         self._thread.start()
 
     def _scan_periodically(self) -> None:
-        self.run_rows()  # takes seconds for thousands of runs, so build it before the first request
-        while not self._stop_requested.is_set():
-            self.scan_for_runs()
-            self._stop_requested.wait(SCAN_INTERVAL_S)
+        for scan_number in count():
+            self.scan_for_runs(with_ended=scan_number % SCANS_PER_FULL_SCAN == 0)
+            if self._stop_requested.wait(SCAN_INTERVAL_S):
+                return
 
     def close(self) -> None:
         self._stop_requested.set()
@@ -58,22 +86,23 @@ class RunRegistry:
                 follower.close()
             self._followers.clear()
 
-    def scan_for_runs(self) -> None:
-        """Scans the folder for runs, and follows those in progress."""
-        for name in self._run_names():
-            with self._lock:
-                if name in self._ended_runs:
-                    continue
-                manifest = WatchedJsonFile(self.runs_folder / name / MANIFEST).read_if_changed()
-                if manifest is None:
-                    continue
-                self._manifests[name] = manifest
-                is_selected = self.only_pid in (None, manifest.get("host_pid"))
-                if is_selected and is_run_in_progress(manifest):
-                    self._follow_run_or_trial(name, manifest)
-                elif not is_run_in_progress(manifest):
-                    self._ended_runs.add(name)
-        self._evict_idle_followers()
+    def scan_for_runs(self, *, with_ended: bool = True) -> None:
+        """Notices new, changed and removed runs, and follows those in progress."""
+        with self._lock:
+            self._runs = {
+                name: self._runs.get(name) or ListedRun(self.runs_folder / name) for name in self._list_folder_names()
+            }
+            for name, run in self._runs.items():
+                if with_ended or not run.has_ended:
+                    run.refresh()
+                if self._is_selected(run) and not run.has_ended:
+                    self._follow_run_or_trial(name, run.manifest)
+            selected = [run for run in self._runs.values() if self._is_selected(run)]
+            self._newest_name = max(selected, key=lambda run: run.start_rank).folder.name if selected else None
+            self._drop_needless_followers()
+
+    def _is_selected(self, run: ListedRun) -> bool:
+        return bool(run.row) and self.only_pid in (None, run.manifest.get("host_pid"))
 
     def _follow_run_or_trial(self, name: str, manifest: dict[str, Any]) -> None:
         """An outage test that is made of trials has no events of its own, so the first in progress is followed."""
@@ -85,95 +114,71 @@ class RunRegistry:
                 self._ensure_follower(path)
                 break
 
-    def _run_names(self) -> list[str]:
+    def _list_folder_names(self) -> list[str]:
         try:
-            return sorted((entry.name for entry in self.runs_folder.iterdir() if entry.is_dir()), reverse=True)
+            return [entry.name for entry in self.runs_folder.iterdir() if entry.is_dir()]
         except FileNotFoundError:
             return []
 
     def _ensure_follower(self, name: str) -> RunFollower:
-        follower = self._followers.get(name)
-        if follower is None:
-            follower = self._followers[name] = RunFollower(self.runs_folder / name)
-            follower.start()
-        return follower
+        if name in self._followers and self._followers[name].is_outdated():
+            self._followers.pop(name).close()
+        if name not in self._followers:
+            self._followers[name] = RunFollower(self.runs_folder / name)
+            self._followers[name].start()
+        return self._followers[name]
 
-    def _evict_idle_followers(self) -> None:
-        """Drops finished runs that have no viewer, oldest first."""
-        with self._lock:
-            idle_names = [
-                run_name
-                for run_name, follower in self._followers.items()
-                if follower.has_ended and not follower.has_subscribers()
-            ]
-            for name in sorted(idle_names)[: max(0, len(idle_names) - MAX_ENDED_FOLLOWERS)]:
-                self._followers.pop(name).close()
+    def _drop_needless_followers(self) -> None:
+        """Drops those of removed runs, and the oldest of the finished runs that have no viewer."""
+        removed = [name for name in self._followers if name.partition("/")[0] not in self._runs]
+        idle = [name for name, one in self._followers.items() if one.has_ended and not one.has_subscribers()]
+        for name in {*removed, *idle[:-MAX_ENDED_FOLLOWERS]}:
+            self._followers.pop(name).close()
+
+    def find_folder(self, name: str) -> Path:
+        """The folder of a run or of a study. Raises UsageError if there is none of that name."""
+        folder = self.runs_folder / name
+        if name not in self._list_folder_names() or not any((folder / file).exists() for file in (MANIFEST, SUMMARY)):
+            raise UsageError(f"{self.runs_folder}: no run {name}")
+        return folder
 
     def get_follower(self, name: str) -> RunFollower:
         """Returns the follower of the run in the folder `name`. Raises UsageError if there is no such run."""
-        if name not in self._run_names() or not (self.runs_folder / name / MANIFEST).exists():
-            raise UsageError(f"{self.runs_folder}: no run {name}")
+        if not (self.find_folder(name) / MANIFEST).exists():
+            raise UsageError(f"{name} is a study, which has only a report")
         with self._lock:
             return self._ensure_follower(name)
 
     def newest_follower(self) -> RunFollower | None:
-        """Returns the newest run in progress, or else the newest run that has a follower."""
+        """Returns the follower of the newest run in progress, or else of the newest run."""
         with self._lock:
-            followers = [self._followers[name] for name in sorted(self._followers, reverse=True)]
-        running = [follower for follower in followers if not follower.has_ended]
-        return next(iter(running or followers), None)
+            # Between two trials of an outage test, the one that has just ended stays on the page.
+            in_progress = [
+                follower
+                for name, follower in sorted(self._followers.items())
+                if (run := self._runs.get(name.partition("/")[0])) and not run.has_ended
+            ]
+            if in_progress:
+                return max(reversed(in_progress), key=lambda follower: not follower.has_ended)
+            return None if self._newest_name is None else self._ensure_follower(self._newest_name)
 
     def followers(self) -> list[RunFollower]:
         with self._lock:
             return list(self._followers.values())
 
     def manifests(self, names: Iterable[str]) -> list[dict[str, Any]]:
-        return [self._manifests[name] for name in names if name in self._manifests]
+        with self._lock:
+            return [self._runs[name].manifest for name in names if name in self._runs]
 
     def run_rows(self) -> list[dict[str, Any]]:
         """Returns one row per run, newest first, built from its manifest and its verdict."""
-        self.scan_for_runs()
-        return [self._run_row(name) for name in self._run_names() if name in self._manifests]
+        with self._lock:
+            self.scan_for_runs()
+            newest_first = sorted(self._runs.values(), key=lambda run: run.start_rank, reverse=True)
+            return [run.row for run in newest_first if run.row]
 
-    def _run_row(self, name: str) -> dict[str, Any]:
-        """A run's row of the table; cached for an ended run until its verdict changes."""
-        verdict_file = self._verdict_files.setdefault(name, WatchedJsonFile(self.runs_folder / name / VERDICT))
-        verdict = verdict_file.read_if_changed()
-        if verdict is not None or name not in self._rows or name not in self._ended_runs:
-            self._rows[name] = summarize_run(
-                self.runs_folder / name, self._manifests[name], verdict or verdict_file.last_contents or {}
-            )
-        return self._rows[name]
-
-
-# Manifest keys that differ in every run, or that describe its outcome.
-PER_RUN_KEYS = {"host_pid", "started_utc", "finished", "reason", "unhealed", "operations", "clock", "lab", "host_lag"}
-PER_RUN_KEYS |= {"processor", "gateway", "began_ns", "healed_ns", "ended_ns", "rig_file"}
-
-
-def manifest_grouping_keys(
-    manifests: Sequence[Mapping[str, Any]], max_groups: int = MAX_GROUPS
-) -> dict[str, dict[str, int]]:
-    """Maps each key that has from two to `max_groups` distinct values to the number of runs with each value.
-
-    Only keys that `analysis.compare` accepts are included: every run has them, and nested keys are written with dots.
-    """
-    flattened = [dict(_flatten_manifest(manifest)) for manifest in manifests]
-    if not flattened:
-        return {}
-    counts = {key: Counter(entry.get(key) for entry in flattened) for key in flattened[0]}
-    return {
-        key: {str(value): count for value, count in sorted(value_counts.items(), key=str)}
-        for key, value_counts in counts.items()
-        if None not in value_counts and 2 <= len(value_counts) <= max_groups
-    }
-
-
-def _flatten_manifest(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
-    for key, value in table.items():
-        if not prefix and key in PER_RUN_KEYS or "." in key:
-            continue
-        if isinstance(value, Mapping):
-            yield from _flatten_manifest(value, f"{prefix}{key}.")
-        elif isinstance(value, str | int | float):
-            yield prefix + key, str(value)
+    def list_studies(self) -> list[str]:
+        """The names of the studies in the folder that have a report."""
+        with self._lock:
+            folders = [run.folder for run in self._runs.values() if not run.row]
+        return sorted(folder.name for folder in folders if (folder / SUMMARY).exists() and (folder / REPORT).exists())

@@ -467,9 +467,11 @@ class LiveState:
         # faults and events are separate files; a boot may be read first
         if lost_power and (board["boot_ns"] or 0) < at_ns:
             board["state"], board["off_ns"] = "off", at_ns
-            self._dirty_sections.update(("digests",) if self._states else ())
         elif stage == FaultStage.HEALED and board["state"] == "off":
             board["state"] = "up"
+        if self._states:  # only the states of running boards count
+            self.time_series.record_digest_count(at_ns, self.distinct_digest_count())
+            self._dirty_sections.add("digests")
         self._dirty_boards.add(board["name"])
 
     def _affected_links(self) -> list[dict[str, Any]]:

@@ -50,9 +50,10 @@ def write_chart_files(folder: Path, charts: Mapping[str, Chart]) -> None:
 def _render_chart(chart: Chart) -> Markup:
     parsed = re.fullmatch(r'<svg viewBox="0 0 \d+ (\d+)"[^>]*>(.*)</svg>', chart.drawing, re.DOTALL)
     assert parsed is not None
+    drawing = Markup(re.sub(r"</?a\b[^>]*>", "", parsed[2]))  # its links lead to sections of the page
     legend, bottom = _draw_legend(chart, TITLE_HEIGHT + int(parsed[1]) + ROW_HEIGHT)
     title = svg.text(16, 22, chart.title, "title")
-    content = Markup("").join([title, _move(Markup(parsed[2]), 0, TITLE_HEIGHT), *legend])
+    content = Markup("").join([title, _move(drawing, 0, TITLE_HEIGHT), *legend])
     style = Markup("<style>{} {}</style>").format(_select_styles(content), OWN_STYLE)
     sheet = Markup('<rect width="{}" height="{}" fill="#fff"/>').format(CHART_WIDTH, bottom)
     return svg.chart(bottom, chart.title, [style, sheet, content])

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.run.run import Run
-from .time_format import format_timestamp
 
 CONTEXT_S = 2.0  # console output shown before and after a finding
 MAX_EXCERPT_LINES = 60
@@ -35,7 +34,7 @@ def console_excerpts(run: Run, evidence: Sequence[Mapping[str, Any]], folder: Pa
         rows: list[dict[str, Any]] = []
         previous_s = nearby_lines[0][0] if nearby_lines else 0.0
         for at_s, text in nearby_lines[:MAX_EXCERPT_LINES]:
-            rows.append({"at": format_timestamp(at_s), "text": text, "apart": at_s - previous_s > CONTEXT_S})
+            rows.append({"at_s": at_s, "text": text, "apart": at_s - previous_s > CONTEXT_S})
             previous_s = at_s
         if any(not row["text"].startswith(HOST_LINE_PREFIX) for row in rows):
             excerpts.append({"board": board, "lines": rows, "more": max(0, len(nearby_lines) - MAX_EXCERPT_LINES)})

@@ -149,7 +149,16 @@ def format_statistic(summary: Figures, name: str) -> str:
     """Formats one statistic of a distribution, if there are enough values for it."""
     if summary["count"] < MIN_COUNTS[name]:
         return NO_VALUE
-    return format_time({"ms": summary[name], **pick_statistic(summary, name).marks})
+    duration = {"ms": summary[name], **pick_statistic(summary, name).marks}
+
+    # If only a bound of the median is known, a higher statistic must not read as less than that bound.
+    median_marks = pick_statistic(summary, "p50").marks
+    if name not in ("min", "p50") and _is_within_error(summary["p50"], median_marks) and not duration.get("more_than"):
+        median_bound_ms, _ = _find_known_bound(summary["p50"], median_marks)
+        if duration["ms"] < median_bound_ms:
+            own_bound_ms, marks = _find_known_bound(duration["ms"], {"error_ms": 0.0} | duration)
+            return mark_figure(format_ms(max(median_bound_ms, own_bound_ms)), marks)
+    return format_time(duration)
 
 
 def format_median_interval(summary: Figures) -> str:

@@ -5,7 +5,6 @@
 const TOP = 24, REACH_PX = 8;
 const FEW_MESSAGES = 120; // with at most this many in view, messages get arrowheads and names
 let LANE = 26;
-const TIME = (us) => Number((us / 1e6).toPrecision(12)) + " s";
 const COLORS = {
   rumours: "--c4", votes: "--c6", decisions: "--decision", clients: "--c2", members: "--c3", digests: "--c7",
   life: "--boot", other: "--c5", messages: "--c6", steps: "--c7",
@@ -56,7 +55,15 @@ class Diagram {
   at(x) { return this.from + (x - this.gutter) / (this.width - this.gutter - 8) * (this.until - this.from); }
 
   seconds(place) { return ((this.data.at[place] - this.data.zero_us) / 1e6).toFixed(3); }
-  when(place) { return this.seconds(place) + " s"; }
+  when(place) { return this.nameMoment(this.data.at[place], (seconds) => seconds.toFixed(3)); }
+  nameTick(at) { return this.nameMoment(at, (seconds) => Number(seconds.toPrecision(12))).replace(/\.000$/, ""); }
+
+  // By the page's clock: the time of day in a long run, and otherwise the seconds since the campaign began.
+  nameMoment(at, formatSeconds) {
+    const seconds = (at - this.data.zero_us) / 1e6, { zeroOfDay } = this.root.dataset;
+    if (zeroOfDay === undefined) return formatSeconds(seconds) + " s";
+    return new Date(Math.round(1000 * (Number(zeroOfDay) + seconds))).toISOString().slice(11, 23);
+  }
 
   draw() {
     this.width = Math.max(240, this.window.clientWidth - 16);
@@ -69,6 +76,17 @@ class Diagram {
   }
 
   ink() { this.paint(new CanvasPen(this.canvas, this.width, this.height), this.window.scrollTop); }
+
+  drawForFile() {
+    const pen = new SvgPen();
+    this.paint(pen);
+    const legend = [...this.root.querySelectorAll("[name=group]:checked")].map((box) => {
+      const color = getComputedStyle(box.nextElementSibling).backgroundColor;
+      return { swatch: `<circle cx="11" cy="6" r="4" fill="${color}"/>`, words: box.value };
+    });
+    legend.push({ words: "One lane per board. Shaded: a fault was active." });
+    return { title: "Space-time diagram", content: pen.finished(), width: this.width, height: this.height, legend };
+  }
 
   // top: the scroll offset; the time labels are drawn there, so that they stay visible.
   paint(pen, top = 0) {
@@ -101,7 +119,7 @@ class Diagram {
     pen.box(0, TOP, this.gutter - 4, bottom - TOP, color("--panel"));
     for (const board of this.lanes) pen.text(this.gutter - 10, this.y(board) + 4, this.data.boards[board].slice(0, 9), color("--ink"), "right");
     if (top > 0) pen.box(0, top, this.width, TOP - 4, color("--panel"));
-    for (const at of this.ticks()) pen.text(this.x(at), top + TOP - 9, TIME(at - this.data.zero_us), color("--muted"), "center");
+    for (const at of this.ticks()) pen.text(this.x(at), top + TOP - 9, this.nameTick(at), color("--muted"), "center");
   }
 
   // Labels sent messages above their lane, and client requests and replies below. Overlapping labels are left out.
@@ -121,7 +139,7 @@ class Diagram {
   ticks() {
     const span = this.until - this.from, rough = span / Math.max(3, Math.min(8, this.width / 90)), power = 10 ** Math.floor(Math.log10(rough));
     const step = [1, 2, 5, 10].map((times) => times * power).find((size) => size >= rough);
-    const found = [], zero = this.data.zero_us; // round seconds of the campaign
+    const found = [], zero = this.data.zero_us - 1e6 * Number(this.root.dataset.zeroOfDay ?? 0); // round times of the page's clock
     for (let at = Math.ceil((this.from - zero) / step) * step; at <= this.until - zero; at += step) found.push(at + zero);
     return found;
   }
@@ -255,6 +273,9 @@ class Diagram {
       if (place >= 0) this.view(this.data.at[place] - 250000, this.data.at[place] + 250000);
       this.choose(place);
     }));
+    document.querySelectorAll("a[data-view]").forEach((link) => link.addEventListener("click", () => {
+      this.view(...link.dataset.view.split(" ").map((seconds) => this.data.zero_us + 1e6 * Number(seconds)));
+    }));
     new ResizeObserver(() => this.draw()).observe(this.window);
     this.window.addEventListener("scroll", () => requestAnimationFrame(() => this.ink()));
     document.addEventListener("themechange", () => this.draw());
@@ -293,10 +314,6 @@ function unpacked(data) {
   const stream = new Blob([bytes]).stream().pipeThrough(new DecompressionStream("deflate"));
   const diagram = new Diagram(root, await new Response(stream).json());
   if (diagram.data.transcript) new Transcript(document.getElementById("exchange"), diagram);
-  offerToSave(root, "space-time", () => {
-    const pen = new SvgPen(diagram.width, diagram.height);
-    diagram.paint(pen);
-    return { text: pen.finished(), width: diagram.width, height: diagram.height };
-  });
+  offerToSave(root, "space-time", () => diagram.drawForFile());
   root.dataset.ready = "yes";
 })();

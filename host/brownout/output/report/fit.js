@@ -38,6 +38,7 @@ function fitted(svg) {
       thin(svg, width);
       turn(svg, width);
       space(svg, width);
+      keepInside(svg, width);
     },
   };
 }
@@ -85,6 +86,19 @@ function space(svg, width) {
       return taken.push({ from, until });
     };
     if (![name, name.split(" ")[0]].some(fits)) text.style.display = "none";
+  }
+}
+
+// Shifts a label that would still reach over an edge, and narrows one that is longer than the whole drawing.
+function keepInside(svg, width) {
+  for (const text of svg.querySelectorAll("text:not(.tick, .fault)")) {
+    text.removeAttribute("textLength");
+    if (text.getComputedTextLength() > width) {
+      text.setAttribute("textLength", width);
+      text.setAttribute("lengthAdjust", "spacingAndGlyphs");
+    }
+    const box = text.getBBox(), shift = Math.max(-box.x, Math.min(0, width - box.x - box.width));
+    if (box.width && shift) text.setAttribute("x", Number(text.getAttribute("x")) + shift);
   }
 }
 

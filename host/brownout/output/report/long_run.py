@@ -48,6 +48,7 @@ def render_long_run_report(folder: Path, verdict: VerdictDocument) -> str:
         verdict,
         checks,
         verdict["coverage"]["heights"],
+        metrics["faults"],
         stopped=page.describe_early_stop(run),
         facts=page.run_metadata(run),
         convergence=convergence.describe_convergence(metrics["overall"]),

@@ -11,17 +11,7 @@
     if (heading.matches(".finding")) link.className = "found " + heading.querySelector(".badge").textContent;
     list.append(link);
   }
-  document.querySelector("header").after(list);
-
-  // A link's target may be inside a collapsed section.
-  const revealTarget = () => {
-    const target = document.getElementById(location.hash.slice(1));
-    for (let part = target; part; part = part.parentElement) if (part.matches("details")) part.open = true;
-    target?.scrollIntoView();
-  };
-  addEventListener("hashchange", revealTarget);
-  revealTarget();
-  addEventListener("beforeprint", () => document.querySelectorAll("details.section").forEach((part) => { part.open = true; }));
+  document.querySelector("main").before(list);
 
   const find = document.querySelector("[name=find]");
   find?.addEventListener("input", () => {

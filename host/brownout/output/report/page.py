@@ -16,6 +16,7 @@ from ...execution.recording import rerun_command
 from ...history.in_progress import is_run_in_progress
 from ...history.types import History, check_status
 from ...history.verdict import VerdictDocument
+from ...measuring.metrics.fault_summary import FaultRow
 from ...measuring.metrics.figures import RunFigures
 from ...measuring.metrics.run_database import RunDatabase
 from ...measuring.metrics.tables import BOARD_METRIC_NAMES, board_metrics, count_events_by_board
@@ -28,9 +29,9 @@ from ..story.steps import select_steps
 from . import convergence, evidence, outage_text, picture, templates, timelines
 from .consoles import console_excerpts
 from .cost_text import describe_spending, list_decay_remarks
+from .fault_sections import create_fault_linker, list_fault_sections
 from .mishaps import describe_judged_share, mishap_table
 from .narrative import describe_run
-from .time_format import format_timestamp
 
 VERDICT_ORDER = {"invalid": 0, "unknown": 1, "valid": 2}
 VERDICT_SENTENCES = {
@@ -63,10 +64,11 @@ def render_run_page(
     verdict: VerdictDocument,
     checks: Sequence[Mapping[str, Any]],
     decided_height_count: int = 0,
+    fault_metrics: Sequence[FaultRow] = (),
     **context: Any,
 ) -> str:
     """Renders a page about one run. context: this template's values, in addition to the common ones."""
-    faults = timelines.fault_rows(run)
+    faults = list_fault_sections(run, fault_metrics)
     clock = RunClock.for_run(run.history.manifest, run.history.plan)
     environment = templates.create_environment([template.parent, templates.TEMPLATE_FOLDER])
     environment.filters |= {
@@ -74,10 +76,10 @@ def render_run_page(
         "moment": clock.format,
         "remedy": suggest_remedy,
         "advice": advise_on_violation,
-        "told": format_timestamp,
+        "restate_moments": clock.restate_moments,
+        "link_faults": create_fault_linker(fault["id"] for fault in faults),
         "brief": format_value_briefly,
         "statistic": convergence.format_statistic,
-        "time": convergence.format_time,
     }
     costs = verdict.get("metrics", {}).get("costs")
     return environment.get_template(template.name).render(
@@ -96,6 +98,7 @@ def render_run_page(
         mishap_table=mishap_table(verdict),
         subject_sections=ReportPart.of(run.subject).list_report_sections(run),
         faults=faults,
+        clock=clock,
         shades={timelines.fault_css_class(fault["kind"]) for fault in faults},
         **context,
     )
@@ -201,6 +204,7 @@ def check_table_rows(verdict: VerdictDocument, history: History | None = None) -
         rows.append(
             {
                 **check,
+                "detail": clock.restate_moments(str(check["detail"])),
                 "status": check_status(check),
                 "evidence": entries,
                 "shown": [
@@ -217,17 +221,17 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
     manifest = run.manifest
     broker = manifest.broker
     gateway_metadata = manifest.gateway
+    duration = run.moment(run.ended_ns)
+    if run.outages:
+        clock = RunClock.for_run(run.history.manifest, run.history.plan)
+        duration += f", last fault healed at {clock.format(run.since_s(run.timeline.last_recovery.at_ns), 1)}"
     rows = [
         ("Campaign", manifest.campaign),
         ("Seed", manifest.seed),
         ("Kind of rig", "mock bench: its boards are virtual" if manifest.is_mock_bench else manifest.rung),
         ("Rig", manifest.rig),
         ("Started", manifest.started_utc),
-        (
-            "Duration",
-            run.moment(run.ended_ns)
-            + f", last fault healed at {run.moment(run.timeline.last_recovery.at_ns)}" * bool(run.outages),
-        ),
+        ("Duration", duration),
         ("Time 0", _describe_time_zero(run)),
         (
             "Boards",

@@ -44,7 +44,7 @@ MIN_FAULTS_PER_MEDIAN, MAX_MEDIANS = 8, 8  # of the line that follows a kind ove
 MAX_TITLED_POINTS = 4000  # more points get no tooltips, which keeps the page small
 UNSAMPLED_ROWS = {NOTHING: "nobody behind", UNDER_LOAD: "under load", NOT_JUDGED: "not judged"}
 PART_STYLES = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging"}
-BAR_HEIGHT, BAR_LABEL_WIDTH = 22.0, 430.0
+BAR_ROW_HEIGHT, BAR_HEIGHT = 36.0, 14.0  # a row has its numbers above its bar, where a narrow screen has room for them
 LAG_STYLES = {"store": "first", "log": "second"}
 LAG_NOTE = (
     "Each line is the age of the oldest update that the board lacks; the height of a lane is given at the top."
@@ -132,7 +132,8 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
         if does_error_matter(sample.ms, sample.error_ms):
             low_y, high_y = y_scale(sample.ms - sample.error_ms), y_scale(sample.ms + sample.error_ms)
             parts.append(svg.line(place(row), low_y, place(row), high_y, f"error {styles[row['kind']]}"))
-        parts.append(_draw_point(place(row), y_scale(sample.ms), radius, style, title, _name_mark(sample)))
+        point = _draw_point(place(row), y_scale(sample.ms), radius, style, title, _name_mark(sample))
+        parts.append(svg.link_to_fault(row["fault"], point))
 
     for kind, kind_rows in group_by_kind(row for row, _ in samples).items():
         medians = _follow_median([(place(row), sample.ms) for row, sample in samples if row["kind"] == kind])
@@ -142,7 +143,8 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
 
     for row in list_slowest(rows)[:1]:
         label = f"{row['fault']}, {row[RECOVERY]['board'] or 'all'}: {recovery_text.format_recovery(row)}"
-        parts.append(svg.point_label(place(row), y_scale(max(times_ms)) - 2, label, "label", CHART_WIDTH * 0.8, 8))
+        text = svg.point_label(place(row), y_scale(max(times_ms)) - 2, label, "label", CHART_WIDTH * 0.8, 8)
+        parts.append(svg.link_to_fault(row["fault"], text))
     return svg.chart(bottom + 22, "The time until the boards agreed after each fault, over the run", parts)
 
 
@@ -193,23 +195,23 @@ def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
     longest_ms = max(sum(parts_ms.values()) for _, parts_ms, *_ in bars)
     if not longest_ms:
         return None
-    scale = AxisScale(0, longest_ms, LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN - BAR_LABEL_WIDTH)
-    bottom = BAR_HEIGHT * len(bars)
+    scale = AxisScale(0, longest_ms, LEFT_GUTTER, CHART_WIDTH - RIGHT_MARGIN)
+    bottom = BAR_ROW_HEIGHT * len(bars)
     unit, unit_ms = ("s", 1000) if longest_ms >= 2000 else ("ms", 1)
     parts = [svg.vertical_grid(scale.convert(0, unit_ms), 0, bottom, unit, 6)]
     for index, (kind, parts_ms, summary, fault_count) in enumerate(bars):
-        y, from_ms = BAR_HEIGHT * index, 0.0
-        parts.append(svg.text(LEFT_GUTTER - 8, y + 15, recovery_text.name_kind(kind), "name", "end"))
+        y, from_ms = BAR_ROW_HEIGHT * index, 0.0
+        parts.append(svg.text(LEFT_GUTTER - 8, y + 29, recovery_text.name_kind(kind), "name", "end"))
         for part, part_ms in parts_ms.items():
             x, title = scale(from_ms), f"{RECOVERY_PARTS[part]}: a median of {format_ms(part_ms)}"
             from_ms += part_ms
             if part_ms:
-                parts.append(svg.rectangle(x, y + 4, scale(from_ms) - x, BAR_HEIGHT - 8, PART_STYLES[part], title))
+                parts.append(svg.rectangle(x, y + 18, scale(from_ms) - x, BAR_HEIGHT, PART_STYLES[part], title))
         label = f"nothing to measure in {format_count(fault_count, 'fault')}"
         if summary["count"]:
             label = f"median {format_statistic(summary, 'p50')}, longest {format_statistic(summary, 'max')}"
             label += f" ({summary['count']} of {fault_count} faults)"
-        parts.append(svg.text(scale(from_ms) + 8, y + 15, label, "label"))
+        parts.append(svg.text(LEFT_GUTTER, y + 14, label, "label"))
     return svg.chart(bottom + 22, "The parts of the recovery after each kind of fault", parts)
 
 

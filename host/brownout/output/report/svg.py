@@ -73,6 +73,10 @@ class AxisScale:
     def _close_gaps(self, value: float) -> float:
         return value - sum(min(value, until) - start for start, until in self.skipped if start < value)
 
+    def name_moment(self, value: float) -> str:
+        """A value of a time axis, by the clock that names its ticks."""
+        return self.clock.format(value - self.zero, 2)
+
     def is_skipped(self, value: float) -> bool:
         return any(start < value < until for start, until in self.skipped)
 
@@ -147,6 +151,11 @@ def rectangle(
     return Markup('<rect x="{}" y="{}" width="{}" height="{}" rx="{}" class="{}">{}</rect>').format(
         round(x, 1), y, round(max(1.0, width), 1), height, radius, style, tooltip
     )
+
+
+def link_to_fault(fault_id: str, part: Markup) -> Markup:
+    """Makes a part of a drawing lead to the fault's section. The keyboard gets there through the tables."""
+    return Markup('<a href="#fault-{}" tabindex="-1">{}</a>').format(fault_id, part)
 
 
 def vertical_marks(positions: Iterable[float], top: float, height: float, style: str) -> Markup:

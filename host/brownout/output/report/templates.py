@@ -15,7 +15,7 @@ from types import CodeType
 
 import jinja2
 from jinja2.bccache import Bucket, bc_magic
-from markupsafe import Markup
+from markupsafe import Markup, escape
 
 from ...util import disk_cache
 
@@ -68,5 +68,6 @@ def create_environment(folders: Sequence[Path] = (TEMPLATE_FOLDER,)) -> jinja2.E
         lstrip_blocks=True,
         bytecode_cache=_BYTECODE_CACHE,
     )
+    environment.filters["link_faults"] = escape  # only the report of a run has sections to link to
     environment.globals["part"] = lambda name: Markup(loader.get_source(environment, name)[0])
     return environment

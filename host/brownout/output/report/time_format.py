@@ -16,11 +16,6 @@ def chart_time_range_ns(run: Run) -> tuple[int, int]:
     return min(min(boot_times_ns, default=0), run.zero_ns), max(run.ended_ns, run.zero_ns)
 
 
-def format_timestamp(at_s: float) -> str:
-    """Formats a time from verdict.json."""
-    return f"{at_s + 0.0:.3f}"
-
-
 def format_back_after(row: OutageRow) -> str:
     """How long the boards took to work again after one kind of outage."""
     if row["result"] not in tuple(Verdict):

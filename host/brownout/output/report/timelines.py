@@ -88,12 +88,12 @@ def operations_chart(run: Run) -> Markup | None:
         y = bottom - (bottom - top) * tick / max_count
         parts.append(svg.text(LEFT_GUTTER - 8, y + 4, svg.format_tick(tick), "tick", "end"))
     for index, outcome_counts in enumerate(bins):
-        y, from_ns = bottom, round(1e9 * scale.value_at(LEFT_GUTTER + index * width))
+        y, from_s = bottom, scale.value_at(LEFT_GUTTER + index * width)
         for outcome in ("done", "refused", "open"):
             if outcome_counts[outcome]:
                 bar_height = (bottom - top) * outcome_counts[outcome] / max_count
                 y -= bar_height
-                title = f"{run.moment(from_ns)}: {outcome_counts[outcome]} {outcome}"
+                title = f"{scale.name_moment(from_s)}: {outcome_counts[outcome]} {outcome}"
                 parts.append(
                     svg.rectangle(
                         LEFT_GUTTER + index * width + 0.5, round(y, 1), width - 1, round(bar_height, 1), outcome, title
@@ -149,7 +149,8 @@ def draw_fault_shading(run: Run, scale: AxisScale, top: float, bottom: float) ->
     for outage in _list_outages_in_view(run, scale):
         start, end = (scale(at_ns / 1e9) for at_ns in run.span_ns(outage))
         style = f"shade {fault_css_class(outage.kind)}"
-        parts.append(svg.rectangle(start, top, end - start, bottom - top, style, f"{outage.fault} {outage.kind}"))
+        shade = svg.rectangle(start, top, end - start, bottom - top, style, f"{outage.fault} {outage.kind}")
+        parts.append(svg.link_to_fault(outage.fault, shade))
     return Markup("").join([*parts, draw_fault_names(run, scale, top - 4)])
 
 
@@ -160,7 +161,8 @@ def draw_fault_names(run: Run, scale: AxisScale, y: float, guilty_id: str | None
         x = scale(run.date_beginning(outage).at_ns / 1e9)
         if x >= free_x or outage.fault == guilty_id:
             name = f"{outage.fault} {outage.kind.replace('_', ' ')}"
-            parts.append(svg.text(x, y, name, "fault guilty" if outage.fault == guilty_id else "fault"))
+            label = svg.text(x, y, name, "fault guilty" if outage.fault == guilty_id else "fault")
+            parts.append(svg.link_to_fault(outage.fault, label))
             free_x = x + CHARACTER_WIDTH * (len(outage.fault) + 1)  # fit.js drops the kind where it has no room
     return Markup("").join(parts)
 
@@ -250,14 +252,15 @@ def faults_chart(run: Run, violation_times: Sequence[tuple[str, float]] = ()) ->
     for index, row in enumerate(rows):
         y = top + row_height * index
         name = Markup('<tspan class="id">{} </tspan>{}').format(row["id"], row["kind"].replace("_", " "))
-        parts.append(svg.text(LEFT_GUTTER - 10, y + 16, name, "name", "end"))
+        parts.append(svg.link_to_fault(row["id"], svg.text(LEFT_GUTTER - 10, y + 16, name, "name", "end")))
         applied_ns, healed_ns = row["applied_ns"], row["healed_ns"]
         if applied_ns is not None:
-            start, end = scale(applied_ns / 1e9), scale((healed_ns or run.ended_ns) / 1e9)
-            time_range = f"{run.moment(applied_ns, 2)} to {run.moment(healed_ns, 2)}"
+            from_s, until_s = applied_ns / 1e9, (healed_ns or run.ended_ns) / 1e9
+            start, end = scale(from_s), scale(until_s)
+            time_range = f"{scale.name_moment(from_s)} to {scale.name_moment(until_s) if healed_ns else 'the end'}"
             tooltip = f"{row['id']} {row['kind']} {', '.join(row['boards'])}: {time_range}"
             style = f"bar {fault_css_class(row['kind'])}" + (" open-end" if healed_ns is None else "")
-            parts.append(svg.rectangle(start, y + 5, end - start, 14, style, tooltip, 2))
+            parts.append(svg.link_to_fault(row["id"], svg.rectangle(start, y + 5, end - start, 14, style, tooltip, 2)))
             parts.append(_draw_bar_label(row["met"], start, max(end, start + 10), y + 16))
         if row["planned_ns"] is not None:
             x = scale(row["planned_ns"] / 1e9)
@@ -352,9 +355,9 @@ def draw_lane_shading(run: Run, board: str, scale: AxisScale, y: float, row_heig
         if board in outage.boards or outage.kind in BROKER_KINDS:
             start, end = scale(run.date_beginning(outage).at_ns / 1e9), scale(_outage_end_ns(run, outage, board) / 1e9)
             title = f"{outage.fault} {outage.kind}"
-            parts.append(
-                svg.rectangle(start, y + 1, end - start, row_height - 2, f"shade {fault_css_class(outage.kind)}", title)
-            )
+            style = f"shade {fault_css_class(outage.kind)}"
+            shade = svg.rectangle(start, y + 1, end - start, row_height - 2, style, title)
+            parts.append(svg.link_to_fault(outage.fault, shade))
     return Markup("").join(parts)
 
 

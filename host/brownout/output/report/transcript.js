@@ -94,7 +94,7 @@ class Transcript {
       const [at_us, board, way, text, , , sender] = this.rows[place], row = body.insertRow();
       row.dataset.line = place;
       row.className = (way === "-" ? "host" : way === ">" ? "effect" : "input") + (this.marked.has(place) ? " proof" : "");
-      for (const words of [((at_us - this.diagram.data.zero_us) / 1e6).toFixed(3), board, WAYS[way], text]) row.insertCell().textContent = words;
+      for (const words of [this.diagram.nameMoment(at_us, (seconds) => seconds.toFixed(3)).replace(" s", ""), board, WAYS[way], text]) row.insertCell().textContent = words;
       if (sender >= 0) row.lastChild.append(" ", button(`sent by ${this.rows[sender][1]}`, "to", sender));
     }
     if (from + shown.length < passing.length) whole(button("Later lines", "more", shown[shown.length - 1]));

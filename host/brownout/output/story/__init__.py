@@ -7,7 +7,6 @@ Must not judge.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -30,7 +29,6 @@ from .shrunk import build_shrunk_steps
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
 from .words import ShortNames
 
-MOMENT_PATTERN = re.compile(r"\b(at|from|until|since) (\d+\.\d+) s\b")  # as checks name a moment of the run
 KIND_TITLES = {
     FindingKind.CRASH: "crash",
     FindingKind.LOST: "lost data",
@@ -276,10 +274,8 @@ def _add_nearby_faults(story: Story, spans: Sequence[FaultSpan], causes: Causes 
 def _prepare_for_reading(story: Story, history: History) -> Story:
     """Puts the steps in order, and writes hashes as letters and the moments of a long run as times of day."""
     steps = list(story.steps) if story.is_shrunk else order_steps(story.steps)
-    sentence, clock = story.sentence, story.clock
+    sentence = story.clock.restate_moments(story.sentence)
     names = ShortNames([sentence, *(step.text for step in steps)], history.board_names())
-    if clock.zero_unix_s is not None:
-        sentence = MOMENT_PATTERN.sub(lambda match: f"{match[1]} {clock.format(float(match[2]), 1)}", sentence)
     shorten = names.shorten
     steps = [replace(one, text=shorten(one.text), brief=shorten(one.brief)) for one in steps]
     steps = [replace(one, label=shorten(one.label), answer=shorten(one.answer)) for one in steps]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
@@ -10,6 +11,7 @@ from typing import Any
 from ...history.absences import BEGAN_AT_KEY
 
 MIN_LONG_RUN_S = 600.0
+MOMENT_PATTERN = re.compile(r"\b(at|from|until|since) (\d+\.\d+) s\b")  # as checks name a moment of the run
 
 
 @dataclass(frozen=True)
@@ -29,6 +31,18 @@ class RunClock:
     @property
     def zone(self) -> str:
         return datetime.fromtimestamp(self.zero_unix_s or 0).astimezone().strftime("%Z, from %d %B %Y on")
+
+    @property
+    def zero_of_day_s(self) -> float:
+        """When the campaign began, in seconds since midnight in this computer's time zone."""
+        zero = datetime.fromtimestamp(self.zero_unix_s or 0)
+        return (zero - zero.replace(hour=0, minute=0, second=0, microsecond=0)).total_seconds()
+
+    def restate_moments(self, sentence: str) -> str:
+        """A check's sentence, with the moments in it named by this clock."""
+        if self.zero_unix_s is None:
+            return sentence
+        return MOMENT_PATTERN.sub(lambda match: f"{match[1]} {self.format(float(match[2]), 1)}", sentence)
 
     def format(self, at_s: float, digits: int = 3) -> str:
         """`2.057 s`, or `01:12:29.804` in this computer's time zone. digits: after the decimal point."""

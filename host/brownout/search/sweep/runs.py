@@ -21,6 +21,7 @@ from brownout_node.core.node import Node
 
 from ... import checkers, runner
 from ...checkers.analysis.holdings.state_part import StatePart
+from ...checkers.analysis.run.first_violation import rank_violation
 from ...checkers.analysis.run.run import Run
 from ...checkers.asked_for import collect_demands, list_missing_tests
 from ...checkers.expected_violations import CheckResults, find_expected_violations, list_surprises
@@ -303,7 +304,8 @@ def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Me
         [Remedy.LET_FAULTS_COME],
     ):
         surprises = findings = []  # the study only measures; its summary says so once
-    found = f"{findings[0]['name']}: {findings[0]['detail']}" if findings else ""
+    first = min(findings, key=rank_violation, default=None)
+    found = f"{first['name']}: {first['detail']}" if first else ""
     own_values, own_details = read_own_metrics(checks)
     return RunRow(
         run.seed,

@@ -14,7 +14,8 @@ from typing import Any
 from ...checkers.analysis.run.run import Run
 from ...history.consoles.tracebacks import LAB_FRAME
 from ...history.types import BoardEvent
-from ...output.report.time_format import format_duration, format_timestamp
+from ...output.report.time_format import format_duration
+from ...output.story.clock import RunClock
 from .checks.uptime import NETWORK, POWER, sorted_board_events, under_test_config
 
 # checks whose excerpts continue past the finding
@@ -101,12 +102,13 @@ class BoardOutputExcerpter:
         selected_indexes |= {
             index for low, high in pairwise(sorted(selected_indexes)) if high - low <= 4 for index in range(low, high)
         }
+        clock = RunClock.for_run(self._run.history.manifest, self._run.history.plan)
         for position in sorted(index for index in selected_indexes if 0 <= index < len(self._events)):
             event = self._events[position]
             if rows and position - 1 not in selected_indexes:
                 rows.append({"at": "", "text": "…", "style": "host"})
             style = "host" if event.kind != self._output_kind else "marked" if position in highlighted_indexes else ""
-            timestamp = format_timestamp(self._run.since_s(event.received_ns))
+            timestamp = clock.format(self._run.since_s(event.received_ns)).removesuffix(" s")
             rows.append({"at": timestamp, "text": _format_event(event), "style": style})
             if silence_ns := self._silence_after_ns(position):
                 rows.append({"at": "", "text": f"silent for {format_duration(silence_ns / 1e9)}", "style": "silence"})

@@ -49,7 +49,7 @@ SUBJECT = OwnFirmwareReport
 def render_outage_report(folder: Path, verdict: VerdictDocument) -> str:
     """Returns the page. verdict: the contents of verdict.json."""
     run = Run(load_history(folder))
-    checks = page.check_table_rows(_strip_crash_traces(verdict))
+    checks = page.check_table_rows(_strip_crash_traces(verdict), run.history)
     outages = [{**row, "back_after": format_back_after(row)} for row in verdict.get("outages", ())]
     if TRIALS_KEY in run.history.manifest:
         return page.render_run_page(
@@ -220,7 +220,7 @@ def _draw_board_activity(run: Run, board: str, scale: svg.AxisScale, y: float) -
         spans = (OutagePeriod(*excuse.in_place) for excuse in run.stretches.excuses(board, causes=(resource,)))
         for period in (period for period in merge_periods(spans) if period.until_ns > period.from_ns):
             left_x, right_x = scale(period.from_ns / 1e9), scale(period.until_ns / 1e9)
-            title = f"{board} without {resource} from {run.moment(period.from_ns, 2)}"
+            title = f"{board} without {resource} from {scale.name_moment(period.from_ns / 1e9)}"
             yield svg.rectangle(left_x, y + 1, right_x - left_x, LANE_HEIGHT - 2, f"shade {style}", title)
     working_positions, boot_positions = (
         [scale(event.received_ns / 1e9) for event in sorted_board_events(run, board, kind)]

@@ -13,10 +13,10 @@ from brownout.checkers.analysis.stats.confidence import compare_medians
 from brownout.cli import main
 from brownout.errors import UsageError
 from brownout.history.types import Operation, Outcome
-from brownout.measuring.comparing.compare import compare_runs
 from brownout.measuring.comparing.compare import format_verdict_summary as verdict_summary
 from brownout.output.report.comparison import metric_chart, metric_charts, summarize_comparison
 from cli_runner import run_brownout_json
+from compared_runs import compare_runs
 from eventful_runs import write_run_folder
 from history_builder import booted_builder
 

@@ -24,8 +24,9 @@ from brownout.errors import UsageError
 from brownout.history.types import FaultStage
 from brownout.output.live import guard, metrics
 from brownout.output.live.app import WebApp
+from brownout.output.live.comparing import manifest_grouping_keys
 from brownout.output.live.follow import JsonLinesTail, RunFollower
-from brownout.output.live.run_registry import MAX_RUNS_PER_PAGE, RunRegistry, manifest_grouping_keys
+from brownout.output.live.run_registry import MAX_RUNS_PER_PAGE, RunRegistry
 from brownout.output.live.state import LiveState
 from brownout.output.live.terminal import render_dashboard, watch_run
 from brownout.output.live.time_series import TimeSeries
@@ -295,11 +296,11 @@ def test_newest_event_is_sent_once(tmp_path: Path) -> None:
     updates: list[dict[str, Any]] = []
     pop_changes = follower.state.pop_changes
     writer.folder.append_operation_invoke(builder.operations[0])
-    follower._read_new_data()
+    follower._take_lines(follower._merge_new_lines())
     updates.append(pop_changes() or {})
     builder.run_operation("put", "k1", "v2")
     writer.receive_events(builder.events[-1:])
-    follower._read_new_data()
+    follower._take_lines(follower._merge_new_lines())
     updates.append(pop_changes() or {})
     assert [("totals" in change, "newest" in change) for change in updates] == [(True, False), (True, True)]
     follower.close()
@@ -366,7 +367,7 @@ def test_unreadable_folder_is_reported(tmp_path: Path) -> None:
     writer = LiveRunWriter(tmp_path, builder)
     writer.receive_events(builder.events)
     with (writer.path / "events.jsonl").open("ab") as file:
-        file.write(b'{"board": "b1"}\n')
+        file.write(b'{"board": "b1", "received_ns": 1}\n')
     follower = RunFollower(writer.path)
     follower.start()
     deadline = time.monotonic() + 5
@@ -413,7 +414,7 @@ def test_registry_lists_runs_and_follows_active_one(tmp_path: Path) -> None:
     past_run = write_run_folder(build_eventful_history(operation_count=20).history(), tmp_path)
     registry = RunRegistry(tmp_path)
     (row,) = registry.run_rows()
-    assert row["name"] == past_run.name and not row["going"] and registry.newest_follower() is None
+    assert row["name"] == past_run.name and not row["going"] and registry.newest_follower().folder == past_run
     builder = booted_builder()
     writer = LiveRunWriter(tmp_path, builder, "going")
     rows = {row["name"]: row for row in registry.run_rows()}
@@ -454,6 +455,7 @@ def test_only_distinguishing_keys_are_offered_for_grouping() -> None:
         {
             "campaign": "demo" if number < 2 else "blackout",
             "host_pid": number % 2,
+            "boot_times_ns": {"b5": {"3": number % 2}},
             "seed": number,
             "timing": {"gossip_period_ms": 100 + 100 * (number % 2), **({"probe_ms": 5} if number else {})},
             "protocols": ["vote"],
@@ -462,7 +464,6 @@ def test_only_distinguishing_keys_are_offered_for_grouping() -> None:
         for number in range(4)
     ]
     two_value_groups = {"campaign": {"blackout": 2, "demo": 2}, "timing.gossip_period_ms": {"100": 2, "200": 2}}
-    assert manifest_grouping_keys(runs, 2) == two_value_groups
     assert manifest_grouping_keys(runs) == {**two_value_groups, "seed": {str(number): 1 for number in range(4)}}
     assert manifest_grouping_keys(runs[:1]) == manifest_grouping_keys([]) == {}
 

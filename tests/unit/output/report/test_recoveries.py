@@ -1,12 +1,14 @@
 """The report of many faults opens with their recoveries."""
 
+import random
 import re
 from statistics import median
 from xml.etree import ElementTree
 
 import pytest
 from brownout import run
-from brownout.output.report.convergence import format_ms
+from brownout.checkers.analysis.stats.distribution import Duration, summarise_durations
+from brownout.output.report.convergence import format_ms, format_statistic
 from brownout.output.report.recovery_charts import draw_parts, draw_recoveries
 from brownout.output.report.recovery_text import describe_typical_recovery
 from brownout.output.report.svg import AxisScale, time_scale
@@ -75,7 +77,7 @@ def test_page_opens_with_each_fault_and_the_slowest_case(tmp_path):
     slowest = max(measured, key=lambda row: row["recovery"]["ms"])
     opening = page[: page.index("<table")]
     assert len(rows) > 10 and all(f"<title>{row['fault']} {row['kind']}: " in opening for row in measured)
-    heading = re.search(r'id="slowest-1">(.*?)<', opening)[1]
+    heading = re.sub("<.*?>", "", re.search(r'id="slowest-1">(.*?)</h3>', opening)[1])
     assert heading.startswith(f"{slowest['fault']} {slowest['kind']}")
     assert f"took {format_ms(slowest['recovery']['ms'])}, with {slowest['recovery']['board']} " in heading
     assert '<details id="kinds">' in page and '<details id="worst">' in page
@@ -86,3 +88,12 @@ def test_page_opens_with_each_fault_and_the_slowest_case(tmp_path):
     texts = {stem: set(ElementTree.fromstring(chart).itertext()) for stem, chart in charts.items()}
     assert {"cut", "isolate"} <= texts["recovery"] and {"booting", "exchanging data"} <= texts["recovery-parts"]
     assert ".first{stroke: #" in charts["recovery"] and not any("var(" in chart for chart in charts.values())
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_worst_case_never_reads_as_less_than_the_median(seed):
+    draw = random.Random(seed)
+    durations = [Duration(draw.uniform(20, 250)).with_error(draw.uniform(0, 300)) for _ in range(draw.randint(2, 9))]
+    summary = summarise_durations(durations)
+    median, worst = (re.search(r"[\d.]+", format_statistic(summary, name))[0] for name in ("p50", "max"))
+    assert float(median) <= float(worst)

@@ -39,7 +39,7 @@ class ParsedReport(HTMLParser):
         for name, value in attributes:
             if name == "id" and value:
                 self.ids.append(value)
-            if name in ("src", "href", "action", "data") and value:
+            if name in ("src", "href", "action", "data") and value not in (None, "", "data:,"):
                 self.urls.append(value)
 
     def handle_startendtag(self, tag: str, attributes: list[tuple[str, str | None]]) -> None:
@@ -99,7 +99,8 @@ def test_valid_run_report_is_complete_and_offline(tmp_path: Path) -> None:
     assert "micropython 1.24.1" in parsed.text and "all 2 as flashed" in parsed.text
     assert "through Fabric, over SSH" in parsed.text
     assert "finding-" not in text
-    assert parsed.urls == [] and "url(" not in text and "@import" not in text
+    assert {url.removeprefix("#") for url in parsed.urls} <= set(parsed.ids)
+    assert "url(" not in text and "@import" not in text
     assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", text)
     assert len(parsed.ids) == len(set(parsed.ids))
     # Every curve has its numbers as text.

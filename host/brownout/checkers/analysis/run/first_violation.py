@@ -39,7 +39,7 @@ def describe_first_violation(
 
 def rank_violation(check: Mapping[str, Any]) -> tuple[float, int]:
     """Orders the failed checks of verdict.json: by time, and at the same time by their kind."""
-    return violation_time_s(check), list(FindingKind).index(check.get("kind", FindingKind.CONTRADICTION))
+    return violation_time_s(check), list(FindingKind).index(check.get("kind") or FindingKind.CONTRADICTION)
 
 
 def violation_time_s(check: Mapping[str, Any]) -> float:
