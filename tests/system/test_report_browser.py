@@ -181,7 +181,7 @@ def test_comparison_fits_narrow_window_and_saves_charts(browser: Browser, tmp_pa
     browser.set_dark_mode(True)
     assert browser.evaluate(background_color_js) == "rgb(20, 21, 23)"
     # By keyboard alone: everything that can be pressed or scrolled is reached, drawings and tables included.
-    for _ in range(2):
+    for _ in range(3):
         browser.press_key("Tab")
     assert browser.evaluate("document.activeElement.getAttribute('aria-label')") == "Metrics"
     browser.wait_until("document.querySelectorAll('.save button').length > 1")

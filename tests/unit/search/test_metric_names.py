@@ -6,8 +6,9 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from brownout import UsageError, read_study, run_study
+from brownout import read_study, run_study
 from brownout.cli import main
+from brownout.config.campaign.sweep import read_campaign_sweep
 from brownout.history.documents import read_verdict
 from brownout.history.stored_study import FORMER_METRIC_NAMES, STUDY_FORMAT
 from brownout.history.study_folder import write_run_tables
@@ -78,8 +79,6 @@ def test_continued_study_has_no_former_names(tmp_path, capsys):
 
     assert main(["compare", str(study.folder), "--metric", "rumour_to_all_ms"]) == 2
     assert "no run has 'rumour_to_all_ms'" in capsys.readouterr().err
-    with pytest.raises(UsageError, match="unknown metric 'rumour_to_all_ms'"):
-        sweep(tmp_path, "other", 'sweep = {metrics = ["rumour_to_all_ms"]}')
 
 
 @pytest.mark.parametrize(("former", "current"), FORMER_METRIC_NAMES.items())
@@ -116,3 +115,10 @@ def test_users_metric_keeps_its_name_and_is_not_compared_with_ours(tmp_path, cap
     assert main(["compare", str(own.folder), str(plain.folder), "--json"]) == 0
     rows = {row["metric"]: row for row in json.loads(capsys.readouterr().out)["metrics"]}
     assert rows["spread_p90_ms"]["after"] and rows["spread_ms"]["after"] is None
+
+
+def test_stored_campaign_file_may_use_former_names(tmp_path):
+    path = tmp_path / "study.toml"
+    path.write_text('[sweep]\nmetrics = ["rumour_to_all_ms"]\nlabels = { log_outage_ms = "gap" }\n')
+    spec = read_campaign_sweep(str(path))
+    assert (spec.metrics, spec.labels) == (("spread_ms",), {"log_downtime_ms": "gap"})

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from ...history.runs import BUNDLED_FIRMWARE
+from ...history.stored_study import FORMER_METRIC_NAMES
 from ...history.study_folder import FIRMWARE, RIG
 from ...util.toml_keys import CAMPAIGN_FILE, TABLE, TEXT, TEXTS, Key, TableKeys
 from ...util.toml_reader import TomlTable, short_repr
@@ -74,7 +75,22 @@ def read_sweep(document: TomlTable) -> SweepSpec:
         grid[FIRMWARE] = [name if name == BUNDLED_FIRMWARE else str(folder / name) for name in names]
     settings = {name: SWEEP_KEYS.get(table, name) for name in SWEEP_KEYS.without(RIG, FIRMWARE, *TEXT_TABLES)}
     settings |= {name: _read_texts(table.get_table(name, {})) for name in TEXT_TABLES}
-    return SweepSpec(grid, **settings)
+    return _rename_former_metrics(SweepSpec(grid, **settings))
+
+
+def _rename_former_metrics(spec: SweepSpec) -> SweepSpec:
+    """A campaign file is stored data, and may name metrics as they were called when it was written."""
+
+    def rename(name: str) -> str:
+        return FORMER_METRIC_NAMES.get(name, name)
+
+    return replace(
+        spec,
+        metrics=tuple(map(rename, spec.metrics)),
+        against=spec.against and rename(spec.against),
+        formulas={rename(name): text for name, text in spec.formulas.items()},
+        labels={rename(name): text for name, text in spec.labels.items()},
+    )
 
 
 def _read_texts(table: TomlTable) -> dict[str, str]:

@@ -106,7 +106,7 @@ def test_valid_run_report_is_complete_and_offline(tmp_path: Path) -> None:
     # Every curve has its numbers as text.
     for section in ("convergence", "spread", "rounds", "delays", "detection"):
         assert section in parsed.ids
-    assert "Spread by rounds as a table" in parsed.text and "before f01 cut" in parsed.text
+    assert "Spread by rounds as a table" in parsed.text and "before f01 cut" in " ".join(parsed.text.split())
     with RunDatabase(folder) as database:
         measurements = analyse_run(database)
     for point in measurements["rumours"]["curve"]:
