@@ -56,12 +56,13 @@ This page lists what Brownout's own firmware sends and stores. *Messages* travel
 the host (your computer). *Events* are a board's reports to the host, from which a run is judged. Messages, events and
 operations are numbered separately, so the same id can appear in each table. A later release never reuses an id.
 
-The *gossip store* and the *voted store* are the boards' [two kinds of data](../concepts/protocols.md). Settings such as
-`tick_ms` come from the [campaign file](../reference/campaign-file.md#timing).
+The *gossip store* and the *voted store* are the boards' [two kinds of data](../docs/concepts/protocols.md). Settings
+such as `tick_ms` come from the [campaign file](../docs/reference/campaign-file.md#timing).
 
-[Algorithms](algorithms.md) explains rounds, prevotes, precommits and locks.
+[Algorithms](../docs/internals/algorithms.md) explains rounds, prevotes, precommits and locks.
 
-A meaning that begins with a name in brackets belongs to that [optional protocol](../README.md#optional-protocols).
+A meaning that begins with a name in brackets belongs to that
+[optional protocol](../docs/README.md#optional-protocols).
 The protocol `adversary` makes a board withhold, delay, repeat or forge messages, when a fault tells it to.
 
 """
@@ -309,7 +310,7 @@ def declared_tables() -> list[Any]:
         names = tables[header].without("seed")
         tables[header] = tables[header].with_defaults(**{name: getattr(defaults, name) for name in names})
     summary = (
-        "The options of a loaded protocol, all integers: see [the schema](../internals/schema.md#options-of-protocols)."
+        "A loaded protocol's options, all integers: see [the schema](../../firmware/schema.md#options-of-protocols)."
     )
     tables["[protocol.NAME]"] = TableKeys(CAMPAIGN_FILE, "[protocol.NAME]", summary, {})
     others = sorted(set(tables) - set(FIRST_HEADERS), key=lambda header: (header == "[faults]", header.strip("[]")))
@@ -542,6 +543,22 @@ RIG_FILE_ROW = (
 )
 
 
+def commands_page() -> str:
+    """One line for each command. `--help` has the rest, and so has `cli_page`, which is built only for the site."""
+    from brownout.cli import brownout
+
+    rows = [
+        (inline_code(title.removeprefix("brownout ")), _format_command_help(command).partition("\n")[0])
+        for title, command in _list_commands(brownout, "brownout")
+    ]
+    return (
+        f"# Commands\n\n{GENERATED_NOTE}\n`brownout COMMAND --help` shows a command's examples and options.\n"
+        "The site that `make site` builds lists all options on one page.\n"
+        "[Verdicts](../concepts/verdicts.md) has the exit codes.\n\n"
+        + markdown_table(("command", "what it does"), rows)
+    )
+
+
 def cli_page() -> str:
     from brownout.cli import brownout
 
@@ -549,7 +566,7 @@ def cli_page() -> str:
     for row, count in Counter(_all_option_rows(brownout)).most_common():
         if count >= MIN_COMMON_USES:
             common_rows.setdefault(row[0], row)
-    header = f"# Command line\n\n{GENERATED_NOTE}\nSource: `host/brownout/cli/`.\n\n"
+    header = "# All options\n\n"
     return (
         f"{header}{_format_command_help(brownout)}\n{brownout.epilog or ''}\n{CLI_TERMS}"
         + markdown_table(OPTION_HEADERS, sorted(common_rows.values()))
@@ -567,17 +584,19 @@ def _all_option_rows(command: Any) -> Iterator[OptionRow]:
         yield from _all_option_rows(child)
 
 
-def _command_sections(group: Any, prefix: str, common_rows: set[OptionRow]) -> Iterator[str]:
+def _list_commands(group: Any, prefix: str) -> Iterator[tuple[str, Any]]:
+    """Each command that is not hidden, with the words that call it."""
     import click
 
-    for name in sorted(group.commands):
-        command = group.commands[name]
-        if command.hidden:
-            continue
-        title = f"{prefix} {name}"
+    for name, command in sorted(group.commands.items()):
         if isinstance(command, click.Group):
-            yield from _command_sections(command, title, common_rows)
-            continue
+            yield from _list_commands(command, f"{prefix} {name}")
+        elif not command.hidden:
+            yield f"{prefix} {name}", command
+
+
+def _command_sections(group: Any, prefix: str, common_rows: set[OptionRow]) -> Iterator[str]:
+    for title, command in _list_commands(group, prefix):
         yield f"\n## {title}\n\n"
         yield _format_command_help(command).partition("\n")[0] + "\n"  # --help has the rest
         if any(parameter.param_type_name == "argument" for parameter in command.params):
@@ -646,7 +665,7 @@ TABLE_BY_PAGE: dict[str, tuple[str, Callable[[], str]]] = {
     "README.md": ("protocols", protocol_pages_table),
     "concepts/verdicts.md": ("checks", check_meanings_table),
     "tutorials/raft.md": ("bugs", raft_bug_table),
-    "reference/program-contract.md": ("contract", program_contract_tables),
+    "guides/programs.md": ("contract", program_contract_tables),
     "performance.md": ("heap", heap_needs_table),
 }
 
@@ -736,12 +755,12 @@ def package_json() -> str:
 def generate_pages() -> dict[Path, str]:
     """Returns the text of every generated page, by path."""
     texts = {
-        DOCS / "internals" / "schema.md": schema_page(),
+        ROOT / "firmware" / "schema.md": schema_page(),
         DOCS / "reference" / "rig-file.md": rig_file_page(),
         DOCS / "reference" / "campaign-file.md": campaign_file_page(),
         DOCS / "reference" / "power-drivers.md": drivers_page(),
         DOCS / "reference" / "metrics.md": metrics_page(),
-        DOCS / "reference" / "cli.md": cli_page(),
+        DOCS / "reference" / "cli.md": commands_page(),
         PACKAGE_JSON: package_json(),
     }
     for page, (name, make_table) in TABLE_BY_PAGE.items():

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import runpy
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
@@ -20,12 +21,15 @@ DOCS = ROOT / "docs"
 OUTSIDE_PAGES = {
     ROOT / "README.md": DOCS / "about.md",
     **{ROOT / name: DOCS / name.lower() for name in ("CHANGELOG.md", "CONTRIBUTING.md")},
+    ROOT / "firmware" / "schema.md": DOCS / "internals" / "schema.md",
+    ROOT / "tests" / "mutants" / "README.md": DOCS / "internals" / "mutants.md",
     **{page: DOCS / "protocols" / page.name for page in ROOT.glob("firmware/protocols/*/*.md")},
     **{
         file: DOCS / "examples" / f"{file.name}.txt"
         for file in ROOT.glob("host/brownout/subjects/bundled/examples/*.*")
     },
 }
+OPTIONS_PAGE = "reference/options.md"  # it repeats `--help`, so only the site has it
 TARGET_PATTERN = re.compile(r"""(\]\(|src="|srcset=")([\w./-]+\.(?:md|svg|webp|py|c)\b)""")
 
 
@@ -38,14 +42,19 @@ def on_config(config: MkDocsConfig) -> None:
     for section in (DOCS / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
         links = re.findall(r"\| \[([^]]+)\]\(([^)#]+)\) \|", section)
         config.nav.append({section.partition("\n")[0]: [{title: site_path(DOCS / target)} for title, target in links]})
+    config.nav.append({"All options": OPTIONS_PAGE})
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
     for page in OUTSIDE_PAGES:
         files.append(File.generated(config, site_path(page), abs_src_path=str(page)))
+    reference = runpy.run_path(str(ROOT / "tools" / "reference.py"))
+    files.append(File.generated(config, OPTIONS_PAGE, content=reference["cli_page"]()))
 
 
 def on_page_markdown(markdown: str, page: Page, **_context: object) -> str:
+    if page.file.src_uri == OPTIONS_PAGE:
+        return markdown
     source_folder, site_folder = Path(page.file.abs_src_path).parent, (DOCS / page.file.src_uri).parent
     markdown = TARGET_PATTERN.sub(lambda match: match[1] + site_path(source_folder / match[2], site_folder), markdown)
     markdown = re.sub(r"(?m)^(```\w+) (?!file=).*", r"\1", markdown)

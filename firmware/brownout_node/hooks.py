@@ -198,7 +198,7 @@ def with_hooks(protocol_class, name, only_observes):
     return Hooked
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message brownout_start: The host says that the campaign has begun, if a user's protocol wants to know.
 # event brownout_started: The board knows that the campaign has begun. `at_boot`: it learned that in an earlier boot.
 # event brownout_observed: What `observe` returns, as the text of a Python dictionary, and the number of its `changes`

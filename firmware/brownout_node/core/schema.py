@@ -243,7 +243,7 @@ MAX_KEYS = 64  # registers of the voted store; and, separately, items of the gos
 MAX_SESSIONS = 32
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message ping: Asks whether a board is alive. Each entry of `updates` is (board, state, incarnation); see the event
 #   `member`. With `lifeguard`, state 3 marks a suspicion that the sender raised itself.
 # message ping_request: Asks a board to ping `target`, which has not answered the sender.

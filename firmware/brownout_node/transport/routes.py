@@ -240,6 +240,6 @@ def _wait_for_io(tcp, event):
     return False
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # event rerouted: The board has changed to another route, such as a second MQTT broker. `gap_ms` runs from leaving the
 #   old route to the first message that arrives over the new one, not counting the board's own.

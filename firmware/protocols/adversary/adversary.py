@@ -246,7 +246,7 @@ class Adversary:
 PROTOCOL = Adversary
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message adversary_turn: The host tells a board how to misbehave. `split` is a bit mask of the boards that get the
 #   forged value, if the board is to send different values to different boards.
 # event adversary: The board has changed how it misbehaves. `acted` counts the messages tampered with since the last

@@ -219,7 +219,7 @@ class Breaker:
 PROTOCOL = Breaker
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message breaker_digest: A hash of the sender's state at a log position, by which boards notice that they have
 #   diverged.
 # event breaker: The circuit breaker is closed (`state` 0), open and refusing writes (1), or half open and letting one

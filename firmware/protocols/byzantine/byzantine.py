@@ -395,7 +395,7 @@ class Byzantine:
 PROTOCOL = Byzantine
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message byzantine_request: Passes on a client's command. `mac` authenticates the sender, in all messages of this
 #   protocol.
 # message byzantine_proposal: The leader of a view (a voting round) proposes a batch of commands.

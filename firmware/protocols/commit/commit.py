@@ -406,7 +406,7 @@ class Commit:
 PROTOCOL = Commit
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message commit_prepare: The coordinator asks a board to *prepare* a transfer: to lock the account that it holds until
 #   the outcome is known.
 # message commit_vote: Answers `commit_prepare` with yes or no; `status` is the reason for a no.

@@ -289,7 +289,7 @@ class HandOver:
 PROTOCOL = HandOver
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message pass: Announces that `board` proposes no log entries from position `from_height` on. A `from_height` of 0
 #   announces that it proposes again.
 # message promise: Answers `pass`: the sender will skip the rounds in which the board named in `pass` would propose.

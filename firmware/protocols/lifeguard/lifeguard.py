@@ -147,7 +147,7 @@ class Lifeguard(Membership):
 PROTOCOL = Lifeguard
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message nack: Answers `ping_request`: `target` has not answered the sender either.
 # option suspicion_most: An upper limit on the time that a suspected board gets to show that it is alive, in multiples
 #   of `suspicion_ms`.

@@ -569,7 +569,7 @@ def _row_hash(row):
 PROTOCOL = Mirror
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message mirror_sync: Says which updates of counters, sets and registers the sender has, and asks for the others.
 # message mirror_page: Answers `mirror_sync` with a page of updates.
 # message mirror_update: Spreads a new update of a counter, set or register. `dropped` lists the earlier updates that it

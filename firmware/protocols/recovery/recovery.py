@@ -138,7 +138,7 @@ class Recovery:
 PROTOCOL = Recovery
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message restore: The host sends one page of a backup; `check` is a hash of all pages.
 # message restore_answer: The board asks for the next page of a backup, or refuses the backup. It needs no more pages
 #   once `next` has reached the backup's `height`.

@@ -316,7 +316,7 @@ class Sampling:
 PROTOCOL = Sampling
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message sample_query: Asks which value a board prefers for a key; `value` is the sender's preference.
 # message sample_answer: Answers `sample_query` with the preferred value.
 # message sample_known: Lists keys and preferred values, for boards that have not heard of those keys.

@@ -226,7 +226,7 @@ class Stake(Vote):
 PROTOCOL = Stake
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # event bonded: The stake (voting weight) of `board` changes by `amount`, from log position `since` on.
 # event staked: The stake of `board` in this epoch, and in the next one (`coming`). An epoch is a series of log
 #   positions during which stakes are fixed. `priority` is the board's starting score in the rotation of proposers.

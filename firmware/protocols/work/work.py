@@ -514,7 +514,7 @@ class Work:
 PROTOCOL = Work
 
 
-# Meanings, for docs/internals/schema.md:
+# Meanings, for firmware/schema.md:
 # message work_block: Announces a block of the proof-of-work chain.
 # message work_post: Spreads a client's value, to be included in a block.
 # message work_tip: Announces the last block of the sender's chain, and the chain's total work.

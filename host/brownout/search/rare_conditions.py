@@ -128,7 +128,7 @@ def draw_rare_conditions(
     """Draws the theme's conditions. campaign: the original. run_campaign: what the seed has drawn so far."""
     if theme in OCCASIONAL_FAULTY_S:
         return _draw_occasional_conditions(run_campaign, faulty_s, theme, "wipe" in campaign.kinds, random)
-    # Only so that seeds keep their runs: docs/internals/mutants.md names the seed that finds each known bug.
+    # Only so that seeds keep their runs: tests/mutants/README.md names the seed that finds each known bug.
     random.choice([name for name in campaign.protocols if PROTOCOLS[name].handled_messages] or campaign.protocols)
     load_theme = _choose_load_theme(campaign, theme, random)
     workload = _theme_workload(run_campaign.workload, load_theme, campaign.protocols, faulty_s, random)

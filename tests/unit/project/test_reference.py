@@ -32,7 +32,7 @@ print(json.dumps([*protocols.MESSAGES.values(), *protocols.EVENTS.values()]))
 
 
 def test_every_schema_row_is_documented(root: Path) -> None:
-    page = (root / "docs" / "internals" / "schema.md").read_text(encoding="utf-8")
+    page = (root / "firmware" / "schema.md").read_text(encoding="utf-8")
     rows = json.loads(run_in_fresh_process(root, "-c", DUMP_SCHEMA_SCRIPT))
     assert len(rows) > 60
     for number, name, fields in rows:

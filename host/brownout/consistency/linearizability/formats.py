@@ -1,6 +1,6 @@
 """Reads the events of a history that another tool recorded, from EDN, JSON or Jepsen's log.
 
-docs/reference/histories.md shows each format. Fields that no model needs are skipped. An unreadable line raises a
+docs/guides/histories.md shows each format. Fields that no model needs are skipped. An unreadable line raises a
 HistoryFormatError that names it. This module must not know about models, or which events belong together: recorded.py
 handles that.
 """

@@ -1,6 +1,6 @@
 """Turns the events of a recorded history into calls: pairs invocations with completions, and finds keys and results.
 
-docs/reference/histories.md describes the events. This module must not guess or judge: an event that is incomplete or
+docs/guides/histories.md describes the events. This module must not guess or judge: an event that is incomplete or
 contradicts another raises a HistoryFormatError that names its line.
 """
 

@@ -1,6 +1,6 @@
 """Turns the events of a recorded history, in which each value is a list of writes and reads, into transactions.
 
-docs/reference/histories.md describes the events. An event that is unreadable or contradicts another raises a
+docs/guides/histories.md describes the events. An event that is unreadable or contradicts another raises a
 HistoryFormatError that names its line. This module must not judge anything.
 """
 

@@ -1,6 +1,6 @@
 """Judges a history file of sets, counters, locks or snapshots, using the same checkers as runs do.
 
-docs/reference/histories.md describes the events. Must not decide what is wrong: it only converts events to
+docs/guides/histories.md describes the events. Must not decide what is wrong: it only converts events to
 operations, and problems to a document.
 """
 

@@ -5,7 +5,7 @@
          {"reply": "ok", "client": 1003, "request": 7}
          "done"
 
-docs/reference/program-contract.md lists all of them. Pure: must not know how a program is started or reached.
+docs/guides/programs.md lists all of them. Pure: must not know how a program is started or reached.
 """
 
 from __future__ import annotations
@@ -99,8 +99,8 @@ EFFECTS = {
     "observe": LineSpec(
         (),
         '{"observe":{"term":3,"leads":false}}',
-        "Shows the board's state to the [invariants and metrics](protocol-api.md#observations) of your check. "
-        "It replaces the previous one; repeat it after a boot.",
+        "Shows the board's state to the [invariants and metrics](../reference/protocol-api.md#observations) of your "
+        "check. It replaces the previous one; repeat it after a boot.",
     ),
     "leads": LineSpec((), '{"leads":true}', "Says that the board has become the leader, to measure fail-over."),
 }
