@@ -72,6 +72,7 @@ class Draw(NamedTuple):
     stalls: list[Stall]
     mishaps: tuple[Mishap, ...] = ()
     kind: str = ""  # of the fault
+    quiet_heals: float = 0.0  # nobody would notice a stall during one
 
 
 class StallingTestbed(unlucky.UnluckyTestbed):
@@ -136,6 +137,7 @@ def make_plan(draw, seed=1):
         protocols = ["{PROTOCOL_FILE}"]
         [workload]
         {draw.load}
+        quiet_heals = {draw.quiet_heals}
         [checks]
         operations_at_least = 1
         progress_within_s = {LIMIT_S}

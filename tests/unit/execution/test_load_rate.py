@@ -44,7 +44,9 @@ def test_without_spare_clients_waiting_clients_send_nothing():
 
 
 def test_spare_clients_are_bounded():
-    history = simulate_load(NO_MAJORITY, "clients = 2\noperations_per_s = 50\nspare_clients = 5").history
+    history = simulate_load(
+        NO_MAJORITY, "clients = 2\noperations_per_s = 50\nspare_clients = 5\nquiet_heals = 0"
+    ).history
     spans = [(op.invoked_ns, op.finished_ns or op.gave_up_ns) for op in history.operations]
     load_spans = [span for span in spans if span[0] < history.manifest["healed_ns"]]
     assert max(sum(start <= at_ns < end for start, end in spans) for at_ns, _ in load_spans) == 7

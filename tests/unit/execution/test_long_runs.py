@@ -21,14 +21,17 @@ pytestmark = pytest.mark.rest
 CAMPAIGN = """
 [campaign]
 name = "many"
-duration_s = 30
+duration_s = 52
 voters = 3
 [workload]
-operations_per_s = 8
+operations_per_s = 5
 rumours_per_s = 4
+quiet_heals = 1
+[timing]
+catch_up_early = 0
 [nemesis]
 kinds = ["cut", "split", "isolate"]
-every_s = [0.9, 1.1]
+every_s = [1.7, 1.8]
 for_s = [0.3, 0.6]
 """
 

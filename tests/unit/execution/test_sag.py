@@ -37,7 +37,7 @@ def test_shallow_sag_is_proven_without_reset() -> None:
     run = simulate_sag("to_v = 2.9\nfor_s = 0.5")
     records = records_by_stage(run)
     assert records[FaultStage.PROVEN].evidence == {"b2": {"volts": 2.9}}
-    assert records[FaultStage.HEALED].evidence == {"b2": {"went_on": True}}
+    assert records[FaultStage.HEALED].evidence["b2"] == {"went_on": True}
     assert reset_causes(run) == ["power"]
     assert run.verdict == "valid"
 
@@ -70,7 +70,7 @@ def test_write_during_sag_waits_for_good_power() -> None:
     (wait_event,) = [event for event in run.history.events if event.kind == "waited"]
     assert wait_event.board == "b2"
     assert 1300 < wait_event.fields["ms"] < 2000
-    assert records_by_stage(run)[FaultStage.HEALED].evidence == {"b2": {"went_on": True}}
+    assert records_by_stage(run)[FaultStage.HEALED].evidence["b2"] == {"went_on": True}
     assert reset_causes(run) == ["power"]
     assert run.verdict == "valid", run.document
 

@@ -32,11 +32,14 @@ class LastWrites:
 
     def _ask(self, name: str, boards: list[str], until_s: float) -> None:
         loop = self._loop
-        if not boards or loop.is_draining or loop.task.now_s() + loop.lead_s > until_s:
+        due_s = loop.task.now_s() + loop.lead_s
+        if not boards or loop.is_draining or due_s > until_s:
             return
         slot = self._take_slot(name, boards[0])
         request_fields = loop.generate_request(slot, name)
-        pending = loop.start_operation(slot, request_fields, boards[:1], loop.plan.operation_timeout_s)
+        pending = loop.start_operation(
+            slot, request_fields, boards[:1], loop.plan.operation_timeout_s, not_before_s=due_s
+        )
 
         def ask_next_if_refused() -> None:
             if pending.operation.outcome is Outcome.FAIL:

@@ -27,7 +27,7 @@ from ...checkers.analysis.timeline.boots import Outage
 from ...checkers.analysis.timeline.link_faults import CUT
 from ...checkers.analysis.timeline.mishaps import is_stall_of_host
 from ...checkers.analysis.timeline.views import ViewChange
-from ...config.campaign.workload import AFTERMATH_S
+from ...config.campaign.workload import AFTERMATH_S, ONSET_S
 from ...config.faults.kinds import CANDIDATES, SPARED
 from ...history.fault_dates import Dated
 from .fault_summary import (
@@ -213,6 +213,8 @@ class FaultFigures:
         run = self._run
         if not run.plan.workload.onset_per_s:
             return Case(None)
+        if self.quiet_from_ns is not None and self.quiet_from_ns < self.beginning.latest_ns + ONSET_S * 1e9:
+            return Case(None)  # the fault was so short that its quiet heal has left no time for probes
         waits = run.waits[LOG] if run.waits[LOG].requests else run.waits[GOSSIP]
         gaps_ns: list[Span] = []
         silence_ns = self._find_silence_ns(waits)

@@ -85,14 +85,14 @@ def test_summary_is_the_median_of_the_faults_that_are_samples():
 @pytest.mark.parametrize("seed", [1, 2])
 @pytest.mark.parametrize("cause", ["unproven", "stall"])
 def test_faults_that_are_not_judged_change_no_summary(cause, seed):
-    later = [('kind = "split", shape = "halves"', at_s, 1) for at_s in (9, 11)]
-    plain, added = (simulate_faults(faults, 13, seed=seed) for faults in (HALVES, HALVES + later))
+    later = [('kind = "split", shape = "halves"', at_s, 1) for at_s in (12, 14)]
+    plain, added = (simulate_faults(faults, 16, seed=seed) for faults in (HALVES, HALVES + later))
     if cause == "unproven":
         proofs = [one for one in added.faults if one.stage is FaultStage.PROVEN and one.id in ("f04", "f05")]
         records = [replace(one, stage=FaultStage.UNPROVEN) if one in proofs else one for one in added.faults]
         added = replace(added, faults=records)
     else:
-        from_ns = added.manifest["began_ns"] + round(9.5 * SECOND)
+        from_ns = added.manifest["began_ns"] + round(12.5 * SECOND)
         stall = {"what": "host", "how": "at a standstill", "from_ns": from_ns, "until_ns": from_ns + 2 * SECOND}
         added = replace(added, manifest={**added.manifest, "surroundings": [stall]})
     plain_splits, added_splits = (
@@ -141,8 +141,10 @@ def test_break_of_a_stored_night_spoils_no_later_catch_up(tmp_path):
     figures = measure_run(load_history(next(tmp_path.glob("*/manifest.json")).parent))
     summaries = [summary["store catch-up"] for summary in summarise_by_kind(figures.study_fault_rows).values()]
     assert sum(summary["states"].get("not_judged", 0) for summary in summaries) == 1
-    assert max(summary.get("max", 0) for summary in summaries) < 2000, "b2 has caught up unheard, during the break"
-    assert sum(summary.get("uncertain", 0) for summary in summaries) == 1, "only the first cut after it lacks events"
+    assert not any(summary["count"] for summary in summaries), "that release healed every fault under load"
+    times = [row["catch_up"]["store"] for row in figures.study_fault_rows if row["is_judged"]]
+    assert max(time["ms"] for time in times) < 2000, "b2 has caught up unheard, during the break"
+    assert sum(time["uncertain"] for time in times) == 1, "only the first cut after it lacks events"
     assert 0.1 < figures.overall["divergence"]["share"] < 0.3
 
 

@@ -52,6 +52,14 @@ def test_drawn_onsets_are_right_and_narrow(count):
 
 
 @pytest.mark.rest
+@pytest.mark.parametrize("manner", MANNERS)
+def test_quiet_heal_leaves_the_onset_at_the_beginning_as_it_is(manner):
+    draw = Draw(3, 7, SOAK_LOAD, format_fault("isolate", 1.5, 4), [Stall(BOARDS, manner, START_S + 1.5, 0.7)])
+    (loaded,), (quiet,) = (measure_rows(draw._replace(quiet_heals=share)) for share in (0, 1))
+    assert quiet["is_quiet"] and quiet["onset_downtime"] == loaded["onset_downtime"]
+
+
+@pytest.mark.rest
 def test_summary_of_equal_stalls_narrows_around_their_length():
     """A fixed phase would put every figure at the same distance from the truth."""
     starts_s = [2 + 2 * index for index in range(48)]
@@ -76,7 +84,7 @@ def test_interval_of_a_median_narrows_and_holds_it():
 def test_probes_are_dense_only_at_the_edges_with_a_drawn_phase():
     phases_ms = set()
     for seed in range(3):
-        history = simulate_draw(Draw(3, 7, f"{SOAK_LOAD}\nquiet_heals = 0", format_fault("isolate", 2, 4), []), seed)
+        history = simulate_draw(Draw(3, 7, SOAK_LOAD, format_fault("isolate", 2, 4), []), seed)
         sent_ns = [operation.invoked_ns for operation in history.operations]
         edges_ns = [record.at_ns for record in history.faults if record.stage in ("applied", "healed")]
         for edge_ns in edges_ns:

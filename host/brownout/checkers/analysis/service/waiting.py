@@ -214,7 +214,7 @@ class Waits:
     ) -> Duration | None:
         """The longest outage until the end of the fault's aftermath, with its error. None if nobody has asked.
 
-        silence_ns: the figure says nothing about that time, in which no client wanted service.
+        silence_ns: no client wanted service then. It counts only if an outage follows, which may have begun in it.
         """
         from_ns, until_ns = beginning.at_ns, max(beginning.at_ns, end.at_ns)
         downtime = self.measure_downtime(from_ns, until_ns, aftermath_end_ns)
@@ -230,7 +230,9 @@ class Waits:
         latest_end_ns = max(beginning.latest_ns, end.latest_ns)
         sure_return_ns = self._find_first_answer_ns(latest_end_ns) or self.find_return_ns(latest_end_ns)
         span_ns = beginning.earliest_ns, max(sure_return_ns, aftermath_end_ns)
-        asked_ns = subtract_spans([span_ns], [silence_ns]) if silence_ns else [span_ns]
+        asked_ns = [span_ns]
+        if silence_ns and not self._measure_sure_ms(silence_ns[1], silence_ns[1] + RETURN_NS):
+            asked_ns = subtract_spans(asked_ns, [silence_ns])
         longest_ms = max((self._measure_longest_gap_ms(*part_ns) for part_ns in asked_ns), default=0.0)
 
         # A load may end with requests to boards that never serve, such as followers. If service had returned before,
