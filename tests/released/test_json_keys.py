@@ -22,9 +22,9 @@ def mask_drawn_kinds(paths):
 
 
 def drop_counts_of_uncertain_samples(paths):
-    """In every release, a summary of samples has `uncertain` only if it has such a sample."""
+    """In every release, a summary of samples has each of its marks only if it has such a sample."""
     summaries = {path.removesuffix(".p50") for path in paths if path.endswith(".p50")}
-    return paths - {f"{summary}.uncertain" for summary in summaries}
+    return paths - {f"{summary}.{mark}" for summary in summaries for mark in ("uncertain", "unfinished", "more_than")}
 
 
 def list_promised_keys(recorded_paths):

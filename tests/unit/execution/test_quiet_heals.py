@@ -9,9 +9,10 @@ from brownout.config.campaign.quiet_heals import choose_quiet_heals
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.faults.planned import PlannedFault
 from brownout.config.rig.sim_timing import SimSettings
-from brownout.history.types import QUIET_FROM_NS
+from brownout.history.types import QUIET_FROM_NS, Operation, Outcome
 from brownout.labs.simulated.board import MAX_BOOT_JITTER_MS
 from brownout.measuring.metrics.figures import measure_run
+from brownout.subjects.servers.catch_up import MARKER_KEY, MarkerHistory
 from known_repairs import PROTOCOL_FILE, SLACK_MS, Repair, draw_repair, find_median, is_within_error
 from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 
@@ -120,3 +121,12 @@ def test_written_campaign_keeps_its_heals(is_compact):
         assert parse_campaign_text(text).workload.quiet_heals == share
     of_earlier_release = re.sub(r"quiet_heals = .*\n", "", text)
     assert parse_campaign_text(of_earlier_release).workload.quiet_heals == 0
+
+
+def test_markers_that_overlap_may_take_effect_in_any_order():
+    def put(number, invoked_ns, finished_ns):
+        operation = Operation(0, 1, number, "put", MARKER_KEY, str(number), None, "b1", invoked_ns)
+        return replace(operation, outcome=Outcome.OK, status="ok", finished_ns=finished_ns)
+
+    markers = MarkerHistory([put(1, 10, 20), put(2, 30, 70), put(3, 40, 50)])
+    assert [markers.was_replaced(number, 100) for number in range(4)] == [True, True, False, False]

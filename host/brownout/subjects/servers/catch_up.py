@@ -1,7 +1,7 @@
 """Measures a fault's catch-up for servers: the time from its end until each board serves the latest value.
 
 Beside the load, load.py writes rising numbers to one key, the marker, and reads it from every board. A board has
-caught up once it answers with a number that is no lower than any that was acknowledged before the fault ended. It may
+caught up once it answers with a number that no write had replaced when the fault ended. It may
 have been able to a little earlier, between two reads, so the figure is an upper bound. Gives no verdicts.
 """
 
@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterable
-from itertools import accumulate
+from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
@@ -33,60 +32,62 @@ def _parse_number(text: str | None) -> int:
 class MarkerHistory:
     """The acknowledged writes and the answered reads of the marker."""
 
-    def __init__(self, operations: Iterable[Operation]) -> None:
-        writes: list[tuple[int, int]] = []
+    def __init__(self, operations: Iterable[Operation] = ()) -> None:
+        self.last_request_ns = 0
         self._reads: dict[str, list[tuple[int, int]]] = defaultdict(list)  # board -> (when it answered, the number)
-        requests = [operation for operation in operations if operation.key == MARKER_KEY]
-        self.last_request_ns = max((operation.finished_ns or operation.invoked_ns for operation in requests), default=0)
-        answered = (operation for operation in requests if operation.succeeded_ns)
-        for operation in sorted(answered, key=lambda operation: operation.succeeded_ns or 0):
-            if operation.operation == "put":
-                writes.append((operation.succeeded_ns or 0, _parse_number(operation.value)))
-            else:
-                self._reads[operation.board].append((operation.succeeded_ns or 0, _parse_number(operation.result)))
-        self._write_times_ns = [at_ns for at_ns, _number in writes]
-        self._highest_numbers = list(accumulate((number for _at_ns, number in writes), max))
+        self._acknowledged_ns = {0: -FOREVER_NS}  # by number; 0 stands for a missing key
+        self._write_times_ns: list[int] = []
+        self._latest_starts_ns: list[int] = []  # for each of those, when the latest write so far had been sent
+        for operation in sorted(operations, key=lambda operation: operation.succeeded_ns or 0):
+            self.add(operation)
+
+    def add(self, operation: Operation) -> None:
+        """Takes the requests in the order of their answers."""
+        if operation.key != MARKER_KEY:
+            return
+        self.last_request_ns = max(self.last_request_ns, operation.finished_ns or operation.invoked_ns)
+        if not operation.succeeded_ns:
+            return
+        if operation.operation == "put":
+            self._acknowledged_ns[_parse_number(operation.value)] = operation.succeeded_ns
+            self._write_times_ns.append(operation.succeeded_ns)
+            self._latest_starts_ns.append(max([operation.invoked_ns, *self._latest_starts_ns[-1:]]))
+        else:
+            self._reads[operation.board].append((operation.succeeded_ns, _parse_number(operation.result)))
 
     def has_write_before(self, at_ns: int) -> bool:
         return bisect_right(self._write_times_ns, at_ns) > 0
 
-    def find_latest_number(self, at_ns: int) -> int:
-        count = bisect_right(self._write_times_ns, at_ns)
-        return self._highest_numbers[count - 1] if count else 0
+    def was_replaced(self, number: int, by_ns: int) -> bool:
+        """Whether a later write had been acknowledged by then. Writes that overlap may take effect in any order."""
+        count = bisect_right(self._write_times_ns, by_ns)
+        return count > 0 and self._acknowledged_ns.get(number, FOREVER_NS) < self._latest_starts_ns[count - 1]
 
     def find_caught_up_ns(self, board: str, from_ns: int) -> int:
-        """When the board first served what was the latest value at `from_ns`; FOREVER_NS if it never did."""
-        latest_number = self.find_latest_number(from_ns)
+        """When the board first served a value that had not been replaced at `from_ns`; FOREVER_NS if it never did."""
         reads = self._reads[board]
         later_reads = (reads[index] for index in range(bisect_left(reads, (from_ns,)), len(reads)))
-        return next((at_ns for at_ns, number in later_reads if number >= latest_number), FOREVER_NS)
+        return next((at_ns for at_ns, number in later_reads if not self.was_replaced(number, from_ns)), FOREVER_NS)
 
 
 class MarkerAgreement:
-    """The Agreement of servers, by which a quiet heal ends. `note_end` must get each request that has ended."""
+    """The Agreement of servers, by which a quiet heal ends. `markers` must get each request that has ended."""
 
     connected_ns = 0
 
-    def __init__(self) -> None:
-        self._written_number = self._awaited_number = 0
-        self._read_numbers: dict[str, int] = {}  # board -> its last answer since `begin`
-
-    def note_end(self, operation: Operation) -> None:
-        if operation.key != MARKER_KEY or not operation.succeeded_ns:
-            return
-        if operation.operation == "put":
-            self._written_number = max(self._written_number, _parse_number(operation.value))
-        else:
-            self._read_numbers[operation.board] = _parse_number(operation.result)
+    def __init__(self, now_ns: Callable[[], int]) -> None:
+        self.markers = MarkerHistory()
+        self._now_ns = now_ns
+        self._from_ns = 0
 
     def can_watch(self) -> bool:
-        return self._written_number > 0
+        return self.markers.has_write_before(self._now_ns())
 
     def begin(self, boards: Collection[str]) -> None:
-        self._awaited_number, self._read_numbers = self._written_number, {}
+        self._from_ns = self._now_ns()
 
     def have_agreed(self, boards: Collection[str]) -> bool:
-        return all(self._read_numbers.get(board, 0) >= self._awaited_number for board in boards)
+        return all(self.markers.find_caught_up_ns(board, self._from_ns) != FOREVER_NS for board in boards)
 
     def give_up(self, boards: Collection[str]) -> None:
         """The next heal waits for them again."""
@@ -102,11 +103,12 @@ def _index_markers(run: Run) -> MarkerHistory:
 
 
 def find_stale_read(run: Run, recovered_ns: int, from_ns: int, until_ns: int) -> Operation | None:
-    """A read from that period whose answer was older than the latest marker at `recovered_ns`."""
-    latest_number = _index_markers(run).find_latest_number(recovered_ns)
+    """A read from that period whose answer had been replaced by `recovered_ns`."""
+    markers = _index_markers(run)
     for read in all_operations(run.history):
         is_answer = read.key == MARKER_KEY and read.operation == "get" and read.succeeded_ns
-        if is_answer and from_ns <= read.invoked_ns < until_ns and _parse_number(read.result) < latest_number:
+        is_in_period = from_ns <= read.invoked_ns < until_ns
+        if is_answer and is_in_period and markers.was_replaced(_parse_number(read.result), recovered_ns):
             return read
     return None
 

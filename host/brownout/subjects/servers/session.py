@@ -34,8 +34,8 @@ class ServerSession(RunSession):
         return workload
 
     def watch_agreement(self) -> MarkerAgreement:
-        agreement = MarkerAgreement()
-        self.workload.loop.end_listeners.append(lambda pending: agreement.note_end(pending.operation))
+        agreement = MarkerAgreement(self.testbed.now_ns)
+        self.workload.loop.end_listeners.append(lambda pending: agreement.markers.add(pending.operation))
         return agreement
 
     def _may_leave_to_leader(self, operation: str) -> bool:

@@ -231,7 +231,7 @@ class Waits:
         sure_return_ns = self._find_first_answer_ns(latest_end_ns) or self.find_return_ns(latest_end_ns)
         span_ns = beginning.earliest_ns, max(sure_return_ns, aftermath_end_ns)
         asked_ns = [span_ns]
-        if silence_ns and not self._measure_sure_ms(silence_ns[1], silence_ns[1] + RETURN_NS):
+        if silence_ns and not self._is_down_at(silence_ns[1]):
             asked_ns = subtract_spans(asked_ns, [silence_ns])
         longest_ms = max((self._measure_longest_gap_ms(*part_ns) for part_ns in asked_ns), default=0.0)
 
@@ -241,6 +241,11 @@ class Waits:
         if downtime.is_unfinished and has_returned and self._is_last_outage_in_doubt():
             downtime = downtime._replace(is_unfinished=False)
         return downtime.with_bounds(shortest_ms, longest_ms)
+
+    def _is_down_at(self, at_ns: int) -> bool:
+        """Whether the requests from then on met an outage before any of them was served."""
+        served_ns = self._find_first_answer_ns(at_ns) or NEVER_NS
+        return self._measure_sure_ms(at_ns, served_ns) * 1e6 > RECENT_ANSWER_NS
 
     def list_onset_gaps(self, edge: Dated, beginning: Dated) -> list[Span]:
         """The times between two answers that lie where the probes are dense, in order.
