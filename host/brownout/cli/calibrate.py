@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ..errors import require_writable_file
 from ..util.atomic_write import write_text
-from ..util.earlier_files import write_and_keep_earlier
+from ..util.outputs import require_output, write_output
 from ..util.plurals import format_count
 from .common import PATH, json_option, plain_option, rig_option, run_argument
 from .firmware import firmware_option, prepare_to_execute
@@ -50,11 +49,11 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
 
     rig = load_rig(rig_name)
     history, plan = read_reference_run(run)
-    require_writable_file(file)
+    require_output(file)
     with LiveProgress() as progress:
         calibration = fit_timing(history, plan, rig, progress, run)
     comment = f"[sim] fitted by `brownout calibrate` to seed {plan.seed} of {plan.campaign} on rig {plan.rig}"
-    write_and_keep_earlier(file, calibrated_rig_text(rig, calibration.after, comment))
+    write_output(file, calibrated_rig_text(rig, calibration.after, comment))
     rig_file = history.manifest.get("rig_file", "")
     if plan.rung == "bench" and Path(rig_file).is_file():
         with suppress(OSError):  # the rig's folder may belong to somebody else

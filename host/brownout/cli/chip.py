@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import RigError, UsageError
-from ..util.atomic_write import write_bytes
-from ..util.earlier_files import keep_foreign_text
+from ..util.outputs import write_output
 from .common import FILE, FOLDER, NEW_FILE, current_command_name, find_local_rig_files, json_option, plain_option
 from .printing import echo_line, print_result, rich_console
 from .progress import LiveProgress
@@ -182,8 +181,7 @@ def journal(image: Path, target: Path) -> None:
     from ..hardware.flashing.partitions import add_journal_partition
 
     partitioned_image = add_journal_partition(image.read_bytes(), str(image))
-    with keep_foreign_text(target):
-        write_bytes(target, partitioned_image.image)
+    write_output(target, partitioned_image.image)
     for partition in partitioned_image.partitions:
         size_text = "the rest of the flash" if partition.size is None else f"{partition.size >> 10} KiB"
         rich_console().print(f"{partition.name:12} {partition.offset:#10x}  {size_text}")
@@ -241,6 +239,5 @@ def pack(image: Path, family: str, address: str, target: Path) -> None:
     flash_address = _parse_int_option("--address", address, "0x10100000")
     if flash_address % PAYLOAD_BYTES or not 0x10000000 <= flash_address < 0x12000000:
         raise UsageError(f"--address: {address} is not a page boundary in the flash, which begins at 0x10000000")
-    with keep_foreign_text(target):
-        write_bytes(target, encode_uf2(image.read_bytes(), flash_address, family))
+    write_output(target, encode_uf2(image.read_bytes(), flash_address, family))
     rich_console().print(f"written   {target}")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ..util.earlier_files import keep_foreign_text
+from ..util.outputs import open_output
 from ..util.plurals import format_count
 from .common import PATH, json_option
 from .printing import align_columns, echo_line, print_result
@@ -114,8 +114,9 @@ def compare(
             row["result"] = hold_against_limit(row, fail_above)
     last_lines = [*gate.caveats, gate.line] if gate else []
     if page is not None:
-        with keep_foreign_text(page):
-            last_lines.insert(0, f"drawn     {write_comparison(document, page)}")
+        with open_output(page) as draft:
+            write_comparison(document, draft)
+        last_lines.insert(0, f"drawn     {page}")
     rows = document["metrics"] if shows_all or metrics else select_main_rows(document["metrics"], groups)
     json_document = _comparison_to_json(document, gate)
     print_result(as_json, json_document, lambda: _print_comparison(document, rows, last_lines))

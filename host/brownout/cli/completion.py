@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from ..errors import UsageError
+from ..util.outputs import write_output
 from .printing import echo_line
 
 SHELLS = ("bash", "zsh", "fish")
@@ -67,5 +68,5 @@ def install_script(shell: str, script: str) -> list[Path]:
 
 def _write_script(path: Path, text: str) -> Path:
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(text, encoding="utf-8")
+    write_output(path, text)
     return path

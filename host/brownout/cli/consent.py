@@ -1,4 +1,4 @@
-"""Tells the user before a command executes code from a run's folder that they have not run before."""
+"""Asks the user before a command executes code from a run's folder that they have not run before."""
 
 from __future__ import annotations
 
@@ -15,18 +15,37 @@ from .printing import echo_line
 if TYPE_CHECKING:
     from ..execution.recording.stored_code import StoredCode
 
+TRUST_META_KEY = "brownout.trusts_code"
+
+
+def _note_trust(context: click.Context, _parameter: click.Parameter, is_trusted: bool) -> None:
+    context.meta[TRUST_META_KEY] = is_trusted
+
+
+trust_code_option = click.option(
+    "--trust-code",
+    is_flag=True,
+    expose_value=False,
+    callback=_note_trust,
+    help="Execute the code in somebody else's run without asking.",
+)
+
 
 def confirm_code(run: Path, pieces: Iterable[StoredCode]) -> None:
-    """At a terminal it asks, and raises UsageError if the answer is no. A script is only told."""
+    """Raises UsageError unless the code is known, --trust-code allows it this once, or the user says yes."""
     from ..execution.recording.stored_code import remember_code, select_new_code
 
     new_pieces = select_new_code(pieces)
-    if not new_pieces:
+    context = click.get_current_context(silent=True)
+    if not new_pieces or (context is not None and context.meta.get(TRUST_META_KEY)):
         return
     names = ", ".join(dict.fromkeys(piece.name for piece in new_pieces))
-    echo_line(f"{run}: this command executes code that you have not run before: {names}", err=True)
+    notice = f"{run}: this command executes code that you have not run before: {names}"
     is_at_terminal = sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
-    if is_at_terminal and not click.confirm("It gets your permissions. Execute it?", err=True):
+    if not is_at_terminal:
+        raise UsageError(f"{notice}. Nothing was executed; if you trust it, add --trust-code, or answer at a terminal")
+    echo_line(notice, err=True)
+    if not click.confirm("It gets your permissions. Execute it?", err=True):
         raise UsageError("nothing was executed; `brownout report` shows a run without its code")
     remember_code(new_pieces)
 

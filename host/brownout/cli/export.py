@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
-from ..errors import UsageError, require_writable_file
-from ..util.earlier_files import keep_foreign_text
+from ..errors import UsageError
+from ..util.outputs import open_output, require_output
 from .common import PATH, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import firmware_option, prepare_to_execute, recorded_firmware_source
 from .printing import echo_line, print_path
@@ -85,12 +85,11 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
     from ..output.export.bundle import SUFFIX, export
     from ..output.export.bundled_project import BundledProject
 
-    path = require_writable_file(out or Path(run.resolve().name + SUFFIX))
+    path = require_output(out or Path(run.resolve().name + SUFFIX))
     if len(trials := list_run_folders(run / TRIALS_FOLDER)) == 1:  # A single kind of outage goes by its own name.
         run, path = trials[0], path.with_name(f"{trials[0].name}-{path.name}")
     project = BundledProject(run, all_files=all_files)
-    with keep_foreign_text(path):
-        print_path(export(run, path, project=project))
+    print_path(export(run, path, project=project))
     if names := project.list_names():
         echo_line(f"included are these files of your project, which may hold passwords: {', '.join(names)}", err=True)
     if names and not (project.knows_use or all_files):
@@ -109,13 +108,14 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
     from ..history.runs import list_run_folders
 
     exporter = importlib.import_module(f"brownout.output.export.{module_name}")
-    path = require_writable_file(out or Path(run.resolve().name + exporter.SUFFIX))
+    path = require_output(out or Path(run.resolve().name + exporter.SUFFIX))
     trial_paths = {
         trial: path.with_name(f"{trial.name}-{path.name}") for trial in list_run_folders(run / TRIALS_FOLDER)
     }
     for folder, folder_path in (trial_paths or {run: path}).items():
-        with keep_foreign_text(folder_path):
-            print_path(exporter.export(folder, folder_path))
+        with open_output(folder_path) as draft:
+            exporter.export(folder, draft)
+        print_path(folder_path)
         if module_name in TABLE_FORMATS and (began_ns := read_manifest(folder).get("began_ns")):
             echo_line(f"its times in ns count from before flashing; the report's time 0 is at {began_ns} ns", err=True)
     return 0

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from .common import FOLDER, CommandFunction
-from .consent import confirm_code, confirm_code_of_run
+from .consent import confirm_code, confirm_code_of_run, trust_code_option
 
 
 class FirmwareRestartError(Exception):
@@ -20,13 +20,14 @@ class FirmwareRestartError(Exception):
 
 
 def firmware_option(help_sentence: str) -> Callable[[CommandFunction], CommandFunction]:
-    """The option --firmware. help_sentence: its first sentence, without the full stop."""
-    return click.option(
+    """The option --firmware, and --trust-code, since it may name a run. help_sentence: without its full stop."""
+    option = click.option(
         "--firmware",
         type=FOLDER,
         metavar="FOLDER",
         help=f"{help_sentence}. FOLDER is a copy of Brownout's `firmware/`, or a run that recorded its firmware.",
     )
+    return lambda command: option(trust_code_option(command))
 
 
 def import_firmware(folder: Path | None) -> None:

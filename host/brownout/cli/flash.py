@@ -115,7 +115,7 @@ def _write_board_images(
 ) -> None:
     from ..hardware.flashing.board_image import JOURNAL_BLOCKS, build_journal_image, build_littlefs_image
     from ..hardware.flashing.build import build_config_file
-    from ..util.atomic_write import write_bytes
+    from ..util.outputs import write_output
 
     with open_rig_for_command(rig_name, read_only=True) as open_rig:
         targets = open_rig.flash_targets_outside_run(_selected_boards(open_rig, boards, where))
@@ -125,5 +125,5 @@ def _write_board_images(
         journal = build_journal_image(target.config["cluster"], target.config["board"], JOURNAL_BLOCKS)
         for name, data in (("littlefs", build_littlefs_image(files, block_count)), ("journal", journal)):
             path = folder / f"{target.board}.{name}"
-            write_bytes(path, data, private=True)  # it contains keys and passwords
+            write_output(path, data, private=True)  # it contains keys and passwords
             rich_console().print(f"written   {path}")

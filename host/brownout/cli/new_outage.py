@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ..errors import UsageError, require_writable_file
+from ..errors import UsageError
+from ..util.outputs import require_output
 from .common import NEW_FILE, TimeParamType, bench_rig_option
 
 if TYPE_CHECKING:
@@ -155,7 +156,7 @@ def outage(
 
     if path.exists() and not force:
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
-    require_writable_file(path)
+    require_output(path)
     programs = [program] if isinstance(program, Path) else list(program or ())
     program = programs[0] if programs else None
     patterns = PatternOptions(works, promised, found, alone)

@@ -14,7 +14,7 @@ from ..labs.desk.lab import has_reset_pin
 from ..subjects.own_firmware.wizard import listening, wizard
 from ..subjects.own_firmware.wizard.field_outages import FaultTargets
 from ..subjects.own_firmware.wizard.listening import OutputCapture
-from ..util.atomic_write import write_text
+from ..util.outputs import write_output
 from ..util.plurals import format_count
 from ..util.toml_writer import format_table
 from .new_outage_steps import (
@@ -57,8 +57,8 @@ def write_campaign(rig: Rig, rig_name: str | None, listen_s: float, options: Cam
     campaign = wizard.build_campaign(under_test, fault_targets, night=options.night)
 
     if rig_name is None:
-        write_text(RIG_FILE, _format_rig_file(rig, fault_targets))
-    write_text(options.path, wizard.format_campaign_file(campaign, str(options.path), rig_name or str(RIG_FILE)))
+        write_output(RIG_FILE, _format_rig_file(rig, fault_targets))
+    write_output(options.path, wizard.format_campaign_file(campaign, str(options.path), rig_name or str(RIG_FILE)))
     _print_power_notes(rig, campaign.kinds, fault_targets)
     print_next_steps(fault_targets, options.path, rig_name)
 

@@ -29,7 +29,7 @@ from ..subjects.own_firmware.wizard.obstacles import HEARS_ITSELF_NOTE
 from ..subjects.own_firmware.wizard.project_trial import try_project
 from ..subjects.own_firmware.wizard.storage_patterns import captured_keys
 from ..subjects.own_firmware.wizard.trial_run import TrialOptions, try_virtual_boards
-from ..util.atomic_write import write_text
+from ..util.outputs import write_output
 from ..util.toml_reader import read_toml
 from ..util.toml_writer import format_table
 from .common import find_local_rig_files
@@ -90,10 +90,10 @@ def write_campaign(
         command_for_search(rig)
         campaign = wizard.add_power_cut_search(campaign)
     if rig_text is not None:
-        write_text(RIG_FILE, rig_text)
+        write_output(RIG_FILE, rig_text)
     rig_name = "sim" if can_simulate else rig.name if settings.program else rig.source
     campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, path.parent)
-    write_text(path, wizard.format_campaign_file(campaign, str(path), rig_name))
+    write_output(path, wizard.format_campaign_file(campaign, str(path), rig_name))
     print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
 
 

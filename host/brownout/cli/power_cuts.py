@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ..errors import UsageError, require_writable_file
-from ..util.earlier_files import keep_foreign_text
+from ..errors import UsageError
 from ..util.operating_system import require_linux
+from ..util.outputs import open_output, require_output
 from .common import NEW_FILE, json_option, parse_positive_duration, parse_seconds, plain_option
 from .exit_codes import EXIT_CODES, EXIT_INTERRUPTED
 from .printing import echo_line, format_shell_command, print_json
@@ -196,7 +196,7 @@ def power_cuts(
         raise UsageError(f"--cut: {cut_name!r} is not a cut; write 14.5, or 14.5,3.2 to add a second cut") from None
     time_limit_s = None if time_limit is None else parse_seconds("--time-limit", time_limit)
     if junit is not None:
-        require_writable_file(junit)
+        require_output(junit)
     run_folder = _choose_run_folder(folder)
     with LiveProgress() as progress:
         options = SearchOptions(
@@ -351,8 +351,8 @@ def _write_reports(result: PowerCutResult, run_folder: Path, junit: Path | None,
     from ..power_cuts.report import write_junit, write_run_folder
 
     if junit is not None:
-        with keep_foreign_text(junit):
-            write_junit(result, junit, rerun_command)
+        with open_output(junit) as draft:
+            write_junit(result, draft, rerun_command)
     try:
         return write_run_folder(result, run_folder, rerun_command)
     except (OSError, UsageError) as error:

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ..errors import RigError, UsageError, require_writable_file
+from ..errors import RigError, UsageError
+from ..util.outputs import require_output, write_output
 from ..util.plurals import format_count
 from .common import NEW_FILE, PATH, split_names
 from .printing import echo_line, format_shell_command
@@ -114,12 +115,11 @@ def new(
     from ..config.rig.file import parse_rig
     from ..hardware.flashing.install_advice import describe_drives_awaiting_image
     from ..labs.desk import ports
-    from ..util.atomic_write import write_bytes
     from ..util.toml_reader import TomlTable, parse_toml
 
     if path.exists() and not force:
         raise UsageError(f"--out: {path} already exists; allowed: another name, or --force")
-    require_writable_file(path)
+    require_output(path)
     gateway = None if where is None else _parse_ssh_gateway("--gateway", where, key, known_hosts)
     pis = [_parse_ssh_gateway("--pi", name, key, known_hosts) for names in pi_lists for name in split_names(names)]
     has_ports, bench = gateway is not None or not pis, bench or bool(pis)
@@ -154,7 +154,7 @@ def new(
     else:
         text = ports.format_rig_file(boards, wifi, gateway)
     parse_rig(TomlTable(parse_toml(text.encode(), str(path)), str(path)))  # refuses a name that is too long
-    write_bytes(path, text.encode(), private=True)
+    write_output(path, text, private=True)
     echo_line(f"written   {path}: {format_count(len(boards) + len(pis), 'board')}")
     if bench:
         echo_line(f"next      {format_shell_command('rig', 'setup', '--install', '--rig', path)}")

@@ -22,7 +22,7 @@ from .common import (
     run_argument,
     where_option,
 )
-from .consent import confirm_rig_files
+from .consent import confirm_rig_files, trust_code_option
 from .firmware import firmware_option, import_firmware
 from .live import serve_live_page
 from .printing import echo_line, print_path, print_result
@@ -241,6 +241,7 @@ def report(run: Path, form: str) -> None:
     help="Instead of one run's faults, undo those on this whole rig: restore its links, broker, serial cables and "
     "power.",
 )
+@trust_code_option
 @json_option
 def heal(runs: Path | None, rig_name: str | None, as_json: bool) -> None:
     """Undo faults that a killed run left behind.

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 from click.core import ParameterSource
 
-from ..errors import RigError, UsageError, require_writable_file
+from ..errors import RigError, UsageError
 from ..util.atomic_write import write_text
-from ..util.earlier_files import write_and_keep_earlier
+from ..util.outputs import require_output, write_output
 from ..util.plurals import format_count
 from ..util.processor_time import read_processor_s
 from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, warn_of_idle_options
@@ -129,7 +129,7 @@ def shrink(
         firmware = None
     time_limit_s = parse_positive_duration(time_limit)
     recorded_run = _recall_program(read_failed_run(run))
-    require_writable_file(file)
+    require_output(file)
     _reject_source_conflicts(file.parent, recorded_run.plan_json.get("sources", {}))
     run_on_rig = partial(_run_once, rig=rig, folder=folder, firmware=firmware)
     job = _ShrinkJob(recorded_run, file, target)
@@ -227,7 +227,7 @@ class _ShrinkJob:
         comment = (
             f"Shrunk by `brownout shrink` from seed {plan_json['seed']} of {plan_json['campaign']}: violates {check}."
         )
-        write = write_text if self.is_written else write_and_keep_earlier
+        write = write_text if self.is_written else write_output
         self.is_written = True  # set first, because an interrupt may arrive right after the write
         write(self._file, format_campaign(campaign, comment, is_compact=bool(self._target or campaign.steps)))
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ..util.operating_system import require_linux
+from ..util.outputs import write_output
 from ..util.plurals import format_count
 from .common import (
     TimeParamType,
@@ -158,7 +159,6 @@ def test(
     from ..protocols.programs.maelstrom import OPERATION_FORMATS
     from ..search.explore import explore_seeds
     from ..subjects.programs.scaffold import maelstrom_campaign_text, program_campaign_text
-    from ..util.earlier_files import write_and_keep_earlier
 
     try:
         argv = shlex.split(program)
@@ -183,7 +183,7 @@ def test(
     campaign_file = folder / f"{name}.toml"
     folder.mkdir(parents=True, exist_ok=True)
     if speaks != WIRE_FORMATS[0]:
-        write_and_keep_earlier(
+        write_output(
             campaign_file,
             maelstrom_campaign_text(
                 name, argv, workload, Path.cwd(), _parse_maelstrom_options(workload, voters, maelstrom_options)
@@ -206,9 +206,7 @@ def test(
             seeds=seeds,
         )
         return exit_code
-    write_and_keep_earlier(
-        campaign_file, program_campaign_text(name, argv, workload, folder=Path.cwd(), voter_count=voters)
-    )
+    write_output(campaign_file, program_campaign_text(name, argv, workload, folder=Path.cwd(), voter_count=voters))
     campaign, rig = load_campaign(str(campaign_file)), load_rig("sim")
     first_seed, last_seed = parse_seed_range(seeds or DEFAULT_SEEDS)
     try:

@@ -79,6 +79,20 @@ def read_check_file(file: str, source: str) -> CheckFile:
     return CheckFile(frozenset((CHECK,)))
 
 
+def require_called_rules(file: str, source: str) -> None:
+    """Raises UsageError if the file has a rule that would never be called. Stored runs are judged without this."""
+    contents = read_check_file(file, source)
+    for name, rule in contents.misspelt_rules:
+        raise UsageError(
+            f"{file}: `{name}` is not a rule, and would not be checked; name it `{rule}`, call it from there, or"
+            " delete it"
+        )
+    for name, line in contents.replaced_rules:
+        raise UsageError(
+            f"{file}:{line}: a later `{name}` replaces this one, which would not be checked; join the two into one"
+        )
+
+
 def list_check_parts(checker: str | None, sources: Mapping[str, str]) -> frozenset[str]:
     return frozenset() if checker is None else read_check_file(checker, sources.get(checker, "")).parts
 
@@ -152,6 +166,7 @@ def _find_slip_in_rule(source: str, rule: str, names: Mapping[str, Any]) -> tupl
 
 def _find_misspelt(names: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     missing_rules = [rule for rule in ARGUMENT_COUNTS_BY_RULE if rule not in names]
+    missing_functions = missing_rules if CHECK in names else [*missing_rules, CHECK]
     metrics = [value.function for value in names.values() if isinstance(value, ObservedMetric)]
     used_names = find_names_used_by([*map(names.get, (CHECK, *ARGUMENT_COUNTS_BY_RULE)), *metrics], names)
     misspelt = []
@@ -161,7 +176,7 @@ def _find_misspelt(names: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
         if isinstance(value, type):
             misspelt += [(f"{name}.{rule}", rule) for rule in missing_rules if hasattr(value, rule)]
         elif isinstance(value, FunctionType):
-            rules = get_close_matches(name.lower(), missing_rules, n=1, cutoff=0.8)
+            rules = get_close_matches(name.lower(), missing_functions, n=1, cutoff=0.8)
             if not rules and _find_first_parameter(value) == "boards":
                 rules = [EVENTUALLY if EVENTUALLY in name else ALWAYS]
             misspelt += [(name, rule) for rule in rules]

@@ -14,9 +14,8 @@ from pathlib import Path
 
 from ..config.campaign.toml_format import format_campaign
 from ..config.rig.file import load_rig
-from ..errors import require_writable_file
 from ..shrinking.explicit import read_failed_run
-from ..util.earlier_files import write_and_keep_earlier
+from ..util.outputs import require_output, write_output
 from .regression import regression_seeds
 from .shrink.shrink import ShrinkResult, shrink_run
 
@@ -66,14 +65,12 @@ def export(
 ) -> Path:
     """Writes the test to `out` or ./test_<campaign>_<check>.py, and returns its path. UsageError: nothing to test."""
     recorded_run = read_failed_run(run)
-    require_writable_file(out or Path("test_of_a_run.py"))
+    require_output(out or Path("test_of_a_run.py"))
     shrink_result = shrink_run(recorded_run, load_rig("sim"), check=check, time_limit_s=time_limit_s, progress=progress)
     seed = int(recorded_run.plan_json["seed"])
     name = re.sub(r"\W+", "_", f"{recorded_run.plan_json['campaign']}_{shrink_result.check}")
     path = out or Path(f"test_{name}.py")
-    write_and_keep_earlier(
-        path, _render_test_source(run, path, name, seed, shrink_result, recorded_run.history.manifest)
-    )
+    write_output(path, _render_test_source(run, path, name, seed, shrink_result, recorded_run.history.manifest))
     return path
 
 

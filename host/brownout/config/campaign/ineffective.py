@@ -69,14 +69,6 @@ def list_ineffective_settings(
             f"{file}: `{name}` counts as a helper of check(run), not as a rule; a rule begins `def {name}(boards`"
             for name in read_check_file(file, campaign.sources[file]).helpers
         ]
-        warnings += [
-            f"{file}: `{name}` is not a rule, and is not checked; did you mean `{rule}`?"
-            for name, rule in read_check_file(file, campaign.sources[file]).misspelt_rules
-        ]
-        warnings += [
-            f"{file}:{line}: a later `{name}` replaces this one; only the last is called"
-            for name, line in read_check_file(file, campaign.sources[file]).replaced_rules
-        ]
     is_flashed = rig is not None and not rig.place.imports_firmware  # then a fatal problem is refused instead
     problems = list_portability_problems(campaign) if asks_micropython else []
     warnings += [str(problem) for problem in problems if not (problem.is_fatal and is_flashed)]

@@ -27,7 +27,7 @@ from ...history.folder import FAULTS, MANIFEST, REPORT, TRIALS_FOLDER, VERDICT
 from ...history.runs import list_run_folders
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...history.upgrade import RECORDED_RIG_FILE_KEY
-from ...util.atomic_write import replace_atomically
+from ...util.outputs import open_output
 from .bundled_project import PROJECT_FOLDER, BundledProject
 
 SUFFIX = ".tar.gz"
@@ -56,7 +56,7 @@ def export(run_folder: Path, output_path: Path, *, project: BundledProject | Non
     project = project or BundledProject(run_folder, all_files=False)
     run_name = run_folder.resolve().name
     with (
-        replace_atomically(output_path) as draft,
+        open_output(output_path) as draft,
         draft.open("wb") as file,
         gzip.GzipFile(filename="", mode="wb", fileobj=file, mtime=0) as gzip_file,
         tarfile.open(fileobj=gzip_file, mode="w", format=tarfile.PAX_FORMAT) as archive,

@@ -19,7 +19,7 @@ from ....config.campaign.toml_format import format_campaign
 from ....config.rig.file import Rig
 from ....contracts import Progress
 from ....errors import UsageError
-from ....util.earlier_files import write_and_keep_earlier
+from ....util.outputs import write_output
 from .band import SagTrial, VoltageBandSearch
 from .sag_run import FALL_TIME_S, SagSearchSession, trial_faults
 
@@ -122,7 +122,7 @@ def write_worst_trial_campaign(
         return None
     path = folder / f"sag-{band.board}.toml"
     header = HEADER_TEMPLATE.format(board=band.board, volts=band.worst_v, file=path.name, rig=rig_name)
-    write_and_keep_earlier(
+    write_output(
         path,
         format_campaign(
             make_repeated_trial_campaign(campaign, rig, band.board, band.worst_v, low_s, band.fall_time_s), header
