@@ -20,6 +20,7 @@ from .analysis.run.circumstances import RunCircumstances
 from .analysis.run.run import Run
 from .evidence import Findings
 from .gossip_reads import compare_reads_with_events
+from .own_service import report_ignored_clients
 from .service import report_silent_boards
 
 WRONG = (
@@ -78,6 +79,11 @@ def check(run: Run) -> Check:
     counts = sum((model.answer_counts for model in models.models), Counter[str]())
     refusal_count = counts.total() - counts["ok"] - counts["mismatch"]
     findings.metrics |= {"answers": counts.total(), "refusals": refusal_count}
+    own_count = 0
+    if cluster.own_operations:
+        own_count = findings.count("own_answers", report_ignored_clients(run.whole, cluster, findings))
+    if own_count and not counts:
+        return findings.check(f"{format_count(own_count, 'answer')}, and no working board ignored its clients")
     if not counts:
         return findings.not_tested("no client was answered")
     summary = (

@@ -49,6 +49,8 @@ def _find_untried_faults(run: Run, check: Check) -> str:
     """The check `faults` itself objects to those that were due, and were not applied or proven."""
     if run.plan.left_out and not check.tested:
         return check.detail
+    if kinds := set(run.plan.cut_off_kinds) - {fault["kind"] for fault in run.plan.faults}:
+        return f"the run ends before any {join_names(sorted(kinds))}"
     skipped_ids = set(run.manifest.not_begun if run.manifest.ended_early else ())
     kinds = {fault["kind"] for fault in run.plan.faults if fault["id"] in skipped_ids}
     kinds -= {fault["kind"] for fault in run.plan.faults if fault["id"] not in skipped_ids}

@@ -6,9 +6,13 @@ examination, and have no such check.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
+from typing import Any
+
 from ..config.faults.kinds import kinds_where
+from ..consistency.protocols.gossip import FREE_ROOM
 from ..history.finding_kinds import FindingKind
-from ..history.types import CLOSING, EXAMINATION_KEY, FORGOTTEN_KEY, Check, Operation
+from ..history.types import CLOSING, DELETIONS_KEY, EXAMINATION_KEY, FORGOTTEN_KEY, Check, Operation
 from ..util.plurals import format_count
 from .analysis.run.run import Run
 from .analysis.stats.interval_index import duration_excluding_ns
@@ -31,8 +35,28 @@ def check(run: Run) -> Check:
         return findings.not_tested("the run ended before its closing examination was over")
     whole = run.whole
     _report_forgotten_state(whole, findings)
+    operations = [one for one in whole.history.operations if one.purpose == CLOSING]
+    has_own_check = DELETIONS_KEY in record  # In runs of earlier releases, that duty is judged here.
+    report_failures(run, findings, [one for one in record["failures"] if one["must"] != FREE_ROOM or not has_own_check])
+    served = {(one.board, one.operation) for one in operations if one.status in ("ok", "mismatch")}
+    board_count, kind_count = len({board for board, _ in served}), len({name for _, name in served})
+    findings.metrics |= {"requests": len(operations), "boards": board_count, "kinds": kind_count}
+    if not operations:
+        return findings.not_tested("the boards have no operations that it knows")
+    summary = (
+        f"in the end {board_count} of {format_count(len(run.boards), 'board')} served"
+        f" {format_count(kind_count, 'kind')} of operation"
+    )
+    if record["leader_only"]:
+        summary += f"; only one board at a time served {', '.join(record['leader_only'])}, as a leader would"
+    return findings.check(summary)
+
+
+def report_failures(run: Run, findings: Findings, failures: Iterable[Mapping[str, Any]]) -> None:
+    """failures: as the manifest has them."""
+    whole = run.whole
     operations = {(one.client, one.request): one for one in whole.history.operations if one.purpose == CLOSING}
-    for failure in (failure for failure in record["failures"] if failure["board"] not in run.lost_boards):
+    for failure in (failure for failure in failures if failure["board"] not in run.lost_boards):
         evidence = [operations[client, request] for client, request in failure["requests"]]
         board, limit_ns = failure["board"], int(failure["limit_s"] * 1e9)
         detail = f"after the last fault, {board} did not {failure['must']} within {failure['limit_s']:g} s"
@@ -55,20 +79,6 @@ def check(run: Run) -> Check:
                 kind=FindingKind.REFUSAL if evidence else FindingKind.LATE,
                 board=board,
             )
-    served = {(one.board, one.operation) for one in operations.values() if one.status in ("ok", "mismatch")}
-    board_count, kind_count = len({board for board, _ in served}), len({name for _, name in served})
-    findings.metrics |= {"requests": len(operations), "boards": board_count, "kinds": kind_count}
-    if not operations:
-        return findings.not_tested("the boards have no operations that it knows")
-    summary = (
-        f"in the end {board_count} of {format_count(len(run.boards), 'board')} served"
-        f" {format_count(kind_count, 'kind')} of operation"
-    )
-    if record["leader_only"]:
-        summary += f"; only one board at a time served {', '.join(record['leader_only'])}, as a leader would"
-    if run.lost_boards and any(name == "delete" for _board, name in served):
-        summary += "; not tested, because a board is lost: that deleted keys free their room"
-    return findings.check(summary)
 
 
 def _report_forgotten_state(run: Run, findings: Findings) -> None:

@@ -63,6 +63,11 @@ force_run_option = click.option(
     is_flag=True,
     help=f"{FORCE_HELP} Also allow a run with so many events that this computer may lack the memory to check them.",
 )
+trust_switches_option = click.option(
+    "--trust-switches",
+    is_flag=True,
+    help="Also use power switches that have failed `brownout rig qualify`.",
+)
 NO_POWER_SWITCH_MESSAGE = (
     "the boards have no power switch: each needs an `outlet` of a [power.NAME] (docs/guides/boards.md)"
 )

@@ -80,13 +80,12 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
     that runs them. These files and the boards' console output may hold passwords.
     """
     from ..history.documents import read_plan
-    from ..history.folder import PLAN, TRIALS_FOLDER
-    from ..history.runs import list_run_folders
+    from ..history.folder import PLAN
     from ..output.export.bundle import SUFFIX, export
-    from ..output.export.bundled_project import BundledProject
+    from ..output.export.bundled_project import BundledProject, list_own_folders
 
     path = require_output(out or Path(run.resolve().name + SUFFIX))
-    if len(trials := list_run_folders(run / TRIALS_FOLDER)) == 1:  # A single kind of outage goes by its own name.
+    if len(trials := list_own_folders(run)[1:]) == 1:  # A single kind of outage goes by its own name.
         run, path = trials[0], path.with_name(f"{trials[0].name}-{path.name}")
     project = BundledProject(run, all_files=all_files)
     print_path(export(run, path, project=project))

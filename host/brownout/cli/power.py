@@ -17,6 +17,7 @@ from .common import (
     open_rig_for_command,
     require_board_selection,
     select_boards,
+    trust_switches_option,
 )
 from .printing import print_result
 
@@ -33,6 +34,7 @@ off_time_option = click.option(
     help="How long the power stays off, such as 500ms or 5s.",
 )
 
+OFF_WITHIN_S, POLL_S = 2.0, 0.05  # a port takes a moment to disappear
 STILL_POWERED_NOTE = (
     "; its switch says off but its port is still there. Either the serial adapter has its own power, or the switch"
     " does not work: `brownout rig qualify` finds out"
@@ -60,6 +62,7 @@ def _run_power_actions(
     *actions: str,
     pause_s: float = 0.0,
     force: bool = False,
+    trust_switches: bool = False,
 ) -> None:
     """Performs the actions in order, then prints the state that the switches report."""
     require_board_selection(boards, where)
@@ -69,11 +72,15 @@ def _run_power_actions(
             raise UsageError(
                 f"{open_rig.rig.source}: {NO_POWER_SWITCH_MESSAGE}; `brownout power reset` restarts boards"
             )
+        if not trust_switches:
+            _require_sound_outlets(open_rig, names, actions)
         try:
             for index, action in enumerate(actions):
                 if index:
                     time.sleep(pause_s)
                 (open_rig.switch_on if action == "on" else getattr(open_rig.power, action))(names)
+                if action == "off":
+                    _require_boards_off(open_rig, names)
         except BaseException as error:
             if actions == ("off", "on"):
                 _restore_power_after_error(open_rig, names, error)
@@ -85,6 +92,32 @@ def _run_power_actions(
         {name: {"on": state.on, **state.evidence} for name, state in states.items()},
         (f"{name:12} {_format_state(state)}" for name, state in states.items()),
     )
+
+
+def _require_sound_outlets(open_rig: OpenRig, names: Sequence[str], actions: Sequence[str]) -> None:
+    """An outlet that has failed may feed another board. Switching it on harms none, and may be the way back."""
+    from ..labs.bench.qualify import unproven_outlets
+
+    rig = open_rig.rig
+    if not rig.boards:
+        return
+    may_cut = "off" in actions or ("reset" in actions and "reset" not in rig.place.jig)
+    reasons = unproven_outlets(rig.source) if may_cut else {}
+    for name in (name for name in names if name in reasons):
+        raise RigError(
+            f"the outlet of {name} has failed `brownout rig qualify` ({reasons[name]}), so nothing was switched;"
+            " correct the rig file and qualify it again, or pass --trust-switches"
+        )
+
+
+def _require_boards_off(open_rig: OpenRig, names: Sequence[str]) -> None:
+    """Raises RigError if a board stays on, after it has switched that outlet on again: it may feed another board."""
+    deadline_s = time.monotonic() + OFF_WITHIN_S
+    while powered := [name for name, state in open_rig.power.state(names).items() if state.on]:
+        if time.monotonic() > deadline_s:
+            open_rig.switch_on(powered)
+            raise RigError(f"{', '.join(powered)} stayed on{STILL_POWERED_NOTE}. The outlet is switched on again")
+        time.sleep(POLL_S)
 
 
 def _format_state(state: PowerState) -> str:
@@ -116,29 +149,41 @@ def on(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None 
     _run_power_actions(boards, where, rig_name, as_json, "on")
 
 
-@boards_command_decorator(power, trailing_options=[force_option])
-def off(boards: tuple[str, ...], rig_name: str, as_json: bool, force: bool, where: str | None = None) -> None:
+@boards_command_decorator(power, trailing_options=[trust_switches_option, force_option])
+def off(
+    boards: tuple[str, ...], rig_name: str, as_json: bool, force: bool, trust_switches: bool, where: str | None = None
+) -> None:
     """Switch BOARDS off."""
-    _run_power_actions(boards, where, rig_name, as_json, "off", force=force)
+    _run_power_actions(boards, where, rig_name, as_json, "off", force=force, trust_switches=trust_switches)
 
 
-@boards_command_decorator(power, off_time_option, trailing_options=[force_option])
+@boards_command_decorator(power, off_time_option, trailing_options=[trust_switches_option, force_option])
 def cycle(
-    boards: tuple[str, ...], off_s: float, rig_name: str, as_json: bool, force: bool, where: str | None = None
+    boards: tuple[str, ...],
+    off_s: float,
+    rig_name: str,
+    as_json: bool,
+    force: bool,
+    trust_switches: bool,
+    where: str | None = None,
 ) -> None:
     """Switch BOARDS off and on again."""
-    _run_power_actions(boards, where, rig_name, as_json, "off", "on", pause_s=off_s, force=force)
+    _run_power_actions(
+        boards, where, rig_name, as_json, "off", "on", pause_s=off_s, force=force, trust_switches=trust_switches
+    )
 
 
-@boards_command_decorator(power)
-def reset(boards: tuple[str, ...], rig_name: str, as_json: bool, where: str | None = None) -> None:
+@boards_command_decorator(power, trailing_options=[trust_switches_option])
+def reset(
+    boards: tuple[str, ...], rig_name: str, as_json: bool, trust_switches: bool, where: str | None = None
+) -> None:
     """Restart BOARDS.
 
     Real boards are restarted by the command `reset` in the rig file's `[jig]` table, which pulls the reset pin. Without
     it, Brownout restarts a board from its MicroPython prompt if possible, or else with its power switch or its serial
     port's control lines. On a Raspberry Pi computer, it restarts only the service that runs the firmware.
     """
-    _run_power_actions(boards, where, rig_name, as_json, "reset")
+    _run_power_actions(boards, where, rig_name, as_json, "reset", trust_switches=trust_switches)
 
 
 @boards_command_decorator(power)

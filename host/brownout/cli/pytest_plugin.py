@@ -28,6 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("brownout", "brownout: campaigns on replica boards")
     group.addoption("--rig", default="sim", help="A shipped rig's name, or a rig file, for campaigns. Default: sim.")
     group.addoption("--firmware", help="The boards' firmware: a folder laid out like `firmware/`, or that of a run.")
+    group.addoption("--trust-code", action="store_true", help="Execute the firmware of somebody else's run.")
     group.addoption("--runs", default=None, help="Where runs are kept. Default: pytest's temporary folder.")
 
 
@@ -38,10 +39,14 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
         return
     from ..errors import UsageError
     from ..execution.recording.firmware import refuse_outdated, select_firmware
+    from ..execution.recording.stored_code import list_recorded_firmware
+    from .consent import confirm_code
 
     stack = ExitStack()
     try:
         refuse_outdated(Path(firmware_path))
+        if not early_config.known_args_namespace.trust_code:
+            confirm_code(Path(firmware_path), list_recorded_firmware(Path(firmware_path)))
         stack.enter_context(select_firmware(Path(firmware_path)))
     except UsageError as error:
         raise pytest.UsageError(f"--firmware: {error}") from None

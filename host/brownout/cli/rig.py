@@ -166,7 +166,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     from ..labs.kinds import lab_kind_for
 
     loaded_rig = load_hardware_rig(rig_name).forced(force)
-    if loaded_rig.safety is None or not any(board.outlet for board in loaded_rig.boards):
+    if not any(board.outlet for board in loaded_rig.boards):
         raise UsageError(f"{loaded_rig.source}: {NO_POWER_SWITCH_MESSAGE}")
     with lab_kind_for(loaded_rig).open_lab("rig qualify") as lab, LiveProgress() as progress:
         qualification = qualify_rig(loaded_rig, lab, progress)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -102,10 +103,10 @@ def new(
 ) -> None:
     """Write a rig file for this machine's boards.
 
-    The command looks at each USB serial port. It sends nothing to a board whose firmware prints a line at 115200 baud
-    within 1.5 s and does not look like MicroPython, unless you give --ask, --wifi or --bench. The others get Ctrl-C. If
-    MicroPython answers, the command reads the board's model and restarts its program. A board that does not answer may
-    be reset, to see whether it is an ESP32.
+    The command looks at each USB serial port that belongs to a supported kind of board or adapter, and asks before it
+    touches any other. It sends nothing to a board whose firmware prints a line at 115200 baud within 1.5 s and does not
+    look like MicroPython, unless you give --ask, --wifi or --bench. The others get Ctrl-C, and then a reset if they do
+    not answer. If MicroPython answers, the command reads the board's model and restarts its program.
 
     With --bench, it also asks for the Wi-Fi network if a MicroPython board has Wi-Fi and you give no --wifi. It then
     finds out which USB hub port powers each board. For that, it asks your permission, and switches the boards' ports
@@ -135,9 +136,9 @@ def new(
         gateway, gateway_facts = _prepare_bench_gateway(gateway)
     identify_port = ports.identify_by_prompt if ask or bench or ssid is not None else ports.identify_by_listening
     if gateway is None:
-        identities = ports.identify_ports(ports.list_ports(places), identify_port)
+        identities = ports.identify_ports(ports.list_ports(places, confirm=_confirm_port), identify_port)
     else:
-        identities = ports.identify_remote_ports(gateway, places, identify_port) if has_ports else []
+        identities = ports.identify_remote_ports(gateway, places, identify_port, _confirm_port) if has_ports else []
     for identity in identities:
         _print_port(identity)
     _print_wireless_image_hints([identity for identity in identities if identity.can_be_flashed])
@@ -191,6 +192,16 @@ def _print_wireless_image_hints(identities: Sequence[PortIdentity]) -> None:
                 f" Is it a {product_name}? {advice}",
                 err=True,
             )
+
+
+def _confirm_port(port: str) -> bool:
+    """Whether a device that may be a modem or a printer may be written to."""
+    echo_line(f"{port} does not look like a supported board", err=True)
+    is_at_terminal = sys.stdin is not None and sys.stdin.isatty()
+    if is_at_terminal and click.confirm("Send it Ctrl-C, and perhaps reset it?", err=True):
+        return True
+    echo_line("it is left alone; if it is a board, name it and the others with --port", err=True)
+    return False
 
 
 def _explain_missing_boards(identities: Sequence[PortIdentity]) -> str:

@@ -20,6 +20,7 @@ from .common import (
     require_expected_option,
     rig_option,
     run_argument,
+    trust_switches_option,
     where_option,
 )
 from .consent import confirm_rig_files, trust_code_option
@@ -128,7 +129,8 @@ def demo(seed: str, folder: Path, as_json: bool, live: bool, live_port: int, fir
     "how_long",
     metavar="TIME",
     help="Override the campaign's duration, such as 8h. If this makes the run longer, the campaign's faults repeat. "
-    "A fault is left out if its `at_s`, `jitter_s` and `for_s` add up to more than the new duration.",
+    "A fault is left out if its `at_s`, `jitter_s` and `for_s` add up to more than the new duration; if no fault of "
+    "its kind remains, the run cannot be valid.",
 )
 @click.option(
     "--set",
@@ -147,11 +149,7 @@ def demo(seed: str, folder: Path, as_json: bool, live: bool, live_port: int, fir
 @out_option
 @firmware_option("Run this firmware instead of the built-in one")
 @click.option("--image", type=NEW_FILE, help="The MicroPython UF2 image for emulated chips (--rig chip).")
-@click.option(
-    "--trust-switches",
-    is_flag=True,
-    help="Also use power switches that have failed `brownout rig qualify`.",
-)
+@trust_switches_option
 @require_expected_option
 @force_run_option
 @json_option

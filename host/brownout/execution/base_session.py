@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from functools import cache, partial
-from typing import Any, Protocol, Self
+from typing import Any, Protocol, Self, runtime_checkable
 
 from ..config.campaign.planner import Plan
 from ..config.campaign.slow_boots import SwitchTime, with_boot_pauses
@@ -57,6 +57,12 @@ def brownout_version() -> str:
 
 class RunStoppedError(Exception):
     """Ends a run early, for a reason that is no failure of the rig. What was recorded until then is judged."""
+
+
+@runtime_checkable
+class WearingBoards(Protocol):
+    def require_wear_budget(self) -> None:
+        """Raises RigError once a board has spent its budget of flash erases."""
 
 
 class SessionTestbed(FaultTestbed, Protocol):
@@ -337,6 +343,8 @@ class BaseSession:
         self.record.confirm()
         if self.watch.error is not None:
             raise self.watch.error
+        if self.rig.safety is not None and isinstance(self.testbed, WearingBoards):
+            self.testbed.require_wear_budget()
 
     def end_faults(self, injector: FaultInjector) -> None:
         self.progress("healing", 0, 1)

@@ -16,11 +16,12 @@ from brownout_node.core import schema
 from ..config.campaign.planner import Plan
 from ..config.faults.kinds import FOR_GOOD
 from ..consistency.protocols import MODEL_CLASSES, ProtocolModels
+from ..consistency.protocols.gossip import MAX_CHEAP_KEYS
 from ..consistency.protocols.model import Cluster
 from ..consistency.protocols.steps import Script, Step, is_answered
 from ..consistency.workloads import MODELS, REGISTER
 from ..consistency.workloads.model import WorkloadModel
-from ..history.types import FIRST_UNCOUNTED_BOOT, BoardEvent, Operation
+from ..history.types import DELETIONS_KEY, FIRST_UNCOUNTED_BOOT, BoardEvent, Operation
 from ..protocols.operations import LOG_OPERATIONS
 from ..protocols.registry import PROTOCOLS, custom_protocols, option_values, protocol_operations, single_board_config
 from ..util.clock import Clock
@@ -55,13 +56,36 @@ def describe_cluster(plan: Plan) -> Cluster:
         {protocol.name: option_values(protocol.name, plan.options) for protocol in built_in},
         bool(own_protocols),
         bool(workload.get("odd") or plan.steps) or any(entry.get("again") for entry in workload.get("operations", ())),
+        own_operations=_list_operations_of_every_board(plan),
     )
+
+
+def _list_operations_of_every_board(plan: Plan) -> list[str]:
+    """The operations of users' protocols that the clients ask for, unless only a leader has to answer them."""
+    if plan.program is not None or not plan.subject.has_clients:
+        return []
+    protocols = [name for name in custom_protocols(plan.protocols) if not PROTOCOLS[name].only_leader_answers]
+    return sorted(_used_operations(plan).intersection(protocol_operations(protocols)))
 
 
 def _syncs_in_laps(plan: Plan) -> bool:
     """Whether each board syncs its gossip store with every other in turn. Only then are deleted keys forgotten."""
     is_full_mesh = not plan.network and not any(fault.parameters.get(FOR_GOOD) for fault in plan.faults)
     return is_full_mesh and not plan.timing.get("random_order")
+
+
+def describe_deletion_test(plan: Plan, cluster: Cluster) -> dict[str, str]:
+    """The manifest's entry for the check `deletions`: what in the campaign prevents it. Empty if it is not due."""
+    is_affordable = cluster.settings["store_keys"] <= MAX_CHEAP_KEYS or plan.duration_s >= MIN_NIGHT_S
+    if "gossip" not in cluster.models or not is_affordable or plan.workload.get("is_brief"):
+        return {}
+    if plan.timing.get("random_order"):
+        return {DELETIONS_KEY: "with `random_order`, boards keep deleted keys"}
+    if plan.network:
+        return {DELETIONS_KEY: "in a [network], boards keep deleted keys"}
+    if not _syncs_in_laps(plan):
+        return {DELETIONS_KEY: "while a fault lasts for good, boards keep deleted keys"}
+    return {DELETIONS_KEY: ""}
 
 
 def _find_data_model(plan: Plan, cluster: Cluster) -> WorkloadModel | None:

@@ -49,7 +49,7 @@ from ..subject_table import SubjectPart
 from .base_session import POLL_INTERVAL_S, BaseSession, SessionTestbed
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
-from .examination import BoardRoles, ClosingExamination, describe_cluster, is_examination_due
+from .examination import BoardRoles, ClosingExamination, describe_cluster, describe_deletion_test, is_examination_due
 from .faults.injector import FaultInjector
 from .load.wire import WireFormat
 from .quiet.agreement import Agreement, ReportedAgreement
@@ -124,6 +124,7 @@ class RunSession(BaseSession):
         self._has_converged = False  # by the boards' own digests
         is_due = plan.subject.has_clients and is_examination_due(plan, self._cluster)
         self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
+        self.manifest[EXAMINATION_KEY] |= describe_deletion_test(plan, self._cluster)
         if not is_due and (plan.workload.get("until_served") or not plan.workload.get("operations")):
             names = {entry["operation"] for entry in plan.workload.get("operations", ())} or plan.workload["mix"]
             self._awaited_writes = {name for name in names if operation_definition(name).is_write}

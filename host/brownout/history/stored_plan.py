@@ -48,6 +48,8 @@ class StoredPlan:
     checks: Entries = field(default_factory=dict)
     faults: Sequence[Entries] = ()
     left_out: Sequence[str] = ()
+    substituted: Sequence[str] = ()
+    cut_off_kinds: Sequence[str] = ()
     needs_chance: bool = False
     checker: str | None = None
     sources: Mapping[str, str] = field(default_factory=dict)

@@ -31,6 +31,7 @@ ERRORS, LOWER_MEDIANS, EARLIER_SUMMARIES = JSON_COLUMNS
 FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS, *JSON_COLUMNS)
 STUDIES_FOLDER = Path("studies")
 CURVES_CSV, FAULTS_CSV = "curves.csv", "faults.csv"
+STUDY_FILES = (SUMMARY, RUNS_CSV, RUNS_PARQUET, CURVES_CSV, FAULTS_CSV, "report.html")
 FAILED = "failed"  # the verdict of a run that could not be carried out
 
 
@@ -58,6 +59,7 @@ class RunRow:
     faults: Sequence[Mapping[str, Any]] = ()  # the lines of its faults.csv
     lower_medians: Mapping[str, tuple[float, bool]] = field(default_factory=dict)  # see stored_metrics.py
     earlier_summaries: Mapping[str, Sequence[Any]] | None = None  # the same; None if `metrics` has those
+    read_files: Mapping[str, str] = field(default_factory=dict)  # path -> hash, of what the user's check has read
 
 
 class ResultStore:
@@ -67,7 +69,7 @@ class ResultStore:
         self.folder = folder
         table_files.require_readable_path(folder)
         try:
-            if not (folder / RESULTS).exists() and any((folder / name).exists() for name in (RUNS_CSV, "report.html")):
+            if not (folder / RESULTS).exists() and any((folder / name).exists() for name in STUDY_FILES):
                 raise UsageError(f"{folder} holds files that a study would overwrite; choose another --out")
             folder.mkdir(parents=True, exist_ok=True)
             self._database = sqlite3.connect(folder / RESULTS, timeout=0, isolation_level=None)
@@ -86,6 +88,9 @@ class ResultStore:
     def read_rows(self, fingerprint: str, seeds: range) -> list[RunRow]:
         query = "SELECT row FROM results WHERE fingerprint = ? AND seed BETWEEN ? AND ? ORDER BY seed"
         return [RunRow(**json.loads(text)) for (text,) in self._execute(query, fingerprint, seeds[0], seeds[-1])]
+
+    def remove_row(self, fingerprint: str, seed: int) -> None:
+        self._execute("DELETE FROM results WHERE fingerprint = ? AND seed = ?", fingerprint, seed)
 
     def count_other_rows(self, fingerprints: set[str]) -> int:
         counts = self._execute("SELECT fingerprint, count(*) FROM results GROUP BY fingerprint")

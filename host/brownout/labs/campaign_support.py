@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..config.campaign.file import Campaign
-from ..config.campaign.fit import fit_campaign_to_rig
+from ..config.campaign.fit import TooFewBoardsError, fit_campaign_to_rig
 from ..config.campaign.plan_part import PlanPart
 from ..config.campaign.planner import Plan, plan
 from ..config.rig.file import Rig
@@ -22,6 +22,8 @@ def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[
     """Returns what keeps the campaign from running, if anything, and the changes with which it would run."""
     try:
         fitted, notes = fit_campaign_to_rig(campaign, rig)
+    except TooFewBoardsError:
+        return [f"{campaign.boards} boards"], ()
     except UsageError:
         return ["boards with a `model`"], ()
     lacks = []

@@ -63,7 +63,7 @@ def rig_with_slowest_pace(rig: Rig, benchmark_us: Mapping[str, float]) -> Rig:
 def measure_rig_pace(rig: Rig, boards: Sequence[str]) -> Rig:
     """Measures boards that this machine can reach before a run, and returns the rig with their pace."""
     with OpenRig(rig, holder="measuring how fast boards are") as open_rig:
-        if rig.safety is not None:  # boards may have been left switched off
+        if rig.safety is not None and rig.place.is_persistent:  # boards may have been left switched off
             open_rig.power.on(boards)
             open_rig.wait_for_powered_ports(boards)
         return rig_with_slowest_pace(

@@ -78,6 +78,7 @@ class ProtocolInfo:
     malice: bool = False  # boards that run it can turn malicious
     same: bool = False  # all boards converge on the same state, judged by their digests
     full_mesh: bool = False  # it needs a link between every two boards, as all shipped ones but gossip do
+    only_leader_answers: bool = False  # the other boards may ignore clients
     progress_needs: str = ""  # one of PROGRESS_NEEDS; a user's protocol that does not say needs a majority
     # For searches.
     chance: bool = False  # the time to an answer depends on luck

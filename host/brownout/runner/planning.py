@@ -30,6 +30,7 @@ from ..labs.run_part import RunPart
 if TYPE_CHECKING:
     from ..labs.simulated.network import NetworkNoise
 
+MIN_ESTIMATED_S = 300.0
 TOO_SLOW = "the gateway is too slow for this campaign, so the run may end unknown"
 
 
@@ -77,6 +78,7 @@ def plan_run(request: RunRequest) -> PlannedRun:
     planned = fit_and_plan(request, request.rig)
     _require_runnable(planned)
     planned = _adapt_to_speed(planned)
+    _require_erase_budget(planned)
     planned.manifest.update(_describe_fit(planned))
     if planned.rig.place.is_wired:  # real boards outlive their host, so the run can be resumed
         planned = replace(planned, rig=planned.rig.in_use())
@@ -101,6 +103,16 @@ def _require_runnable(planned: PlannedRun) -> None:
     if not planned.rig.place.imports_firmware:
         require_portable_protocols(planned.campaign)
     planned.subject.validate_plan(planned.plan, planned.rig, trust_switches=request.trust_switches)
+
+
+def _require_erase_budget(planned: PlannedRun) -> None:
+    """A short run is not worth an estimate. Like any other, it is stopped once it has spent the budget."""
+    rig, plan = planned.rig, planned.plan
+    is_limited = rig.safety is not None and not rig.is_forced and PlanPart.of(plan.subject).is_flashed
+    if is_limited and plan.duration_s >= MIN_ESTIMATED_S:
+        from .wear import require_erase_budget_for_load
+
+        require_erase_budget_for_load(planned.campaign, plan, rig)
 
 
 def _adapt_to_speed(planned: PlannedRun) -> PlannedRun:

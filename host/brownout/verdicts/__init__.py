@@ -19,11 +19,14 @@ from ..checkers.analysis.timeline.timebase import CAMPAIGN_CLOCK, TimeConverter
 from ..history.documents import read_verdict
 from ..history.folder import VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
+from ..history.stored_plan import StoredPlan
 from ..history.types import Check, History
 from ..history.verdict import VerdictDocument
 from ..measuring.metrics.figures import RunFigures
 from ..measuring.verdict_metrics import compute_coverage, compute_metrics
 from ..protocols.code_ban import ban_check_files
+
+MAX_NAMED_FAULTS = 3
 
 
 @disable_gc()
@@ -65,6 +68,8 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     if not indexed_run.timeline.delays.is_empty and (note := describe_marks(document["metrics"])):
         document["notes"] = [*document.get("notes", ()), note]
     subject.add_to_verdict(document, indexed_run, checks)
+    if note := _describe_changed_faults(indexed_run.plan):
+        document["notes"] = [*document.get("notes", ()), note]
     if manifest.short_of_memory:
         note = f"{', '.join(manifest.short_of_memory)}: too little memory for the worst case, flashed by --force"
         document["notes"] = [*document.get("notes", ()), note]
@@ -73,6 +78,16 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     if manifest.trace_hash is not None:
         document["trace_hash"] = manifest.trace_hash
     return document
+
+
+def _describe_changed_faults(plan: StoredPlan) -> str:
+    """One line on the campaign's faults that the run had in another form, or not at all."""
+    parts = list(plan.substituted)
+    if plan.left_out:
+        other_count = len(plan.left_out) - MAX_NAMED_FAULTS
+        others = f", and {other_count} more" if other_count > 0 else ""
+        parts.append(f"left out: {', '.join(plan.left_out[:MAX_NAMED_FAULTS])}{others}")
+    return f"faults changed: {'; '.join(parts)}" if parts else ""
 
 
 def add_warnings(document: VerdictDocument, checks: Iterable[Check]) -> None:

@@ -99,7 +99,7 @@ def test_voter_that_stops_voting_for_a_while_is_named(seed):
 @pytest.mark.rest
 def test_night_finds_a_board_that_never_drops_its_tombstones():
     run = simulate(plan_soak(1, 90), SIM_RIG, traced=False, parts=lambda _config: BoardFactories(node=HoardingNode))
-    assert "free the room of deleted keys" in find_check(run, "examination")["detail"]
+    assert "free the room of deleted keys" in find_check(run, "deletions")["detail"]
     assert "with full" in find_check(run, "answers")["detail"]
 
 

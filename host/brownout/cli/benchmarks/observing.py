@@ -91,7 +91,7 @@ def _compare(name: str, file: Path, seeds: range, run_seed: Callable[[Campaign, 
     observed = read_campaign(file)
     check_file = file.with_name(f"check_{file.stem}.py")
     check_source = check_file.read_text(encoding="utf-8")
-    check_file.write_text(check_source.replace("def always(", "def never_called("), encoding="utf-8")
+    check_file.write_text(f"{check_source}\ndel always\n", encoding="utf-8")
     unobserved = read_campaign(file)
 
     # The first run also imports and compiles, so it does not count.

@@ -13,7 +13,7 @@ from functools import cache
 from typing import Any
 
 from ...history.stored_plan import StoredPlan
-from ...history.types import CONVERGING_KEY, EXAMINATION_KEY
+from ...history.types import CONVERGING_KEY, DELETIONS_KEY, EXAMINATION_KEY
 from ...protocols.check_file import CHECK, EVENTUALLY, read_check_file
 from ...protocols.check_module import locate_check_file
 from ...protocols.operations import LOG_OPERATIONS
@@ -73,8 +73,9 @@ def _with(*names: str) -> WithAny:
     return WithAny(names)
 
 
-def _has_models(facts: RunFacts) -> object:
-    return facts.manifest.get(EXAMINATION_KEY, {}).get("cluster", {}).get("models")
+def _has_answers_to_judge(facts: RunFacts) -> object:
+    cluster = facts.manifest.get(EXAMINATION_KEY, {}).get("cluster", {})
+    return cluster.get("models") or cluster.get("own_operations")
 
 
 def _declares_progress(facts: RunFacts) -> object:
@@ -115,8 +116,9 @@ RUN_HEALTH_ROWS = (
     CheckRow("telemetry",       ALWAYS,                                  Holds.AT_END),
 )
 _CLIENT_ROWS = (
-    CheckRow("answers",         _has_models,                             Holds.IF_COMPLETE),
+    CheckRow("answers",         _has_answers_to_judge,                   Holds.IF_COMPLETE),
     CheckRow("examination",     lambda facts: facts.manifest.get(EXAMINATION_KEY, {}).get("is_due"), Holds.AT_END),
+    CheckRow("deletions",       lambda facts: DELETIONS_KEY in facts.manifest.get(EXAMINATION_KEY, {}), Holds.AT_END),
 )
 TRAILING_ROWS = (
     CheckRow("liveness",        ALWAYS,                                  Holds.AT_END),

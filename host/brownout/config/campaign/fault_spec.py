@@ -123,9 +123,10 @@ FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
         "delays the fault beyond `at_s`, by up to 5 s, until the boards are in the middle of a vote: a log entry has"
         " been proposed but not yet decided", None),
     "instead": Key(one_of((*FALLBACK_KINDS, "nothing")),
-        "what to do if the rig cannot cause this kind of fault. `reset` resets the"
+        "what to do if the rig cannot cause this fault. `reset` resets the"
         " selected boards, `isolate` cuts their network for `for_s`, `link_flap` cuts it three times within `for_s`,"
-        " and `nothing` skips the fault. Without this key, such a rig refuses the campaign", None),
+        " and `nothing` skips the fault. With any of them, a fault that needs more boards than the rig has is skipped."
+        " Without this key, such a rig refuses the campaign", None),
     kinds.FOR_GOOD: Key(BOOLEAN,
         "the fault [is never healed](../guides/field-failures.md), and the survivors are judged. Only for the kinds"
         f" `{'`, `'.join(kinds.LASTING_KINDS)}`", False),

@@ -17,6 +17,7 @@ from brownout_node.core.schema import MAX_KEYS
 from ...consistency.protocols.work import slowest_answer_s
 from ...errors import UsageError
 from ...protocols import registry
+from ...protocols.check_file import require_called_rules
 from ...protocols.check_module import locate_check_file
 from ...protocols.declarations import check_declarations
 from ...protocols.imports import check_imports, check_schema_use
@@ -181,6 +182,8 @@ class Campaign:
     under_test: UnderTest | None = None  # set if the boards run third-party firmware instead of protocols
     program: Program | None = None  # a program that each board runs instead of protocols
     left_out: tuple[str, ...] = field(default=(), compare=False)  # the file's faults that fit.py has dropped, and why
+    substituted: tuple[str, ...] = field(default=(), compare=False)  # those that it has replaced, in words
+    cut_off_kinds: tuple[str, ...] = field(default=(), compare=False)  # of which a shorter duration has left no fault
     network: Network | None = None
     churn: Churn | None = None
     sim: Mapping[str, Any] = field(default_factory=dict)  # replaces times in a simulated rig's [sim]
@@ -364,7 +367,10 @@ def list_campaign_tables() -> dict[str, TableKeys]:
 
 def parse_campaign(document: TomlTable) -> Campaign:
     document.reject_unknown_keys(*CAMPAIGN_TABLES, *FOLDER_BY_TABLE, "protocol", "sweep")
-    return _find_campaign_part(document).parse_campaign(document)
+    campaign = _find_campaign_part(document).parse_campaign(document)
+    if campaign.checker is not None:
+        require_called_rules(campaign.checker, campaign.sources[campaign.checker])
+    return campaign
 
 
 def _find_campaign_part(document: TomlTable) -> type[CampaignPart]:

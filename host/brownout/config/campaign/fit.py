@@ -34,6 +34,10 @@ MAX_REPEATED_FAULTS = 10_000  # each one waits in its own thread
 TIME_KEYS = {name: key for name, key in TIMING_KEYS.keys.items() if key.stretch}
 
 
+class TooFewBoardsError(UsageError):
+    """A fault needs boards that the rig lacks, and the campaign does not allow it to be left out."""
+
+
 def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[str, ...]]:
     notes: list[str] = []
     if campaign.as_written is not None:
@@ -129,6 +133,7 @@ def substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str]
             campaign = _leave_out(campaign, fault, "this rig cannot do it")
         else:
             notes.append(f"{fault.instead} instead of {fault.kind}, which this rig cannot do")
+            campaign = _note_substitute(campaign, f"{fault.instead} instead of {fault.kind}")
             substitute = kinds.KINDS[fault.instead]
             for_s = (fault.for_s or SUBSTITUTE_DURATION_S) if substitute.has_duration else 0.0
             is_lasting = kinds.FOR_GOOD in fault.parameters and fault.instead in kinds.LASTING_KINDS
@@ -145,6 +150,10 @@ def substitute_unsupported_faults(campaign: Campaign, rig: Rig, notes: list[str]
                 )
             )
     return campaign if len(notes) == 0 else replace(campaign, faults=tuple(faults))
+
+
+def _note_substitute(campaign: Campaign, change: str) -> Campaign:
+    return replace(campaign, substituted=tuple(dict.fromkeys((*campaign.substituted, change))))
 
 
 def _leave_out(campaign: Campaign, fault: FaultSpec, reason: str) -> Campaign:
@@ -169,11 +178,19 @@ def _reduce_to_available_boards(campaign: Campaign, rig: Rig, notes: list[str]) 
     missing_boards = names - {board.name for board in available_boards}
     faults = []
     for fault in campaign.faults:
-        if (restricted := _remove_boards_from_fault(fault, missing_boards, voter_count, can_switch_power)) is None:
-            notes.append(f"without {fault.kind} at {fault.at_s:g} s, which needs more boards")
+        restricted = _remove_boards_from_fault(fault, missing_boards, voter_count, can_switch_power)
+        if restricted is None and fault.instead is None:
+            raise TooFewBoardsError(
+                f"campaign {campaign.name}: the {fault.kind} at {fault.at_s:g} s needs more than the"
+                f' {available_count} boards of this rig; add boards, select others, or give it instead = "nothing"'
+            )
+        if restricted is None:
+            notes.append(f"without each {fault.kind} that needs more boards")
             campaign = _leave_out(campaign, fault, "it needs more boards")
-        else:
-            faults.append(restricted)
+            continue
+        if restricted.parameters.get("action") != fault.parameters.get("action"):
+            campaign = _note_substitute(campaign, f"a halt instead of the power cut of {fault.kind}")
+        faults.append(restricted)
     return replace(
         campaign, voters=voter_count, learners=learner_count, serial_only=serial_only_count, faults=tuple(faults)
     )
@@ -214,6 +231,8 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
     for fault in campaign.faults:
         if fault not in faults:
             campaign = _leave_out(campaign, fault, f"the run ends at {duration_s:g} s")
+    cut_off_kinds = {fault.kind for fault in campaign.faults} - {fault.kind for fault in faults}
+    campaign = replace(campaign, cut_off_kinds=tuple(sorted(cut_off_kinds)))
     campaign = CampaignPart.of(campaign.subject).with_other_duration(campaign)
     # Listed requests all stay, and late ones come at the end. A campaign without any would get a random load.
     cut = cut_steps(campaign, 0.0, duration_s, faults).doing(campaign.workload.operations)

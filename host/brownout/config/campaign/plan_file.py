@@ -11,7 +11,7 @@ from ..rig.sites import Sites
 from .file import CampaignPart
 from .led_steps import Leading, Step
 from .network import Network
-from .planner import Plan, load_code_of
+from .planner import FAULT_CHANGES, Plan, load_code_of
 from .waits import Wait
 
 
@@ -29,7 +29,7 @@ def parse_plan(document: dict[str, Any]) -> Plan:
         "steps": tuple(Step.from_table(entry) for entry in document.get("steps", ())),
         "leading": Leading.from_table(document["leading"]) if "leading" in document else None,
         "explore_without": tuple(document.get("explore_without", ())),
-        "left_out": tuple(document.get("left_out", ())),
+        **{name: tuple(document.get(name, ())) for name in FAULT_CHANGES},
     }
     plan = Plan(**{**document, **parsed_fields})
     load_code_of(plan)

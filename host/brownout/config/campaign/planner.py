@@ -70,6 +70,7 @@ COPIED_FIELDS = (
     "leading",
     "explore_without",
 )
+FAULT_CHANGES = ("left_out", "substituted", "cut_off_kinds")  # the fields that say how a plan differs from its campaign
 NONE_DRAWN = ("the random faults (this seed has drawn none within `duration_s`)",)
 MIN_DRIFT_MS = 50  # a smaller drift is hard to tell from the errors of reading a clock
 
@@ -96,6 +97,8 @@ class Plan:
     under_test: UnderTest | None = None  # set if the boards run third-party firmware
     program: Program | None = None  # a program that each board runs instead of protocols
     left_out: tuple[str, ...] = ()  # the campaign's faults that this run does not have, and why
+    substituted: tuple[str, ...] = ()  # those that it has in another form, in words
+    cut_off_kinds: tuple[str, ...] = ()  # of which a shorter duration has left no fault
     network: Network | None = None
     sim: Mapping[str, Any] = field(default_factory=dict)  # replaces times in a simulated rig's [sim]
     subject_tables: Mapping[str, Any] = field(default_factory=dict)  # a further subject's table, by its name, as JSON
@@ -144,11 +147,11 @@ class Plan:
 
     def to_document(self) -> dict[str, Any]:
         # These are written only if they are set.
-        optional_fields = {"sites", "left_out", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
+        optional_fields = {"sites", "network", "sim", "noise", "waits", "needs_chance", "subject_tables"}
         optional_fields.update(
             FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "leading", "explore_without", "random_faults"]
         )
-        optional_fields.update(["own_names", "citations"])
+        optional_fields.update(["own_names", "citations", *FAULT_CHANGES])
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -175,8 +178,7 @@ class Plan:
         document |= {name: dict(table) for name in ("own_names", "citations") if (table := getattr(self, name))}
         if self.needs_chance:
             document["needs_chance"] = True
-        if self.left_out:
-            document["left_out"] = list(self.left_out)
+        document |= {name: list(getattr(self, name)) for name in FAULT_CHANGES if getattr(self, name)}
         return document | ({} if self.sites is None else {"sites": self.sites.to_json()})
 
 
@@ -237,6 +239,8 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         random_faults=tuple(
             fault.id for fault, draft in zip(faults, drafts, strict=True) if id(draft) in nemesis_identities
         ),
+        substituted=campaign.substituted,
+        cut_off_kinds=campaign.cut_off_kinds,
         left_out=campaign.left_out + (NONE_DRAWN if (campaign.nemesis or campaign.churn) and not faults else ()),
         own_names=own_names,
         citations=_cite_logged_outages(campaign, faults),

@@ -219,7 +219,8 @@ class Rig:
     @property
     def can_switch_all_chips(self) -> bool:
         """Whether this is a rig of real boards in which each microcontroller has an outlet."""
-        return self.safety is not None and all(board.outlet or board.computer for board in self.boards)
+        has_switches = self.safety is not None and self.place.is_persistent
+        return has_switches and all(board.outlet or board.computer for board in self.boards)
 
     def in_use(self) -> Rig:
         """For whoever changes what the boards hold. Once it has locked them, no earlier run can be resumed."""

@@ -24,6 +24,7 @@ from .lock import lock_rig_folder, path_beside, user_name
 
 SET_ASIDE_BOARD_ADVICE = "name another board, or run brownout rig take-back"
 MINUTE_S, HOUR_S, DAY_S = 60.0, 3600.0, 86_400.0
+PERIOD_S = 600.0
 BLOCK_BYTES = 4096  # the size of one flash erase
 MAX_CHIP_V, MAX_USB_V = 3.6, 5.25  # the maximum voltage of a 3.3 V chip, and of a USB port
 
@@ -170,7 +171,10 @@ class WearLedger:
                 recent_erases = [
                     [time_s, erase_count] for time_s, erase_count in entry.get("erases", ()) if now_s - time_s < DAY_S
                 ]
-                entry["erases"] = [*recent_erases, [round(now_s, 3), count]]
+                # A run reports often, so its reports of one period share an entry.
+                is_same_period = bool(recent_erases) and recent_erases[-1][0] // PERIOD_S == now_s // PERIOD_S
+                earlier_count = recent_erases.pop()[1] if run_id and is_same_period else 0
+                entry["erases"] = [*recent_erases, [round(now_s, 3), earlier_count + count]]
                 entry["erased"] = entry.get("erased", 0) + count
 
     def require_erase_budget(
@@ -344,6 +348,6 @@ class FlashWearCounter:
 
     def erases_by_board(self) -> dict[str, int]:
         totals = dict(self._earlier_erases)
-        for (board, _boot), count in self._erases_by_boot.items():
+        for (board, _boot), count in list(self._erases_by_boot.items()):  # another thread adds to it
             totals[board] = totals.get(board, 0) + count
         return totals

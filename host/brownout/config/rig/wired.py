@@ -103,7 +103,7 @@ BROKER_KEYS = TableKeys(RIG_FILE, "[broker]",
         "`ca`"),
 })  # fmt: skip
 SAFETY_KEYS = TableKeys(RIG_FILE, "[safety]",
-    "Limits that protect real boards with switched power. The cuts that a power switch makes, and the erases from "
+    "Limits that protect real boards. The cuts that a power switch makes, and the erases from "
     "flashing and running Brownout's firmware, are counted for each board, across runs. A command that is expected "
     "to exceed such a count is refused, unless you pass `--force`.", {
     "cycles_per_hour": Key(integer_in(1, 100_000),
@@ -111,7 +111,8 @@ SAFETY_KEYS = TableKeys(RIG_FILE, "[safety]",
     "cycles_per_minute": Key(integer_in(1, 10_000),
         "the maximum number of power cuts of one board in any minute", SafetySpec.cycles_per_minute),
     "erases_per_day": Key(integer_in(0, 100_000_000),
-        "the maximum number of flash block erases of one board in 24 hours, checked before flashing; 0 selects "
+        "the maximum number of flash block erases of one board in 24 hours, checked before flashing, and "
+        "before and during a run; 0 selects "
         "the rate at which the flash would last a year", 0),
     "stagger_s": Key(number_in(0, 60),
         "the delay between switching on one board and the next, for a USB hub that cannot start all at once",

@@ -25,6 +25,7 @@ from .steps import (
 )
 from .values import EventualRegister
 
+FREE_ROOM = "free the room of deleted keys"  # the duty that the check `deletions` judges
 TOMBSTONE_LAPS = 6  # one to spread it, one to hear that all have it, and lost messages; each lap has another order
 QUIET_SPELLS = 3  # of two laps each, in which every board has its turn at least once
 
@@ -209,7 +210,7 @@ class GossipModel(ProtocolModel):
 
     def _reuse_room(self, board: str, sync_lap_s: float) -> Script:
         """Writes and deletes more keys than the store holds."""
-        must, extra_s = "free the room of deleted keys", TOMBSTONE_LAPS * sync_lap_s
+        must, extra_s = FREE_ROOM, TOMBSTONE_LAPS * sync_lap_s
         for number in range(self.cluster.settings["store_keys"] + 1):
             key = f"{own_key(board)}-{number}"
             yield Step(board, "write", key, "written", must=must, spreads=True, extra_s=extra_s)

@@ -28,6 +28,7 @@ class Cluster:
     settings: the boards' timings and bounds. options: protocol -> its options, for each protocol that is loaded.
     has_own_protocols: a user's protocol runs beside them, and may use up their keys and sessions.
     has_repeats: clients send old requests again.
+    own_operations: those of users' protocols in which every board answers.
     """
 
     numbers: Mapping[str, int]
@@ -38,6 +39,7 @@ class Cluster:
     has_own_protocols: bool = False
     has_repeats: bool = False
     lost_boards: Sequence[str] = ()  # set only for the closing examination, which does not ask them
+    own_operations: Sequence[str] = ()
 
     @property
     def boards(self) -> list[str]:

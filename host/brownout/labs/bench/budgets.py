@@ -6,6 +6,8 @@ ledger keeps the counts; this module predicts them. Must not switch or flash.
 
 from __future__ import annotations
 
+import time
+import uuid
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -15,12 +17,13 @@ from ...config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, UPGRADE, kind
 from ...config.faults.planned import PlannedFault
 from ...config.rig.boards import load_board_model
 from ...config.rig.file import Rig
-from ...config.rig.ledger import BLOCK_BYTES, DAY_S, WearLedger
+from ...config.rig.ledger import BLOCK_BYTES, DAY_S, FlashWearCounter, WearLedger
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
 from ...hardware.flashing.build import build_firmware
 from ...hardware.flashing.session import FlashResult, FlashTarget
 
 MIN_PAUSE_BETWEEN_RUNS_S = 5.0  # for collecting, flashing and booting
+ENTRY_PERIOD_S = 2.0  # a run that is killed loses the erases of so many seconds
 SINGLE_CUT_KINDS = kinds_where(lambda kind: kind.power_effect in (POWERS_OFF, OFF_WHEN_TRIGGERED))
 FLASHING_KINDS = kinds_where(lambda kind: kind.handler == UPGRADE)
 
@@ -112,6 +115,30 @@ def record_flash_erases(ledger: WearLedger, targets: Sequence[FlashTarget], resu
         for result in results
     }
     ledger.record_erases({board: count for board, count in erases.items() if count})
+
+
+class EraseWatch:
+    """Enters a run's erases into the ledger while it goes on."""
+
+    def __init__(self, rig: Rig, ledger: WearLedger, counter: FlashWearCounter) -> None:
+        self._rig, self._ledger, self._counter = rig, ledger, counter
+        self._run_id = rig.use.id if rig.use else uuid.uuid4().hex
+        self._entered: dict[str, int] = {}
+        self._due_s = 0.0
+
+    def enter_erases(self) -> None:
+        self._entered = self._counter.erases_by_board()
+        self._ledger.record_erases(self._entered, self._run_id)
+
+    def require_budget(self) -> None:
+        """Raises RigError once a board has spent its budget. It may be called as often as the run likes."""
+        if time.monotonic() < self._due_s or self._counter.erases_by_board() == self._entered:
+            return
+        self._due_s = time.monotonic() + ENTRY_PERIOD_S
+        self.enter_erases()
+        models = {board.name: board.model for board in self._rig.boards if self._entered.get(board.name)}
+        rated_erases = {name: lifetime_erase_limit(model) for name, model in models.items() if model}
+        self._ledger.require_erase_budget(dict.fromkeys(rated_erases, 0), rated_erases, "the run is stopped")
 
 
 def lifetime_erase_limit(model_name: str) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Self
 
 from ...config.rig.file import Rig
@@ -12,14 +12,15 @@ from ...config.rig.wired import WiredLabConfig, desk_fault_support, read_jig_com
 from ...util.toml_reader import TomlTable
 
 
+@dataclass(frozen=True)
 class DeskSpec(WiredLabConfig):
-    """safety: None if no board has an outlet."""
-
     fits_campaigns = stretches_campaigns = True
+
+    has_switches: bool = False  # some board has an outlet
 
     @property
     def is_persistent(self) -> bool:
-        return self.safety is not None
+        return self.has_switches
 
     @classmethod
     def is_selected_by(cls, document: TomlTable) -> bool:
@@ -40,7 +41,7 @@ class DeskSpec(WiredLabConfig):
         rig = super().read(document, rig)
         if "faults" not in document:
             rig = replace(rig, support=desk_fault_support(rig.boards, rig.place.jig, rig.place.outlets))
-        return rig if any(board.outlet for board in rig.boards) else rig.with_place(safety=None)
+        return rig.with_place(has_switches=any(board.outlet for board in rig.boards))
 
 
 PLACE = DeskSpec

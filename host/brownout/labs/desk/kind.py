@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager
 
 from ...config.campaign.planner import Plan
 from ...config.rig.file import Rig
+from ..bench.budgets import require_cut_budget
 from ..bench.plan_validation import validate_bench_plan
 from ..flashed import FlashedLabKind
 from ..lab import Lab, LabSetup
@@ -16,8 +17,10 @@ from .lab import DeskLab
 
 class DeskKind(FlashedLabKind):
     def validate_plan(self, plan: Plan, *, trust_switches: bool) -> None:
-        if self.spec.safety is not None:
+        if self.spec.is_persistent:
             validate_bench_plan(plan, self.rig, trust_switches=trust_switches)
+        else:
+            require_cut_budget(plan, self.rig)
 
     def rig_with_measured_speed(self, boards: Sequence[str]) -> Rig:
         return measure_rig_pace(self.rig, boards)

@@ -20,7 +20,7 @@ from typing import Any
 from ...config.rig.boards import BoardSpec
 from ...config.rig.file import Rig
 from ...config.rig.health_checks import BoardOverrides
-from ...config.rig.ledger import WearLedger
+from ...config.rig.ledger import SafetySpec, WearLedger
 from ...contracts import Gateway, LinkCount, Power, PowerState, Switches
 from ...errors import RigError, UsageError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
@@ -102,7 +102,7 @@ class DeskLab(Lab):
         self.spec = rig.place
         # switched power may have been left off
         self.restores_power_on_failure = self.was_already_running = rig.place.is_persistent
-        self.ledger = None if rig.safety is None else WearLedger(rig.source, rig.safety)
+        self.ledger: WearLedger = WearLedger(rig.source, rig.safety or SafetySpec())
         self._forwarder = PortForwarder(guard, rig.use)
         try:
             self._ports = self._locate_ports()
@@ -246,8 +246,7 @@ class DeskLab(Lab):
         return self._forwarder.presence.list_unreachable()
 
     def _record_wipe(self, boards: Sequence[str]) -> None:
-        if self.ledger is not None:
-            self.ledger.record_erases(dict.fromkeys(boards, JOURNAL_BLOCKS))
+        self.ledger.record_erases(dict.fromkeys(boards, JOURNAL_BLOCKS))
 
     def _connect_remote_gateway(self, name: str) -> Gateway | None:
         """Returns None if the name stands for this machine."""
@@ -264,7 +263,7 @@ class DeskLab(Lab):
         jig.pinless_boards = boards_without_reset_pin(self.rig)
         power: Power = replace(unswitched_power, jig=jig)
         adjustable_supply: AdjustablePower | None = None
-        if self.ledger is not None:
+        if self.spec.is_persistent:
             feeds = PowerFeed.for_boards(board for board in self.rig.boards if board.outlet)
             power = switched_power = AdjustablePower(
                 feeds,

@@ -52,7 +52,7 @@ from ...hardware.transport.cable import PORT_ERRORS, open_port, require_local_po
 from ...on_gateway.serial_agent import GatewayPort
 from ...util.serial_path import SerialPath, control_line_states
 from ...util.toml_writer import format_table
-from .discover import discover_boards
+from .discover import DiscoveredBoard, discover_boards
 from .port_forwarding import PortForwarder
 
 IDENTIFY_SCRIPT = """
@@ -99,6 +99,7 @@ LISTEN_S = 1.5  # how long to listen to a port before sending anything
 LOOP_LISTEN_S = 8.0  # how much longer to listen to a board that has failed, to see whether it keeps restarting
 RETURN_TIMEOUT_S = 5.0  # opening a port resets some chips, and their own USB port is gone meanwhile
 SEARCH_LISTEN_S, POLL_S = 9.0, 0.2  # Brownout's firmware repeats an event that nobody has acknowledged every 8 s
+PortQuestion = Callable[[str], bool]
 
 
 @dataclass(frozen=True)
@@ -142,8 +143,14 @@ class PortIdentity:
         return bool(self.model) and not is_older_than(self.version, OLDEST_LOADING_VERSION)
 
 
-def list_ports(paths: Sequence[str] = (), gateway: Gateway | None = None) -> list[str]:
-    """Lists the ports of a gateway (default: this machine) by stable names, or those in `paths` (ports or folders)."""
+def list_ports(
+    paths: Sequence[str] = (), gateway: Gateway | None = None, confirm: PortQuestion | None = None
+) -> list[str]:
+    """Lists the ports of a gateway (default: this machine) by stable names, or those in `paths` (ports or folders).
+
+    confirm: decides on each port that was not named, and whose USB device does not look like a supported board.
+    """
+    is_local = gateway is None
     if gateway is None:
         for path in paths:
             require_local_port(path)
@@ -152,12 +159,22 @@ def list_ports(paths: Sequence[str] = (), gateway: Gateway | None = None) -> lis
             raise RigError(f"port {', '.join(missing)} does not exist; is the board plugged in?")
     if not paths:
         discovered = discover_boards({gateway.name: gateway})
-        return [port.port for port in discovered if port.model != COMPUTER_MODEL]
+        return [
+            board.port
+            for board in discovered
+            if board.model != COMPUTER_MODEL
+            and (confirm is None or _looks_like_board(board, is_local) or confirm(board.port))
+        ]
     servers = [path for path in paths if path.startswith(NETWORK_PORT_PREFIXES)]
     if not (paths := [path for path in paths if path not in servers]):
         return servers
     listing = gateway.run(["find", "-H", *paths, "-maxdepth", "1", "-not", "-type", "d", "-print0"]).stdout
     return list(dict.fromkeys([*sorted(port for port in listing.split("\0") if port), *servers]))
+
+
+def _looks_like_board(board: DiscoveredBoard, is_local: bool) -> bool:
+    """Goes by the USB device's description alone."""
+    return bool(board.model) or "MicroPython" in board.port or (is_local and is_micropython(board.port, b""))
 
 
 def is_micropython(port: str, output: bytes) -> bool:
@@ -418,12 +435,15 @@ def locate_boards(
 
 
 def identify_remote_ports(
-    spec: GatewaySpec, paths: Sequence[str], identify: Callable[[str], PortIdentity] = identify_by_prompt
+    spec: GatewaySpec,
+    paths: Sequence[str],
+    identify: Callable[[str], PortIdentity] = identify_by_prompt,
+    confirm: PortQuestion | None = None,
 ) -> list[PortIdentity]:
     """Identifies the boards on another machine. The answers have that machine's port names."""
     forwarder = PortForwarder()
     try:
-        remote_ports = list_ports(paths, forwarder.connect(spec))
+        remote_ports = list_ports(paths, forwarder.connect(spec), confirm)
         local_ports = (
             forwarder.forward_ports(spec, {f"port{number}": port for number, port in enumerate(remote_ports)})
             if remote_ports

@@ -10,6 +10,7 @@ import gzip
 import io
 import json
 import re
+import stat
 import tarfile
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,11 +25,10 @@ from ...history import integrity
 from ...history.checkpoint import RESUME_FOLDER
 from ...history.documents import read_manifest, read_plan
 from ...history.folder import FAULTS, MANIFEST, REPORT, TRIALS_FOLDER, VERDICT
-from ...history.runs import list_run_folders
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...history.upgrade import RECORDED_RIG_FILE_KEY
 from ...util.outputs import open_output
-from .bundled_project import PROJECT_FOLDER, BundledProject
+from .bundled_project import PROJECT_FOLDER, BundledProject, is_inside, list_own_folders
 
 SUFFIX = ".tar.gz"
 README_TEMPLATE = """The run {run}, of brownout. In the folder where you have unpacked it:
@@ -47,7 +47,7 @@ FILES_WITH_PATHS = (MANIFEST, VERDICT, FAULTS, REPORT)  # only these files and t
 
 def export(run_folder: Path, output_path: Path, *, project: BundledProject | None = None) -> Path:
     """project: what to include of a user's project; by default the files that it has used."""
-    folders = [run_folder, *sorted(list_run_folders(run_folder / TRIALS_FOLDER))]
+    folders = list_own_folders(run_folder)
     for folder in folders:
         names = (*integrity.RECORD_FILES, integrity.FLIGHT_BOARDS, integrity.FLIGHT_TAP, integrity.FLIGHT_FIRMWARE)
         integrity.verify_checksums(folder, read_manifest(folder), names)
@@ -64,9 +64,9 @@ def export(run_folder: Path, output_path: Path, *, project: BundledProject | Non
         _add_archive_member(archive, f"{run_name}/README.txt", _format_readme(folders, project).encode())
         for folder in folders:
             for path, data in _iter_files(folder, project, len(folder.relative_to(run_folder).parts)):
-                _add_archive_member(archive, f"{run_name}/{path.relative_to(run_folder).as_posix()}", data)
+                _add_archive_member(archive, f"{run_name}/{path.relative_to(run_folder).as_posix()}", data, path)
         for name, data in project.files.items():
-            _add_archive_member(archive, f"{run_name}/{PROJECT_FOLDER}/{name}", data)
+            _add_archive_member(archive, f"{run_name}/{PROJECT_FOLDER}/{name}", data, run_folder / PROGRAM_ARCHIVE)
     return output_path
 
 
@@ -87,8 +87,9 @@ def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[t
     """The files of one run as the bundle has them, without those of its trials. depth: of a trial's folder."""
     manifest = read_manifest(folder)
     folder_pattern, checksums = _local_folder_pattern(folder, manifest), manifest.get(integrity.CHECKSUMS_KEY, {})
-    # The first holds passwords. The bundle has its own of the others.
+    # The first two hold passwords. The bundle has its own of the others.
     skipped_names = {
+        "lab",
         RESUME_FOLDER,
         TRIALS_FOLDER,
         "README.txt",
@@ -97,7 +98,7 @@ def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[t
     faults_checksum = ""
     for path in sorted(folder.rglob("*")):
         name = path.relative_to(folder).as_posix()
-        if not path.is_file() or name.partition("/")[0] in skipped_names:
+        if not path.is_file() or not is_inside(path, folder) or name.partition("/")[0] in skipped_names:
             continue
         data = path.read_bytes()
         if name in FILES_WITH_PATHS or path.suffix == ".log":
@@ -147,7 +148,9 @@ def _path_spellings(path: str) -> set[str]:
     }
 
 
-def _add_archive_member(archive: tarfile.TarFile, name: str, data: bytes) -> None:
+def _add_archive_member(archive: tarfile.TarFile, name: str, data: bytes, original: Path | None = None) -> None:
+    """A file that only its owner can read stays so."""
+    is_private = original is not None and original.exists() and not original.stat().st_mode & stat.S_IROTH
     member = tarfile.TarInfo(name)
-    member.size, member.mode = len(data), 0o644
+    member.size, member.mode = len(data), 0o600 if is_private else 0o644
     archive.addfile(member, io.BytesIO(data))

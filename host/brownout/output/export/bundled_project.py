@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,12 +11,22 @@ from ...config.campaign.under_test import UnderTest
 from ...history.documents import read_manifest, read_plan
 from ...history.folder import TRIALS_FOLDER
 from ...history.runs import list_run_folders
-from ...history.stored_program import OPENED_FILES_KEY, read_stored_program
+from ...history.stored_program import OPENED_FILES_KEY, PROGRAM_ARCHIVE, read_stored_program
 from ...util.toml_writer import format_toml_string
 
 PROJECT_FOLDER = "project"  # in the bundle; its receiver may edit it
 START_FILES = ("boot.py", "main.py")
 UNDER_TEST_HEADER = "\n[under_test]\n"
+
+
+def is_inside(path: Path, folder: Path) -> bool:
+    """False for a link that leads out of the folder."""
+    return Path(os.path.realpath(path)).is_relative_to(folder.resolve())
+
+
+def list_own_folders(run: Path) -> list[Path]:
+    """That of the run, and then those of its trials."""
+    return [run, *sorted(trial for trial in list_run_folders(run / TRIALS_FOLDER) if is_inside(trial, run))]
 
 
 class BundledProject:
@@ -27,10 +38,11 @@ class BundledProject:
     """
 
     def __init__(self, run: Path, *, all_files: bool) -> None:
-        folders = [run, *list_run_folders(run / TRIALS_FOLDER)]
+        folders = list_own_folders(run)
         stored_files: dict[str, bytes] = {}
         for folder in folders:
-            stored_files |= read_stored_program(folder)
+            if is_inside(folder / PROGRAM_ARCHIVE, folder):
+                stored_files |= read_stored_program(folder)
         self._under_test = UnderTest.from_json(read_plan(run)["under_test"]) if stored_files else None
 
         used_names = self._list_used_names(folders)

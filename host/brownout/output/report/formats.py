@@ -52,6 +52,7 @@ ANOMALY_COLUMNS = {"kind": "Anomaly", "board": "Board", "at_s": "At", "detail": 
 EVIDENCE_KEYS = ("who", "what", "at", "where", "rest")
 EVIDENCE_HEADER = ("Board", "Step", "At", "In the record", "Details")
 MAX_SUMMARY_LINES = 40  # in GitHub's job summary: one screen
+MAX_NOTES = 5  # in that summary
 MAX_FINDING_LENGTH = 300  # in that summary
 ANNOTATION_LEVELS = {"invalid": "error", "unknown": "warning"}
 # Markdown leaves an underscore within a word alone. The last alternatives would make a link of an address.
@@ -85,6 +86,7 @@ def _render_junit(run_folder: Path, verdict: VerdictDocument, analysis: dict[str
     differ between campaigns, rigs and seeds.
     """
     manifest = read_manifest(run_folder)
+    findings = [describe_first_finding(verdict)] if verdict["verdict"] != "valid" else []
     return format_junit_suite(
         [str(manifest.get(key, "")).replace(".", "_") for key in ("campaign", "rig", "seed")],
         [*verdict["checks"], *map(_outage_as_check, verdict.get("outages", ()))],
@@ -92,7 +94,7 @@ def _render_junit(run_folder: Path, verdict: VerdictDocument, analysis: dict[str
         report_path_and_rerun_command(run_folder),
         {name: f"{statistics['median']:g}" for name, statistics in analysis["metrics"].items() if statistics},
         started_utc=manifest.get("started_utc") or "",
-        output=describe_first_finding(verdict) if verdict["verdict"] != "valid" else None,
+        output="\n".join([*findings, *verdict.get("notes", ())]) or None,
     )
 
 
@@ -172,6 +174,7 @@ def _sanitize_for_xml(text: str) -> str:
 
 def _render_markdown(run_folder: Path, verdict: VerdictDocument, analysis: dict[str, Any]) -> str:
     parts = [f"# {_markdown_cell(run_folder.resolve().name)}: {verdict['verdict']}"]
+    parts += map(_markdown_cell, verdict.get("notes", ()))
     if (story := read_story(verdict, run_folder)) is not None:
         parts += _markdown_story(story)
     if costs := verdict["metrics"].get("costs"):
@@ -307,6 +310,7 @@ def _job_summary_lines(
     name = _markdown_code_span(verdict.get("campaign") or run_folder.resolve().name, MAX_FINDING_LENGTH)
     seed_text = f", seed {verdict['seed']}" if "seed" in verdict else ""
     lines = [f"### {name}{seed_text}: {verdict['verdict']}", ""]
+    lines += [f"{_markdown_code_span(note, MAX_FINDING_LENGTH)}  " for note in verdict.get("notes", ())[:MAX_NOTES]]
     footer_lines = [f"{name}: {_markdown_code_span(value)}  " for name, value in footer.items()]
     if not failed_checks:
         return lines + footer_lines

@@ -57,6 +57,7 @@ from ...protocols.registry import single_board_config
 from ...util.operating_system import count_usable_cores
 from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
+from .read_files import FileChanges, watch_check_file
 
 MAX_FAILURES_IN_A_ROW = 3  # then the rig is taken to be broken
 # For the share of a study's time that each run takes.
@@ -89,8 +90,15 @@ class Measurement(NamedTuple):
 
 
 def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
-    """Seed by seed, each with the cells in a shuffled order, so that boards that drift favour no cell."""
-    cells = list({cell.fingerprint: cell for cell in study.cells}.values())
+    """Seed by seed, each with the cells in a shuffled order, so that boards that drift favour no cell.
+
+    First it forgets the results for which the check has read a file that has changed since.
+    """
+    cells, changes = list({cell.fingerprint: cell for cell in study.cells}.values()), FileChanges()
+    for cell in (cell for cell in cells if cell.campaign.checker):
+        for row in store.read_rows(cell.fingerprint, study.seeds):
+            if changes.has_any_changed(row.read_files):
+                store.remove_row(cell.fingerprint, row.seed)
     done_seeds = {
         cell.fingerprint: {row.seed for row in store.read_rows(cell.fingerprint, study.seeds) if row.verdict != FAILED}
         for cell in cells
@@ -219,7 +227,11 @@ def _require_firmware_hash(firmware: Path | None, expected_hash: str) -> None:
 def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str, run: StudyRun) -> tuple[str, RunRow]:
     """Runs in a worker. folder: the study's, or None on another machine."""
     _require_firmware_hash(firmware, firmware_hash)
-    with _simulator_lock, raise_gc_threshold(GC_OBJECTS_PER_BOARD * run.cell.campaign.boards):
+    with (
+        _simulator_lock,
+        raise_gc_threshold(GC_OBJECTS_PER_BOARD * run.cell.campaign.boards),
+        watch_check_file(run.cell.campaign.checker, folder) as read_files,
+    ):
         try:
             history, tally = simulate_and_count(run.cell.plan_run(run.seed), run.cell.rig)
         except RigError as error:
@@ -231,6 +243,7 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
         measurement = _measure_run(figures, costs) if _has_figures(run.cell) else Measurement()
         verdict = str(checkers.overall_verdict(checks))
         row = _make_row(run, verdict, list(map(vars, checks)), measurement)
+    row = replace(row, read_files=read_files)
     return run.cell.fingerprint, row if row.is_expected or folder is None else record_run(run, folder)
 
 
@@ -282,16 +295,17 @@ def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches
     if (run_folder / MANIFEST).exists() and not cell.is_simulated:
         runner.heal_killed_runs(run_folder)
     shutil.rmtree(run_folder, ignore_errors=True)
-    result = runner.run(
-        cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
-        force=force, trust_switches=trust_switches,
-    )  # fmt: skip
+    with watch_check_file(cell.campaign.checker, folder) as read_files:
+        result = runner.run(
+            cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
+            force=force, trust_switches=trust_switches,
+        )  # fmt: skip
     measurement = Measurement()
     if _has_figures(cell):
         with RunDatabase(result.folder) as database:
             measurement = _measure_run(database.figures, measure_traffic(database))
     row = _make_row(run, result.verdict, result.document["checks"], measurement, f"{RUNS}/{result.folder.name}")
-    return replace(row, slowdown=read_manifest(result.folder).get(SLOWDOWN, 1.0))
+    return replace(row, slowdown=read_manifest(result.folder).get(SLOWDOWN, 1.0), read_files=read_files)
 
 
 def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Measurement, folder: str = "") -> RunRow:

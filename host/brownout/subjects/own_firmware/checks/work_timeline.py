@@ -298,8 +298,9 @@ class WorkTimeline:
                     unfinished_outage.from_ns, outage.until_ns, unfinished_outage.causes | outage.causes
                 )
             recovery = self._build_recovery(joined_outage, until_ns)
-            continues_into_next = not recovery.is_conclusive and self.is_ended_by_ongoing_fault(
-                outage.until_ns, until_ns
+            continues_into_next = not recovery.is_conclusive and (
+                self.is_ended_by_ongoing_fault(outage.until_ns, until_ns)
+                or self._is_aftermath(outage.until_ns, until_ns)
             )
             unfinished_outage = joined_outage if continues_into_next else None
             if not continues_into_next and until_ns > outage.until_ns:
@@ -310,6 +311,16 @@ class WorkTimeline:
             if until_ns > period.until_ns:
                 recoveries.append(self._build_recovery(period, until_ns))
         return recoveries
+
+    def _is_aftermath(self, restored_ns: int, next_outage_ns: int) -> bool:
+        """Whether the next outage follows at once, and without a new fault.
+
+        A board that tries again just before a fault ends gets another dead connection, which outlasts the fault.
+        """
+        if next_outage_ns >= self._run.ended_ns or next_outage_ns - restored_ns > RACE_WINDOW_NS:
+            return False
+        faults = self.find_faults(restored_ns, next_outage_ns + RACE_WINDOW_NS)
+        return all(fault.from_ns < restored_ns - RACE_WINDOW_NS for fault in faults)
 
     def _build_recovery(self, outage: OutagePeriod, until_ns: int) -> OutageRecovery:
         cause = next(cause for cause in (POWER, NETWORK, BAD_NETWORK) if cause in outage.causes)

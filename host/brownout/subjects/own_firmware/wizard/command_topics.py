@@ -82,6 +82,8 @@ def add_requests(
         board = next(iter(clients))
         tried = fill_in_names(capture.request.topic, {board: clients[board]})
         default_topic = next((topic for topic in topics if named.topic_for_board(board, topic) in tried), default_topic)
+    if not capture.is_imitated:  # a command may work a heater or a valve, so the user has to name its topic
+        default_topic = ""
     tried_text = DEFAULT_TEXT if capture.request is None else capture.request.text
     request = under_test.ask  # it is set already if the sign of work is an answer
     if request is not None:
@@ -93,8 +95,9 @@ def add_requests(
         # A board that takes one message each time round its loop must not fall behind.
         request = PeriodicRequest(max(REQUEST_PERIOD_S, under_test.every_s / 2), text[:MAX_REQUEST_LENGTH], topic)
     command = None
+    default_topic = (restart_topic or topic) if capture.is_imitated else ""
     if topic := _prompt_for_topic(
-        prompt, "On which topic may a command be left retained, such as one to restart?", topics, restart_topic or topic
+        prompt, "On which topic may a command be left retained, such as one to restart?", topics, default_topic
     ):
         text = request.text.replace("{count}", COMMAND_TEXT) if request and request.topic == topic else COMMAND_TEXT
         command = topic, prompt("What text?", {}, text)[:MAX_REQUEST_LENGTH]

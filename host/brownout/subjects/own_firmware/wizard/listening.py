@@ -83,6 +83,7 @@ class OutputCapture:
     request: PeriodicRequest | None = None  # the test messages that were sent meanwhile
     request_times_s: list[float] = field(default_factory=list)
     is_harmed_by_requests: bool = False  # each text that was tried made the program raise, or stop taking messages
+    is_imitated: bool = False  # a project on virtual boards, which can work no real device
     last_reads_s: dict[str, float] = field(default_factory=dict)  # by a project's board: when it took a message
     stand_ins: list[str] = field(default_factory=list)  # those that a MicroPython program used
     offline_lines: dict[str, list[str]] = field(default_factory=dict)  # by board: those printed without a network

@@ -124,7 +124,7 @@ class TrialRun:
         topics = command_topics.suggest_request_topics(self._capture.clients)[:MAX_TRIED_TOPICS]
         # Test messages that keep setting the boards' state would hide a missed update.
         would_set_state = any(entry and entry.topic for entry in survey.presses)
-        if topics and not would_set_state and not (self._is_command and self._find_reports()):
+        if topics and not would_set_state and not self._is_command:
             self._boot_with_requests(topics)
         else:
             self._boot(self._has_shown_rhythm)
@@ -133,6 +133,7 @@ class TrialRun:
         states = self._power.state(self._names).values()
         self._capture.stand_ins = sorted({name for state in states for name in state.evidence.get("stand_ins", ())})
         self._capture.survey = survey
+        self._capture.is_imitated = not self._is_command
         self._advise_on_idle_boards()
         TrialFaults(self._lab, survey, self._capture, self._find_signs(self._capture.ended_s)).start_apart()
         return self._capture
