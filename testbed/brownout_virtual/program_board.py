@@ -247,6 +247,8 @@ class ProgramBoard(Chip):
             self.on_stream_read(argument)
         elif request == "opens":
             self._note_opened_file(*argument.split("\t", 1))
+        elif request == "password":
+            self.activity.passwords.add(bytes.fromhex(argument).decode(errors="replace"))
         elif request == "loads":
             self.activity.has_mqtt_client = True
         elif request == "polls":

@@ -135,7 +135,7 @@ while True:
     journal = Journal(files.region(device(), 8))
     journal.open()
     assert journal.condition == schema.JOURNAL_MISSING, tick
-    assert whole() and len(os.listdir("/journal")) == 8
+    assert whole() and len(os.listdir("/brownout_journal")) == 8
 chip.power_on()
 mount()
 format_genesis(port.flash_region(), 7, 1)
@@ -155,9 +155,9 @@ def test_deleted_files_give_durable_learner_journal(run_micropython, preamble):
         + """
 format_genesis(port.flash_region(), 7, 1)
 assert opened().condition == schema.JOURNAL_VALID
-for name in os.listdir("/journal"):
-    os.remove("/journal/" + name)
-os.rmdir("/journal")
+for name in os.listdir("/brownout_journal"):
+    os.remove("/brownout_journal/" + name)
+os.rmdir("/brownout_journal")
 journal = opened()
 assert journal.condition == schema.JOURNAL_MISSING
 journal.append([(0x300, b"written by a learner")])
@@ -199,16 +199,16 @@ journal = opened()
 journal.append([(0x300, b"saved")])
 places = port.flash_region().places
 saved = {}
-for name in os.listdir("/journal"):
-    with open("/journal/" + name, "rb") as file:
+for name in os.listdir("/brownout_journal"):
+    with open("/brownout_journal/" + name, "rb") as file:
         data = file.read()
     saved[name] = data if data.strip(b"\\xff") else None
-    os.remove("/journal/" + name)
+    os.remove("/brownout_journal/" + name)
 with open("/other", "wb") as file:
     for _ in range(9):
         file.write(b"other" * 819)
 for name in sorted(saved):
-    with open("/journal/" + name, "wb") as file:
+    with open("/brownout_journal/" + name, "wb") as file:
         for at in range(0, 4096, 256):
             file.write(saved[name][at : at + 256] if saved[name] else b"\\xff" * 256)
 mount()

@@ -9,7 +9,8 @@ import os
 
 import vfs
 
-FOLDER = "journal"
+FOLDER = "brownout_journal"
+_EARLIER_FOLDER = "journal"  # a user may have one of that name too, so it counts only if it has every file
 _SPARE_BLOCK_COUNT = 8  # blocks to leave free, for the folder and so that the file system keeps working
 _BLANK_PAGE = b"\xff" * 256
 
@@ -27,7 +28,7 @@ class _ReadTrackingDevice:
         self._read(block, buf, offset)
 
 
-def _find_file_blocks(device, block_count):
+def _find_file_blocks(device, block_count, folder=FOLDER):
     # Returns the block number of each journal file; -1 if the file is missing, or a power cut left it incomplete.
     tracker = _ReadTrackingDevice(device)
     try:
@@ -40,7 +41,7 @@ def _find_file_blocks(device, block_count):
     for number in range(block_count):
         block = -1
         try:
-            with volume.open("%s/%02d" % (FOLDER, number), "rb") as file:
+            with volume.open("%s/%02d" % (folder, number), "rb") as file:
                 if file.seek(0, 2) == block_bytes:
                     file.seek(0)
                     file.readinto(byte)
@@ -74,7 +75,9 @@ def _create_missing_files(device, block_numbers):
 
 def places(device, blocks):
     """Returns the block numbers of the journal's files, creating missing files blank. Raises OSError if it cannot."""
-    block_numbers = _find_file_blocks(device, blocks)
+    block_numbers = _find_file_blocks(device, blocks, _EARLIER_FOLDER)
+    if -1 in block_numbers:
+        block_numbers = _find_file_blocks(device, blocks)
     if -1 in block_numbers:
         _create_missing_files(device, block_numbers)
         block_numbers = _find_file_blocks(device, blocks)

@@ -1,8 +1,8 @@
 """Checks that each working board of a user's protocol answers its clients. This is part of the check `answers`.
 
 It needs no model, and so knows neither what a board needs for an answer nor which answer is right. A refusal counts as
-an answer, and so does one that another board gives in its place. A request is owed an answer only if no fault has
-touched any board or link for a while, and if other boards do answer such requests.
+an answer, and so does one that another board gives in its place. A board that has answered before may need others, and time
+to recover; so it owes an answer only after a calm. And no board owes a kind of answer that no other board gives.
 """
 
 from __future__ import annotations
@@ -28,10 +28,14 @@ Group = tuple[str, str]  # a board, and a kind of operation or ANY
 
 
 class Silence(NamedTuple):
-    """The requests that a board has ignored since its last answer. examples: the first few, and the last."""
+    """The requests that a board has ignored since its last answer. examples: the first few, and the last.
+
+    settled_count: those before which no fault has touched any board or link for half of `progress_within_s`.
+    """
 
     examples: tuple[Operation, ...] = ()
     request_count: int = 0
+    settled_count: int = 0
 
 
 @dataclass
@@ -62,15 +66,19 @@ def report_ignored_clients(run: Run, cluster: Cluster, findings: Findings) -> in
     for operation in operations:
         _note_answers(service, operation)
         for group in _list_ignoring_groups(service, operation, cluster):
-            if _was_owed(run, operation, group[0], cluster):
-                _note_silence(run, service, group, operation, findings)
+            if _was_working(run, operation, group[0], cluster):
+                is_settled = _were_all_settled(run, operation, cluster)
+                silence = service.silences[group] = _extend(service.silences.get(group), operation, is_settled)
+                if silence.settled_count >= MIN_UNANSWERED and _is_overdue(run, silence):
+                    _report(run, service, group, silence, findings)
 
     if not run.piece.is_last:
         run.piece.totals.setdefault(STATE_KEY, service)
     elif not run.manifest.is_in_progress:
-        # A short run may end before the limit. But a board that has never answered is not just slow.
+        # A board that has never answered is not just slow, even if the run was short or its faults left little calm.
         for group, silence in service.silences.items():
-            if group[1] == ANY and group not in service.answering:
+            is_proof = silence.settled_count >= MIN_UNANSWERED or _is_overdue(run, silence)
+            if is_proof and group not in service.answering:
                 _report(run, service, group, silence, findings)
     return sum(operation.answered is not None for operation in operations)
 
@@ -114,20 +122,32 @@ def _list_ignoring_groups(service: Service, operation: Operation, cluster: Clust
     return [group for group in dict.fromkeys(groups) if group[0] not in (operation.answered, *operation.refused_by)]
 
 
-def _was_owed(run: Run, operation: Operation, board: str, cluster: Cluster) -> bool:
-    """The boards get half of `progress_within_s` to recover from what came before the request."""
-    from_ns = max(run.zero_ns, operation.invoked_ns - run.progress_ns // 2)
+def _was_working(run: Run, operation: Operation, board: str, cluster: Cluster) -> bool:
+    """Whether no fault touched this board or its links, from shortly before the request until its answer was due."""
+    links = [link for link in permutations([HOST, *cluster.boards], 2) if board in link]
+    from_ns, until_ns = max(run.zero_ns, operation.invoked_ns - MIN_WAIT_NS), _due_ns(operation)
+    return board in run.timeline.uptimes and run.stretches.were_untouched([board], links, from_ns, until_ns)
+
+
+def _were_all_settled(run: Run, operation: Operation, cluster: Cluster) -> bool:
     boards = [name for name in cluster.boards if name in run.timeline.uptimes]
-    links = [(HOST, board), (board, HOST), *permutations(boards, 2)]
-    return board in boards and run.stretches.were_untouched(boards, links, from_ns, _end_ns(operation))
+    from_ns = max(run.zero_ns, operation.invoked_ns - run.progress_ns // 2)
+    return run.stretches.were_untouched(boards, list(permutations(boards, 2)), from_ns, _due_ns(operation))
 
 
-def _note_silence(run: Run, service: Service, group: Group, operation: Operation, findings: Findings) -> None:
-    earlier = service.silences.get(group, Silence())
+def _due_ns(operation: Operation) -> int:
+    return min(_end_ns(operation), operation.invoked_ns + ATTEMPT_NS)
+
+
+def _extend(earlier: Silence | None, operation: Operation, is_settled: bool) -> Silence:
+    earlier = earlier or Silence()
     examples = (*earlier.examples[: MAX_EVIDENCE_OPERATIONS - 1], operation)
-    silence = service.silences[group] = Silence(examples, earlier.request_count + 1)
-    if operation.invoked_ns >= run.timeline.find_deadline_ns(examples[0].invoked_ns, run.progress_ns, ()):
-        _report(run, service, group, silence, findings)
+    return Silence(examples, earlier.request_count + 1, earlier.settled_count + is_settled)
+
+
+def _is_overdue(run: Run, silence: Silence) -> bool:
+    first, last = silence.examples[0], silence.examples[-1]
+    return last.invoked_ns >= run.timeline.find_deadline_ns(first.invoked_ns, run.progress_ns, ())
 
 
 def _report(run: Run, service: Service, group: Group, silence: Silence, findings: Findings) -> None:

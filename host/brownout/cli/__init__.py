@@ -26,6 +26,7 @@ from .common import RIG_ADVICE_META_KEY
 from .exit_codes import EXIT_INTERRUPTED, EXIT_RIG_FAILURE, EXIT_USAGE
 from .firmware import FirmwareRestartError
 from .help import add_examples, handle_guessed_command, keep_only_likely_suggestion, write_command_sections
+from .interrupts import keep_interrupts
 from .linux_only import guard_linux_commands
 from .printing import echo_line
 from .terminal import survive_terminal_close
@@ -173,7 +174,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _run_command_for_exit_code(arguments: Sequence[str] | None) -> int:
     try:
         argv = None if arguments is None else list(arguments)
-        exit_code = brownout.main(args=argv, standalone_mode=False, obj=arguments)
+        with keep_interrupts():
+            exit_code = brownout.main(args=argv, standalone_mode=False, obj=arguments)
         sys.stdout.flush()
         return exit_code if isinstance(exit_code, int) else 0
     except click.exceptions.Exit as exception:

@@ -70,17 +70,15 @@ def export(
 @click.command()
 @run_argument
 @click.option("--out", type=PATH, help="The archive to write; by default named after the run.")
-@click.option("--all-files", is_flag=True, help="Also include the files of your project that no board has opened.")
+@click.option("--all-files", is_flag=True, help="Also include the run's files of your project that no board opened.")
 def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
     """Pack a RUN into one archive.
 
     Prints the archive's path. Once unpacked, the run can be checked wherever brownout is installed, and replayed if its
     boards recorded their inputs. If the run tested a program of yours with `brownout test`, that program is not
     included. Of a MicroPython project, the files that its boards have opened are included and listed, with a campaign
-    that runs them. These files and the boards' console output may hold passwords.
+    that runs them. Wi-Fi passwords are masked, and links that lead out of the run are left out.
     """
-    from ..history.documents import read_plan
-    from ..history.folder import PLAN
     from ..output.export.bundle import SUFFIX, export
     from ..output.export.bundled_project import BundledProject, list_own_folders
 
@@ -90,14 +88,11 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
     project = BundledProject(run, all_files=all_files)
     print_path(export(run, path, project=project))
     if names := project.list_names():
-        echo_line(f"included are these files of your project, which may hold passwords: {', '.join(names)}", err=True)
+        echo_line(f"included are these files of your project: {', '.join(names)}", err=True)
     if names and not (project.knows_use or all_files):
         echo_line("the run has not recorded which of them the boards opened, so none is left out", err=True)
     if project.left_out:
         echo_line(f"left out, since no board opened them (--all-files): {', '.join(project.left_out)}", err=True)
-    if (run / PLAN).exists() and read_plan(run).get("under_test"):
-        places = "in serial/, the events and the report"
-        echo_line(f"included is also the console output, with any password that a board printed: {places}", err=True)
     return 0
 
 

@@ -33,6 +33,7 @@ from .gc_tuning import disable_gc
 from .in_progress import end_at_last_event, is_run_in_progress, read_progress
 from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines
 from .outliers import select_genuine_events
+from .passwords import PASSWORDS_KEY, mask_record
 from .table_files import Connection
 from .types import BOOT_SERIES_GAP, MAX_UPTIME_MS, BoardEvent, FaultRecord, FaultStage, Gap, History, Operation, Outcome
 from .writer import EventWriter, encode_json
@@ -140,6 +141,7 @@ class RunFolder:
         # For each operation that has not ended: its index, and the time in its first line.
         self._open_operations: dict[tuple[int, int], tuple[int, int]] = {}
         self.operation_count = 0
+        self.passwords: set[str] = set()  # they are masked when the run is finished
         self._other_error: OSError | None = None
 
     @classmethod
@@ -166,7 +168,8 @@ class RunFolder:
         return path
 
     def write_manifest(self, manifest: Mapping[str, Any]) -> Path:
-        return self.write_json(MANIFEST, manifest)
+        self.passwords.update(manifest.get(PASSWORDS_KEY, ()))
+        return self.write_json(MANIFEST, {key: value for key, value in manifest.items() if key != PASSWORDS_KEY})
 
     def write_plan(self, plan: Mapping[str, Any]) -> Path:
         return self.write_json(PLAN, plan)
@@ -262,6 +265,8 @@ class RunFolder:
             self.append_gap(gap)
         self.close()
         self.confirm()
+        self.passwords.update(manifest.get(PASSWORDS_KEY, ()))
+        mask_record(self.path / EVENTS_LIVE, list(self.path.glob("serial/*.log")), self.passwords)
         damage = convert_events_to_parquet(self.path, manifest.get("began_ns"))
         integrity_fields: dict[str, Any] = {}
         if manifest.get("finished"):

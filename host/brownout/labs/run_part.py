@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 from ..config.campaign.file import Campaign
@@ -15,6 +15,8 @@ from ..execution.session import RunSession
 from ..protocols.registry import custom_protocols
 from ..subject_table import SubjectPart
 from .kinds import RunSetup, lab_kind_for
+
+StoreProgram = Callable[[Path, Collection[str]], None]  # takes the run's folder, and the passwords to mask
 
 
 class RunPart(SubjectPart):
@@ -30,8 +32,9 @@ class RunPart(SubjectPart):
         """The class that carries out the run. run_campaign: `runner.run`, for a run that consists of further runs."""
         return RunSession
 
-    def store_program(self, rig: Rig, folder: Path) -> None:
-        """Copies into a new run's folder what its boards will run, if the plan has only a path for that."""
+    def copy_program(self, rig: Rig) -> StoreProgram | None:
+        """If the plan has only a path for what the boards will run, reads that, and returns how to store it."""
+        return None
 
     def recall_program(
         self, plan_json: dict[str, object], folder: Path, notify: Callable[[str], None]

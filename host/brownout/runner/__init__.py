@@ -27,7 +27,6 @@ from ..execution.recording import rerun_command, stored_code
 from ..execution.run_record import FolderRecord
 from ..history.documents import read_manifest
 from ..history.folder import RunFolder
-from ..history.stored_program import PROGRAM_ARCHIVE
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
 from . import resuming
@@ -136,8 +135,8 @@ def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
         record.create()
         manifest = _describe_request(planned, folder.path)
         record.write_plan(planned.plan.to_document())
-        planned.subject.store_program(planned.rig, folder.path)
-        if (folder.path / PROGRAM_ARCHIVE).exists():  # A bundle runs the copy of the project by this.
+        store_program = planned.subject.copy_program(planned.rig)
+        if store_program is not None:  # A bundle runs the copy of the project by this.
             rerun_command.keep_campaign(request.campaign, folder.path)
         stored_code.remember_code(stored_code.list_planned_code(folder.path))
         session = _create_session(planned, record, conduct.course, judging)
@@ -146,7 +145,12 @@ def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
             stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
 
         # Run.
-        _run_session(session, record, judging)
+        try:
+            _run_session(session, record, judging)
+        finally:
+            if store_program is not None:
+                store_program(folder.path, folder.passwords)
+                stored_code.remember_code(stored_code.list_planned_code(folder.path))
         stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
 
         # Judge and report.
@@ -197,6 +201,7 @@ def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecor
     If the run breaks off and can be resumed, the error says how.
     """
     use, awaits_resume = planned.rig.use, planned.request.resume and not resuming.is_script(planned.plan)
+    folder.passwords.add((planned.rig.wifi or {}).get("password") or "")
     record = FolderRecord(
         folder,
         has_lasting_faults=use is not None or not planned.rig.place.creates_boards,

@@ -281,12 +281,19 @@ def _order_u():
 """
 
 # Removes a journal that is stored in files, as on boards whose file system covers all the flash (storage/files.py).
+# Earlier releases kept it in `journal`. Such a folder may be the user's, unless it has each of the 32 files.
 REMOVE_JOURNAL_CODE = r"""
 try:
-    for _name in os.listdir("journal"):
-        if len(_name) == 2 and _name.isdigit() and os.stat("journal/" + _name)[6] == 4096:
-            os.remove("journal/" + _name)
-    os.rmdir("journal")
+    for _name in os.listdir("brownout_journal"):
+        os.remove("brownout_journal/" + _name)
+    os.rmdir("brownout_journal")
+except OSError:
+    pass
+try:
+    if all([os.stat("journal/%02d" % _name)[6] == 4096 for _name in range(32)]):
+        for _name in range(32):
+            os.remove("journal/%02d" % _name)
+        os.rmdir("journal")
 except OSError:
     pass
 """

@@ -134,6 +134,7 @@ def _start_command(channel: paramiko.Channel, line: str) -> None:
     paramiko would wait for ever: if sshd hangs, and also if the connection ends just before the request is sent.
     """
     timer = threading.Timer(channel.transport.channel_timeout, channel.event.set)
+    timer.daemon = True  # or the process would wait for it after Ctrl-C
     timer.start()
     try:
         channel.exec_command(line)

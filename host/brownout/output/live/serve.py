@@ -105,8 +105,6 @@ def serve_runs_folder(
 
     try:
         asyncio.run(main())
-    except KeyboardInterrupt:
-        print_line("ended")
     finally:
         if url_file is not None:
             url_file.unlink(missing_ok=True)

@@ -15,14 +15,14 @@ from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ...history.documents import read_manifest
 from ...history.folder import RunFolder, load_history
 from ...labs.kinds import RunSetup
-from ...labs.run_part import RunPart
+from ...labs.run_part import RunPart, StoreProgram
 from .checks.missed_calls import INTERVALS_KEY
 from .checks.power_cuts import MANIFEST_KEY
 from .lab import create_testbed, require_rig_support
 from .lab.lab_needs import runs_projects
 from .lab.session import OutageSession
 from .lab.trials import TrialsSession, split_into_trials
-from .projects.stored import store_projects, unpack_if_changed
+from .projects.stored import ProjectCopy, unpack_if_changed
 from .subject import OwnFirmware
 
 
@@ -35,9 +35,8 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
             return partial(TrialsSession, split_into_trials(campaign), run_campaign)
         return OutageSession
 
-    def store_program(self, rig: Rig, folder: Path) -> None:
-        if runs_projects(rig):
-            store_projects(self.under_test, folder)
+    def copy_program(self, rig: Rig) -> StoreProgram | None:
+        return ProjectCopy(self.under_test).store if runs_projects(rig) else None
 
     def recall_program(self, plan_json: dict[str, Any], folder: Path, notify: Callable[[str], None]) -> dict[str, Any]:
         """A search makes no run without faults, so it is also told what that run has shown of the program."""

@@ -50,6 +50,7 @@ class WLAN:
 
     def connect(self, ssid=None, key=None, **options):
         check_stack()
+        wifi.report_password(key)
         if not station.is_active:
             _refuse("connect while off")
         if station.update() == wifi.JOINING:
@@ -116,6 +117,8 @@ class WLAN:
         interface = self._interface
         for key, value in options.items():
             key = _ALIASES.get(key, key)
+            if key in ("key", "password"):
+                wifi.report_password(value)
             if key == "mac":
                 interface.mac = bytes(value)
             elif key == "ssid":

@@ -11,6 +11,7 @@ from ....config.campaign.under_test import UnderTest
 from ....contracts import Progress
 from ....errors import CannotStartError, RigError
 from ....history.consoles import notices
+from ....history.passwords import PASSWORDS_KEY
 from ....history.stored_program import OPENED_FILES_KEY
 from ....history.types import Crash
 from ....util.clock import Clock
@@ -67,6 +68,7 @@ def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str
         SPARED_SERVERS_KEY: [board for board, activity in activities.items() if activity.was_spared],
         CONTROLS_KEY: [board for board, activity in activities.items() if activity.offers_controls],
         OPENED_FILES_KEY: {board: sorted(activity.opened_files) for board, activity in activities.items()},
+        PASSWORDS_KEY: sorted({password for activity in activities.values() for password in activity.passwords}),
         PEERS_KEY: {board: sorted(activity.peers) for board, activity in activities.items()},
         LARGER_HEAP_KEY: any(state.get(LARGER_HEAP_KEY) for state in states.values()),
         WITNESSED_KEY: bool(activities),

@@ -1,56 +1,76 @@
 """Keeps a copy of a run's projects in its folder, and brings that back once they have changed or gone.
 
-The archive has what the boards got, with libraries and made-up settings, as NUMBER/NAME/FILE for each program.
+The archive has the program's modules and the files that a board has opened, with libraries and made-up settings, as
+NUMBER/NAME/FILE for each program. Passwords are masked in it, and only its owner can read it.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
 from ....config.campaign.under_test import UnderTest
 from ....errors import RigError, UsageError
-from ....history.folder import TRIALS_FOLDER
-from ....history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
+from ....history.documents import read_manifest
+from ....history.folder import MANIFEST, TRIALS_FOLDER
+from ....history.passwords import is_masked_copy, mask_project_file
+from ....history.runs import list_run_folders
+from ....history.stored_program import (
+    OPENED_FILES_KEY,
+    PROGRAM_ARCHIVE,
+    UNPACKED_FOLDER,
+    pack_program,
+    read_stored_program,
+)
+from ....util.atomic_write import write_bytes
 from .project import load_project
 
 
-def _read_projects(under_test: UnderTest) -> dict[str, bytes]:
-    """Empty if one cannot be loaded. The lab says why when it starts."""
-    files = {}
-    for number, program in enumerate(under_test.stored_programs, 1):
-        try:
-            project = load_project(Path(program), under_test.library)
-        except (RigError, UsageError, OSError):
-            return {}
-        # The name stays, since the kind of board may be guessed from it.
-        folder = project.name.strip("/").replace("/", "-") or UNPACKED_FOLDER
-        for name, data in project.files.items():
-            files[os.fsencode(f"{number}/{folder}/{name}").decode(errors="replace")] = data
-    return files
+class ProjectCopy:
+    """The projects as they are when a run begins. It is empty if one cannot be loaded; the lab then says why."""
 
+    def __init__(self, under_test: UnderTest) -> None:
+        self._under_test = under_test
+        self.files: dict[str, bytes] = {}
+        self._modules: set[str] = set()
+        self._folders: dict[str, str] = {}  # program -> its folder in the archive
+        for number, program in enumerate(under_test.stored_programs, 1):
+            try:
+                project = load_project(Path(program), under_test.library)
+            except (RigError, UsageError, OSError):
+                self.files.clear()
+                return
+            # The name stays, since the kind of board may be guessed from it.
+            self._folders[program] = f"{number}/{project.name.strip('/').replace('/', '-') or UNPACKED_FOLDER}"
+            self.files |= {self._name_file(program, name): data for name, data in project.files.items()}
+            self._modules |= {self._name_file(program, name) for name in project.modules}
 
-def store_projects(under_test: UnderTest, run: Path) -> None:
-    if not (files := _read_projects(under_test)):
-        return
-    archive = pack_program(files)
+    def _name_file(self, program: str, name: str) -> str:
+        return os.fsencode(f"{self._folders[program]}/{name}").decode(errors="replace")
 
-    # Trials share their run's copy on the disk, where that allows it.
-    with suppress(OSError):
-        shared = run.parent.parent / PROGRAM_ARCHIVE
-        if run.parent.name == TRIALS_FOLDER and shared.read_bytes() == archive:
-            (run / PROGRAM_ARCHIVE).hardlink_to(shared)
-            return
-    (run / PROGRAM_ARCHIVE).write_bytes(archive)
+    def store(self, run: Path, passwords: Collection[str]) -> None:
+        """Call it when the boards have stopped, since only then is it known what they have used."""
+        files: dict[str, bytes] = {}
+        for trial in list_run_folders(run / TRIALS_FOLDER):
+            for name, data in read_stored_program(trial).items():
+                # A trial may have ended before the boards used their password.
+                files[name] = max(files.get(name, data), data, key=lambda data: data.count(b"*"))
+        opened_by_board = read_manifest(run).get(OPENED_FILES_KEY, {}) if (run / MANIFEST).exists() else {}
+        names = set(self._modules) if opened_by_board else set()
+        for board, opened in opened_by_board.items():
+            names |= {self._name_file(self._under_test.program_for_board(board), name) for name in opened}
+        files |= {name: mask_project_file(name, self.files[name], passwords) for name in names & self.files.keys()}
+        if files:
+            write_bytes(run / PROGRAM_ARCHIVE, pack_program(dict(sorted(files.items()))), private=True)
 
 
 def unpack_if_changed(under_test: UnderTest, run: Path) -> dict[str, Any]:
     """Returns the keys of [under_test] that lead to the run's copy; none if the projects still have those files."""
     stored = read_stored_program(run)
-    if not stored or stored.items() <= _read_projects(under_test).items():
+    current = ProjectCopy(under_test).files if stored else {}
+    if all(name in current and is_masked_copy(data, current[name]) for name, data in stored.items()):
         return {}
     folder = run.resolve() / UNPACKED_FOLDER
     _unpack(stored, folder)
@@ -68,8 +88,9 @@ def _unpack(files: Mapping[str, bytes], folder: Path) -> None:
             if {path.relative_to(folder).as_posix(): path.read_bytes() for path in paths} != files:
                 raise UsageError(f"{folder}: differs from the run's {PROGRAM_ARCHIVE}; move that folder away")
             return
+        folder.mkdir(0o700)
         for name, data in files.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_bytes(data)
+            write_bytes(folder / name, data, private=True)
     except OSError as error:
         raise UsageError(f"{folder}: the run's program cannot be unpacked there: {error.strerror}") from None
