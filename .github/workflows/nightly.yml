@@ -30,4 +30,9 @@ jobs:
       - run: make nightly
       - if: failure()
         uses: actions/upload-artifact@v4
-        with: {name: runs, path: runs}
+        with:
+          name: runs
+          path: |
+            runs
+            !runs/**/lab
+            !runs/**/resume

@@ -1,8 +1,8 @@
 """Checks that each working board of a user's protocol answers its clients. This is part of the check `answers`.
 
 It needs no model, and so knows neither what a board needs for an answer nor which answer is right. A refusal counts as
-an answer, and so does one that another board gives in its place. A board that has answered before may need others, and time
-to recover; so it owes an answer only after a calm. And no board owes a kind of answer that no other board gives.
+an answer, and so does one that another board gives in its place. A board that has answered before may need others, and
+time to recover; so it owes an answer only after a calm. No board owes a kind of answer that no other board gives.
 """
 
 from __future__ import annotations

@@ -24,6 +24,7 @@ from ..consistency.protocols import ProtocolModels
 from ..consistency.protocols.model import Circumstances
 from ..consistency.workloads import MODELS
 from ..contracts import Progress
+from ..errors import RigError
 from ..hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, find_shared_limits, list_unmet_needs
 from ..history.absences import BOOT_LIMITS_KEY
 from ..history.held_versions import find_height_fields
@@ -467,5 +468,12 @@ class RunSession(BaseSession):
         scripted_keys = {entry.get("key") for entry in workload.get("operations", ())}
         key_count = len(scripted_keys) or workload["keys"]
         client_count = workload["clients"] + workload.get("spare_clients", 0)
+        if unmet_settings := list_unmet_needs(shared_limits, self.plan.timing, key_count=0, client_count=0):
+            if not self.rig.is_forced:
+                raise RigError(
+                    f"the campaign needs more memory than the boards have: {'; '.join(unmet_settings)}; lower that, or"
+                    " pass --force"
+                )
+            self.manifest["short_of_memory"] = sorted(facts[MEMORY_LIMITS_KEY])
         if needs := list_unmet_needs(shared_limits, self.plan.timing, key_count, client_count):
             self.progress(f"warning: the campaign needs more memory than the boards have: {'; '.join(needs)}", 1, 1)

@@ -49,6 +49,7 @@ LEFT_OUT = {
     "they answer from what the host has noted, or come before the campaign": "Progress ObservedBoards RunRecorder"
     " support narrow_change drive facts last_facts",
     "it only waits, and a gateway that is away ends the wait without an error": "wait_for_held_events",
+    "it reads only the host's own counts": "WearingBoards",
     "it raises only if no majority can work": "check_standing",
 }
 LEFT_OUT_NAMES = {name for names in LEFT_OUT.values() for name in names.split()}

@@ -1,0 +1,106 @@
+"""Marked secrets are planted in a project, and looked for in all that any command makes of its run."""
+
+import gzip
+import io
+import random
+import stat
+import string
+import tarfile
+import zipfile
+from pathlib import Path
+
+import click
+import duckdb
+import pytest
+from all_commands import build_arguments, find_parameter, list_commands, make_run, write_inputs
+from brownout.cli import main
+from brownout.history.passwords import is_masked_copy, mask_project_file
+from brownout.history.stored_program import read_stored_program
+
+MARK = "MARKED"
+ENDLESS = {"serve"}  # it sends only what is in the run's folder, which is searched
+
+
+def unpack(name, data, scratch):
+    """Yields the name and contents of this file, and of all that is packed in it."""
+    yield name, data
+    if name.endswith(".tar.gz"):
+        with tarfile.open(fileobj=io.BytesIO(data)) as archive:
+            for member in archive:
+                yield from unpack(f"{name}/{member.name}", archive.extractfile(member).read(), scratch)
+    elif name.endswith(".gz"):
+        yield name, gzip.decompress(data)
+    elif name.endswith(".zip"):
+        with zipfile.ZipFile(io.BytesIO(data)) as archive:
+            yield from ((f"{name}/{member}", archive.read(member)) for member in archive.namelist())
+    elif name.endswith(".parquet"):
+        scratch.write_bytes(data)
+        yield name, repr(duckdb.read_parquet(str(scratch)).fetchall()).encode()
+
+
+def find_marks(paths, scratch):
+    files = (file for path in paths for file in unpack(str(path), path.read_bytes(), scratch))
+    return [name for name, data in files if MARK.encode() in data]
+
+
+def list_calls(run):
+    """Each command that takes a run, in each of its formats."""
+    for name, command in list_commands().items():
+        if name in ENDLESS or not any(parameter.name in ("run", "runs") for parameter in command.params):
+            continue
+        form = find_parameter(command, "--format")
+        choices = form.type.choices if form and isinstance(form.type, click.Choice) else []
+        yield build_arguments(name, run)
+        yield from ([*build_arguments(name, run), "--format", choice] for choice in choices)
+    yield ["bundle", str(run), "--all-files", "--out", "all.tar.gz"]
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.long
+def test_no_command_passes_on_a_secret(tmp_path, monkeypatch, capsys):
+    folder = tmp_path / "work"
+    folder.mkdir()
+    write_inputs(folder, password=f"{MARK}-wifi")
+    for name in (".env", "deploy_key.pem"):
+        (folder / "sensor" / name).write_text(f"{MARK}-{name}")
+    run = make_run(folder, "sensor.toml")
+    monkeypatch.chdir(folder)
+    assert {Path(name).name for name in read_stored_program(run)} == {"main.py", "secrets.py", "greeting.txt"}
+    assert stat.S_IMODE((run / "program.zip").stat().st_mode) == 0o600
+    assert any("joining with ***********" in log.read_text() for log in run.rglob("b1.log"))
+
+    for arguments in list_calls(run):
+        assert main(arguments) != 70, arguments
+    written = [path for path in Path().rglob("*") if path.is_file() and path.parts[0] != "sensor"]
+    assert {".gz", ".csv", ".parquet", ".html"} <= {path.suffix for path in written}
+    assert find_marks(written, tmp_path / "scratch") == []
+    assert find_marks(Path("sensor").iterdir(), tmp_path / "scratch")
+    assert MARK not in "".join(capsys.readouterr())
+
+
+@pytest.mark.rest
+def test_bundle_has_no_passwords_of_a_killed_run_and_follows_no_link(tmp_path, monkeypatch):
+    write_inputs(tmp_path)
+    run = make_run(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    for name in ("lab", "resume"):
+        (run / name).mkdir()
+        (run / name / "passwords.json").write_text(MARK)
+    Path("empty/key").write_text(MARK)
+    (run / "notes.txt").symlink_to(tmp_path / "empty/key")
+    (run / "more").symlink_to(tmp_path / "empty")
+    assert main(["bundle", str(run), "--out", "run.tar.gz"]) == 0
+    assert find_marks([Path("run.tar.gz")], tmp_path / "scratch") == []
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_masked_module_runs_and_counts_as_unchanged(seed):
+    rng = random.Random(seed)
+    password = "".join(rng.choices(string.ascii_letters + string.punctuation + " é", k=rng.randint(8, 30)))
+    source = f"KEY = {password!r}\nAREA = 2 * 3\n".encode()
+    masked = mask_project_file("secrets.py", source, [password])
+    names = {}
+    exec(masked, names)
+    assert set(names["KEY"]) == {"*"}
+    assert is_masked_copy(masked, source)
+    assert not is_masked_copy(masked, source.replace(b"2 * 3", b"2 + 3"))
