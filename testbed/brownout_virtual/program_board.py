@@ -12,11 +12,14 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from brownout.history.consoles import notices
+from brownout.history.passwords import PASSWORDS_KEY
+from brownout.on_gateway.mqtt_packets import PacketError, packet_bounds, parse_credentials
 from brownout.subjects.own_firmware.projects.activity import LARGER_HEAP_KEY, Activity
 from brownout.subjects.own_firmware.projects.chip_table import CHIPS
 from brownout.subjects.own_firmware.projects.hints import list_wifi_names
@@ -144,6 +147,8 @@ class ProgramBoard(Chip):
         self._stand_ins: set[str] = set()
         self.platform: str = settings["platform"]
         self.activity = Activity()
+        self._login = b""
+        self._passwords: set[str] = set()  # that the program has given to its radio or a broker
         self.project_files: Collection[str] = ()
         self._memory_log = MemoryLog()
         self._booted_us = 0
@@ -248,7 +253,9 @@ class ProgramBoard(Chip):
         elif request == "opens":
             self._note_opened_file(*argument.split("\t", 1))
         elif request == "password":
-            self.activity.passwords.add(bytes.fromhex(argument).decode(errors="replace"))
+            self._passwords.add(bytes.fromhex(argument).decode(errors="replace"))
+        elif request == "login":
+            self._note_login(*argument.split())
         elif request == "loads":
             self.activity.has_mqtt_client = True
         elif request == "polls":
@@ -296,6 +303,14 @@ class ProgramBoard(Chip):
         else:
             super()._handle_rom_request(request, argument)
 
+    def _note_login(self, part_number: str, part: str) -> None:
+        """Joins the first writes to a connection, until they are an MQTT login."""
+        self._login = (self._login if int(part_number) else b"") + bytes.fromhex(part)
+        with suppress(PacketError, IndexError, ValueError):
+            body_offset, end = packet_bounds(self._login, 0)
+            if 0 < end <= len(self._login):
+                self._passwords.add(parse_credentials(self._login[:end], body_offset)[1])
+
     def _note_opened_file(self, folder: str, path: str) -> None:
         name = posixpath.normpath(posixpath.join("/", folder, path)).lstrip("/")
         if name in self.project_files:
@@ -340,5 +355,6 @@ class ProgramBoard(Chip):
             "is_kind_assumed": self._settings.get("is_kind_assumed", False),
             LARGER_HEAP_KEY: self._settings.get("free_bytes", 0) > CHIPS[self.platform].free_bytes,
             "memory": self._memory_log.to_json(),
+            PASSWORDS_KEY: sorted(self._passwords),
             "activity": self.activity.to_json(),
         }

@@ -7,13 +7,20 @@ import click
 from brownout.cli import brownout, main
 
 SENSOR = """\
-import network, time
+import network, socket, time
 import secrets
 
 print("joining with", secrets.PASSWORD)
 radio = network.WLAN(network.STA_IF)
 radio.active(True)
 radio.connect("home", secrets.PASSWORD)
+while not radio.isconnected():
+    time.sleep(0.1)
+link = socket.socket()
+link.connect(socket.getaddrinfo("broker.example", 1883)[0][-1])
+key = secrets.BROKER_KEY.encode()
+link.write(bytes((0x10, 18 + len(key), 0, 4)) + b"MQTT" + bytes((4, 0xC2, 0, 0, 0, 1, 97, 0, 1, 98, 0, len(key))))
+link.write(key)
 print(open("greeting.txt").read())
 while True:
     print("alive")
@@ -49,7 +56,7 @@ ARGUMENTS = {
     "chip pack": "app.bin --chip rp2040 --address 0x10100000 --out app.uf2",
     "chip uf2": "app.bin --drive empty",
     "chip write": "app.bin empty/no-port --chip esp32",
-    "compare": "RUN RUN",
+    "compare": "RUN other --by seed",
     "completion": "bash",
     "console": "b1",
     "explore": "tiny.toml --seeds 1-2 --jobs 1 --rig sim",
@@ -107,7 +114,7 @@ def write_inputs(folder: Path, password="not-a-secret"):
         (folder / name).mkdir()
     texts = {
         "sensor/main.py": SENSOR,
-        "sensor/secrets.py": f"PASSWORD = {password!r}\n",
+        "sensor/secrets.py": f"PASSWORD = {password!r}\nBROKER_KEY = {'broker ' + password + '2'!r}\n",
         "sensor/greeting.txt": "hello",
         "sensor.toml": OUTAGE,
         "tiny.toml": TINY,
@@ -123,4 +130,5 @@ def make_run(folder: Path, campaign="tiny.toml"):
     """Returns its path within the folder."""
     with contextlib.chdir(folder):
         main(["run", campaign, "--rig", "sim", "--seed", "1"])
+        main(["run", "tiny.toml", "--rig", "sim", "--seed", "2", "--out", "other"])
         return max(Path("runs").glob("*/verdict.json")).parent

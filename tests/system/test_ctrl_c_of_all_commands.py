@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.system, pytest.mark.long]
 
 MAX_CALLS = 1_000_000
 EXIT_TIMEOUT_S = 50  # only to end a hang
-# Its first argument is a number of calls, or the name of a function. The calls of loading the command line are left out.
+# Its first argument is a number of calls, or the name of a function. Loading the command line does not count.
 CHILD = """
 import os, signal, sys
 import brownout.cli

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import tarfile
 import zipfile
@@ -13,7 +14,7 @@ from brownout.config.campaign.under_test import UnderTest
 from brownout.errors import UsageError
 from brownout.history.stored_program import PROGRAM_ARCHIVE, read_stored_program
 from brownout.subjects.own_firmware.projects.project import load_project
-from brownout.subjects.own_firmware.projects.stored import store_projects, unpack_if_changed
+from brownout.subjects.own_firmware.projects.stored import ProjectCopy, unpack_if_changed
 from cli_runner import run_in_process
 
 pytestmark = pytest.mark.rest
@@ -38,19 +39,19 @@ def test_bundle_can_be_shrunk_without_the_project(tmp_path):
     write_files(here, {"app.toml": CAMPAIGN, **files})
     assert run_in_process("run", "app.toml", "--rig", "sim", "--seed", "1", folder=here).returncode == 1
     stderr = run_in_process("bundle", folder=here).stderr
-    assert "may hold passwords: main.py, secrets.py\n" in stderr
+    assert "your project: main.py, secrets.py\n" in stderr
     with tarfile.open(next(here.glob("*.tar.gz"))) as archive:
         for member in archive:
             (there / member.name).parent.mkdir(parents=True, exist_ok=True)
             (there / member.name).write_bytes(archive.extractfile(member).read())
     shutil.rmtree(here)
 
-    # Its code is known by its contents, so a change on the way is announced.
+    # Its code is known by its contents, so a change on the way is noticed.
     with zipfile.ZipFile(there / "power-cut" / PROGRAM_ARCHIVE, "a") as archive:
         archive.writestr("1/app/boot.py", f"# {tmp_path}")
-    result = run_in_process("shrink", "power-cut", folder=there)
+    assert f"not run before: {PROGRAM_ARCHIVE}" in run_in_process("shrink", "power-cut", folder=there).stderr
+    result = run_in_process("shrink", "power-cut", "--trust-code", folder=there)
     assert result.returncode == 1, result.stderr
-    assert f"code that you have not run before: {PROGRAM_ARCHIVE}" in result.stderr
     program = Path(load_campaign(str(there / "minimal.toml")).under_test.program)
     assert (program / "main.py").read_text() == BOOTS_ONCE
 
@@ -60,7 +61,8 @@ def test_copy_gives_each_role_the_same_board(tmp_path):
     programs = {"b1": str(tmp_path / "p/pico"), "others": str(tmp_path / "p/hub")}
     under_test = UnderTest(works=("line", "x"), program=programs["b1"], programs=programs)
     originals = {board: load_project(Path(path)) for board, path in programs.items()}
-    store_projects(under_test, tmp_path)
+    (tmp_path / "manifest.json").write_text(json.dumps({"opened_files": {"b1": [], "b2": []}}))
+    ProjectCopy(under_test).store(tmp_path, passwords=())
     assert unpack_if_changed(under_test, tmp_path) == {}
 
     write_files(tmp_path, {"p/both.py": "edited = True"})

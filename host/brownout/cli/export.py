@@ -77,7 +77,7 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
     Prints the archive's path. Once unpacked, the run can be checked wherever brownout is installed, and replayed if its
     boards recorded their inputs. If the run tested a program of yours with `brownout test`, that program is not
     included. Of a MicroPython project, the files that its boards have opened are included and listed, with a campaign
-    that runs them. Wi-Fi passwords are masked, and links that lead out of the run are left out.
+    that runs them. Known passwords are masked, and links that lead out of the run are left out.
     """
     from ..output.export.bundle import SUFFIX, export
     from ..output.export.bundled_project import BundledProject, list_own_folders

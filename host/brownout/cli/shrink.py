@@ -23,6 +23,7 @@ from ..util.outputs import require_output, write_output
 from ..util.plurals import format_count
 from ..util.processor_time import read_processor_s
 from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, warn_of_idle_options
+from .consent import trust_code_option
 from .firmware import prepare_to_execute, recorded_firmware_source
 from .last_find import RunOrFindParamType
 from .printing import echo_line, print_result, rich_console
@@ -84,6 +85,7 @@ SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
     help="The firmware for runs on --rig, and for the simulator if the run did not record its own. FOLDER is a "
     "copy of Brownout's `firmware/`.",
 )
+@trust_code_option
 @click.option("--runs", "folder", type=PATH, default=Path("runs"), help="The folder for the runs on --rig.")
 @plain_option
 @json_option

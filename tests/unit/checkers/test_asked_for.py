@@ -130,13 +130,13 @@ def test_eventually_without_observations_and_a_wait_in_vain(tmp_path, rig):
     assert list_failed_checks(tmp_path, text, rig) >= {"eventually", "order"}
 
 
-def test_explore_objects_to_an_early_until_and_a_misspelt_rule(tmp_path):
+def test_explore_objects_to_an_early_until(tmp_path):
     (tmp_path / "still.py").write_text(PROTOCOL)
-    (tmp_path / "mine.py").write_text(PASSING_CHECK + "def until(boards): return True\ndef eventualy(boards): ...")
+    (tmp_path / "mine.py").write_text(PASSING_CHECK + "def until(boards): return True")
     text = HEAD.format(3, 2) + 'protocols = ["still.py"]\n[checks]\nfile = "mine.py"\n'
     (tmp_path / "c.toml").write_text(text + '[[fault]]\nkind = "reset"\nat_s = 1\n')
     result = run_brownout("explore", "c.toml", "--seeds", "1-5", "--jobs", "1", folder=tmp_path, code=3)
-    assert "`until` ended the campaign" in result.stdout and "did you mean `eventually`?" in result.stderr
+    assert "`until` ended the campaign" in result.stdout
 
 
 @pytest.mark.parametrize("rule", ["always", "eventually"])

@@ -12,8 +12,8 @@ from brownout import Findings, grows
 def falls(run, name="peak_seen"):
     pairs = itertools.pairwise(run.of(name))
     return [new for old, new in pairs if old.board == new.board and new.fields["level"] < old.fields["level"]]
-def fallen(boards, before):
-    return [name for name in boards if boards[name]["level"] < before[name]["level"]]
+def fallen(now, before):
+    return [name for name in now if now[name]["level"] < before[name]["level"]]
 """
 ALWAYS, CHECK = "def always(boards, before):\n    ", "def check(run):\n    "
 GROWS = 'grows(run, "peak_seen", "level")'

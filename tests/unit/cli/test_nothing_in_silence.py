@@ -17,7 +17,7 @@ from brownout.search.swarm import draw_swarm_run
 from brownout.search.sweep.grid import plan_study
 from brownout.search.sweep.runs import StudyRun, record_run
 from brownout.util import resources
-from brownout.util.earlier_files import write_and_keep_earlier
+from brownout.util.outputs import write_output
 from cli_runner import run_brownout, run_in_process
 from sim_runner import SIM_RIG, parse_campaign_text
 
@@ -70,7 +70,7 @@ def test_endless_nemesis_is_refused():
 
 def test_each_earlier_text_is_kept_once(tmp_path, capsys):
     for text in ("mine", "first", "first", "mine", "second"):
-        write_and_keep_earlier(tmp_path / "c.toml", text)
+        write_output(tmp_path / "c.toml", text)
     files = {path.name: path.read_text() for path in tmp_path.iterdir()}
     assert files == {"c.toml": "second", "c.toml.before": "mine", "c.toml.before2": "first"}
     assert "c.toml.before2" in capsys.readouterr().err

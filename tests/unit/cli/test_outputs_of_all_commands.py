@@ -67,3 +67,10 @@ def test_output_loses_no_file(name, option, template, tmp_path, monkeypatch):
     if name in REPLACING:
         assert exit_code == 0
         assert Path("mine.html.before").read_bytes() == USERS_TEXT != mine.read_bytes()
+
+
+def test_each_command_that_may_execute_a_runs_code_can_be_allowed_to():
+    for name, command in list_commands().items():
+        option = find_parameter(command, "--firmware")
+        if name == "heal" or (option and isinstance(option.type, click.Path)):
+            assert find_parameter(command, "--trust-code"), name

@@ -179,10 +179,12 @@ def _reduce_to_available_boards(campaign: Campaign, rig: Rig, notes: list[str]) 
     faults = []
     for fault in campaign.faults:
         restricted = _remove_boards_from_fault(fault, missing_boards, voter_count, can_switch_power)
-        if restricted is None and fault.instead is None:
+        # With too few boards for any cluster, the planner says so.
+        if restricted is None and fault.instead is None and available_count >= voter_count:
+            available = abbreviate_boards([board.name for board in available_boards])
             raise TooFewBoardsError(
-                f"campaign {campaign.name}: the {fault.kind} at {fault.at_s:g} s needs more than the"
-                f' {available_count} boards of this rig; add boards, select others, or give it instead = "nothing"'
+                f"campaign {campaign.name}: the {fault.kind} at {fault.at_s:g} s needs other boards than this rig's"
+                f' {available}; add them, change its boards, or give it instead = "nothing"'
             )
         if restricted is None:
             notes.append(f"without each {fault.kind} that needs more boards")

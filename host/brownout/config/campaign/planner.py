@@ -348,10 +348,10 @@ def campaigns_that_fit(rig: Rig) -> list[str]:
     """Returns the bundled campaigns that run on this rig, with fewer boards if need be, and should end `valid`."""
     fitting = []
     for name in resources.bundled_campaigns():
-        campaign, _notes = fit_campaign_to_rig(load_campaign(name), rig)
-        if campaign.expects or any(rig.support[kind] is Support.ABSENT for kind in campaign.kinds):
-            continue
         with suppress(UsageError):
+            campaign, _notes = fit_campaign_to_rig(load_campaign(name), rig)
+            if campaign.expects or any(rig.support[kind] is Support.ABSENT for kind in campaign.kinds):
+                continue
             plan(campaign, rig, 1)
             fitting.append(name)
     return fitting

@@ -30,6 +30,7 @@ from ...config.rig.boards import GatewaySpec
 from ...contracts import Gateway, LinkCount, PowerState, Reading, Switches
 from ...errors import RigError
 from ...hardware.gateway.connection import open_gateway
+from ...history.passwords import PASSWORDS_KEY
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import are_all_resets
 from ...protocols.registry import PROTOCOLS, custom_protocols, protocol_module
@@ -170,7 +171,11 @@ class VirtualPowerSwitch(_VirtualSwitch):
     def state(self, boards: Sequence[str]) -> dict[str, PowerState]:
         states = self._control.request_per_board(list(boards), "power", "state")
         return {
-            board: PowerState(board, bool(state["on"]), {key: value for key, value in state.items() if key != "on"})
+            board: PowerState(
+                board,
+                bool(state["on"]),
+                {key: value for key, value in state.items() if key not in ("on", PASSWORDS_KEY)},
+            )
             for board, state in states.items()
         }
 

@@ -127,6 +127,7 @@ for_s = 1
 [[fault]]
 kind = "isolate"
 select = ["b4"]
+instead = "nothing"
 at_s = 3
 for_s = 1
 [[fault]]
@@ -144,7 +145,7 @@ for_s = 1
     assert [fault.select for fault in fitted.faults] == [("b2",), None, ("b1",)]
     assert fitted.faults[1].groups == (("b1", "b2"), ("b3",))
     assert fitted.faults[2].parameters["action"] == "halt"
-    assert notes == ("3 boards instead of 5", "without isolate at 3 s, which needs more boards")
+    assert notes == ("3 boards instead of 5", "without each isolate that needs more boards")
 
 
 def test_slow_boards_stretch_campaign_timing(tmp_path: Path) -> None:

@@ -47,6 +47,7 @@ def interview(*lines, survey=None, clients=None, has_roles=False):
         for board in BOARDS:
             heard[board].append((7.0, "I am the master" if board == "b1" else "following master 1"))
     capture = OutputCapture(heard, clients or {}, survey=survey or make_survey())
+    capture.is_imitated = True
     return interview_user(capture, PatternOptions(), lambda _question, _choices, default: default)
 
 

@@ -58,7 +58,7 @@ def test_correct_protocol_stays_valid_under_faults() -> None:
 
 def test_register_and_generic_checks_apply(tmp_path: Path) -> None:
     (copy_protocol_with_patch(tmp_path).parent / "losing.toml").write_text(BLACKOUT_CAMPAIGN)
-    names = "promises durability linearizability membership liveness majority crashes faults telemetry digests"
+    names = "promises durability linearizability membership answers liveness majority crashes faults telemetry digests"
     assert verdicts_by_check(run_on_sim(tmp_path / "losing.toml")) == dict.fromkeys(names.split(), "valid")
 
 

@@ -68,7 +68,7 @@ def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str
         SPARED_SERVERS_KEY: [board for board, activity in activities.items() if activity.was_spared],
         CONTROLS_KEY: [board for board, activity in activities.items() if activity.offers_controls],
         OPENED_FILES_KEY: {board: sorted(activity.opened_files) for board, activity in activities.items()},
-        PASSWORDS_KEY: sorted({password for activity in activities.values() for password in activity.passwords}),
+        PASSWORDS_KEY: sorted({password for state in states.values() for password in state.get(PASSWORDS_KEY, ())}),
         PEERS_KEY: {board: sorted(activity.peers) for board, activity in activities.items()},
         LARGER_HEAP_KEY: any(state.get(LARGER_HEAP_KEY) for state in states.values()),
         WITNESSED_KEY: bool(activities),

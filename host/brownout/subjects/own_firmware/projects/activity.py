@@ -66,7 +66,6 @@ class Activity:
     host_names: set[str] = field(default_factory=set)  # that it has looked up, except for the broker and the time
     read_buses: set[str] = field(default_factory=set)  # SPI or UART, if it may be waiting for data there
     opened_files: set[str] = field(default_factory=set)  # of its project; it may also have imported or looked for them
-    passwords: set[str] = field(default_factory=set)  # that it has given to its radio; never stored
     facts: set[str] = field(default_factory=set)  # those of chip_facts.py that it has met
 
     @property

@@ -56,6 +56,7 @@ _JOIN_OPTIONS, _LEAVE_OPTIONS = (IP_ADD_MEMBERSHIP, 0x400), (IP_DROP_MEMBERSHIP,
 _CALLBACK_OPTION = 20
 _NOTICE_BYTES = 48  # in which the lab announces a connection
 _MQTT_CONNECT = 0x10
+_MAX_LOGIN_WRITES, _MAX_LOGIN_BYTES = 12, 256  # umqtt sends a login in up to 12 parts
 _POLL, _GET_FILENO, _POLL_IN, _POLL_OUT, _POLL_INVALID = 3, 10, 1, 4, 32
 _BROKER = host_socket.getaddrinfo("127.0.0.1", settings["port"])[0][-1]
 _OTHER_BOARDS = host_socket.getaddrinfo("127.0.0.1", settings["stream_port"])[0][-1]
@@ -139,6 +140,8 @@ def _may_be_web_port(port):
 
 
 class socket(io.IOBase):
+    _login_writes = 0
+
     def __init__(self, af=AF_INET, type=SOCK_STREAM, proto=0):
         check_stack()
         self._is_stream = type == SOCK_STREAM
@@ -288,10 +291,26 @@ class socket(io.IOBase):
         return self._usable()
 
     def write(self, data, *limits):
-        return call_host(self._writable(data).write, data, *limits) if self._is_stream else self.send(data)
+        if not self._is_stream:
+            return self.send(data)
+        return self._report_login(data, call_host(self._writable(data).write, data, *limits))
 
     def send(self, data, flags=0):
-        return call_host(self._writable(data).send, data) if self._is_stream else self.sendto(data, self._peer)
+        if not self._is_stream:
+            return self.sendto(data, self._peer)
+        return self._report_login(data, call_host(self._writable(data).send, data))
+
+    def _report_login(self, data, sent_bytes):
+        """Shows the lab the start of an MQTT connection, so that the run can keep its password out of its folder."""
+        if sent_bytes and self._login_writes < _MAX_LOGIN_WRITES:
+            start = data[:_MAX_LOGIN_BYTES]
+            start = (start.encode() if isinstance(start, str) else bytes(start))[:sent_bytes]
+            if self._login_writes or start[0] == _MQTT_CONNECT:
+                brownout_rom.power.write("login %d %s\n" % (self._login_writes, start.hex()))
+                self._login_writes += 1
+            else:
+                self._login_writes = _MAX_LOGIN_WRITES
+        return sent_bytes
 
     def sendall(self, data):
         self.write(data)

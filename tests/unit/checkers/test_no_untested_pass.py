@@ -1,0 +1,124 @@
+"""A run does not pass what it was asked to test and did not."""
+
+import json
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from brownout import UsageError, load_campaign, load_rig, plan, simulate
+from brownout.cli import main
+from brownout.config.campaign.fit import fit_campaign_to_rig
+from brownout.verdicts import check_history
+from cli_runner import run_brownout
+from sim_runner import SIM_RIG, find_check, parse_campaign_text
+
+SHORT = '[campaign]\nname = "c"\nduration_s = 2\nvoters = 3\n'
+RULE = "def {}(boards):\n    assert False\n"
+LOSS = '[[fault]]\nkind = "cut"\nselect = ["b3"]\nat_s = 1\nfor_good = true\n'
+
+
+@pytest.fixture(autouse=True)
+def work_in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("source", "message"),
+    [
+        (RULE.format("allways"), "name it `always`"),
+        (RULE.format("always") * 2, "a later `always`"),
+        ("def check(run):\n    pass\n" * 2, "a later `check`"),
+        (RULE.format("always") + "def chek(run):\n    pass\n", "name it `check`"),
+    ],
+)
+def test_rule_that_would_never_be_called_is_refused(source, message):
+    Path("mine.py").write_text(source)
+    Path("c.toml").write_text(SHORT + '[checks]\nfile = "mine.py"\n')
+    with pytest.raises(UsageError, match=message):
+        load_campaign("c.toml")
+
+
+def judge_tally(capsys, silent_boards, seed, addition=""):
+    run_brownout("new", "protocol", "tally", folder=Path.cwd())
+    path = Path("tally/tally.py")
+    guard = f"        if self.node.board in {silent_boards}:\n            return\n"
+    path.write_text(
+        path.read_text().replace("        self._keep((value,", guard + "        self._keep((value,") + addition
+    )
+    capsys.readouterr()
+    main(["run", "tally/tally.toml", "--rig", "sim", "--seed", str(seed), "--for", "64s", "--json"])
+    return {check["name"]: check for check in json.loads(capsys.readouterr().out)["checks"]}
+
+
+@pytest.mark.rest
+@pytest.mark.repeats(keep=1)
+@pytest.mark.parametrize("seed", range(8))
+def test_board_of_own_protocol_that_ignores_clients_is_named(seed, capsys):
+    silent_boards = random.Random(seed).sample(range(1, 6), 1 + seed % 4)
+    answers = judge_tally(capsys, silent_boards, seed)["answers"]
+    assert answers["verdict"] == "invalid"
+    assert int(answers["detail"][1]) in silent_boards
+
+
+@pytest.mark.rest
+def test_protocol_may_declare_that_only_its_leader_answers(capsys):
+    checks = judge_tally(capsys, [2, 3], 1, '\nABOUT = {"only_leader_answers": True}\n')
+    assert "answers" not in checks
+
+
+def simulate_small_store(addition):
+    return simulate(
+        plan(
+            parse_campaign_text(f"{SHORT}[bounds]\nstore_keys = 16\n[workload]\nrumours_per_s = 0\n{addition}"),
+            SIM_RIG,
+            1,
+        ),
+        SIM_RIG,
+    )
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("addition", ["", LOSS, "[timing]\nrandom_order = 1\n"])
+def test_deletions_say_whether_they_were_tested(addition):
+    check = find_check(simulate_small_store(addition), "deletions")
+    assert (check["verdict"], check["tested"]) == ("valid", not addition)
+
+
+@pytest.mark.rest
+def test_deletions_are_unknown_after_a_loss_that_nobody_planned():
+    history = simulate_small_store(LOSS).history
+    examination = history.manifest["examination"] | {"deletions": ""}
+    document = check_history(replace(history, manifest={**history.manifest, "examination": examination}))
+    assert [check["verdict"] for check in document["checks"] if check["name"] == "deletions"] == ["unknown"]
+
+
+@pytest.mark.rest
+def test_kind_of_fault_that_a_short_run_cuts_off_makes_it_unknown(capsys):
+    assert main(["run", "demo", "--rig", "sim", "--seed", "1", "--for", "6s"]) == 3
+    assert "faults changed: left out: split" in capsys.readouterr().out
+    for form in ("junit", "md"):
+        assert main(["report", "--format", form]) == 0
+        assert "faults changed: left out: split" in capsys.readouterr().out
+
+
+def test_fault_that_needs_more_boards_is_refused_unless_it_may_be_left_out():
+    boards = "".join(f'[[board]]\nname = "b{n}"\nmodel = "pico"\nport = "/p{n}"\nmesh = "serial"\n' for n in (1, 2, 3))
+    Path("rig.toml").write_text('[rig]\nname = "desk"\n' + boards)
+    rig = load_rig("rig.toml")
+    text = '[campaign]\nname = "c"\nduration_s = 5\n[[fault]]\nkind = "reset"\nselect = ["b5"]\nat_s = 1\n'
+    with pytest.raises(UsageError, match='instead = "nothing"'):
+        fit_campaign_to_rig(parse_campaign_text(text), rig)
+    assert fit_campaign_to_rig(parse_campaign_text(text + 'instead = "nothing"\n'), rig)[0].left_out
+    assert fit_campaign_to_rig(load_campaign("demo"), rig)[0].substituted == ("reset instead of cut",)
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("reading", ["int(open('limit.py').read()[8:])", "__import__('limit').LIMIT"])
+def test_study_runs_again_when_a_file_of_its_check_has_changed(reading, tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    Path("c.toml").write_text(SHORT + '[checks]\nfile = "limited.py"\n')
+    Path("limited.py").write_text(f"def check(run):\n    assert len(run.boards) < {reading}\n")
+    for limit, exit_code in ((100, 0), (1, 1)):
+        Path("limit.py").write_text(f"LIMIT = {limit}")
+        assert main(["sweep", "c.toml", "--rig", "sim", "--seeds", "1-1", "--jobs", "1"]) == exit_code
