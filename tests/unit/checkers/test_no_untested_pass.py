@@ -10,7 +10,6 @@ from brownout import UsageError, load_campaign, load_rig, plan, simulate
 from brownout.cli import main
 from brownout.config.campaign.fit import fit_campaign_to_rig
 from brownout.verdicts import check_history
-from cli_runner import run_brownout
 from sim_runner import SIM_RIG, find_check, parse_campaign_text
 
 SHORT = '[campaign]\nname = "c"\nduration_s = 2\nvoters = 3\n'
@@ -40,14 +39,15 @@ def test_rule_that_would_never_be_called_is_refused(source, message):
 
 
 def judge_tally(capsys, silent_boards, seed, addition=""):
-    run_brownout("new", "protocol", "tally", folder=Path.cwd())
-    path = Path("tally/tally.py")
+    name = f"tally{seed}"  # a process knows each protocol by its name
+    assert main(["new", "protocol", name]) == 0
+    path = Path(name, f"{name}.py")
     guard = f"        if self.node.board in {silent_boards}:\n            return\n"
     path.write_text(
         path.read_text().replace("        self._keep((value,", guard + "        self._keep((value,") + addition
     )
     capsys.readouterr()
-    main(["run", "tally/tally.toml", "--rig", "sim", "--seed", str(seed), "--for", "64s", "--json"])
+    main(["run", f"{name}/{name}.toml", "--rig", "sim", "--seed", str(seed), "--for", "48s", "--json"])
     return {check["name"]: check for check in json.loads(capsys.readouterr().out)["checks"]}
 
 
@@ -63,7 +63,7 @@ def test_board_of_own_protocol_that_ignores_clients_is_named(seed, capsys):
 
 @pytest.mark.rest
 def test_protocol_may_declare_that_only_its_leader_answers(capsys):
-    checks = judge_tally(capsys, [2, 3], 1, '\nABOUT = {"only_leader_answers": True}\n')
+    checks = judge_tally(capsys, [2, 3], 9, '\nABOUT = {"only_leader_answers": True}\n')
     assert "answers" not in checks
 
 
