@@ -139,7 +139,7 @@ def main():
             state = torn_state
     with open("/main.py") as file:
         assert file.read() == USER_FILE_TEXT
-    assert len(os.listdir("/journal")) == BLOCKS and len(chip.data) % BLOCK == 0
+    assert len(os.listdir("/brownout_journal")) == BLOCKS and len(chip.data) % BLOCK == 0
     print(old_state_count, new_state_count, erase_count)
 
 

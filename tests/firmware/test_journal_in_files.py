@@ -356,3 +356,24 @@ print(code, code + (gc.mem_alloc() - middle) - (middle - before))
     )
     print(output)
     assert 0 < int(output.split()[1]) < 2600
+
+
+@ON_BOTH_CHIPS
+def test_folder_journal_is_used_only_if_it_is_a_whole_one(run_micropython, preamble):
+    """Earlier releases kept the journal there, and a user may have a folder of that name."""
+    run_micropython(
+        preamble
+        + """
+os.mkdir("/journal")
+with open("/journal/01", "wb") as file:
+    file.write(b"mine" * 1024)
+format_genesis(port.flash_region(), 7, 1)
+with open("/journal/01", "rb") as file:
+    assert file.read() == b"mine" * 1024
+os.rename("/journal", "/mine")
+os.rename("/brownout_journal", "/journal")
+mount()
+assert opened().condition == schema.JOURNAL_VALID and "brownout_journal" not in os.listdir("/")
+""",
+        standins=True,
+    )

@@ -38,14 +38,13 @@ def test_rule_that_would_never_be_called_is_refused(source, message):
         load_campaign("c.toml")
 
 
-def judge_tally(capsys, silent_boards, seed, addition=""):
+def judge_tally(capsys, silent_boards, seed, about=""):
     name = f"tally{seed}"  # a process knows each protocol by its name
     assert main(["new", "protocol", name]) == 0
     path = Path(name, f"{name}.py")
     guard = f"        if self.node.board in {silent_boards}:\n            return\n"
-    path.write_text(
-        path.read_text().replace("        self._keep((value,", guard + "        self._keep((value,") + addition
-    )
+    source = path.read_text().replace("        self._keep((value,", guard + "        self._keep((value,")
+    path.write_text(source.replace("ABOUT = {", "ABOUT = {" + about))
     capsys.readouterr()
     main(["run", f"{name}/{name}.toml", "--rig", "sim", "--seed", str(seed), "--for", "48s", "--json"])
     return {check["name"]: check for check in json.loads(capsys.readouterr().out)["checks"]}
@@ -63,7 +62,7 @@ def test_board_of_own_protocol_that_ignores_clients_is_named(seed, capsys):
 
 @pytest.mark.rest
 def test_protocol_may_declare_that_only_its_leader_answers(capsys):
-    checks = judge_tally(capsys, [2, 3], 9, '\nABOUT = {"only_leader_answers": True}\n')
+    checks = judge_tally(capsys, [2, 3], 9, '"only_leader_answers": True, ')
     assert "answers" not in checks
 
 

@@ -123,12 +123,16 @@ def test_showing_a_run_executes_nothing(state, foreign_run, tmp_path, monkeypatc
 @pytest.mark.repeats(keep=4)
 @pytest.mark.rest
 @pytest.mark.parametrize("command", EXECUTING)
-def test_command_that_needs_the_code_says_so_once(command, foreign_run, tmp_path):
+def test_command_that_needs_the_code_refuses_in_a_script_unless_allowed(command, foreign_run, tmp_path):
     if command == "calibrate":  # it refuses a simulated run
         edit_json(foreign_run / "manifest.json", lambda manifest: manifest.update(rung="virtual"))
-    assert NOTICE in run_brownout(*command.split(), "runs/a", *EXECUTING[command].split(), folder=tmp_path).stderr
+    arguments = [*command.split(), "runs/a", *EXECUTING[command].split()]
+    assert NOTICE in run_brownout(*arguments, folder=tmp_path, code=2).stderr
+    assert not (tmp_path / "MARKER").exists()
+    run_brownout(*arguments, "--trust-code", folder=tmp_path)
     assert (tmp_path / "MARKER").exists()
-    assert NOTICE not in run_brownout("check", "runs/b", folder=tmp_path, code=1).stderr
+    if command == "check":  # the option holds for one command
+        assert NOTICE in run_brownout("check", "runs/b", folder=tmp_path, code=2).stderr
 
 
 def test_own_run_draws_no_notice(own_run):
