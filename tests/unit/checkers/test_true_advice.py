@@ -46,7 +46,7 @@ def test_fault_on_a_board_that_is_off_is_to_begin_later(keys):
 def test_fault_that_meets_no_message_is_to_last_longer_or_get_load():
     def drop(for_s, rate):
         fault = f'fault = [{{ kind = "drop", kinds = ["proposal"], at_s = 1, for_s = {for_s} }}]'
-        return check_faults(f"{fault}\nworkload = {{ operations_per_s = {rate} }}", duration_s=4)
+        return check_faults(f"{fault}\nworkload = {{ operations_per_s = {rate}, quiet_heals = 0 }}", duration_s=4)
 
     assert drop(0.05, 2)["remedy"] == Remedy.LONGER_FAULT
     assert drop(2.5, 2)["verdict"] == drop(0.05, 100)["verdict"] == "valid"

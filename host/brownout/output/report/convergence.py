@@ -49,7 +49,7 @@ MARKS_NOTE = (
 # The pattern of each mark in a figure, and its meaning.
 MARK_MEANINGS = {
     r"onset downtime": "onset downtime: only the outage that began as the fault began or ended",
-    r"medians +faults": "faults: how many left a board behind, of how many",
+    r"medians +faults": "faults: how many left a board behind at a quiet heal, of how many",
     r"> \d": "> had not finished",
     r"≤ \d": "≤ an upper bound",
     r"[s%\d]\?": "? uncertain: events were lost, a time is unknown, or the bench was slow",
