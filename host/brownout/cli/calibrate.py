@@ -44,6 +44,7 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
     """
     prepare_to_execute(run, firmware)
     from ..config.rig.file import load_rig
+    from ..execution.recording.rerun_command import find_campaign_argument
     from ..search.calibrate import calibrate as fit_timing
     from ..search.calibrate import calibrated_rig_text, format_saved_delays, read_reference_run
 
@@ -61,7 +62,7 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
     print_result(
         as_json,
         {**asdict(calibration), "file": str(file)},
-        lambda: _print_calibration(calibration, file, plan.campaign),
+        lambda: _print_calibration(calibration, file, find_campaign_argument(run) or plan.campaign),
     )
     return 0
 
@@ -79,6 +80,9 @@ def _print_calibration(calibration: CalibrationResult, file: Path, campaign: str
         console.print(line + ("" if comparison.fitted_to else "  too few samples to fit"))
     console.print(f"before    {_format_sim_timing(calibration.before)}")
     console.print(f"after     {_format_sim_timing(calibration.after)}")
+    if calibration.left_out:
+        names = " and ".join(calibration.left_out)
+        console.print(f"left out  {names}, which no power fault of this run has measured")
     console.print(f"written   {file}, after {format_count(calibration.tries, 'simulation')}")
     console.print(f"use it    {format_shell_command('run', campaign, '--rig', file)}")
 
@@ -89,4 +93,7 @@ def _format_ms_column(time_ms: float | None) -> str:
 
 def _format_sim_timing(spec: SimSpec) -> str:
     low_ms, high_ms = spec.latency_ms
-    return f"latency per hop {spec.latency} [{low_ms:g}, {high_ms:g}] ms, CPU time per message {spec.work_ms:g} ms"
+    return (
+        f"latency per hop {spec.latency} [{low_ms:g}, {high_ms:g}] ms, CPU time per message {spec.work_ms:g} ms,"
+        f" boot {spec.boot_ms:g} ms, join {spec.connect_ms:g} ms"
+    )
