@@ -74,10 +74,12 @@ def start():
         # An ESP32 has to set Wi-Fi's memory aside before its heap grows, which loading the shell can already cause.
         port.prepare(document)
 
-    from brownout_node import shell
+    from brownout_node import startup
 
     take_own(document.get("protocols", ()))
-    shell.run(document, port, healthy)
+    shell = startup.boot(document, port, healthy)
+    del startup  # so that its heap is freed
+    shell.run()
 
 
 def safe_mode(reason):

@@ -64,7 +64,7 @@ MIN_PACKET_FRACTION = 0.98  # of the packets sent with AMPLE_HEAP_BYTES of heap;
 TIMEOUT_S = 300.0  # only a guard against hangs
 MODEL_NAME = "esp32"
 # Loaded by every board with Wi-Fi and a stock image.
-BASE_MODULES = ("ports.common", "ports.esp32", "storage.files", "shell", "transport.mqtt")
+BASE_MODULES = ("ports.common", "ports.esp32", "storage.files", "startup", "transport.mqtt")
 RECORDER_MODULE = "core.recorder"  # ESP32s load it only if the rig asks for it
 MAX_BOARDS = 10  # larger campaigns are not measured, because their rosters use heap too
 LARGE_ROSTER_SIZE = 50

@@ -9,6 +9,7 @@ controller's TRAP.
 """
 
 from .core import const, schema
+from .core.boot_code import boot_only
 from .core.errors import JournalError
 from .core.step import step
 
@@ -32,6 +33,7 @@ class Replica:
     between_messages = None  # if set, it is called after each received message, and may add to `inbox`
     max_step_bytes = 2048  # a step takes no further message once its effects are this large
 
+    @boot_only
     def begin(self, node, waited_ms):
         """waited_ms: how long the boot had to wait until the flash could be read."""
         self.node = node

@@ -209,8 +209,9 @@ class ProgramBoard(Chip):
     def _heap_bytes(self) -> tuple[int, int]:
         """The memory of the board's model, unless the campaign or else the rig file chooses a size."""
         chosen_bytes = self._settings.get("free_bytes")
-        if not chosen_bytes and self.model.heap_bytes not in (0, DEFAULT_HEAP_BYTES):
-            heap_bytes = self.model.heap_bytes + SPARE_HEAP_BYTES
+        memory = self.model.memory
+        if not chosen_bytes and memory.heap_bytes not in (0, DEFAULT_HEAP_BYTES) and not memory.has_tls_in_heap:
+            heap_bytes = memory.heap_bytes + SPARE_HEAP_BYTES
         else:
             free_bytes = (chosen_bytes or CHIPS[self.platform].free_bytes) / SIZE_WITH_32_BITS
             heap_bytes = int(free_bytes) + STAND_IN_HEAP_BYTES + ESPNOW_HEAP_BYTES * self._settings["has_espnow"]

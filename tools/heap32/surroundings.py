@@ -15,7 +15,7 @@ import sys
 import clock
 
 SOCK_STREAM = POLLIN = 1
-POLLOUT = 4
+POLLOUT = HEAP_DATA = 4
 _BLOCK = 4096
 now_ms = clock.ticks_ms
 
@@ -76,6 +76,10 @@ class Port:
         from brownout_node.ports import esp32
 
         esp32.Port.forget_console(self)
+
+
+def idf_heap_info(_capabilities):
+    return [(0, 0, 0, 0)]
 
 
 def getaddrinfo(host, port, *_):
@@ -181,13 +185,11 @@ class poll:
 def start():
     """Starts the board that config.json describes."""
     global board
-    from brownout_node import shell
+    from brownout_node import startup
 
     with open("config.json", encoding="utf-8") as file:
         document = json.load(file)
-    board = shell.load(document, Port())
-    shell.free_boot_code()
-    board.start()
+    board = startup.boot(document, Port())
 
 
 def work(until_ms):

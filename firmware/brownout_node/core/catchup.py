@@ -11,6 +11,7 @@ hears of a later height. Its FETCH tells its own height, so a peer that is behin
 """
 
 from . import codec, const, schema
+from .boot_code import boot_only
 from .register import page_of
 from .schema import ENTRIES, FETCH, STATE_FETCH, STATE_PAGE
 
@@ -22,6 +23,7 @@ _IDLE_FACTOR = const(8)  # after those, a voter that knows of nothing newer poll
 _SNAPSHOT_TIMEOUT_MS = const(5000)  # a snapshot is dropped after this long without a request for it
 
 
+@boot_only
 def has_standing(config, stored, next_height):
     """Whether this board may vote, which requires that all its earlier promises are still in its journal."""
     if not config.is_voter:
@@ -34,6 +36,7 @@ def has_standing(config, stored, next_height):
     return next_height >= config.options.get("recovery", {}).get("from_height", 0) and is_own_genesis(config, stored)
 
 
+@boot_only
 def is_own_genesis(config, stored):
     """Whether the journal has this board's genesis record, written by the flasher. If not, promises may be lost."""
     packed = stored.get(schema.JOURNAL_GENESIS)
@@ -43,6 +46,7 @@ def is_own_genesis(config, stored):
 class CatchUp:
     """Both sides of catching up. `vote` receives the fetched values."""
 
+    @boot_only
     def __init__(self, vote, stored):
         self.vote = vote
         self.node = vote.node

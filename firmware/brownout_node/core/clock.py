@@ -7,6 +7,7 @@ reboot outranks everything that the board saw before. Must not read a hardware c
 """
 
 from . import codec, schema
+from .boot_code import boot_only
 
 _CEILING_MARGIN = 1 << 32  # the ceiling is set 2**16 ms ahead, so a busy board writes it about once a minute
 # A board without a journal begins at 0, so it must believe any age that a cluster can have. Each boot adds a minute to
@@ -18,6 +19,7 @@ _MAX_AHEAD_MS = 1 << 38  # beyond that age, only a lie or a bit error puts anoth
 class Clock:
     """Needs node.now_ms and node.persist(); `stored` is the journal as it was at boot."""
 
+    @boot_only
     def __init__(self, node, stored):
         self._node = node
         packed = stored.get(schema.JOURNAL_CLOCK)

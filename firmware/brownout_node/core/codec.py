@@ -11,6 +11,7 @@ know what a message means.
 import struct
 
 from . import schema
+from .boot_code import boot_only
 from .errors import MessageError
 
 try:
@@ -41,6 +42,7 @@ _message_tables = [schema.MESSAGES]
 _event_tables = [schema.EVENTS]
 
 
+@boot_only
 def learn(module):
     """Registers the MESSAGES and EVENTS of a protocol's module. This way a board holds only the rows that it uses."""
     for name, tables in (("MESSAGES", _message_tables), ("EVENTS", _event_tables)):

@@ -18,6 +18,7 @@ journal learns its old incarnation from the others. Must not make decisions for 
 import hashlib
 
 from . import codec, const, schema
+from .boot_code import boot_only
 
 _ALIVE = const(0)
 _SUSPECT = const(1)
@@ -35,6 +36,7 @@ class Membership:
     operations = ()
     health = 0  # set by lifeguard.py: the probe period and timeout are multiplied by health + 1
 
+    @boot_only
     def __init__(self, node, stored):
         self.node = node
         self._random = node.random("membership")
@@ -84,6 +86,7 @@ class Membership:
         view = [(self._boards[i], self._states[i], self._incarnations[i]) for i in range(len(self._boards))]
         return hashlib.sha256(str(view).encode()).digest()[:8]
 
+    @boot_only
     def fill_boot(self, state):
         state[9] = self._incarnations[self._me]
 

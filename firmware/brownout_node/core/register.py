@@ -15,6 +15,7 @@ Each record carries the height at which its bank was installed, so that leftover
 from hashlib import sha256
 
 from . import codec, const, schema
+from .boot_code import boot_only
 from .errors import MessageError
 from .schema import ADMIT, CAS, GET, MAX_KEYS, MAX_SESSIONS, OK
 
@@ -35,6 +36,7 @@ class Register:
 
     operations = (schema.PUT, GET, CAS)  # available to clients
 
+    @boot_only
     def __init__(self, node, stored):
         self._persist = node.persist
         self.config = node.config
@@ -218,6 +220,7 @@ def page_of(frozen, page):
 class Pool:
     """Commands that await a decision, oldest first in `entries`. Those submitted here may fill half of the pool."""
 
+    @boot_only
     def __init__(self, node, register):
         self._node = node
         self._register = register

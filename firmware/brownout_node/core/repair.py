@@ -21,6 +21,7 @@ Must not decide how an update changes the state: gossip.py does that.
 """
 
 from . import codec, const, schema
+from .boot_code import boot_only
 
 _ITEM_SPEC = "kvuuu"
 _MAX_ITEMS = const(4)  # per message, as in the schema
@@ -100,6 +101,7 @@ def pages_of(vector):
     return [entries[start : start + page_size] for start in range(0, len(entries), page_size)] or [[]]
 
 
+@boot_only
 def load_vector(stored, names):
     vector = {}
     for page in range(_MAX_PAGES):
@@ -134,6 +136,7 @@ def _position_of(offer):
 class Repair:
     """One board's anti-entropy. `gossip`: the Gossip whose store it repairs."""
 
+    @boot_only
     def __init__(self, gossip, random):
         self._gossip = gossip
         self._node = gossip.node

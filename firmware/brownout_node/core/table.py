@@ -15,6 +15,7 @@ import struct
 from binascii import crc32
 
 from . import codec, const, schema
+from .boot_code import boot_only
 
 _OUTLINE_SPEC = "<HQ"  # twice the writer, plus 1 unless it is a tombstone; the update's number
 _OUTLINE_BYTES = const(10)
@@ -128,6 +129,7 @@ class Table:
 class ItemTable(Table):
     """The gossip store's `items`. Each repair looks at all of them, so their writers and numbers are in the heap."""
 
+    @boot_only
     def __init__(self, node, spec):
         super().__init__(node, schema.JOURNAL_ITEM, 3 * _SLOT_COUNT, spec, 0)
         self._outlines = bytearray(2 * _SLOT_COUNT * _OUTLINE_BYTES)
@@ -157,6 +159,7 @@ def _outline_offset(slot):
 class BaseTable(Table):
     """The gossip store's `base`. Each of its updates has the slot of the item that hides it."""
 
+    @boot_only
     def __init__(self, items):
         super().__init__(items.node, schema.JOURNAL_ITEM + _SLOT_COUNT, 3 * _SLOT_COUNT, items.spec, 0)
         self._items = items

@@ -24,7 +24,10 @@ Must not be imported by core.
 
 import sys
 
+from ..core.boot_code import boot_only
 
+
+@boot_only
 def load():
     name = "unix" if sys.platform in ("linux", "darwin") else sys.platform
     return __import__("brownout_node.ports." + name, None, None, ("Port",)).Port()

@@ -8,6 +8,7 @@ read-only file system.
 import esp32
 import machine
 
+from ..core.boot_code import boot_only
 from . import chip, common, esp_memory
 
 
@@ -16,6 +17,7 @@ class Port(chip.Port):
     memory = esp_memory
     max_segments = esp_memory.MAX_SEGMENTS
 
+    @boot_only
     def prepare(self, document):
         super().prepare(document)  # the radio's driver takes its memory first
         esp_memory.prepare(document)
@@ -26,6 +28,7 @@ class Port(chip.Port):
         if esp_memory.is_short():
             raise OSError(12)
 
+    @boot_only
     def flash_region(self):
         for partition in esp32.Partition.find(esp32.Partition.TYPE_DATA, label="journal"):
             return partition
@@ -42,9 +45,11 @@ class Port(chip.Port):
         rtc.memory(word.to_bytes(4, "big"))
         return previous
 
+    @boot_only
     def console(self):
         return chip.Console(64, 64)  # a UART's driver blocks while it sends: 64 bytes take 6 ms at 115,200 baud
 
+    @boot_only
     def forget_console(self):
         """Frees the console classes, which a board without a cable never uses. Every KB counts on an ESP32."""
         del chip.Console, common.Console

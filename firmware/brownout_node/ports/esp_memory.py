@@ -9,6 +9,9 @@ The heap must never give a piece back. MicroPython mistakes an area for empty if
 first block, and returns it with the object in it (`last_used_block == 0` in py/gc.c). So each piece holds a "pin":
 two blocks or more that are never freed. The pieces that the worst case needs are taken and pinned during the boot. The
 heap cannot be kept from taking another, so each tick looks for one, and tries to pin it until that has succeeded.
+
+A board with PSRAM needs none of this, except for one pin in each area. The event loop uses start(), after_tick(),
+GC_THRESHOLD, MemoryGuard and the measurements.
 """
 
 import _thread
@@ -19,12 +22,13 @@ import time
 
 import esp32
 
-from ..core import const
+from ..core import const, schema
+from ..core.boot_code import boot_only
 
 # Each written TCP segment holds 1,536 bytes until it is acknowledged. After a lost packet, lwIP also keeps four later
 # ones, of 1,728 bytes each. Unless there is still room to receive one packet and to send one, neither is ever freed.
 # With Wi-Fi CSI a packet takes 2,496 bytes, and a board that has the heap for the worst case may lack that room.
-MAX_SEGMENTS = 4
+_USUAL_SEGMENTS = const(4)
 _CSI_PACKET_BYTES = const(2560)  # the smallest free block into which such a packet is sure to fit
 _SHORT_TICKS = const(6)  # after so many without room for a packet, the separators are given up
 _DEAF_TICKS = const(32)  # and after so many, the connection
@@ -38,13 +42,24 @@ _BLOCK_BYTES = 32 if sys.maxsize >> 31 else 16  # the heap's unit of allocation
 _PIN_INTERVAL_BLOCKS = const(256)  # a piece has more blocks than this
 _PIECE_SPAN_BYTES = 7680 * (10 if sys.maxsize >> 31 else 7) // 7  # no piece is larger
 _RESERVED_SOCKETS = const(2)  # left available for the broker connection and for probing another broker
+_MIN_PSRAM_BYTES = const(1 << 20)  # no chip has a free block of this size without PSRAM
+_MIN_AREA_BYTES = const(32768)  # with PSRAM, the heap grows by more than this at a time
+# With less system memory than this, a lost connection still holds its packets. Only the radio's restart frees them, and
+# without them there may be no room for a new connection.
+_CONGESTED_SYSTEM_BYTES = const(8192)
+_DRAIN_INTERVAL_MS = const(10)  # a busy board empties its socket this often
+# Once the messages that it has not finished fill config.queue_bytes, it drops those from other boards. After this many
+# bytes more it stops reading, since the host's messages must not be dropped.
+_HOST_INBOX_BYTES = const(256)
+_MESSAGE_OVERHEAD_BYTES = const(48)  # the heap that a waiting message takes beyond its own bytes
+_MAX_BACKLOG_MS = const(100)  # how long it may send a backlog of events before it takes the next step
 
 separators = None  # what divide() returned
 _pins = []
 _pinned_heap_bytes = 0  # the size of the heap when all of it was last pinned
 _bookmark = None  # the block that was then the heap's last free one; what follows it is new
 _early_pins = None  # those of an attempt that may have missed a piece
-_received_count = _deaf_ticks = 0
+_system_bytes = 0  # with PSRAM: the free system memory when the heap was last measured
 
 
 def free():
@@ -61,6 +76,13 @@ def _largest_free_block():
     return max([region[2] for region in esp32.idf_heap_info(esp32.HEAP_DATA)])
 
 
+HAS_PSRAM = _largest_free_block() > _MIN_PSRAM_BYTES
+MAX_SEGMENTS = 8 if HAS_PSRAM else _USUAL_SEGMENTS
+# The bytes allocated between two collections, if that is more than the shell's minimum. In PSRAM, one takes tens of
+# milliseconds. Still rarer ones would scatter lasting objects over the newest area, and large ones would not fit.
+GC_THRESHOLD = 6144 * _BLOCK_BYTES if HAS_PSRAM else 0
+
+
 def is_short():
     """Whether no free block is large enough for a packet."""
     return _largest_free_block() < _MAX_PACKET_BYTES
@@ -69,20 +91,6 @@ def is_short():
 def was_short():
     """Whether memory is short now or has been since boot. A collection can free a heap area just after a failure."""
     return is_short() or least() < _MAX_PACKET_BYTES
-
-
-def has_gone_deaf(received_count):
-    """Called at each tick. Makes room if no message comes and no packet fits. True once, if that has not helped."""
-    global _received_count, _deaf_ticks
-    is_deaf = received_count == _received_count and _largest_free_block() < _CSI_PACKET_BYTES
-    _received_count = received_count
-    _deaf_ticks = _deaf_ticks + 1 if is_deaf else 0
-
-    # The separators' memory, joined to what is left of each piece, has room for the lost packet when it is sent again.
-    # They are kept until now, because a growing heap takes two free pieces at once if nothing is between them.
-    while separators and _deaf_ticks == _SHORT_TICKS:
-        separators.pop().close()
-    return _deaf_ticks == _DEAF_TICKS
 
 
 def _measure_heap():
@@ -121,9 +129,45 @@ def _walk_free_blocks(heap_bytes, bookmark_id=0):
     return block, bookmark, pins, abs(id(block) - first_id) if position > 2 else 0
 
 
+def _pin_new_area():
+    # With PSRAM the heap doubles. Measuring it takes long, so that waits until the system has lost enough for an area.
+    global _pinned_heap_bytes, _system_bytes
+    _system_bytes = max(_system_bytes, free())
+    if _system_bytes - free() < _MIN_AREA_BYTES:
+        return
+    _system_bytes = free()
+    guard = _allocate_in_new_area()  # it keeps the area while the garbage in it is collected
+    gc.collect()
+    pin = _allocate_in_new_area() or guard
+    if pin:
+        _pins.append(pin)
+        _pinned_heap_bytes = _true_heap_bytes()
+
+
+def _allocate_in_new_area():
+    # Free blocks are handed out in the order of the areas. So once all but a third of the newest area is taken, the
+    # last chunk lies in it. Returns that chunk, or None if there is no new area, or no such room.
+    heap_bytes, free_bytes = _measure_heap()
+    area_bytes = min(heap_bytes - _pinned_heap_bytes, heap_bytes // 2)
+    if area_bytes < _MIN_AREA_BYTES:
+        return None
+    chunk_blocks = area_bytes // _BLOCK_BYTES // 256
+    chunk = None
+    gc.disable()  # otherwise the chunks that have been passed would become free again
+    try:
+        for _ in range((free_bytes - area_bytes // 3) // _BLOCK_BYTES // chunk_blocks):
+            chunk = (None,) * (4 * chunk_blocks - 2)  # a block has four words, and the tuple's header two
+    finally:
+        gc.enable()
+    return chunk
+
+
 def pin_new_pieces():
     """Pins what the heap has taken since the boot. A piece that has no room for a pin is tried again at each call."""
     global _pinned_heap_bytes, _bookmark, _early_pins
+    if HAS_PSRAM:
+        _pin_new_area()
+        return
     if _measure_heap()[0] < _pinned_heap_bytes + _MAX_PACKET_BYTES:
         return
     heap_bytes = _true_heap_bytes()
@@ -149,9 +193,12 @@ def take_pieces(needed_bytes):
 
     Returns how many written segments the system then has room for.
     """
-    global _pinned_heap_bytes, _bookmark
+    global _pinned_heap_bytes, _bookmark, _system_bytes
     gc.collect()
     _pinned_heap_bytes, free_bytes = _measure_heap()  # what it has taken so far holds code, and so needs no pin
+    if HAS_PSRAM:
+        _system_bytes = free()
+        return MAX_SEGMENTS
     fillers = []
     while separators and free_bytes < needed_bytes and free() - _largest_free_block() >= _MIN_SYSTEM_BYTES:
         heap_bytes = _pinned_heap_bytes
@@ -169,11 +216,12 @@ def take_pieces(needed_bytes):
     return MAX_SEGMENTS if free() >= _MIN_SYSTEM_BYTES + _PIECE_BYTES else _FEWER_SEGMENTS
 
 
+@boot_only
 def prepare(document):
-    """Divides the memory of a board with MQTT, once. With TLS the shell does that later, when it has connected."""
+    """Divides the memory of a board with MQTT, once. With TLS the guard does that later, when it has connected."""
     global separators
     mqtt = document.get("mqtt")
-    if mqtt and mqtt.get("tls") is None and separators is None:
+    if mqtt and mqtt.get("tls") is None and separators is None and not HAS_PSRAM:
         separators = divide()
 
 
@@ -203,3 +251,107 @@ def divide():
     _thread.stack_size(old_stack_size)
     time.sleep_ms(20)  # the threads end, and the system frees their stacks
     return sockets
+
+
+if not HAS_PSRAM:
+    boot_only(_pin_new_area)
+    boot_only(_allocate_in_new_area)
+
+
+def start(shell):
+    """Called once, at the end of the boot."""
+    if shell.guard is not None or HAS_PSRAM:
+        max_segments = take_pieces(shell.config.working_bytes)
+    if shell.guard is not None:
+        shell.journal.before_get = shell.between_messages
+        shell.mqtt.max_segments = max_segments
+    boot_only(start)
+    boot_only(take_pieces)
+    if shell.guard is None or separators is not None:  # TLS divides the memory later
+        boot_only(divide)
+
+
+def after_tick(guard):
+    """guard: the board's MemoryGuard, if it has one."""
+    if guard is not None or HAS_PSRAM:
+        pin_new_pieces()
+    if guard is not None:
+        guard.check_connection()
+        guard.drain_socket()
+
+
+class MemoryGuard:
+    """Keeps packets and events from piling up on a board whose heap and Wi-Fi compete for too little memory."""
+
+    @boot_only
+    def __init__(self, shell):
+        self._shell = shell
+        self._inbox_bytes = 0  # the heap of the broker's messages that wait for a step, or are in the current one
+        self._drained_ms = self._received_count = self._deaf_ticks = 0
+        shell.between_messages = self.drain_socket
+        # The copies of a full batch would make the heap take another piece.
+        shell.telemetry.batch_bytes = min(shell.telemetry.batch_bytes // 2, shell.config.queue_bytes // 4)
+
+    def admit(self, source, message):
+        """Whether the inbox has room for this message. It always has for the host's."""
+        if source != schema.HOST and self._inbox_bytes >= self._shell.config.queue_bytes:
+            self._shell.mqtt.dropped += 1
+            return False
+        self._inbox_bytes += len(message) + _MESSAGE_OVERHEAD_BYTES
+        return True
+
+    def drain_socket(self):
+        # Until it is read, each packet takes 1.7 KB of system memory, and a long step lets 11 pile up. In the inbox,
+        # its message takes about 100 bytes.
+        shell = self._shell
+        if self._inbox_bytes >= shell.config.queue_bytes + _HOST_INBOX_BYTES:
+            return
+        now_ms = shell.now()
+        if now_ms - self._drained_ms >= _DRAIN_INTERVAL_MS:
+            self._drained_ms = now_ms
+            shell.mqtt.receive()
+            if shell.link is not None:  # one push for each turn of a busy loop would let events pile up in the heap
+                shell.link.push()
+
+    def after_step(self):
+        self._inbox_bytes = 0
+        for _source, message in self._shell.inbox:  # they arrived during the step
+            self._inbox_bytes += len(message) + _MESSAGE_OVERHEAD_BYTES
+        self.drain_socket()
+
+    def send_backlog(self):
+        # The console takes 64 bytes at a time. If long steps came first, their events would fill the ring, and the
+        # heap would grow into the system's memory.
+        shell = self._shell
+        end_ms = shell.now() + _MAX_BACKLOG_MS
+        while shell.telemetry.has_unsent and shell.now() < end_ms and shell.link.push():
+            self.drain_socket()
+            shell.telemetry.flush(shell.now())
+
+    def is_congested(self):
+        """Whether a connection that is lost still holds the memory that a new one needs."""
+        return free() < _CONGESTED_SYSTEM_BYTES
+
+    def check_connection(self):
+        """Called at each tick. Makes room if no message comes and no packet fits."""
+        global separators
+        shell = self._shell
+        if not shell.mqtt.connected:
+            return
+        if separators is None:  # TLS needs 16 KB in one piece, so it has connected before the memory is divided
+            separators = divide()
+        is_deaf = shell.config.wifi and shell.received == self._received_count
+        self._received_count = shell.received
+        self._deaf_ticks = self._deaf_ticks + 1 if is_deaf and _largest_free_block() < _CSI_PACKET_BYTES else 0
+
+        # The separators' memory, joined to what is left of each piece, has room for the lost packet when it is sent
+        # again. They are kept until now, because a growing heap takes two free pieces at once if nothing is between.
+        while separators and self._deaf_ticks == _SHORT_TICKS:
+            separators.pop().close()
+
+        # The packets that wait for a lost one leave no room for it. The keep-alive would notice that only after 15 s.
+        if self._deaf_ticks == _DEAF_TICKS:
+            shell.print_to_console("no room for a packet: restarting the radio")
+            shell.mqtt.close()
+            shell.port.stop_radio()
+            shell.wake_network()

@@ -7,12 +7,14 @@ consecutive keys, so their locations are kept in small arrays, which take half a
 from array import array
 
 from ..core import const, schema
+from ..core.boot_code import boot_only
 
 _GROUP_KEYS = const(64)
 _END_OF_STORES = const(0x480)  # the first key after those of the gossip store
 
 
 class CompactIndex:
+    @boot_only
     def __init__(self):
         self._groups = {}  # key // _GROUP_KEYS -> the locations of these keys; 0, which is no location, if absent
         self._others = {}

@@ -11,10 +11,13 @@ Must not program a block outside the journal's files, and must not be used while
 import sys
 from array import array
 
+from ..core.boot_code import boot_only
+
 
 class FileRegion:
     """Presents scattered blocks of a device as one region."""
 
+    @boot_only
     def __init__(self, device, places):
         self._device = device
         self.places = places  # the blocks' numbers on the device, in the region's order
@@ -33,6 +36,7 @@ class FileRegion:
         return self._device.ioctl(operation, self.places[argument] if operation == 6 else argument)
 
 
+@boot_only
 def region(device, blocks):
     """Returns a region of `blocks` files in the LittleFS on `device`, creating missing ones. May raise OSError."""
     from brownout_node import storage

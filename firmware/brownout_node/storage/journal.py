@@ -18,6 +18,7 @@ import struct
 from binascii import crc32
 
 from ..core import codec, const, schema
+from ..core.boot_code import boot_only
 from ..core.errors import JournalError
 
 _PAGE = const(256)
@@ -41,6 +42,7 @@ _COMMIT = const(-2)
 _BAD = const(-3)
 
 
+@boot_only
 def format_genesis(device, cluster, board):
     """Erases the region and writes the genesis record, which a board needs to vote. A board must never call this."""
     journal = Journal(device)
@@ -73,6 +75,7 @@ class Journal:
 
     before_get = None  # if set, it is called before a value is read; one step may read a hundred
 
+    @boot_only
     def __init__(self, device, blocks=0xFFFF, index=None):
         self._device = device
         # key -> location, which is the value's offset in the region << 10 | size
@@ -136,6 +139,7 @@ class Journal:
         """The keys from `low` up to, not including, `high`, in order."""
         return sorted([key for key in self._index if low <= key < high])
 
+    @boot_only
     def recent(self, pages):
         """The keys whose values are in the most recently written `pages` pages."""
         head_page = self._block(self._sequence) * self._pages + (self._offset - 1) // _PAGE

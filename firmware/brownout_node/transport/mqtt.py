@@ -20,6 +20,7 @@ import time
 from errno import EINPROGRESS
 
 from ..core import const
+from ..core.boot_code import boot_only
 from ..core.errors import MessageError
 
 _READ_BYTES = const(768)  # receive buffer, for a message and its topic with room to spare. Longer packets are skipped
@@ -101,8 +102,10 @@ class MqttClient:
     max_queued_bytes = _MAX_UNSENT_BYTES  # a further limit for QoS-0 messages, on a board with little memory
     window_size = 8  # the most QoS-1 messages that are unacknowledged; a retained one may come on top
     backoff_divisor = 1  # after each attempt the reconnect delay grows by itself, divided by this
+    tls_room = None  # a trust.TlsRoom, if TLS takes its buffers from Python's heap
     has_just_joined = False  # set by the caller, who then resumes keep(), when the board has joined its network
 
+    @boot_only
     def __init__(self, options, name, will, subscriptions, on_message, on_batch, on_connected, below):
         self._options = options
         self._name = name
@@ -111,7 +114,7 @@ class MqttClient:
         self._on_message = on_message
         self._on_batch = on_batch
         self._on_connected = on_connected
-        self._below = below
+        self.below = below
         self.connected = False
         self.dropped = 0  # QoS-0 messages that could not be sent
         self.skipped = 0  # packets from the broker that were too long
@@ -361,7 +364,7 @@ class MqttClient:
             yield from self._converse()
             if self._handshake_stage == 2 and _has_passed(_STABLE_CONNECTION_MS, start_ms):
                 delay_ms = _MIN_DELAY_MS
-            yield from self._pause_before_attempt(delay_ms // 2 + self._below(delay_ms // 2))
+            yield from self._pause_before_attempt(delay_ms // 2 + self.below(delay_ms // 2))
             delay_ms = min(delay_ms + delay_ms // self.backoff_divisor, _MAX_DELAY_MS)
             if self.has_just_joined:
                 delay_ms = _MIN_DELAY_MS
@@ -370,7 +373,7 @@ class MqttClient:
         # Attempts that failed for want of a network say nothing about the broker, so joining ends the pause.
         for left_ms in pause(wait_ms):
             if self.has_just_joined:
-                yield from pause(self._below(_JOIN_JITTER_MS))
+                yield from pause(self.below(_JOIN_JITTER_MS))
                 return
             yield left_ms
 
@@ -388,6 +391,8 @@ class MqttClient:
             if self._tcp_socket is not self._socket:
                 self._tcp_socket.close()  # after rejecting a certificate, TLS drops the plain socket without closing it
             self._socket = self._tcp_socket = None
+            if self.tls_room:
+                self.tls_room.hold()
 
     def _end(self, error):
         if not self._over:  # keep the first error, which says most: TLS repeats a refusal as a bare number
@@ -407,13 +412,15 @@ class MqttClient:
                 raise OSError("no connection")
         else:
             raise OSError("no connection")
-        self._poll.modify(tcp, select.POLLIN)
         tls = self._options["tls"]
-        if tls is not None:
-            if self._tls_context is None:
-                from .trust import context  # 1 KB that boards without TLS need not load
+        if tls is not None and self._tls_context is None:
+            from .trust import context  # 1 KB that boards without TLS need not load
 
-                self._tls_context = context(tls)
+            self._tls_context = context(tls)
+        if self.tls_room:
+            self.tls_room.release()
+        self._poll.modify(tcp, select.POLLIN)
+        if tls is not None:
             name = tls.get("server_name", self._options["host"])
             self._socket = self._tls_context.wrap_socket(tcp, server_hostname=name, do_handshake_on_connect=False)
 

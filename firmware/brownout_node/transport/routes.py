@@ -107,7 +107,7 @@ class Routes:
 
 
 def client(shell, arguments):
-    """Creates the client that shell.py uses in place of an MqttClient. arguments: those of MqttClient."""
+    """Creates the client that a Shell uses in place of an MqttClient. arguments: those of MqttClient."""
     codec.learn(RoutedClient)
     return RoutedClient(
         shell.config.routes, shell.link, shell.now, lambda kind, fields: shell.node.emit(kind, fields), *arguments
@@ -174,7 +174,7 @@ class RoutedClient(MqttClient):
                 probe_job.close()
             if not self._is_switching:
                 routes.failed(self._clock())
-            yield from self._pause_before_attempt(routes.pause_ms(self._below))
+            yield from self._pause_before_attempt(routes.pause_ms(self.below))
 
     def _use_cable(self):
         self._reset()

@@ -56,8 +56,8 @@ def lab() -> None:
     show_default=True,
     help="The size of each board's MicroPython heap, from 64k to 256m (KiB and MiB). Virtual boards are 64-bit, so a "
     "program needs more heap on them than on a 32-bit chip, where the built-in firmware takes about 70 % as much. "
-    "The value `esp32` models an ESP32's memory and console: 115,200 baud, and room for 259 unread bytes. "
-    "With --bench the default is 320k.",
+    "The values `esp32`, `esp32-psram`, `pico-w` and `pico-2-w` imitate the memory of that board. "
+    "With --bench the default is 320k, and with --bare `esp32`.",
 )
 @click.option(
     "--real-timings",
@@ -144,7 +144,7 @@ def up(
         raise UsageError("--bare needs --bench, and cannot be used with --weak-hub")
     if bench:
         warn_of_idle_options(("serial_only", "erase", "local_gateway"), "--bench brings its own boards")
-        warn_of_idle_options(["gateways", "heap"] if bare else [], "--bare has one gateway, and boards like ESP32s")
+        warn_of_idle_options(["gateways"] if bare else [], "--bare has one gateway")
         features: dict[str, Any] = {
             "computers": split_names(computers),
             "sudo_password": sudo_password,
@@ -153,9 +153,9 @@ def up(
             "real_timings": real_timings,
             "instant": instant,
         }
+        features |= {"bare": True, "heap": "esp32"} if bare else {}
         if click.get_current_context().get_parameter_source("heap") is not click.core.ParameterSource.DEFAULT:
             features["heap"] = heap
-        features |= {"bare": True, "heap": "esp32"} if bare else {}
         _start_bench(
             _parse_boards_option(boards), 1 if bare else gateways, features, _lab_directory(directory), as_json
         )

@@ -91,8 +91,8 @@ class Bench(BenchComponents):
             micropython,
             self.paths.rom,
             self.settings.geometry,
-            self.settings.heap_bytes,
-            real_timings=self.settings.real_timings or not (self.settings.heap_bytes or self.settings.instant),
+            self.settings.memory,
+            real_timings=self.settings.real_timings or not (self.settings.memory.heap_bytes or self.settings.instant),
             niceness=niceness_of(len(self.settings.boards)),
         )
         await self._start_boards(model)

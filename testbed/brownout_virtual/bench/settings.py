@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..flash_image import Geometry
+from ..memory import BoardMemory
 from .delays import INSTANT, Delays
 
 
@@ -19,7 +20,7 @@ class Settings:
     directory: Path
     gateways: dict[str, tuple[str, ...]]
     bed: str
-    heap_bytes: int
+    memory: BoardMemory
     geometry: Geometry
     real_timings: bool
     liar: str | None
@@ -45,8 +46,8 @@ class Settings:
 
     @property
     def plain_boards(self) -> tuple[str, ...]:
-        """The boards that connect without TLS, for which an ESP32 has no memory."""
-        return tuple(board for board in self.boards if not self.heap_bytes and board not in self.computers)
+        """The boards that connect without TLS, for which a plain ESP32 has no memory."""
+        return tuple(board for board in self.boards if self.memory.is_plain_esp32 and board not in self.computers)
 
     @property
     def boards(self) -> tuple[str, ...]:

@@ -5,9 +5,9 @@ system's largest free block, whichever is smaller, and empty areas are returned 
 growth takes all that is left: from then on sockets get no memory, although `gc.mem_free()` counts the system's memory
 as free. Here both lie in the interpreter's heap, in a row; `grow_heap_if_full` moves the boundary. Sizes are those of
 a chip with its radio on, scaled for 64-bit words. Firmware sees this module as `esp32`; it also provides `network`, and
-replaces `gc`, `socket` and `_thread`. One region stands for all of the chip's regions. Each written TCP segment holds
-memory until it is acknowledged, and each received packet until it is read; `silence` stops both from arriving. Must not
-fail where a real chip would not.
+replaces `gc`, `socket` and `_thread`. One region stands for all of the chip's regions and its PSRAM. Each written TCP
+segment holds memory until it is acknowledged, and each received packet until it is read; `silence` stops both from
+arriving. Must not fail where a real chip would not.
 """
 
 import gc
@@ -38,6 +38,7 @@ _REQUEST_BYTES = 2 * _KIB  # a block that firmware allocates repeatedly, such as
 _SPARE_BYTES = 2 * _KIB  # an area must be this much larger than the request
 _PROBE_INTERVAL = 8  # a _REQUEST_BYTES allocation is tried only once in this many calls, since it creates garbage
 
+_system_bytes = _SYSTEM_BYTES  # with the PSRAM, if the board has any
 _free_blocks = [(0, _SYSTEM_BYTES)]  # (start, size) of the system's free blocks, in order
 _min_free_bytes = _SYSTEM_BYTES
 # (block, its start in the interpreter's heap) for each area that Python's heap has taken, oldest first
@@ -59,7 +60,7 @@ def _largest_free_block():
     return max([size for _start, size in _free_blocks] or (0,))
 
 
-def _system_allocate(size):
+def system_allocate(size):
     # Allocates from the smallest free block that is large enough; returns None if there is none.
     global _min_free_bytes
     fitting = [(block_size, start) for start, block_size in _free_blocks if block_size >= size]
@@ -72,7 +73,7 @@ def _system_allocate(size):
     return start, size
 
 
-def _system_release(block):
+def system_release(block):
     if block is None:
         return
     blocks = sorted(_free_blocks + [block])
@@ -122,7 +123,7 @@ def _shrink_heap():
             return
         gc.collect()  # frees that test block
         _heap_areas.pop()
-        _system_release(block)
+        system_release(block)
         _heap_bytes -= block[1]
         _heap_end = area_start
 
@@ -138,7 +139,7 @@ def grow_heap_if_full(force_collect=False):
         size = min(_largest_free_block(), _heap_bytes)
         if size < _REQUEST_BYTES + _SPARE_BYTES:
             return
-        _heap_areas.append((_system_allocate(size), _heap_end))
+        _heap_areas.append((system_allocate(size), _heap_end))
         _heap_bytes += size
         _heap_end += size - size // _GC_TABLE_RATIO
     _update_gc_threshold()
@@ -146,8 +147,8 @@ def grow_heap_if_full(force_collect=False):
 
 def idf_heap_info(_capabilities):
     """(size, free, largest free block, minimum ever free) of each region."""
-    grow_heap_if_full(True)
-    return [(_SYSTEM_BYTES, _system_free_bytes(), _largest_free_block(), _min_free_bytes)]
+    grow_heap_if_full(_system_bytes == _SYSTEM_BYTES)  # with PSRAM, a collection at each call would take too long
+    return [(_system_bytes, _system_free_bytes(), _largest_free_block(), _min_free_bytes)]
 
 
 def soft_reset():
@@ -156,7 +157,7 @@ def soft_reset():
     if _heap_areas:
         _heap_end = _heap_areas[0][1]
     _heap_areas.clear()
-    _free_blocks[:] = [(0, _SYSTEM_BYTES)]
+    _free_blocks[:] = [(0, _system_bytes)]
     _heap_bytes, _open_socket_count = _INITIAL_HEAP_BYTES, 0
 
 
@@ -181,7 +182,7 @@ class Esp32Socket(io.IOBase):
         grow_heap_if_full()
         if _open_socket_count == _MAX_SOCKETS:
             raise OSError(23)  # ENFILE
-        self._memory = _system_allocate(_SOCKET_BYTES if kind == socket.SOCK_STREAM else _DATAGRAM_BYTES)
+        self._memory = system_allocate(_SOCKET_BYTES if kind == socket.SOCK_STREAM else _DATAGRAM_BYTES)
         if self._memory is None:
             raise OSError(105)  # ENOBUFS
         _open_socket_count += 1
@@ -212,7 +213,7 @@ class Esp32Socket(io.IOBase):
 
     def _release_segments(self, age_ms):
         while self._segments and time.ticks_diff(time.ticks_ms(), self._segments[0][1]) >= age_ms:
-            _system_release(self._segments.pop(0)[0])
+            system_release(self._segments.pop(0)[0])
 
     def write(self, data):
         """Takes a segment for each _SEGMENT_PAYLOAD_BYTES bytes, as far as lwIP's queue has room."""
@@ -221,7 +222,7 @@ class Esp32Socket(io.IOBase):
             self._release_segments(_ACK_MS)
         size = 0
         while size < len(data) and len(self._segments) < _MAX_SEGMENTS:
-            block = _system_allocate(_SEGMENT_BYTES)
+            block = system_allocate(_SEGMENT_BYTES)
             if block is None:
                 raise OSError(12)  # ENOMEM
             self._segments.append((block, time.ticks_ms()))
@@ -241,7 +242,7 @@ class Esp32Socket(io.IOBase):
         global _open_socket_count
         if self._host_socket is not None:
             _open_socket_count -= 1
-            _system_release(self._memory)
+            system_release(self._memory)
             self._release_segments(0)
             self._host_socket.close()
             self._host_socket = None
@@ -267,7 +268,7 @@ class ThreadGateLock:
         while ThreadModule.waiting:
             function, arguments, stack = ThreadModule.waiting.pop()
             function(*arguments)
-            _system_release(stack)
+            system_release(stack)
 
 
 class ThreadModule:
@@ -283,7 +284,7 @@ class ThreadModule:
         return previous
 
     def start_new_thread(function, arguments):
-        stack = _system_allocate(ThreadModule.stack_bytes * _KIB // 1024)
+        stack = system_allocate(ThreadModule.stack_bytes * _KIB // 1024)
         if stack is None:
             raise OSError("can't create thread")
         ThreadModule.waiting.append((function, arguments, stack))
@@ -328,9 +329,11 @@ class GcModule:
         collect()
 
 
-def start():
+def start(psram_bytes=0):
     """Fills the interpreter's heap, except for the amount that Python and the system have on a real chip."""
-    global _rom_bytes, _filler, _heap_end, _interpreter_end
+    global _rom_bytes, _filler, _heap_end, _interpreter_end, _system_bytes, _min_free_bytes
+    _system_bytes = _min_free_bytes = _SYSTEM_BYTES + psram_bytes
+    _free_blocks[:] = [(0, _system_bytes)]
     sys.modules["socket"] = SocketModule
     sys.modules["gc"] = GcModule
     sys.modules["network"] = NetworkModule
@@ -340,12 +343,12 @@ def start():
     size = gc.mem_free()
     while not _heap_end:  # find the last free block, after the ROM's objects
         try:
-            heap_start = addressof(bytearray(size)) + size - initial_bytes - _SYSTEM_BYTES
-            _heap_end, _interpreter_end = heap_start + initial_bytes, heap_start + initial_bytes + _SYSTEM_BYTES
+            heap_start = addressof(bytearray(size)) + size - initial_bytes - _system_bytes
+            _heap_end, _interpreter_end = heap_start + initial_bytes, heap_start + initial_bytes + _system_bytes
         except MemoryError:
             size -= _KIB
     gc.collect()
-    _filler = bytearray(size - initial_bytes - _SYSTEM_BYTES)
+    _filler = bytearray(size - initial_bytes - _system_bytes)
     for size in (1024, 128, 1):  # fill the gaps between the ROM's objects
         while True:
             block = bytearray(size)

@@ -305,7 +305,7 @@ def start(argv):
     """Parses the supervisor's arguments, mounts the flash, becomes `brownout_rom`, and drops boot-only code."""
     global flash, power, heap_limit, reset_cause, esp32
     numbers, reset_cause = argv[1:]  # each argument stays on the heap forever, so all numbers share one
-    file, control, pipe, blocks, journal_blocks, real_timings, heap_limit, slow_us = [
+    file, control, pipe, blocks, journal_blocks, real_timings, heap_limit, slow_us, psram_bytes, has_tls_in_heap = [
         int(number) for number in numbers.split(",")
     ]
     power = open(pipe, "wb")
@@ -315,6 +315,10 @@ def start(argv):
     _heap_pressure[0] = _control_buffer[25]
     if not heap_limit:
         import esp32  # before the host's folders are out of reach
+    if has_tls_in_heap or not heap_limit:
+        import board_tls
+
+        board_tls.install(None if heap_limit else esp32)
     mount(flash.filesystem)
     del argv[1:]
     if slow_us:
@@ -323,7 +327,7 @@ def start(argv):
     for name in ("mount", "start", "Flash", "Region", "_slow_down"):
         del globals()[name]
     if not heap_limit:
-        esp32.start()
+        esp32.start(psram_bytes)
     power.write(b"ready\n")
 
 

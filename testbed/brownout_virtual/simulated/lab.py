@@ -21,6 +21,7 @@ from ..broker import HOST
 from ..chip import ChipModel
 from ..commands import Commands
 from ..flash_image import ROM, Geometry, read_files
+from ..memory import BoardMemory
 from ..process import LabError, find_micropython
 from ..program_board import DEFAULT_HEAP_BYTES
 from ..project_boards import ProjectBoards
@@ -86,7 +87,13 @@ class SimulatedLab:
             self.interpreter = find_micropython()
             micropython = self.interpreter.path
             model = ChipModel(
-                micropython, ROM, Geometry(), DEFAULT_HEAP_BYTES, real_timings=False, niceness=0, foreign=True
+                micropython,
+                ROM,
+                Geometry(),
+                BoardMemory(DEFAULT_HEAP_BYTES),
+                real_timings=False,
+                niceness=0,
+                foreign=True,
             )
             create_board = partial(SimulatedBoard, simulation)
             for board in ProjectBoards(**project).create(

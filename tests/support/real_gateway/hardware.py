@@ -21,6 +21,7 @@ from brownout_virtual import directory, flash_image
 from brownout_virtual.bench.delays import Delays
 from brownout_virtual.bench.wired_chip import WiredChip
 from brownout_virtual.chip import ChipModel
+from brownout_virtual.memory import BoardMemory
 from brownout_virtual.process import find_micropython, spawn
 
 from .image import HOST_ADDRESS, GuestImage, run
@@ -150,7 +151,9 @@ class GuestHardware:
         directory.install_rom(paths)
         os.chdir(state)
         create_network()
-        model = ChipModel(find_micropython().path, paths.rom, flash_image.Geometry(), 0, real_timings=True, niceness=0)
+        model = ChipModel(
+            find_micropython().path, paths.rom, flash_image.Geometry(), BoardMemory(0), real_timings=True, niceness=0
+        )
         flash_image.create(paths.flash / "empty", model.geometry)
         self._boards = {port: AdapterBoard(name, model, paths) for name, port in BOARD_PORTS.items()}
         if not Path("disk.qcow2").exists():

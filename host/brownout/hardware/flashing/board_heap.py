@@ -34,6 +34,7 @@ LINE_NUMBERS_FRACTION = 0.06  # their share of the heap that freezing saves
 # the share of the 54 KiB saved by freezing that modules in ROMFS still need: a Pico gains 21 KiB
 ROMFS_HEAP_FRACTION = 0.6
 HEAP_TABLES_FRACTION = 3 / 128  # the share of each heap area that MicroPython's own tables take
+MIN_PSRAM_BYTES = 1024 * 1024  # no chip has so much memory without PSRAM; as in ports/esp_memory.py
 # How the firmware divides an ESP32's system memory (ports/esp_memory.py). Each piece was the stack of a thread.
 PIECE_COUNT = 6
 PIECE_STACK_BYTES = 6912
@@ -64,6 +65,10 @@ class BoardHeap:
     @property
     def size_kib(self) -> int:
         return self.size_bytes // 1024
+
+    @property
+    def has_psram(self) -> bool:
+        return any(block > MIN_PSRAM_BYTES for _free, block in self.system_regions)
 
     def scale_to_word_size(self, kib: int) -> int:
         """Scales a requirement in KiB from a 32-bit board to this board's word size."""
@@ -128,12 +133,14 @@ class HeapFit:
     spare_system_bytes: what an ESP32 on Wi-Fi keeps beyond the needs of its connection, if it keeps that much.
     may_run_out: the board has too little memory, and is accepted only because of --force.
     room_bytes: the heap that is left for the stores and queues, beside the idle firmware.
+    has_tls_in_heap: TLS takes its buffers from Python's heap, so the firmware has to keep their room.
     """
 
     has_line_numbers: bool
     spare_system_bytes: int | None
     may_run_out: bool = False
     room_bytes: int = 0
+    has_tls_in_heap: bool = False
 
 
 # ESP32_GENERIC with its radio on. It is MicroPython 1.27 with Wi-Fi CSI, which stock images have from 1.29 on.
@@ -191,14 +198,15 @@ def require_enough_heap(
         has_recorder=has_recorder,
         has_machine_code=has_machine_code,
     )
+    has_tls_in_heap = bool(needs.tls_kib) and not heap.system_regions
     if needs.are_met():
         is_comfortable = replace(needs, has_line_numbers=True).are_met(spare_kib=COMFORTABLE_SPARE_KIB)
         # Leaving the line numbers out saves nothing where the code runs from the flash.
         needs = replace(needs, has_line_numbers=is_frozen or heap.uses_romfs or is_comfortable)
         spare_bytes = needs.free_system_bytes() - needs.reserved_kib * 1024 if needs.shares_system_memory else None
-        return HeapFit(needs.has_line_numbers, spare_bytes, room_bytes=needs.find_room_bytes())
+        return HeapFit(needs.has_line_numbers, spare_bytes, False, needs.find_room_bytes(), has_tls_in_heap)
     if is_forced:
-        return HeapFit(is_frozen or heap.uses_romfs, None, may_run_out=True, room_bytes=needs.find_room_bytes())
+        return HeapFit(is_frozen or heap.uses_romfs, None, True, needs.find_room_bytes(), has_tls_in_heap)
 
     source_text = "" if is_frozen else ", from ROMFS" if heap.uses_romfs else ", from files"
     if frozen_release and not is_frozen:

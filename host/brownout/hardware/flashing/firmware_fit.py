@@ -6,6 +6,7 @@ board_heap.py decides whether a board is accepted, and memory_limits.py which li
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ...errors import RigError
@@ -59,7 +60,7 @@ def fit_firmware(
         config,
         code_fit.room_bytes,
         word_bits=heap.word_bits,
-        is_esp32=bool(heap.system_regions),
+        is_esp32=bool(heap.system_regions) and not heap.has_psram,
         may_lower_keys=is_new_cluster,
     )
     if worst_case_fit.spare_bytes < 0 and not is_forced:
@@ -70,4 +71,6 @@ def fit_firmware(
             f"board {board} has {-worst_case_fit.spare_bytes:,} bytes of heap too few for {', '.join(protocols)} with"
             f" full stores and queues; try {remedies} or another board; {FORCE_ADVICE}"
         )
+    if code_fit.has_tls_in_heap:
+        worst_case_fit = replace(worst_case_fit, limits={**worst_case_fit.limits, "tls_in_heap": 1})
     return FirmwareFit(code_fit, worst_case_fit)

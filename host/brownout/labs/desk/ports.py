@@ -32,7 +32,7 @@ from ...config.rig.boards import (
 )
 from ...contracts import Gateway
 from ...errors import RigError
-from ...hardware.flashing.board_heap import STOCK_ESP32_RAM_BYTES, BoardHeap, has_room_for_connection
+from ...hardware.flashing.board_heap import MIN_PSRAM_BYTES, STOCK_ESP32_RAM_BYTES, BoardHeap, has_room_for_connection
 from ...hardware.flashing.board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, make_line_safe, read_board_output
 from ...hardware.flashing.board_port import PortGoneError, PortTracker, classify_port_failure
 from ...hardware.flashing.console import describe_lost_connection
@@ -116,7 +116,8 @@ class PortIdentity:
     is_foreign: bool = False  # it keeps its own firmware
     has_room_for_tls: bool = True
     has_room_for_wifi: bool = True  # beside the default protocols
-    has_esp32_memory: bool = False  # it is an ESP32, or a virtual board that imitates one
+    has_esp32_memory: bool = False  # it is an ESP32 without PSRAM, or a virtual board that imitates one
+    has_psram: bool = False
     output: BoardOutput = BoardOutput()  # what the board printed, if it has its own firmware or a trouble
     is_remote: bool = False
     fitness: Fitness = Fitness()
@@ -320,7 +321,8 @@ def _identify_by_description(
     if fitness.files in ("none", "full"):
         problem = problem or f"port {port}: {fitness.warning or 'it cannot store a file'}"
     ram_bytes = description.get("ram")
-    if model == "virtual" and ram_bytes is not None:  # it imitates a stock ESP32
+    has_psram = ram_bytes is not None and ram_bytes > MIN_PSRAM_BYTES
+    if model == "virtual" and ram_bytes is not None and not has_psram:  # it imitates a stock ESP32
         ram_bytes = STOCK_ESP32_RAM_BYTES
     heap = BoardHeap(description["heap"], description["bits"])
     return PortIdentity(
@@ -332,7 +334,8 @@ def _identify_by_description(
         problem,
         has_room_for_tls=has_room_for_connection(heap, ram_bytes, tls=True),
         has_room_for_wifi=has_room_for_connection(heap, ram_bytes, tls=False),
-        has_esp32_memory=ram_bytes is not None,
+        has_esp32_memory=ram_bytes is not None and not has_psram,
+        has_psram=has_psram,
         output=output,
         fitness=fitness,
     )

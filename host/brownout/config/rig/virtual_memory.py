@@ -1,0 +1,24 @@
+"""The boards whose memory a virtual board can imitate, by the names that `heap` in a rig file and `--heap` take."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class MemoryModel:
+    """heap_bytes: the heap of a 32-bit chip that is left for Python's objects; 0 on an ESP32, whose heap grows."""
+
+    platform: str
+    heap_bytes: int = 0
+    psram_bytes: int = 0
+
+
+MEMORY_MODELS = {
+    "esp32": MemoryModel("esp32"),
+    "esp32-psram": MemoryModel("esp32", psram_bytes=4 * 1024 * 1024),
+    # A virtual board does not load the 38 KiB of machine code that the firmware has on an RP2040.
+    "pico-w": MemoryModel("rp2", heap_bytes=205_440 - 38 * 1024),
+    "pico-2-w": MemoryModel("rp2", heap_bytes=440_000),
+}
+MEMORY_MODEL_NAMES = ", ".join(MEMORY_MODELS)

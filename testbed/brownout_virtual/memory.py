@@ -1,0 +1,33 @@
+"""The memory of a lab's boards: a heap of some size, or what a certain board has. rom/ imitates the latter."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from brownout.config.rig.virtual_memory import MEMORY_MODELS
+from brownout.hardware.flashing.board_heap import HEAP_RATIO_32_TO_64_BITS
+
+
+@dataclass(frozen=True)
+class BoardMemory:
+    """Sizes are for the 64-bit interpreter. heap_bytes: 0 for an ESP32's memory; see rom/esp32.py.
+
+    has_tls_in_heap: whether TLS takes its buffers from Python's heap, as on a Pico W; see rom/board_tls.py.
+    """
+
+    heap_bytes: int
+    psram_bytes: int = 0
+    has_tls_in_heap: bool = False
+
+    @classmethod
+    def of_model(cls, name: str) -> BoardMemory:
+        model = MEMORY_MODELS[name]
+        return cls(_scale(model.heap_bytes), _scale(model.psram_bytes), has_tls_in_heap=model.platform == "rp2")
+
+    @property
+    def is_plain_esp32(self) -> bool:
+        return not self.heap_bytes and not self.psram_bytes
+
+
+def _scale(chip_bytes: int) -> int:
+    return int(chip_bytes / HEAP_RATIO_32_TO_64_BITS) // 1024 * 1024
