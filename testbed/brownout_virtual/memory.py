@@ -12,17 +12,17 @@ from brownout.hardware.flashing.board_heap import HEAP_RATIO_32_TO_64_BITS
 class BoardMemory:
     """Sizes are for the 64-bit interpreter. heap_bytes: 0 for an ESP32's memory; see rom/esp32.py.
 
-    has_tls_in_heap: whether TLS takes its buffers from Python's heap, as on a Pico W; see rom/board_tls.py.
+    is_pico: the firmware gets exactly that heap, from which TLS takes its buffers; see rom/pico_heap.py.
     """
 
     heap_bytes: int
     psram_bytes: int = 0
-    has_tls_in_heap: bool = False
+    is_pico: bool = False
 
     @classmethod
     def of_model(cls, name: str) -> BoardMemory:
         model = MEMORY_MODELS[name]
-        return cls(_scale(model.heap_bytes), _scale(model.psram_bytes), has_tls_in_heap=model.platform == "rp2")
+        return cls(_scale(model.heap_bytes), _scale(model.psram_bytes), is_pico=model.platform == "rp2")
 
     @property
     def is_plain_esp32(self) -> bool:

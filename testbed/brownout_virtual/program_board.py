@@ -210,7 +210,7 @@ class ProgramBoard(Chip):
         """The memory of the board's model, unless the campaign or else the rig file chooses a size."""
         chosen_bytes = self._settings.get("free_bytes")
         memory = self.model.memory
-        if not chosen_bytes and memory.heap_bytes not in (0, DEFAULT_HEAP_BYTES) and not memory.has_tls_in_heap:
+        if not chosen_bytes and memory.heap_bytes not in (0, DEFAULT_HEAP_BYTES) and not memory.is_pico:
             heap_bytes = memory.heap_bytes + SPARE_HEAP_BYTES
         else:
             free_bytes = (chosen_bytes or CHIPS[self.platform].free_bytes) / SIZE_WITH_32_BITS

@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import serial
 from brownout.errors import RigError
 from brownout.hardware.flashing import board_port, first_start, flash, program_upload, prompt
+from brownout.hardware.flashing.flash_program import compute_check
 from brownout.labs.desk import ports
 from brownout.on_gateway.serial_agent import GatewayPort, recall_usb_identity
 from fake_devices import FakeMicroPython
@@ -141,7 +142,8 @@ class FlashableBoard(FakeMicroPython):
 
     def _obey_flasher(self):
         # It has a main.py of its owner's, which the flasher reads.
-        said = b"\r\na\r\nf main.py 3 00\r\nh 190000 32\r\nr 3.4.0; MicroPython v1.27.0\r\n"
+        report = f"f main.py 3 {hashlib.sha256(b'x=1').hexdigest()}\nh 190000 32\nr 3.4.0; MicroPython v1.27.0\n"
+        said = f"\na\nc {compute_check(report)}\n{report}".replace("\n", "\r\n").encode()
         while True:
             length = yield said, 4
             order, *words = (yield b"", int(length)).decode().split(" ")

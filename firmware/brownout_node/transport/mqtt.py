@@ -390,9 +390,9 @@ class MqttClient:
             self._socket.close()
             if self._tcp_socket is not self._socket:
                 self._tcp_socket.close()  # after rejecting a certificate, TLS drops the plain socket without closing it
-            self._socket = self._tcp_socket = None
             if self.tls_room:
-                self.tls_room.hold()
+                self.tls_room.hold(self._socket)
+            self._socket = self._tcp_socket = None
 
     def _end(self, error):
         if not self._over:  # keep the first error, which says most: TLS repeats a refusal as a bare number

@@ -8,8 +8,12 @@ import sys
 
 import tls as native_tls  # every port has it; Debian's MicroPython lacks `ssl`, which only wraps it
 
-# What a connection allocates first and in one piece each: the socket, and mbedTLS's buffers for one record each way.
-_BLOCK_BYTES = (1024, 16384 + 333, 4096 + 333)
+from ..core import const
+
+# mbedTLS's buffers for one record each way, each in one piece. The socket is allocated before them.
+_INPUT_BYTES = const(16384 + 333)
+_OUTPUT_BYTES = const(4096 + 333)
+_SOCKET_BYTES = const(1024)  # at most
 
 
 class TlsRoom:
@@ -17,33 +21,39 @@ class TlsRoom:
 
     A Pico W takes them from Python's heap for each connection, and frees them when it closes. Small objects would then
     settle there, and the next connection would find no such blocks, however much is free.
+
+    MicroPython puts an object into the first gap that is large enough. So the socket needs a gap of its own before the
+    buffers', or it would take the beginning of theirs.
     """
 
     def __init__(self):
-        self._blocks = [None] * len(_BLOCK_BYTES)
-        for index in range(len(_BLOCK_BYTES)):  # the socket's comes first, so that the socket splits no buffer's
-            self._take(index)
+        self._blocks = None
+        self.hold(_allocate(_SOCKET_BYTES))
 
-    def hold(self):
-        """Called as soon as a connection has closed."""
-        gc.collect()
-        for index in (1, 2, 0):  # the largest first
-            if self._blocks[index] is None:
-                self._take(index)
+    def hold(self, closed_socket):
+        """Called as soon as a connection has closed. Its socket stays, and so keeps the gap for the next one."""
+        if self._blocks is None:
+            gc.collect()
+            self._blocks = [closed_socket, None, None]
+        blocks = self._blocks
+        blocks[1] = blocks[1] or _allocate(_INPUT_BYTES)
+        # The smaller block may find a gap before the socket's, and then needs room for the socket too.
+        blocks[2] = blocks[2] or _allocate(_OUTPUT_BYTES + _SOCKET_BYTES) or _allocate(_OUTPUT_BYTES)
 
     def release(self):
         """Called just before a connection takes the blocks."""
-        for index in range(len(_BLOCK_BYTES)):
-            self._blocks[index] = None
+        self._blocks.clear()
+        self._blocks = None
         gc.collect()
 
-    def _take(self, index):
-        size = _BLOCK_BYTES[index]
-        word_count = size * 10 // 7 // 8 if sys.maxsize >> 31 else size // 4 + 1  # a virtual board has more of all
-        try:  # noqa: SIM105 - MicroPython has no contextlib
-            self._blocks[index] = (None,) * (word_count - 2)  # a tuple is one allocation, with a header of two words
-        except MemoryError:
-            pass  # tried again when the next attempt has failed
+
+def _allocate(size):
+    # Returns None if there is no such gap. A tuple is a single allocation, with a header of two words.
+    word_count = size * 10 // 7 // 8 if sys.maxsize >> 31 else size // 4 + 1  # a virtual board has more of everything
+    try:
+        return (None,) * (word_count - 2)
+    except MemoryError:
+        return None
 
 
 def _read(name):

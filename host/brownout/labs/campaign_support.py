@@ -49,12 +49,13 @@ def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[
 
 
 def _find_lack_of_heap(run_plan: Plan, campaign: Campaign, rig: Rig) -> list[str]:
-    """Takes an ESP32 or C3 for a stock board. The flasher measures each board, and has the last word."""
+    """Takes an ESP32 or C3 without `psram` for a stock board. The flasher measures each, and has the last word."""
     for board in run_plan.boards:
         is_on_bench = isinstance(rig.place, BenchSpec)
         mqtt = {"tls": is_on_bench and rig.board(board.name).tls}
         imitates_esp32 = is_on_bench and board.model == "virtual" and not mqtt["tls"]  # on the mock bench
-        if (board.model in STOCK_HEAP_MODELS or imitates_esp32) and board.mesh == "mqtt" and rig.boards:
+        may_be_small = board.model in STOCK_HEAP_MODELS or imitates_esp32
+        if may_be_small and board.mesh == "mqtt" and rig.boards and not rig.board(board.name).psram:
             try:
                 require_enough_heap(
                     board.name,

@@ -273,7 +273,8 @@ class OpenRig:
         if self.rig.boards and (mhz := self.rig.board(board.name).clock_mhz):
             config["clock_mhz"] = mhz
         if board.mesh == "mqtt":
-            if self.rig.boards and load_board_model(board.model).platform == SMALL_HEAP_PLATFORM:
+            is_esp32 = load_board_model(board.model).platform == SMALL_HEAP_PLATFORM
+            if self.rig.boards and is_esp32 and not self.rig.board(board.name).psram:
                 config.setdefault("fetch_bytes", SMALL_HEAP_FETCH_BYTES)
             config["mqtt"] = {
                 "host": endpoints.mqtt_host,

@@ -335,7 +335,9 @@ def _ask_board(rig: Rig, lab: Lab, board: BoardSpec, program: str) -> _Answer:
     reach_answer = REACH_ANSWER.search(output)
     last_line = reach_answer[0] if reach_answer else (output + error_output).strip().rpartition("\n")[2]
     warning = describe_old_release(output, format_install_advice(model, board.name, local_port))
-    return _Answer(make_line_safe(last_line, secrets), warning=warning or fitness.warning)
+    return _Answer(
+        make_line_safe(last_line, secrets), warning=warning or fitness.warning or fitness.describe_unused_psram(model)
+    )
 
 
 def _explain_answer(answer: str, host: str) -> str:

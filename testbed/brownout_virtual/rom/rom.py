@@ -305,7 +305,7 @@ def start(argv):
     """Parses the supervisor's arguments, mounts the flash, becomes `brownout_rom`, and drops boot-only code."""
     global flash, power, heap_limit, reset_cause, esp32
     numbers, reset_cause = argv[1:]  # each argument stays on the heap forever, so all numbers share one
-    file, control, pipe, blocks, journal_blocks, real_timings, heap_limit, slow_us, psram_bytes, has_tls_in_heap = [
+    file, control, pipe, blocks, journal_blocks, real_timings, heap_limit, slow_us, psram_bytes, is_pico = [
         int(number) for number in numbers.split(",")
     ]
     power = open(pipe, "wb")
@@ -315,7 +315,9 @@ def start(argv):
     _heap_pressure[0] = _control_buffer[25]
     if not heap_limit:
         import esp32  # before the host's folders are out of reach
-    if has_tls_in_heap or not heap_limit:
+    if is_pico:
+        import pico_heap
+    if is_pico or not heap_limit:
         import board_tls
 
         board_tls.install(None if heap_limit else esp32)
@@ -328,6 +330,8 @@ def start(argv):
         del globals()[name]
     if not heap_limit:
         esp32.start(psram_bytes)
+    if is_pico:
+        pico_heap.start(heap_limit)
     power.write(b"ready\n")
 
 

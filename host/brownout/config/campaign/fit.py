@@ -102,6 +102,8 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
     if campaign.workload.spare_clients != WorkloadPlan.spare_clients or not PlanPart.of(campaign.subject).is_flashed:
         return campaign
     platforms = {model.platform for model in rig.board_models} | {rig.place.heap}
+    if rig.boards and all(board.psram for board in rig.boards):
+        platforms.discard("esp32")
     platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory
     if platforms & {"esp32", "rp2"}:
         reason = "an ESP32 has too little memory" if "esp32" in platforms else "a Pico is too slow"

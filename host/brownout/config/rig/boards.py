@@ -87,6 +87,8 @@ class BoardModel:
     boots_within_s: float = declare(number_in(1, 600),
         "how long Brownout waits, after a fault has restarted a board, for the firmware to report its boot", 15.0)
     image: str = declare(text_up_to(64), "the name of the board's MicroPython image at micropython.org/download", "")
+    psram_image: str = declare(text_up_to(100),
+        "the variant of that image that uses PSRAM, and the modules that need it", "")
     chip: str = declare(text_up_to(16), "the value of `--chip` for these boards in `brownout chip write`", "")
     machine: str = declare(text_up_to(200),
         "a regular expression that recognises these boards in the machine name that MicroPython's banner ends with", "")
@@ -153,6 +155,7 @@ class BoardSpec:
     flight: bool = True  # whether it records its inputs for replay
     baud_rate: int = 0  # of the console, if it keeps its own firmware; 0 uses its model's rate
     overrides: BoardOverrides = BoardOverrides()  # noqa: RUF009 - it is frozen
+    psram: bool = False  # an ESP32 that has megabytes of memory
     tls: bool = True  # whether it uses TLS on a bench
     txpower_dbm: float | None = None  # None: as in [wifi]
     boots_within_s: float | None = None  # None: measured, or as its model says
@@ -268,7 +271,10 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
         " by default MicroPython's", None),
     "flight": Key(BOOLEAN,
         "whether the board records its inputs so that `brownout replay` can repeat its run. Recording takes 5 KiB of"
-        " a virtual board's heap. The default is true, except on all ESP32 models", None),
+        " a virtual board's heap. The default is true, except on an ESP32 without `psram`", None),
+    "psram": Key(BOOLEAN,
+        "whether the board is an ESP32 whose MicroPython uses PSRAM, as `brownout rig new` finds out. Campaigns then"
+        " take no account of a plain ESP32's small memory", False),
     "baud_rate": Key(integer_in(300, 10_000_000),
         "the speed of the serial console of a board that runs your own firmware; by default 115200", None, "bit/s"),
     "dtr": Key(BOOLEAN,
@@ -392,7 +398,8 @@ def _read_board(
     table: TomlTable, document: TomlTable, gateways: Sequence[str], computer: GatewaySpec | None
 ) -> BoardSpec:
     model, overrides = BOARD_KEYS.get(table, "model"), read_board_overrides(table)
-    keys = BOARD_KEYS.with_defaults(flight=load_board_model(model).platform != SMALL_HEAP_PLATFORM)
+    has_room = BOARD_KEYS.get(table, "psram") or load_board_model(model).platform != SMALL_HEAP_PLATFORM
+    keys = BOARD_KEYS.with_defaults(flight=has_room)
     if computer:
         keys = keys.with_defaults(port=f"{computer.tools}/{COMPUTER_CONSOLE_PATH}", gateway=computer.name)
     values = keys.read(

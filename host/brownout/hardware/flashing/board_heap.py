@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from ...errors import RigError
-from ...protocols.registry import DEFAULT_PROTOCOLS
 from .heap_needs import (
     IDLE_BELOW_NEED_KIB,
     LOAD_KIB,
@@ -18,7 +17,6 @@ from .heap_needs import (
     RECORDER_KIB,
     SPARE_KIB,
     TLS_KIB,
-    required_heap_kib,
 )
 
 HEAP_RATIO_32_TO_64_BITS = 0.70  # heap of a 32-bit board / heap of a 64-bit one, for the same firmware
@@ -147,22 +145,7 @@ class HeapFit:
 STOCK_ESP32_HEAP = BoardHeap(146_112, 32, ((476, 448), (93_540, 90_112)))
 # All of ESP-IDF's heap regions, used or not, on that board. It has just enough for the default protocols on Wi-Fi.
 STOCK_ESP32_RAM_BYTES = 254 * 1024
-RAM_VARIATION_BYTES = 24 * 1024  # between images of one chip
-LARGER_AREAS_BYTES = 16 * 1024  # on later chips, Python takes two areas of 64 KiB instead of 56
-USUAL_BOARD_COUNT = 5
 FORCE_ADVICE = "--force flashes it all the same"
-
-
-def has_room_for_connection(heap: BoardHeap, esp32_ram_bytes: int | None, *, tls: bool) -> bool:
-    """Whether a board can run the default protocols beside a connection to the broker. The flasher has the last word.
-
-    esp32_ram_bytes: the size of an ESP32's heap regions. What is free there says little while a program has just run.
-    """
-    if esp32_ram_bytes is not None:
-        margin_bytes = TLS_KIB * 1024 + LARGER_AREAS_BYTES if tls else -RAM_VARIATION_BYTES
-        return esp32_ram_bytes >= STOCK_ESP32_RAM_BYTES + margin_bytes
-    needed_kib = required_heap_kib(DEFAULT_PROTOCOLS, frozen=False, boards=USUAL_BOARD_COUNT)
-    return heap.size_kib >= heap.scale_to_word_size(needed_kib + (TLS_KIB if tls else 0))
 
 
 def require_enough_heap(

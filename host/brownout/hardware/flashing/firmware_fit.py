@@ -11,9 +11,14 @@ from typing import Any, NamedTuple
 
 from ...errors import RigError
 from ...protocols.registry import DEFAULT_PROTOCOLS
-from .board_heap import FORCE_ADVICE, BoardHeap, HeapEstimator, HeapFit, require_enough_heap
+from .board_heap import FORCE_ADVICE, STOCK_ESP32_RAM_BYTES, BoardHeap, HeapEstimator, HeapFit, require_enough_heap
 from .build import Firmware
+from .heap_needs import TLS_KIB, required_heap_kib
 from .memory_limits import MemoryFit, choose_limits
+
+RAM_VARIATION_BYTES = 24 * 1024  # between images of one chip
+LARGER_AREAS_BYTES = 16 * 1024  # on later chips, Python takes two areas of 64 KiB instead of 56
+USUAL_BOARD_COUNT = 5
 
 
 class FirmwareFit(NamedTuple):
@@ -74,3 +79,23 @@ def fit_firmware(
     if code_fit.has_tls_in_heap:
         worst_case_fit = replace(worst_case_fit, limits={**worst_case_fit.limits, "tls_in_heap": 1})
     return FirmwareFit(code_fit, worst_case_fit)
+
+
+def has_room_for_connection(heap: BoardHeap, esp32_ram_bytes: int | None, has_machine_code: bool, *, tls: bool) -> bool:
+    """Whether a board can run the default protocols beside a connection to the broker. The flasher has the last word.
+
+    esp32_ram_bytes: the size of an ESP32's heap regions. What is free there says little while a program has just run.
+    """
+    if esp32_ram_bytes is not None:
+        margin_bytes = TLS_KIB * 1024 + LARGER_AREAS_BYTES if tls else -RAM_VARIATION_BYTES
+        return esp32_ram_bytes >= STOCK_ESP32_RAM_BYTES + margin_bytes
+    mqtt = {"tls": tls}
+    code_fit = require_enough_heap(
+        "", heap, required_heap_kib, DEFAULT_PROTOCOLS, USUAL_BOARD_COUNT, ("", ""), mqtt,
+        is_forced=True, has_machine_code=has_machine_code,
+    )  # fmt: skip
+    config = {"roster": [[number, "", 1] for number in range(USUAL_BOARD_COUNT)], "mqtt": mqtt, "flight": 1}
+    worst_case = choose_limits(
+        config, code_fit.room_bytes, word_bits=heap.word_bits, is_esp32=False, may_lower_keys=False
+    )
+    return not FirmwareFit(code_fit, worst_case).lacks_memory

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from ...config.rig.boards import BoardModel
 from .install_advice import DOWNLOADS_URL, format_install_advice, format_reinstall_advice
 
-# Without a mounted file system, looking for any file fails with ENODEV, which is 19.
+# No ESP32 has a megabyte without PSRAM. Without a mounted file system, looking for any file fails with ENODEV, which is 19.
 FITNESS_CODE = """
 import sys
 _files = "ok"
@@ -29,9 +29,16 @@ try:
         _files = "full"
 except Exception:
     pass
-print("<fitness %s %s>" % (getattr(sys.implementation, "name", "micropython"), _files))
+_psram = ""
+try:
+    import esp32
+    if sum(region[0] for region in esp32.idf_heap_info(esp32.HEAP_DATA)) < 1 << 20:
+        _psram = "" if "SPIRAM" in sys.implementation._machine else " no-psram"
+except Exception:
+    pass
+print("<fitness %s %s%s>" % (getattr(sys.implementation, "name", "micropython"), _files, _psram))
 """
-_ANSWER_PATTERN = re.compile(r"<fitness ([\w.-]{1,40}) (ok|none|full)>")
+_ANSWER_PATTERN = re.compile(r"<fitness ([\w.-]{1,40}) (ok|none|full)( no-psram)?>")
 MICROPYTHON = "micropython"
 INTERPRETER_NAMES = {"circuitpython": "CircuitPython"}
 FULL_WARNING = "its file system is full; delete some of your files from it"
@@ -42,10 +49,12 @@ class Fitness:
     """A board's answer to FITNESS_CODE.
 
     interpreter: as `sys.implementation` names it. files: "ok", "none" or "full". Both are empty if not known.
+    may_miss_psram: it is an ESP32 that has found no PSRAM, and whose image is not the variant for it.
     """
 
     interpreter: str = ""
     files: str = ""
+    may_miss_psram: bool = False
 
     @property
     def has_other_interpreter(self) -> bool:
@@ -55,6 +64,12 @@ class Fitness:
     def warning(self) -> str:
         """A board whose files fill its flash can still run the firmware that it has."""
         return FULL_WARNING if self.files == "full" else ""
+
+    def describe_unused_psram(self, model: BoardModel) -> str:
+        """MicroPython cannot see PSRAM for which its image was not built, so only the owner can tell."""
+        if not (self.may_miss_psram and model.psram_image):
+            return ""
+        return f"it runs without PSRAM. It needs the image {model.psram_image}; see {DOWNLOADS_URL}/{model.image}"
 
     def describe_problem(self, model: BoardModel | None, board: str, port: str) -> str:
         """Why the board cannot take Brownout's firmware, with the remedy; or "". port: empty if it is not local."""
@@ -71,4 +86,4 @@ class Fitness:
 def read_fitness(output: str) -> Fitness:
     """output: what the board has printed while it ran FITNESS_CODE, among which may be the lines of a timer."""
     answer = _ANSWER_PATTERN.search(output)
-    return Fitness(*answer.groups()) if answer else Fitness()
+    return Fitness(answer[1], answer[2], bool(answer[3])) if answer else Fitness()

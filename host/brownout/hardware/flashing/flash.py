@@ -1,7 +1,7 @@
 """Flashes many boards at once through their serial ports. Skips unchanged files, and verifies those that it writes.
 
-Boards that restart, hang or ignore Ctrl-C are retried a few times. session.py flashes a single board. Must not decide
-what a board runs.
+Boards that restart, hang or ignore Ctrl-C are retried a few times, and so are damaged transfers. session.py flashes a
+single board. Must not decide what a board runs.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from .prompt import (
     LAST_WORDS_S,
     BoardBusyError,
     BoardFileError,
+    BoardMemoryError,
     BoardPrompt,
     InterruptIgnoredError,
     NoPromptError,
@@ -37,7 +38,7 @@ from .prompt import (
     interrupt_during_boot,
 )
 from .releases import PRINT_RELEASE_CODE, describe_old_release
-from .session import FlashResult, FlashSession, FlashTarget, HeapHeldError
+from .session import DamagedTransferError, FlashResult, FlashSession, FlashTarget, HeapHeldError
 
 MAX_PARALLEL_BOARDS = 32  # boards flashed in parallel; with a real cable, a worker spends most of its time waiting
 MAX_ATTEMPTS = 3
@@ -46,6 +47,10 @@ PORT_RETURN_S = 10.0  # a chip's own USB port is gone while the chip restarts
 SLOW_AFTER_S = 2.0  # after this long, each unfinished board's progress is reported separately
 REPORT_INTERVAL_S = 0.5
 TIMER_ADVICE = "a timer or a thread keeps printing; take it out of the board's boot.py or main.py, and flash it again"
+LINE_ADVICE = (
+    "The serial line seems to lose or change bytes: try another cable or USB socket, and stop ModemManager or any"
+    " other program that opens the port"
+)
 SessionAction = Callable[[FlashSession], None]
 RescueCallback = Callable[[str], None]
 
@@ -211,6 +216,7 @@ def _run_session_with_retries(
 ) -> FlashResult:
     start_s = time.monotonic()
     failures: list[_Failure] = []
+    kept: dict[str, str] = {}
     recovery_problem, tracker = "", PortTracker(target.port)
     for retries_remaining in reversed(range(MAX_ATTEMPTS)):
         result, failure = _attempt_session(target, action, stop_event, step_reporter)
@@ -221,10 +227,14 @@ def _run_session_with_retries(
             result, failure = _attempt_session(
                 replace(target, is_freshly_reset=True), action, stop_event, step_reporter
             )
+        # The next attempt finds the owner's files under their new names, and could not report that.
+        result.kept = kept = kept | result.kept
         if failure is None:
             break
         failures.append(failure)
         error = failure.error
+        if sum(earlier.output.has_lasting_trouble for earlier in failures) > 1:  # a restart has not helped
+            break
         if failure.is_final or not isinstance(error, UnresponsiveError) or not retries_remaining or stop_event.is_set():
             break
         try:
@@ -303,7 +313,11 @@ def _attempt_session(
             f"board {target.board} at {target.port}: disconnected while flashing: {describe_lost_connection(error)}"
         )
         output = prompt.read_last_words()
-        return result, _Failure(UnresponsiveError(problem), problem, output if output.trouble else BoardOutput())
+        if output.trouble:
+            return result, _Failure(UnresponsiveError(problem), problem, output)
+        # A board that has missed some bytes waits for them in silence.
+        advice = LINE_ADVICE if isinstance(error, TransportError) else ""
+        return result, _Failure(UnresponsiveError(problem), problem, advice=advice)
     finally:
         step_reporter.sessions.pop(target.board, None)
     return result, None
@@ -318,6 +332,8 @@ def _diagnose_failure(target: FlashTarget, prompt: BoardPrompt, error: RigError)
     problem, output = error.problem, error.output
     if output.trouble is Trouble.DAMAGED_FILES:
         return _Failure(error, problem, output, is_final=True)
+    if isinstance(error, DamagedTransferError):
+        return _Failure(error, problem, advice=LINE_ADVICE)
     if isinstance(error, NoPromptError):
         return _Failure(error, problem, output, target.no_prompt_advice)
     if isinstance(error, BoardBusyError):
@@ -335,13 +351,15 @@ def _diagnose_failure(target: FlashTarget, prompt: BoardPrompt, error: RigError)
             return _Failure(error, unfitness, is_final=True)
         if old_release := describe_old_release(_ask_after_failure(prompt, PRINT_RELEASE_CODE), target.no_prompt_advice):
             return _Failure(error, f"{problem}. {old_release}", is_final=True)
-        return _Failure(error, problem)
+        return _Failure(error, problem, advice="" if isinstance(error, BoardMemoryError) else LINE_ADVICE)
 
     # An unexpected answer may be the first line of a crash report. Otherwise the output is only the flasher's protocol.
     later_output = prompt.read_output(LAST_WORDS_S)
     if later_output.trouble:
         return _Failure(error, problem, later_output)
-    return _Failure(error, f"{problem}; {TIMER_ADVICE if prompt.keeps_printing() else 'flash it again'}", output)
+    if prompt.keeps_printing():
+        return _Failure(error, f"{problem}; {TIMER_ADVICE}", output)
+    return _Failure(error, problem, output, LINE_ADVICE)
 
 
 def _ask_why_unfit(target: FlashTarget, prompt: BoardPrompt) -> str:

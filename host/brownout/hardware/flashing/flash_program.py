@@ -2,7 +2,8 @@
 
 The protocol is line-based and sends data as base64, so the stream contains no console control characters. Every block
 is acknowledged, because boards without flow control lose input while they write. Must run on MicroPython 1.24 or later,
-in little memory.
+in little memory. A serial line can lose, repeat and add bytes, so the program, its report and each command have a
+check.
 
 LittleFS commits a file atomically when it is closed. Linux does neither, so there each file is written as a draft,
 synced and renamed, and its folders are synced, before the answer. A truncated module can hang the interpreter beyond
@@ -11,13 +12,14 @@ the reach of Ctrl-C. Files that are only listed are synced too, since an interru
 Board to host, at the start:
     a                             start marker; earlier output is not from this program. Empty lines follow while
                                   files are being hashed, to show that the board is still working
+    c CHECK                       the check of the lines that follow, up to the last
     f PATH SIZE SHA256            a file. `f FOLDER/ 0 -`: an empty folder, which would hide frozen modules.
                                   `f NAME 0 -`: a file of the board's owner that an earlier flash has renamed
     h BYTES BITS [FREE BLOCK]...  total heap, word size; free bytes and largest block of each ESP32 memory region
     z VERSION HASH                Brownout's firmware, if it is frozen into the image
     o BYTES                       room for the modules in ROMFS (romfs.py); 0 if it holds files of the board's owner
     r VERSION                     ready
-Host to board: the length of the command in 4 digits, then the command:
+Host to board: the length of the command in 4 digits, then the command, with its check as the last word:
     x, b                          exit; restart
     p LENGTH                      execute the code that follows, such as WRITE_FILES_CODE (only when it is needed)
     w SIZE BLOCK PATH             write a file, whose blocks follow
@@ -27,6 +29,8 @@ Host to board: the length of the command in 4 digits, then the command:
 The board answers each block with `.`, and each command with `ok ...`, `no WHY` or a Python error. WHY is the file
 system's errno, or the reason why there is no place for a journal.
 """
+
+import hashlib
 
 HEAP_LIMIT_LINE = "import brownout_rom;print(brownout_rom.heap_limit)"  # prints 0 on a virtual ESP32
 # Frees the heap that the interrupted firmware used, and makes terminal reads block again (that setting outlives the
@@ -92,6 +96,8 @@ try:  # only an operating system opens folders
     _posix = True
 except OSError:
     _posix = False
+def _check(data):
+    return hexlify(sha256(data).digest()[:3]).decode()
 def _sync(path):
     if _posix and path[:1] != "/":  # not ROMFS
         with open(path or ".", "rb") as file:
@@ -147,7 +153,7 @@ def _about():
             lines.append("o 0")
     except (AttributeError, OSError):  # the image has no ROMFS; it is blank
         pass
-    return lines + ["v " + " ".join(map(str, sys.implementation.version)), "r " + sys.version + "\n"]
+    return lines + ["v " + " ".join(map(str, sys.implementation.version)).strip(), "r " + sys.version + "\n"]
 def _order_x():
     _say("ok\n")
     raise SystemExit
@@ -257,10 +263,15 @@ def _order_g(cluster, board):
 
 COMMAND_LOOP_CODE = r"""
 _say("\na\n")
-_say("\n".join(_walk("", []) + _about()))
+_words = "\n".join(_walk("", []) + _about())
+_say("c %s\n" % _check(_words.encode()))
+_say(_words)
 try:
     while True:
-        _words = _in.read(int(_in.read(4))).decode().split(" ")
+        _words = _in.read(int(_in.read(4)))
+        if _words[-6:] != _check(_words[:-7]).encode():
+            raise ValueError("a command arrived damaged")
+        _words = _words[:-7].decode().split(" ")
         globals()["_order_" + _words[0]](*_words[1:])
 except SystemExit:
     pass
@@ -297,3 +308,23 @@ try:
 except OSError:
     pass
 """
+
+
+def compute_check(text: str) -> str:
+    """The same as `_check` on the board."""
+    return hashlib.sha256(text.encode()).hexdigest()[:6]
+
+
+def encode_command(text: str) -> bytes:
+    command = f"{text} {compute_check(text)}".encode()
+    return b"%04d%s" % (len(command), command)
+
+
+def guard_code(code: str) -> str:
+    """Returns code that runs `code` only if that has arrived whole. Much damage would leave it valid Python."""
+    return (
+        f"import binascii, hashlib\n_code = {code!r}\n"
+        f"if binascii.hexlify(hashlib.sha256(_code.encode()).digest()[:3]) != b'{compute_check(code)}':\n"
+        "    raise ValueError('the program arrived damaged')\n"
+        "exec(_code)\n"
+    )

@@ -23,7 +23,7 @@ from mpremote.transport_serial import SerialTransport
 
 from ...errors import RigError
 from ..transport.cable import PORT_ERRORS, open_port
-from .board_output import MAX_OUTPUT_BYTES, BoardOutput, make_line_safe, read_board_output
+from .board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, make_line_safe, read_board_output
 from .board_port import (
     PortGoneError,
     PortSharedError,
@@ -76,6 +76,10 @@ class ProgramFailedError(UnresponsiveError):
     """A program that the host sent to the prompt has ended with an error."""
 
 
+class BoardMemoryError(ProgramFailedError):
+    """That error is a MemoryError."""
+
+
 class BoardFileError(RigError):
     """Such a program has ended with an OSError. Trying again does not help."""
 
@@ -113,8 +117,10 @@ def interrupt_during_boot(
                 output = b""
                 while not finished.wait(BURST_INTERVAL_S):
                     cable.write(b"\x03")
-                    output = output[-len(PROMPT) :] + cable.read(READ_BYTES)
-                    if PROMPT in output:
+                    data = cable.read(READ_BYTES)
+                    output = output[-RECENT_OUTPUT_BYTES:] + data
+                    has_damaged_files = b"\n" in data and read_board_output(output).trouble is Trouble.DAMAGED_FILES
+                    if PROMPT in output or has_damaged_files:
                         finished.set()
             finished.wait(BURST_INTERVAL_S)
 
@@ -230,6 +236,7 @@ class BoardPrompt(SerialTransport):
     ) -> None:
         self._secrets = secrets
         self._was_booting = False  # the interrupt has stopped MicroPython's own start-up code
+        self.output_before_prompt = BoardOutput()
         # SerialTransport.__init__ is skipped because it opens the port itself. These are the attributes that it sets.
         self.board = board
         self._should_enter = enter
@@ -272,6 +279,7 @@ class BoardPrompt(SerialTransport):
             if self._skip_output_until((RAW_BANNER,), attempt_s):
                 self.in_raw_repl = True
                 self._was_booting = b'File "_boot.py"' in self.serial.heard
+                self.output_before_prompt = self.read_output()
                 self.serial.heard.clear()
                 return
 
@@ -284,6 +292,7 @@ class BoardPrompt(SerialTransport):
         attempt_s = FIRST_ATTEMPT_S
         interrupts = iter((INTERRUPT, INTERRUPT + EXIT_RAW_REPL))
         self._skipped_output = b""
+        has_ended_own_prompt = False
         while (
             remaining_s := start_s
             + (SLOW_PROMPT_TIMEOUT_S if self._is_prompt_likely() else timeout_s)
@@ -292,12 +301,15 @@ class BoardPrompt(SerialTransport):
             self.serial.write(next(interrupts, b"") or self._send_interrupt_burst())
             if self._skip_output_until((PROMPT, b"\n>"), min(attempt_s, remaining_s)):
                 yield attempt_s
-            elif (
-                self._recent_output()
-                and not self._is_prompt_likely()
-                and time.monotonic() - start_s > OUTPUT_ONLY_TIMEOUT_S
-                and not self.read_output().is_worth_more_listening
-            ):
+            elif attempt_s > FIRST_ATTEMPT_S and self._has_raw_prompt_only():
+                # A program has a prompt of its own, as with aiorepl. Ctrl-D ends that, and makes Ctrl-C work again.
+                # If it does not, the program's raw prompt has to do.
+                if has_ended_own_prompt or self._leave_raw_prompt_for_normal_one(attempt_s):
+                    yield attempt_s
+                else:
+                    self.serial.write(CTRL_D)
+                    has_ended_own_prompt = True
+            elif time.monotonic() - start_s > OUTPUT_ONLY_TIMEOUT_S and self._is_waiting_futile():
                 break
             attempt_s *= 1.5
         # A program that takes all of the board's answers makes it look silent.
@@ -308,6 +320,25 @@ class BoardPrompt(SerialTransport):
         if is_at_prompt and not self.read_output().has_lasting_trouble and b"rst:" not in self.serial.heard:
             raise PortSharedError
         raise self._missing_prompt_error()
+
+    def _has_raw_prompt_only(self) -> bool:
+        """Whether a board that prints, but has given no prompt, answers Ctrl-A. That is all that mpremote needs."""
+        if not self._recent_output() or self._is_prompt_likely() or self.read_output().trouble is not None:
+            return False
+        self.serial.write(b"\x01")
+        if not self.serial.fill_until(lambda: RAW_BANNER in self.serial.buffer, FIRST_ATTEMPT_S):
+            return False  # a prompt that has come meanwhile stays in the buffer
+        return self._skip_output_until((RAW_BANNER,), 0)
+
+    def _leave_raw_prompt_for_normal_one(self, timeout_s: float) -> bool:
+        self.serial.write(EXIT_RAW_REPL)
+        return self._skip_output_until((PROMPT,), timeout_s)
+
+    def _is_waiting_futile(self) -> bool:
+        output = self.read_output()
+        if output.has_lasting_trouble and not output.may_recover:
+            return True
+        return bool(self._recent_output()) and not self._is_prompt_likely() and not output.is_worth_more_listening
 
     def wait_for_reset(self) -> None:
         """Returns once an ESP32's boot ROM reports a reset, its own USB port has gone, or it has had time enough."""
@@ -368,9 +399,12 @@ class BoardPrompt(SerialTransport):
         """
         self.serial.heard.clear()
         self.serial.write(CTRL_D)
-        if not self._skip_output_until((RAW_BANNER,), RESET_TIMEOUT_S):
-            problem = f"board {self.board} at {self.device_name} gives no prompt after a soft reset"
-            raise UnresponsiveError(problem, self.read_output())
+        deadline_s = time.monotonic() + RESET_TIMEOUT_S
+        while not self._skip_output_until((RAW_BANNER,), BANNER_TIMEOUT_S):
+            output = self.read_output()
+            if output.trouble is Trouble.DAMAGED_FILES or time.monotonic() > deadline_s:
+                problem = f"board {self.board} at {self.device_name} gives no prompt after a soft reset"
+                raise UnresponsiveError(problem, output)
         self.serial.heard.clear()
 
     def _missing_prompt_error(self) -> UnresponsiveError:
@@ -492,6 +526,7 @@ class BoardPrompt(SerialTransport):
         if byte == CTRL_D:
             error_text = self.read_until(1, CTRL_D)[:-1].decode(errors="replace").strip()
             reason = error_text.splitlines()[-1] if error_text else "the program ended early"
-            error_class = BoardFileError if reason.startswith("OSError") else ProgramFailedError
+            error_classes = {"OSError": BoardFileError, "MemoryError": BoardMemoryError}
+            error_class = error_classes.get(reason.partition(":")[0], ProgramFailedError)
             raise error_class(f"board {self.board}: {make_line_safe(reason, self._secrets)}", definite=False)
         return byte

@@ -29,6 +29,7 @@ from ...config.rig.boards import VIRTUAL_MODEL, BoardModel, with_uart_window
 from ...errors import RigError
 from . import romfs
 from .board_heap import BoardHeap, HeapEstimator
+from .board_output import Trouble
 from .build import ENTRY_FILES, Firmware, FirmwareFile, build_config_file
 from .firmware_fit import fit_firmware
 from .flash_program import (
@@ -42,6 +43,9 @@ from .flash_program import (
     REMOVE_JOURNAL_CODE,
     RESET_CODE,
     WRITE_FILES_CODE,
+    compute_check,
+    encode_command,
+    guard_code,
 )
 from .memory_limits import list_uncounted_protocols
 from .ownership import (
@@ -55,7 +59,7 @@ from .ownership import (
     parse_board_config,
     unused_backup_name,
 )
-from .prompt import BoardPrompt, UnresponsiveError
+from .prompt import CTRL_D, START_TIMEOUT_S, BoardPrompt, UnresponsiveError
 from .releases import name_interpreter
 from .space import FILE_BLOCK_BYTES, required_free_bytes
 
@@ -66,8 +70,10 @@ FROZEN_PATH = ".frozen/brownout_node"  # the path under which a board reports it
 DRAFT_PATH = "brownout_node.new"  # a file is written under this name and renamed once it is complete
 MAX_SKIPPED_LINES = 100  # the most lines of unrelated output that may precede the program's report
 MAX_REPORT_LINES = 2000  # the report has two for each file; this ends a board that prints without end
+REPORT_LINE = re.compile(r"[cfhozvr] ")
 BASE64_LINE = re.compile(r"[A-Za-z0-9+/=]*")
 BLOCK_ANSWER, LINE_ANSWER = ".", "line"  # kinds of answers
+WHOLE_PROGRAM = guard_code(LIST_FILES_CODE) + guard_code(WRITE_FILES_CODE + COMMAND_LOOP_CODE)
 
 
 @dataclass(frozen=True)
@@ -88,6 +94,13 @@ class FlashTarget:
     is_freshly_reset: bool = False
     is_remote: bool = False
     is_forced: bool = False
+
+
+class DamagedTransferError(UnresponsiveError):
+    """Something has failed its check on the way to or from the board."""
+
+    def __init__(self, board: str, subject: str) -> None:
+        super().__init__(f"board {board}: {subject} arrived damaged", definite=False)
 
 
 class HeapHeldError(UnresponsiveError):
@@ -187,7 +200,7 @@ class FlashSession:
         for path in STARTUP_FILES:
             backup_name = latest_backup_name(path, self._backup_names, self._read_file)
             if backup_name is not None and (path not in self._board_files or self._is_brownout_file(path)):
-                self._send_command(_encode_command(f"m {backup_name} {path}"))
+                self._send_command(encode_command(f"m {backup_name} {path}"))
                 self._board_files.pop(path, None)
                 self.result.given_back.append(path)
         for path in sorted(self._board_files):
@@ -200,9 +213,15 @@ class FlashSession:
 
     # The program on the board.
 
+    def _enter_raw_prompt(self) -> None:
+        """A chip that cannot mount its files gives a prompt too, but nothing can be written to it."""
+        self.prompt.enter_raw_repl()
+        if self.prompt.output_before_prompt.trouble is Trouble.DAMAGED_FILES:
+            raise UnresponsiveError(f"board {self.target.board} cannot store a file", self.prompt.output_before_prompt)
+
     def _restart_for_measuring(self) -> None:
         """Resets an ESP32, and raises HeapHeldError. A soft reset would free only Python's memory."""
-        self.prompt.enter_raw_repl()
+        self._enter_raw_prompt()
         self.prompt.exec_raw_no_follow(RESET_CODE)
         self.prompt.in_raw_repl = False
         self.prompt.wait_for_reset()  # an earlier Ctrl-C would cancel it
@@ -217,16 +236,12 @@ class FlashSession:
                 model = with_uart_window(model)
                 self.target = replace(self.target, model=model)
         if model.platform != COMPUTER_PLATFORM:
-            prompt.enter_raw_repl()
+            self._enter_raw_prompt()
             # immediately, because the interrupted program no longer feeds its watchdog
             prompt.exec_raw(DISABLE_WATCHDOG_CODE)
             prompt.soft_reset_board()
             prompt.start_program(
-                DISABLE_WATCHDOG_CODE
-                + (ENABLE_RADIO_CODE if "wifi" in self.target.config else "")
-                + LIST_FILES_CODE
-                + WRITE_FILES_CODE
-                + COMMAND_LOOP_CODE
+                DISABLE_WATCHDOG_CODE + (ENABLE_RADIO_CODE if "wifi" in self.target.config else "") + WHOLE_PROGRAM
             )
         elif model.window_bytes > len(LIST_FILES_CODE + COMMAND_LOOP_CODE):
             prompt.interrupt_and_start_program(LIST_FILES_CODE + COMMAND_LOOP_CODE, preamble=FREE_HEAP_CODE)
@@ -234,17 +249,29 @@ class FlashSession:
         else:
             if not prompt.in_raw_repl:
                 prompt.enter_raw_repl()
-            prompt.start_program(FREE_HEAP_CODE + LIST_FILES_CODE + WRITE_FILES_CODE + COMMAND_LOOP_CODE)
+            prompt.start_program(FREE_HEAP_CODE + WHOLE_PROGRAM)
         self._has_write_code = True
 
     def _end_flash_program(self, reset: bool) -> None:
         """Ends the flash program, and either restarts the board or leaves it at its prompt."""
         self._read_pending_answers()
         self.prompt.in_raw_repl = not reset
-        self._send_within_window(_encode_command("b" if reset else "x"), LINE_ANSWER)
+        self._send_within_window(encode_command("b" if reset else "x"), LINE_ANSWER)
         # A board with native USB may disconnect before it has sent its last answer.
         with contextlib.suppress(*((OSError, TransportError) if reset else ())):
-            self._read_pending_answers()
+            try:
+                self._read_pending_answers()
+            except TransportError:
+                if not reset:
+                    raise
+                self._repeat_restart()
+
+    def _repeat_restart(self) -> None:
+        """The command may have been lost. If only a part of it was, the program takes the rest from here, and fails."""
+        port = self.prompt.serial
+        port.write(encode_command("b") * 2)
+        if port.fill_until(lambda: CTRL_D in port.buffer, START_TIMEOUT_S):
+            raise DamagedTransferError(self.target.board, "a command")
 
     def _read_board_report(self) -> None:
         """Reads the program's report of what is on the board, skipping output from the interrupted firmware."""
@@ -255,8 +282,7 @@ class FlashSession:
             if skipped_count > MAX_SKIPPED_LINES:
                 raise self._unexpected_answer_error(line)
         release: list[str] = []
-        for _ in range(MAX_REPORT_LINES):
-            line = self.prompt.read_line()
+        for line in self._read_checked_lines():
             tokens = line.split(" ")
             if tokens[0] == "f" and len(tokens) >= 4:
                 path, length, digest = line[2:].rsplit(" ", 2)
@@ -282,8 +308,23 @@ class FlashSession:
                 if LEGACY_CA_FILE in self._board_files and not self._is_named_by_config(LEGACY_CA_FILE):
                     del self._board_files[LEGACY_CA_FILE]  # it is the owner's
                 return
-            elif tokens != [""]:
+            else:
                 break
+        raise self._unexpected_answer_error(line)
+
+    def _read_checked_lines(self) -> list[str]:
+        """Returns the report's lines. With one of them lost, a file of the owner's could be overwritten."""
+        lines = []
+        for _ in range(MAX_REPORT_LINES):
+            line = self.prompt.read_line()
+            if line and not REPORT_LINE.match(line):
+                break
+            if line:
+                lines.append(line)
+            if line.startswith("r "):
+                if lines[0] != "c " + compute_check("\n".join(lines[1:]) + "\n"):
+                    raise DamagedTransferError(self.target.board, "the list of its files")
+                return lines[1:]
         raise self._unexpected_answer_error(line)
 
     def _unexpected_answer_error(self, answer: str) -> UnresponsiveError:
@@ -327,12 +368,12 @@ class FlashSession:
         if modules:
             self._send_file(FirmwareFile(DRAFT_PATH, data, hashlib.sha256(data).hexdigest()))
             self._wait_for_writes()
-        self._send_command(_encode_command(f"p {len(romfs.FILL_ROMFS_CODE)}") + romfs.FILL_ROMFS_CODE.encode())
+        self._send_command(encode_command(f"p {len(romfs.FILL_ROMFS_CODE)}") + romfs.FILL_ROMFS_CODE.encode())
         self._read_pending_answers()
-        self.prompt.serial.write(_encode_command(f"o {len(data)} {DRAFT_PATH}"))
+        self.prompt.serial.write(encode_command(f"o {len(data)} {DRAFT_PATH}"))
         if (answer := self.prompt.read_line(slow=True)) not in ("ok", "worn"):
             raise self._unexpected_answer_error(answer)
-        self._send_command(_encode_command(f"d {DRAFT_PATH}"))
+        self._send_command(encode_command(f"d {DRAFT_PATH}"))
         if answer == "worn":
             self._end_flash_program(reset=False)  # no restart, because the board has no modules to run
             raise RigError(f"board {self.target.board}: ROMFS failed verification; is its flash worn?")
@@ -374,23 +415,27 @@ class FlashSession:
         old_sizes = {path: size for path, (size, _digest) in self._board_files.items()}
         removed_paths = [path for path in stale_paths if path not in STARTUP_FILES]
         needed_bytes = required_free_bytes(old_sizes, removed_paths, {file.path: len(file.data) for file in files})
-        self._ensure_write_code()
-        self._read_pending_answers()
-        self.prompt.serial.write(_encode_command("s"))
-        answer, _, free_bytes = self.prompt.read_line(slow=True).partition(" ")
-        if answer != "ok" or not free_bytes.isdigit():
-            raise self._unexpected_answer_error(answer)
-        if int(free_bytes) < needed_bytes:
+        # It is asked again before it is refused, since a digit may have been lost.
+        if self._ask_for_free_bytes() < needed_bytes and self._ask_for_free_bytes() < needed_bytes:
             usage = self._describe_disk_usage(needed_bytes)
             self._end_flash_program(reset)
             raise RigError(f"{self.target.board}: {usage}; its previous files are unchanged")
+
+    def _ask_for_free_bytes(self) -> int:
+        self._ensure_write_code()
+        self._read_pending_answers()
+        self.prompt.serial.write(encode_command("s"))
+        answer, _, free_bytes = self.prompt.read_line(slow=True).partition(" ")
+        if answer != "ok" or not free_bytes.isdigit():
+            raise self._unexpected_answer_error(answer)
+        return int(free_bytes)
 
     def _format_journal(self, reset: bool) -> None:
         """Formats the journal. If the board has no place for one, undoes this session's writes and raises RigError."""
         self._ensure_write_code()
         self._read_pending_answers()
         self.step = ("making its journal", 0, 0)
-        self.prompt.serial.write(_encode_command(f"g {self.target.config['cluster']} {self.target.config['board']}"))
+        self.prompt.serial.write(encode_command(f"g {self.target.config['cluster']} {self.target.config['board']}"))
         answer, _, reason = self.prompt.read_line(slow=True).partition(" ")
         if answer == "no":
             self._undo_writes()
@@ -435,22 +480,25 @@ class FlashSession:
         if path not in self._content_cache:
             self._ensure_write_code()
             self._read_pending_answers()
-            self.prompt.serial.write(_encode_command(f"t {path}"))
+            self.prompt.serial.write(encode_command(f"t {path}"))
             lines: list[str] = []
             while (line := self.prompt.read_line()) != "ok":
                 if not BASE64_LINE.fullmatch(line) or len(lines) > MAX_REPORT_LINES:
                     raise self._unexpected_answer_error(line)
                 lines.append(line)
             try:
-                self._content_cache[path] = b"".join(map(a2b_base64, lines))
+                data = b"".join(map(a2b_base64, lines))
             except ValueError:
                 raise self._unexpected_answer_error(lines[-1]) from None
+            if path in self._board_files and self._board_files[path][1] != hashlib.sha256(data).hexdigest():
+                raise DamagedTransferError(self.target.board, path)
+            self._content_cache[path] = data
         return self._content_cache[path]
 
     def _remove_or_back_up(self, path: str) -> None:
         """Deletes a file if it is Brownout's, and otherwise moves it to a backup name."""
         if self._is_brownout_file(path):
-            self._send_command(_encode_command(f"d {path}"))
+            self._send_command(encode_command(f"d {path}"))
             self.result.removed.append(path)
             return
         data = self._read_file(path) if self._board_files[path][0] <= MAX_STARTUP_FILE_BYTES else b""
@@ -458,7 +506,7 @@ class FlashSession:
         backup_name = unused_backup_name(
             path, self._backup_names, is_edited=is_edited_copy(path, data, has_firmware=has_firmware)
         )
-        self._send_command(_encode_command(f"m {path} {backup_name}"))
+        self._send_command(encode_command(f"m {path} {backup_name}"))
         self._backup_names.add(backup_name)
         self.result.kept[path] = backup_name
 
@@ -472,7 +520,7 @@ class FlashSession:
         blocks = [
             b64encode(file.data[offset : offset + block_bytes]) for offset in range(0, len(file.data), block_bytes)
         ]
-        command = _encode_command(f"w {len(file.data)} {block_bytes} {path or file.path}")
+        command = encode_command(f"w {len(file.data)} {block_bytes} {path or file.path}")
         for index, encoded in enumerate(blocks):
             self._send_within_window(encoded if index else command + encoded, BLOCK_ANSWER)
         self._send_within_window(b"" if blocks else command, LINE_ANSWER, file)
@@ -483,7 +531,7 @@ class FlashSession:
         self._wait_for_writes()
         if file.path in self._board_files and not self._is_brownout_file(file.path):
             self._remove_or_back_up(file.path)
-        self._send_command(_encode_command(f"m {DRAFT_PATH} {file.path}"))
+        self._send_command(encode_command(f"m {DRAFT_PATH} {file.path}"))
 
     def _wait_for_writes(self) -> None:
         """Waits until everything that was sent has been written."""
@@ -514,9 +562,9 @@ class FlashSession:
     def _undo_writes(self) -> None:
         """Undoes this session's writes."""
         for path in (*self.result.written, DRAFT_PATH):
-            self._send_command(_encode_command(f"d {path}"))
+            self._send_command(encode_command(f"d {path}"))
         for path, backup_name in self.result.kept.items():
-            self._send_command(_encode_command(f"m {backup_name} {path}"))
+            self._send_command(encode_command(f"m {backup_name} {path}"))
         if not self._was_flashed_before():
             self._write_romfs(())
             self._remove_journal()
@@ -528,13 +576,13 @@ class FlashSession:
         return self._has_brownout_config() or self._has_modules()
 
     def _remove_journal(self) -> None:
-        self._send_command(_encode_command(f"p {len(REMOVE_JOURNAL_CODE)}") + REMOVE_JOURNAL_CODE.encode())
+        self._send_command(encode_command(f"p {len(REMOVE_JOURNAL_CODE)}") + REMOVE_JOURNAL_CODE.encode())
 
     def _describe_disk_usage(self, needed_bytes: int) -> str:
         """Describes how full the file system is, and names the owner's largest file or folder."""
-        self._send_command(_encode_command(f"p {len(DISK_USAGE_CODE)}") + DISK_USAGE_CODE.encode())
+        self._send_command(encode_command(f"p {len(DISK_USAGE_CODE)}") + DISK_USAGE_CODE.encode())
         self._read_pending_answers()
-        self.prompt.serial.write(_encode_command("u"))
+        self.prompt.serial.write(encode_command("u"))
         _ok, free_kib, total_kib, largest_kib, largest_name = self.prompt.read_line().split(" ", 4)
         return (
             f"its file system is full ({free_kib} of {total_kib} KiB free, {needed_bytes // 1024} needed);"
@@ -551,7 +599,7 @@ class FlashSession:
         if not self._has_write_code:
             self._has_write_code = True
             self._send_within_window(
-                _encode_command(f"p {len(WRITE_FILES_CODE)}") + WRITE_FILES_CODE.encode(), LINE_ANSWER
+                encode_command(f"p {len(WRITE_FILES_CODE)}") + WRITE_FILES_CODE.encode(), LINE_ANSWER
             )
 
     def _read_pending_answers(self) -> None:
@@ -582,14 +630,8 @@ class FlashSession:
         elif tokens[0] != "ok" or (file is None and tokens != ["ok"]):
             raise self._unexpected_answer_error(line)
         elif file is not None and tokens != ["ok", str(len(file.data)), file.sha256]:
-            raise RigError(
-                f"board {self.target.board}: {file.path} failed verification; is its flash worn?",
-                definite=False,
-            )
+            # A flash that cannot keep the bytes fails the write itself, since LittleFS reads back what it programs.
+            raise DamagedTransferError(self.target.board, file.path)
         elif file is not None:
             activity, done_file_count, total_file_count = self.step
             self.step = (activity, done_file_count + 1, total_file_count)
-
-
-def _encode_command(text: str) -> bytes:
-    return f"{len(text):04d}{text}".encode()

@@ -141,6 +141,7 @@ def format_bench_rig_file(
     for board, mqtt_port in zip(boards, link_ports, strict=False):
         keys = {"name": board.name, "model": board.model or None, "gateway": gateway.name, "port": board.port}
         options = {"mesh": None if board.mesh == "mqtt" else board.mesh, "tls": None if board.tls else False}
+        options["psram"] = board.psram or None
         if board.model == VIRTUAL_MODEL and not board.flight:  # it imitates an ESP32, for which that is the default
             options["flight"] = False
         sections.append(

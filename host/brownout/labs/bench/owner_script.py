@@ -202,7 +202,8 @@ def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str
         nft_grant = NET_ADMIN_TEMPLATE.format(folder=GRANTS_FOLDER, tool="nft")
         return _format_script(rig, gateway_name, ":", INSTALL_MICROPYTHON + ENABLE_LINGER + nft_grant)
     used_drivers = sorted({outlets.driver for outlets in rig.place.outlets.values() if outlets.gateway == gateway_name})
-    text = PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(udev_rules(used_drivers)), group=SERIAL_GROUP)
+    rules = [*udev_rules(used_drivers), *modem_manager_rules()]
+    text = PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(rules), group=SERIAL_GROUP)
     text += OUTLIVE_SESSIONS
     for tool in network_tools_used(rig, gateway_name):
         text += NET_ADMIN_TEMPLATE.format(folder=GRANTS_FOLDER, tool=tool)

@@ -32,10 +32,11 @@ from ...config.rig.boards import (
 )
 from ...contracts import Gateway
 from ...errors import RigError
-from ...hardware.flashing.board_heap import MIN_PSRAM_BYTES, STOCK_ESP32_RAM_BYTES, BoardHeap, has_room_for_connection
+from ...hardware.flashing.board_heap import MIN_PSRAM_BYTES, STOCK_ESP32_RAM_BYTES, BoardHeap
 from ...hardware.flashing.board_output import MAX_OUTPUT_BYTES, BoardOutput, Trouble, make_line_safe, read_board_output
 from ...hardware.flashing.board_port import PortGoneError, PortTracker, classify_port_failure
 from ...hardware.flashing.console import describe_lost_connection
+from ...hardware.flashing.firmware_fit import has_room_for_connection
 from ...hardware.flashing.fitness import FITNESS_CODE, Fitness, read_fitness
 from ...hardware.flashing.install_advice import detect_esp32_model, format_install_advice, format_remedy
 from ...hardware.flashing.prompt import (
@@ -138,6 +139,9 @@ class PortIdentity:
             return ""
         advice = format_install_advice(load_board_model(self.model), "b1", "" if self.is_remote else self.port)
         return describe_old_release(self.version, advice)
+
+    def describe_unused_psram(self) -> str:
+        return self.fitness.describe_unused_psram(load_board_model(self.model))
 
     @property
     def can_be_flashed(self) -> bool:
@@ -325,6 +329,7 @@ def _identify_by_description(
     if model == "virtual" and ram_bytes is not None and not has_psram:  # it imitates a stock ESP32
         ram_bytes = STOCK_ESP32_RAM_BYTES
     heap = BoardHeap(description["heap"], description["bits"])
+    has_machine_code = bool(load_board_model(model).architecture)
     return PortIdentity(
         port,
         model,
@@ -332,8 +337,8 @@ def _identify_by_description(
         str(description.get("id", "")),
         name_interpreter(str(description["version"]), description.get("release", ())),
         problem,
-        has_room_for_tls=has_room_for_connection(heap, ram_bytes, tls=True),
-        has_room_for_wifi=has_room_for_connection(heap, ram_bytes, tls=False),
+        has_room_for_tls=has_room_for_connection(heap, ram_bytes, has_machine_code, tls=True),
+        has_room_for_wifi=has_room_for_connection(heap, ram_bytes, has_machine_code, tls=False),
         has_esp32_memory=ram_bytes is not None and not has_psram,
         has_psram=has_psram,
         output=output,
@@ -483,6 +488,7 @@ def format_rig_file(
             "port": identity.port,
             "id": identity.unique_id or None,
             "mesh": "serial" if identity.model and not is_networked(identity, wifi) else None,
+            "psram": identity.has_psram or None,
         }
         sections.append(format_table("[[board]]", board_keys))
     return "\n".join(sections)
