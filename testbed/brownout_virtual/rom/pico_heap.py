@@ -1,4 +1,4 @@
-"""Leaves the firmware exactly the heap that a Pico has. Firmware sees this module as `gc`, without the ROM's objects."""
+"""Leaves exactly the heap that a Pico has. Firmware sees this module as `gc`, without the ROM's objects."""
 
 import gc
 import sys

@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from ...config.rig.boards import BoardModel
 from .install_advice import DOWNLOADS_URL, format_install_advice, format_reinstall_advice
 
-# No ESP32 has a megabyte without PSRAM. Without a mounted file system, looking for any file fails with ENODEV, which is 19.
+# Without a mounted file system, looking for any file fails with ENODEV, which is 19.
+# No ESP32 has a megabyte without PSRAM.
 FITNESS_CODE = """
 import sys
 _files = "ok"

@@ -40,6 +40,9 @@ user=${{user:-${{SUDO_USER-}}}} # who works at this very machine has no name in 
 
 {functions}
 """
+# ModemManager sends AT commands to each new serial port, and reads the answers that are meant for others. The vendors
+# are Raspberry Pi, Espressif, and the makers of the boards' UART adapters: Silicon Labs, WCH and FTDI.
+MODEM_MANAGER_RULE = 'SUBSYSTEM=="usb|tty", ATTRS{idVendor}=="2e8a|303a|10c4|1a86|0403", ENV{ID_MM_DEVICE_IGNORE}="1"'
 PERMISSIONS_TEMPLATE = """\
 put "$ROOT/etc/udev/rules.d/{file}" <<'END'
 {rules}
@@ -202,7 +205,7 @@ def build_owner_script(rig: Rig, gateway_name: str, secrets_folder: Path) -> str
         nft_grant = NET_ADMIN_TEMPLATE.format(folder=GRANTS_FOLDER, tool="nft")
         return _format_script(rig, gateway_name, ":", INSTALL_MICROPYTHON + ENABLE_LINGER + nft_grant)
     used_drivers = sorted({outlets.driver for outlets in rig.place.outlets.values() if outlets.gateway == gateway_name})
-    rules = [*udev_rules(used_drivers), *modem_manager_rules()]
+    rules = [*udev_rules(used_drivers), MODEM_MANAGER_RULE]
     text = PERMISSIONS_TEMPLATE.format(file=RULES_FILE, rules="\n".join(rules), group=SERIAL_GROUP)
     text += OUTLIVE_SESSIONS
     for tool in network_tools_used(rig, gateway_name):
