@@ -70,8 +70,10 @@ def load(document, port, on_healthy=None):
         follow(shell)
     if shell.mqtt is not None:
         shell.mqtt.below = shell.node.random("transport").below
-    shell.sender_ids = {name.encode(): board for name, board in config.boards.items()}
-    shell.sender_ids[b"host"] = schema.HOST
+    shell.sender_ids = {b"host": schema.HOST}
+    if config.mesh == "serial" or config.routes is not None:  # otherwise no board's message comes over the cable
+        for name, board in config.boards.items():
+            shell.sender_ids[name.encode()] = board
     return shell
 
 

@@ -12,7 +12,7 @@ import json, lwip, machine, CHIP
 from lwip import Link
 from network import WLAN
 lwip.install()
-from brownout_node import shell
+from brownout_node import shell, startup
 from brownout_node.ports import CHIP as port_module, unix
 from brownout_node.storage.journal import format_genesis
 
@@ -30,8 +30,8 @@ def boot(host="10.0.0.1", **changes):
     document = dict(cluster=7, board=1, bed="bed", seed=1, roster=roster, telemetry="mqtt", mqtt=dict(host=host))
     document["wifi"] = dict(ssid="bed", password="secret")
     document.update(changes)
-    board = shell.load(document, port)
-    board.start()
+    board = startup.load(document, port)
+    startup.start(board)
     return board
 
 def run(board, until_ms):  # returns the longest turn of the loop

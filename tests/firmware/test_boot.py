@@ -111,7 +111,7 @@ def test_safe_mode_retries_after_next_reset(micropython, folder, power_on):
 
 def test_healthy_callback_is_retried_after_memory_error(run_micropython):
     output = run_micropython(
-        "from brownout_node import ports, shell\n"
+        "from brownout_node import ports, shell, startup\n"
         "errors = [SystemExit, MemoryError, MemoryError]\n"
         "def healthy():\n"
         "    sys.stderr.write('asked ')\n"
@@ -119,7 +119,7 @@ def test_healthy_callback_is_retried_after_memory_error(run_micropython):
         "shell.HEALTHY_MS = 0\n"
         "port = ports.load()\n"
         "port.console().write = len  # its frames are no text\n"
-        f"shell.run({make_config(protocols=['vote'])!r}, port, healthy)\n"
+        f"startup.boot({make_config(protocols=['vote'])!r}, port, healthy).run()\n"
     )
     assert output.endswith("asked asked asked ")
 

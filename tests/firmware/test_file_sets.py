@@ -32,7 +32,7 @@ vfs.umount("/")
 vfs.mount(vfs.VfsLfs2(device, **options), "/")
 """
 RUN_SCRIPT = """
-from brownout_node import shell
+from brownout_node import startup
 from brownout_node.storage.journal import format_genesis
 
 class Enough(Exception):
@@ -54,7 +54,7 @@ port = Port()
 format_genesis(port.flash_region(), 7, 1)
 document = {document}
 try:
-    shell.run(document, port)
+    startup.boot(document, port).run()
 except Enough:
     assert "asyncio" not in sys.modules, "boards have no heap to spare for it"
     print("ticks", port.ticks, file=sys.stderr)

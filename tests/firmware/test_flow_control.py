@@ -25,16 +25,16 @@ board = boot()
 def chatter():  # as under load
     while True:
         board.node.send(2, shell.schema.DESCRIBE, (1,))
-        board._run_step()
+        board.run_step()
         yield 20
 
-board._jobs.append([0, chatter()])
+board.jobs.append([0, chatter()])
 Link.silent = (3000, {3000 + 1000 * silent_s})
 longest_ms = run(board, Link.silent[1] + 8000)
 Link.published.clear()
 run(board, Link.now_ms + 2000)
 messages = len([1 for topic, _ in Link.published if topic.startswith(b"bed/g/")])
-report(longest_ms=longest_ms, max_held=Link.max_held, messages=messages, dropped=board._mqtt.dropped)
+report(longest_ms=longest_ms, max_held=Link.max_held, messages=messages, dropped=board.mqtt.dropped)
 """
     lines, results = run_board_script(run_micropython, chip, script)
     assert results["longest_ms"] < 1000
@@ -52,7 +52,7 @@ Link.writes.clear()
 Link.published.clear()
 for peer in range(2, 6):
     board.node.send(peer, shell.schema.DESCRIBE, (peer,))
-board._run_step()
+board.run_step()
 writes = len(Link.writes)
 run(board, Link.now_ms + 100)
 report(writes=writes, topics=[topic.decode() for topic, _ in Link.published])
@@ -69,7 +69,7 @@ Port.memory = {memory}
 board = boot({IDLE_SETTINGS})
 run(board, 1200)
 PACKET = b"\\x30\\x0e\\0\\x0bbed/g/b2/b1x"
-connection, unread = board._mqtt._socket, []
+connection, unread = board.mqtt._socket, []
 
 def receive_slowly(source, data, now_ms):  # another packet arrives meanwhile
     lwip.sleep_ms(20)
@@ -97,8 +97,8 @@ def test_overloaded_esp32_drops_peer_messages_instead_of_holding_packets(run_mic
     script = f"""
 board = boot({IDLE_SETTINGS})
 run(board, 1200)
-connection, unread, sources = board._mqtt._socket, [], []
-dropped_before = board._mqtt.dropped
+connection, unread, sources = board.mqtt._socket, [], []
+dropped_before = board.mqtt.dropped
 
 def receive_slowly(source, data, now_ms):  # three more arrive meanwhile
     lwip.sleep_ms(20)
@@ -110,7 +110,7 @@ def receive_slowly(source, data, now_ms):  # three more arrive meanwhile
 board.node.receive = receive_slowly
 connection.answers += PEER_PACKET
 run(board, 10000)
-dropped = board._mqtt.dropped - dropped_before
+dropped = board.mqtt.dropped - dropped_before
 report(max_unread=max(unread), from_host=sources.count(shell.schema.HOST), from_peer=sources.count(2) + dropped)
 """
     _lines, results = run_board_script(run_micropython, "esp32", BUSY_ESP32_PREAMBLE + script)
@@ -125,7 +125,7 @@ run(board, 1200)
 os.mkdir("brownout_node")
 for number in range(15):
     open("brownout_node/%d.mpy" % number, "w").close()
-connection, unread, open_file = board._mqtt._socket, [], open
+connection, unread, open_file = board.mqtt._socket, [], open
 
 def open_slowly(path, mode):  # another packet arrives meanwhile
     lwip.sleep_ms(100)
@@ -169,7 +169,7 @@ for height in range(30):  # as when it catches up
     lwip.sleep_ms(200)
     for _ in range(30):
         board.node.emit(shell.schema.CAUGHT_UP, (height, height + 1, 2))
-    board._run_step()
+    board.run_step()
     ring_bytes.append(telemetry._bytes)
     before_ms = Link.now_ms
     board._flush_telemetry()
@@ -198,7 +198,7 @@ class Console:
         return min(len(data), {accepted_bytes})
 
 def power_off(port):
-    frames = [data for is_frame, data in board._serial_module.HostDecoder().feed(bytes(written)) if is_frame]
+    frames = [data for is_frame, data in board.serial.HostDecoder().feed(bytes(written)) if is_frame]
     report(is_reported=any([frame.endswith(board.telemetry._cable[-1][1]) for frame in frames]))
     raise SystemExit
 
@@ -206,7 +206,7 @@ Port.console, Port.power_off = lambda port: Console(), power_off
 board = boot({IDLE_SETTINGS}, telemetry="serial")
 for height in range(60):
     board.node.emit(shell.schema.CAUGHT_UP, (height, height + 1, 2))
-board._run_step()
+board.run_step()
 traps.Trap((1, 1, shell.schema.POWER_OFF), board, board.now).after(1)
 """
     assert run_board_script(run_micropython, "esp32", script)[1] == {"is_reported": bool(accepted_bytes)}
@@ -325,7 +325,7 @@ esp_memory._measure_heap = lambda: (0, 0)
 Port.memory = esp_memory
 board = boot(protocols=[], tick_ms=50)
 run(board, {end_ms + 2000})
-report(connected=board._mqtt.connected, separators=len(esp_memory.separators))
+report(connected=board.mqtt.connected, separators=len(esp_memory.separators))
 """
     lines, results = run_board_script(run_micropython, "esp32", script)
     restarts = [line for line in lines if "restarting" in line]
@@ -366,7 +366,7 @@ def test_unanswered_dns_query_never_stalls_loop(run_micropython: ScriptRunner) -
 Link.silent = (0, 30000)
 Link.answer_query = lambda query: [answer(query, ADDRESS)]
 board = boot("broker.example", {IDLE_SETTINGS})
-report(longest_ms=run(board, 40000), connected=board._mqtt.connected, sockets=lwip.socket.open_count)
+report(longest_ms=run(board, 40000), connected=board.mqtt.connected, sockets=lwip.socket.open_count)
 """
     lines, results = run_board_script(run_micropython, "rp2", DNS_PREAMBLE + script)
     assert results["longest_ms"] < 1000
@@ -460,7 +460,7 @@ WLAN.password = "secret"
 while not WLAN()._is_joined:
     board.poll()
 joined_ms, Link.silent = Link.now_ms, (0, 0)
-while not board._mqtt.connected:
+while not board.mqtt.connected:
     board.poll()
 report(took_ms=Link.now_ms - joined_ms)
 """

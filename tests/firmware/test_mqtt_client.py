@@ -65,7 +65,8 @@ def test_pauses_between_attempts_begin_short_again_after_joining(monkeypatch):
         raise OSError("no network")
 
     monkeypatch.setattr(mqtt, "_open_socket", refuse)
-    client = mqtt.MqttClient({}, "b1", None, [], None, None, None, lambda bound: bound - 1)
+    options = {"user": "b1", "password": None, "keep_alive_s": 10}
+    client = mqtt.MqttClient(options, "b1", ("up", b"0"), [], None, None, None, lambda bound: bound - 1)
     job = client.keep(None)
 
     def measure_pauses_ms(count):

@@ -148,14 +148,14 @@ FAILING_POLL_SCRIPT = """
 from brownout_node.shell import Shell
 
 class Silent(Shell):
-    link = None
+    link = mqtt = None
     def __init__(self):
-        self._port, self.node = port, self
+        self.port, self.node = port, self
     def poll(self):
         raise OSError(5)
     def start(self, *_):
         pass
-    emit = _run_step = _flush_telemetry = start
+    emit = run_step = _flush_telemetry = start
 
 try:
     Silent().run()

@@ -20,7 +20,7 @@ Port.entropy = lambda _port: 1
 board = boot(tick_ms=100, metrics_period_ms=60000)
 Link.silent = (2000, 19000)
 run(board, 24000)
-report(writes=Link.writes, topics=[topic.decode() for topic, _ in Link.published], attempts=board._mqtt.attempts)
+report(writes=Link.writes, topics=[topic.decode() for topic, _ in Link.published], attempts=board.mqtt.attempts)
 """
     young, *aged = (
         run_board_script(run_micropython, chip, script.format(first_ticks=first_ticks))
@@ -38,7 +38,7 @@ board = boot({IDLE_SETTINGS}, wifi=None)
 run(board, 1000)
 started_ms = Link.now_ms - board.now()
 Link.silent = (1000, {round(days * DAY_MS)})
-board._mqtt.publish("waiting", b"", 1)
+board.mqtt.publish("waiting", b"", 1)
 run(board, 20000)
 while Link.now_ms < Link.silent[1]:  # the loop goes on turning, but a test cannot wait for every turn
     Link.now_ms = min(Link.now_ms + {DAY_MS}, Link.silent[1])
@@ -59,12 +59,12 @@ board = boot({IDLE_SETTINGS}, wifi=None)
 run(board, 30000)
 Link.refusal = 0
 run(board, 35000)
-was_connected = board._mqtt.connected
+was_connected = board.mqtt.connected
 Link.now_ms += {round(days * DAY_MS)}
-board._mqtt._end(OSError("lost"))
+board.mqtt._end(OSError("lost"))
 board._last_ticks = lwip.ticks_ms()
 run(board, Link.now_ms + 500)
-report(was_connected=was_connected, is_connected=board._mqtt.connected)
+report(was_connected=was_connected, is_connected=board.mqtt.connected)
 """
     assert run_board_script(run_micropython, "esp32", script)[1] == {"was_connected": True, "is_connected": True}
 

@@ -43,8 +43,8 @@ def witness(node, *words):
 """
 # (file, a line of it, what the board logs right after that line)
 WITNESSED_LINES = (
-    ("shell.py", "        self.begin(node, waited_ms)\n", "node, 'boot'"),
-    ("shell.py", "    def _on_connected(self):\n", "self.node, 'join'"),
+    ("shell.py", "        Replica.begin(self, node, waited_ms)\n", "node, 'boot'"),
+    ("shell.py", "    def on_connected(self):\n", "self.node, 'join'"),
     ("core/gossip.py", "        self.items[key] = (update, slot)\n", "self.node, 'store', key, *update[2:4]"),
     (
         "core/gossip.py",

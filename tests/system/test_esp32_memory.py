@@ -79,7 +79,7 @@ TRACEBACK_SCRIPT = """
 import sys
 from brownout_node import shell
 try:
-    shell.run(None, None)
+    shell.shut_down(None, None)
 except AttributeError as error:
     sys.print_exception(error)
 """
@@ -105,7 +105,11 @@ converge_within_s = 8.0
 
 def read_memory_module() -> str:
     source = (resources.firmware_directory() / "brownout_node/ports/esp_memory.py").read_text(encoding="utf-8")
-    return source[source.index("import _thread") :].replace("from ..core import const", "")
+    return (
+        source[source.index("import _thread") :]
+        .replace("from ..core import const, schema", "")
+        .replace("from ..core.boot_code import boot_only", "boot_only = lambda function: function")
+    )
 
 
 def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:

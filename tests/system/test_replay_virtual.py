@@ -35,7 +35,7 @@ at_s = 1.0
 for_s = 0.3
 select = ["b1"]
 """
-TICK_LINE = "            self._run_step(True)\n"
+TICK_LINE = "            self.run_step(True)\n"
 BIT_FLIP_PATCH = """            if self.config.board == 2 and self.now() >= 3000 and not hasattr(self, "_flipped"):
                 self._flipped = True
                 self.node.protocol("gossip")._state_hash ^= 1 << 37

@@ -51,6 +51,17 @@ def _encode_packet(head, *parts):
     return struct.pack("BBB", head, size & 127 | 128, size >> 7) + body
 
 
+@boot_only
+def _encode_connect_packet(options, name, will):
+    flags = 0x02 | 0x2C | 0x80  # clean session; will, retained, QoS 1; user
+    texts = [name, will[0], will[1], options["user"]]
+    if options["password"] is not None:
+        flags |= 0x40
+        texts.append(options["password"])
+    parts = [_encode_string(text) for text in texts]
+    return _encode_packet(0x10, b"\0\4MQTT\4", struct.pack(">BH", flags, options["keep_alive_s"]), *parts)
+
+
 def pause(wait_ms):
     """A job that lasts `wait_ms`, however often it is resumed."""
     end = time.ticks_add(time.ticks_ms(), wait_ms)
@@ -109,8 +120,10 @@ class MqttClient:
     def __init__(self, options, name, will, subscriptions, on_message, on_batch, on_connected, below):
         self._options = options
         self._name = name
-        self._will = will
-        self._subscriptions = subscriptions
+        # Both are the same for each connection, and take less heap than the code and the values that make them.
+        self._connect_packet = _encode_connect_packet(options, name, will)
+        self._encoded_topics = b"".join([_encode_string(topic) + bytes((qos,)) for topic, qos in subscriptions])
+        self._topic_count = len(subscriptions)
         self._on_message = on_message
         self._on_batch = on_batch
         self._on_connected = on_connected
@@ -312,8 +325,9 @@ class MqttClient:
         elif kind == 2 and size == 2 and self._handshake_stage == 0:
             if body[1]:
                 raise MessageError("refused by the broker: %d" % body[1])
-            self._subscribe()
-        elif kind == 9 and self._handshake_stage == 1 and size == 2 + len(self._subscriptions):
+            self._handshake_stage = 1
+            self._send(_encode_packet(0x82, struct.pack(">H", self._next_identifier()), self._encoded_topics))
+        elif kind == 9 and self._handshake_stage == 1 and size == 2 + self._topic_count:
             if max(bytes(body[2:])) > 1:
                 raise MessageError("a subscription was refused")
             self._handshake_stage = 2
@@ -432,7 +446,7 @@ class MqttClient:
         try:
             yield from self._connect()
             self._received_ms = self._sent_ms = time.ticks_ms()
-            self._send(self._encode_connect_packet())
+            self._send(self._connect_packet)
         except (OSError, ValueError) as error:
             self._end(error)
         while not self._over:
@@ -459,28 +473,6 @@ class MqttClient:
                 self._send(_PING)
         if self.connected:
             self._resend_unacknowledged(_RESEND_MS)
-
-    def _encode_connect_packet(self):
-        options = self._options
-        flags = 0x02 | 0x2C | 0x80  # clean session; will, retained, QoS 1; user
-        parts = [
-            _encode_string(self._name),
-            _encode_string(self._will[0]),
-            _encode_string(self._will[1]),
-            _encode_string(options["user"]),
-        ]
-        if options["password"] is not None:
-            flags |= 0x40
-            parts.append(_encode_string(options["password"]))
-        return _encode_packet(0x10, b"\0\4MQTT\4", struct.pack(">BH", flags, options["keep_alive_s"]), *parts)
-
-    def _subscribe(self):
-        self._handshake_stage = 1
-        parts = [struct.pack(">H", self._next_identifier())]
-        for topic, qos in self._subscriptions:
-            parts.append(_encode_string(topic))
-            parts.append(struct.pack("B", qos))
-        self._send(_encode_packet(0x82, *parts))
 
 
 def _tls_error(error):

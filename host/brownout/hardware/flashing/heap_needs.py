@@ -47,7 +47,7 @@ SIZES = {
     "lifeguard": 5696,
     "membership": 3587,
     "mirror": 6612,
-    "recovery": 6881,
+    "recovery": 2413,
     "sampling": 3954,
     "stake": 19400,
     "vote": 16683,
