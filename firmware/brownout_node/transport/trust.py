@@ -14,6 +14,7 @@ from ..core import const
 _INPUT_BYTES = const(16384 + 333)
 _OUTPUT_BYTES = const(4096 + 333)
 _SOCKET_BYTES = const(1024)  # at most
+_SCRAP_BYTES = const(64)
 
 
 class TlsRoom:
@@ -27,23 +28,24 @@ class TlsRoom:
     """
 
     def __init__(self):
-        self._blocks = None
-        self.hold(_allocate(_SOCKET_BYTES))
+        self._input = self._output = None
+        self._socket = _allocate(_SOCKET_BYTES)
+        self.hold(None)
 
     def hold(self, closed_socket):
         """Called as soon as a connection has closed. Its socket stays, and so keeps the gap for the next one."""
-        if self._blocks is None:
+        self._socket = self._socket or closed_socket
+        if self._input is None:
             gc.collect()
-            self._blocks = [closed_socket, None, None]
-        blocks = self._blocks
-        blocks[1] = blocks[1] or _allocate(_INPUT_BYTES)
-        # The smaller block may find a gap before the socket's, and then needs room for the socket too.
-        blocks[2] = blocks[2] or _allocate(_OUTPUT_BYTES + _SOCKET_BYTES) or _allocate(_OUTPUT_BYTES)
+            # The collector may take a leftover word for a pointer, and so keep a scrap of the gap a little longer.
+            self._input = _allocate(_INPUT_BYTES) or _allocate(_INPUT_BYTES - _SCRAP_BYTES)
+        if self._input and self._output is None:
+            # The smaller block may find a gap before the socket's, and then needs room for the socket too.
+            self._output = _allocate(_OUTPUT_BYTES + _SOCKET_BYTES) or _allocate(_OUTPUT_BYTES)
 
     def release(self):
-        """Called just before a connection takes the blocks."""
-        self._blocks.clear()
-        self._blocks = None
+        """Called just before a connection takes the blocks. Nothing else may be allocated in between."""
+        self._socket = self._input = self._output = None
         gc.collect()
 
 

@@ -5,13 +5,14 @@ from Python's heap (MicroPython's ports/rp2/mbedtls/mbedtls_config_port.h), and 
 Firmware sees this module as `tls`.
 """
 
+import gc
 import sys
 
 import tls
 
 PROTOCOL_TLS_CLIENT = tls.PROTOCOL_TLS_CLIENT
 CERT_REQUIRED = tls.CERT_REQUIRED
-_BUFFER_BYTES = ((16384 + 333) * 10 // 7, (4096 + 333) * 10 // 7)  # scaled for 64-bit words
+_INPUT_BYTES, _OUTPUT_BYTES = (16384 + 333) * 10 // 7, (4096 + 333) * 10 // 7  # scaled for 64-bit words
 
 _system = None  # the module `esp32`, if the buffers come from the system's memory
 
@@ -20,46 +21,48 @@ def _allocate(size):
     if _system is not None:
         return _system.system_allocate(size)
     try:
-        return [None] * (size // 8)
+        return (None,) * (size // 8 - 2)  # a single allocation, with a header of two words
     except MemoryError:
         return None
 
 
-def _release(buffers):
-    while buffers:
-        if _system is None:
-            buffers.pop().clear()  # a list gives its memory back at once
-        else:
-            _system.system_release(buffers.pop())
-
-
 class SSLSocket:
-    def __init__(self, stream, buffers):
-        self._stream, self._buffers = stream, buffers
+    def __init__(self, stream, input_buffer, output_buffer):
+        self._stream, self._buffers = stream, [input_buffer, output_buffer]
         self.readinto, self.write = stream.readinto, stream.write
 
     def close(self):
-        _release(self._buffers)
         self._stream.close()
+        while self._buffers and _system is not None:
+            _system.system_release(self._buffers.pop())
+        self._buffers.clear()
+        gc.collect()  # mbedTLS frees them at once
+
+
+def _add_buffers(stream):
+    wrapped = SSLSocket(stream, _allocate(_INPUT_BYTES), _allocate(_OUTPUT_BYTES))
+    if None in wrapped._buffers:
+        wrapped.close()
+        raise OSError(12)  # ENOMEM
+    return wrapped
 
 
 class SSLContext:
-    def __init__(self, protocol):
-        self._context = tls.SSLContext(protocol)
-        self.verify_mode = self._context.verify_mode
-        self.load_verify_locations = self._context.load_verify_locations
-        self.load_cert_chain = self._context.load_cert_chain
+    """As on a chip, the socket is the first thing that `wrap_socket` allocates, and the buffers are the next.
 
-    def wrap_socket(self, stream, **options):
+    So it has few variables: MicroPython would put a larger call frame on the heap.
+    """
+
+    def __init__(self, protocol):
+        self._context = context = tls.SSLContext(protocol)
+        self.verify_mode = context.verify_mode
+        self._wrap = context.wrap_socket
+        self.load_verify_locations, self.load_cert_chain = context.load_verify_locations, context.load_cert_chain
+
+    def wrap_socket(self, stream, server_hostname, do_handshake_on_connect):
         self._context.verify_mode = self.verify_mode
-        wrapped = SSLSocket(self._context.wrap_socket(stream, **options), [])
-        for size in _BUFFER_BYTES:
-            buffer = _allocate(size)
-            if buffer is None:
-                wrapped.close()
-                raise OSError(12)  # ENOMEM
-            wrapped._buffers.append(buffer)
-        return wrapped
+        stream = self._wrap(stream, server_hostname=server_hostname, do_handshake_on_connect=do_handshake_on_connect)
+        return _add_buffers(stream)
 
 
 def install(system):
