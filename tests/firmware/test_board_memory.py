@@ -35,7 +35,7 @@ def reconnect():
         work()
         connection.close()
         if KEEPS_ROOM:
-            room.hold(connection)
+            room.hold()
         connection = None
     return "all"
 
@@ -62,8 +62,10 @@ from uctypes import addressof
 
 gc.collect()
 first = [None] * ((224 * 1024 - gc.mem_alloc()) // 8)
-areas = [[None] * (kib * 128) for kib in (224, 448, 896)]
-starts, rest = [], None
+markers, areas, rest = [], [], None
+for kib in (224, 448, 896):
+    markers.append((None,) * 1000)  # too large for a gap, so it lies just before its area
+    areas.append([None] * (kib * 128))
 for size in (65536, 1024, 1):
     try:
         while True:
@@ -78,15 +80,13 @@ def allocate(size):  # sizes are doubled, since a block has 32 bytes here and 16
     global heap_kib
     while True:
         try:
-            return (None,) * (size // 4)
+            return [None] * (size // 4)
         except MemoryError:
             size_of_area = 8 * len(areas[0])
             areas.pop(0).clear()
             Chip.held_bytes -= size_of_area
             Chip.system_bytes -= size_of_area
             heap_kib *= 2
-            starts.append(id((None,) * (size_of_area // 9)))
-            gc.collect()
 
 random.seed(SEED)
 esp_memory.take_pieces(0)
@@ -94,10 +94,10 @@ stores = None
 for number in range(600):
     stores = (stores, allocate(160))
     if number % 4 == 0:
-        allocate(random.randrange(50001))
+        allocate(random.randrange(50001)).clear()
     esp_memory.pin_new_pieces()
-    assert len(esp_memory._pins) == len(starts)
-print(heap_kib, all([id(pin) > start for pin, start in zip(esp_memory._pins, starts)]))
+    assert len(esp_memory._pins) == 3 - len(areas)
+print(heap_kib, all([id(pin) > id(marker) for pin, marker in zip(esp_memory._pins, markers)]))
 """
 
 

@@ -145,17 +145,17 @@ def _pin_new_area():
 
 
 def _allocate_in_new_area():
-    # Free blocks are handed out in the order of the areas. So once all but a third of the newest area is taken, the
-    # last chunk lies in it. Returns that chunk, or None if there is no new area, or no such room.
+    # Gaps are handed out in the order of the areas, and the older areas were too full for a request. So once half of
+    # what is free has been taken, the last chunk lies in the newest. Returns that chunk, or None without a new area.
     heap_bytes, free_bytes = _measure_heap()
     area_bytes = min(heap_bytes - _pinned_heap_bytes, heap_bytes // 2)
     if area_bytes < _MIN_AREA_BYTES:
         return None
-    chunk_blocks = area_bytes // _BLOCK_BYTES // 256
+    chunk_blocks = area_bytes // _BLOCK_BYTES // 32
     chunk = None
     gc.disable()  # otherwise the chunks that have been passed would become free again
     try:
-        for _ in range((free_bytes - area_bytes // 3) // _BLOCK_BYTES // chunk_blocks):
+        for _ in range(min(free_bytes, area_bytes) // 2 // _BLOCK_BYTES // chunk_blocks):
             chunk = (None,) * (4 * chunk_blocks - 2)  # a block has four words, and the tuple's header two
     finally:
         gc.enable()

@@ -405,7 +405,7 @@ class MqttClient:
             if self._tcp_socket is not self._socket:
                 self._tcp_socket.close()  # after rejecting a certificate, TLS drops the plain socket without closing it
             if self.tls_room:
-                self.tls_room.hold(self._socket)
+                self.tls_room.hold()
             self._socket = self._tcp_socket = None
 
     def _end(self, error):

@@ -10,10 +10,9 @@ import tls as native_tls  # every port has it; Debian's MicroPython lacks `ssl`,
 
 from ..core import const
 
-# mbedTLS's buffers for one record each way, each in one piece. The socket is allocated before them.
+# mbedTLS's buffers for one record each way, each in one piece.
 _INPUT_BYTES = const(16384 + 333)
 _OUTPUT_BYTES = const(4096 + 333)
-_SOCKET_BYTES = const(1024)  # at most
 _SCRAP_BYTES = const(64)
 
 
@@ -22,31 +21,29 @@ class TlsRoom:
 
     A Pico W takes them from Python's heap for each connection, and frees them when it closes. Small objects would then
     settle there, and the next connection would find no such blocks, however much is free.
-
-    MicroPython puts an object into the first gap that is large enough. So the socket needs a gap of its own before the
-    buffers', or it would take the beginning of theirs.
     """
 
     def __init__(self):
         self._input = self._output = None
-        self._socket = _allocate(_SOCKET_BYTES)
-        self.hold(None)
+        self.hold()
 
-    def hold(self, closed_socket):
-        """Called as soon as a connection has closed. Its socket stays, and so keeps the gap for the next one."""
-        self._socket = self._socket or closed_socket
+    def hold(self):
+        """Called as soon as a connection has closed."""
         if self._input is None:
             gc.collect()
             # The collector may take a leftover word for a pointer, and so keep a scrap of the gap a little longer.
             self._input = _allocate(_INPUT_BYTES) or _allocate(_INPUT_BYTES - _SCRAP_BYTES)
         if self._input and self._output is None:
-            # The smaller block may find a gap before the socket's, and then needs room for the socket too.
-            self._output = _allocate(_OUTPUT_BYTES + _SOCKET_BYTES) or _allocate(_OUTPUT_BYTES)
+            self._output = _allocate(_OUTPUT_BYTES)
 
     def release(self):
-        """Called just before a connection takes the blocks. Nothing else may be allocated in between."""
-        self._socket = self._input = self._output = None
+        """Called just before a connection takes the blocks.
+
+        They stay as garbage until the first buffer finds no room, which makes MicroPython collect. If they were free
+        before that, the connection's socket object could take the beginning of one.
+        """
         gc.collect()
+        self._input = self._output = None
 
 
 def _allocate(size):

@@ -5,7 +5,7 @@ from Python's heap (MicroPython's ports/rp2/mbedtls/mbedtls_config_port.h), and 
 Firmware sees this module as `tls`.
 """
 
-import gc
+import io
 import sys
 
 import tls
@@ -21,7 +21,7 @@ def _allocate(size):
     if _system is not None:
         return _system.system_allocate(size)
     try:
-        return (None,) * (size // 8 - 2)  # a single allocation, with a header of two words
+        return io.BytesIO(size)  # it frees its bytes at once when it is closed
     except MemoryError:
         return None
 
@@ -33,10 +33,12 @@ class SSLSocket:
 
     def close(self):
         self._stream.close()
-        while self._buffers and _system is not None:
-            _system.system_release(self._buffers.pop())
-        self._buffers.clear()
-        gc.collect()  # mbedTLS frees them at once
+        while self._buffers:
+            buffer = self._buffers.pop()
+            if _system is not None:
+                _system.system_release(buffer)
+            elif buffer is not None:
+                buffer.close()
 
 
 def _add_buffers(stream):
@@ -48,11 +50,6 @@ def _add_buffers(stream):
 
 
 class SSLContext:
-    """As on a chip, the socket is the first thing that `wrap_socket` allocates, and the buffers are the next.
-
-    So it has few variables: MicroPython would put a larger call frame on the heap.
-    """
-
     def __init__(self, protocol):
         self._context = context = tls.SSLContext(protocol)
         self.verify_mode = context.verify_mode

@@ -46,7 +46,8 @@ BOARDS = [
     ("esp32-s2", "LOLIN_S2_MINI with ESP32-S2FN4R2", 2220, "tls"),
     ("esp32-s3", "Generic ESP32S3 module with ESP32S3", 330, "tls"),
     ("pico", "Raspberry Pi Pico with RP2040", 228, "cable"),
-    ("pico-w", "Raspberry Pi Pico W with RP2040", 190, "tls"),
+    ("pico-w", "Raspberry Pi Pico W with RP2040", 200, "tls"),
+    ("pico-w", "Raspberry Pi Pico W with RP2040", 180, "plain"),
     ("pico-2", "Raspberry Pi Pico2 with RP2350", 480, "cable"),
     ("pico-2-w", "Raspberry Pi Pico 2 W with RP2350", 440, "tls"),
 ]
