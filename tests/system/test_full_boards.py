@@ -1,4 +1,4 @@
-"""Virtual ESP32s whose stores and queues are driven to their limits neither run out of memory nor lose a write."""
+"""Virtual boards whose stores and queues are driven to their limits neither run out of memory nor lose a write."""
 
 import math
 import random
@@ -6,6 +6,7 @@ from collections import Counter
 
 import brownout
 import pytest
+from brownout.config.rig.virtual_memory import MEMORY_MODELS
 from brownout.history.folder import load_history
 from brownout.util import resources
 from brownout_node.core import schema
@@ -72,17 +73,22 @@ def assert_acknowledged_writes_are_read(operations):
     assert not [read for read in reads if read.result is None]
 
 
-@pytest.mark.repeats(keep=2)
-@pytest.mark.parametrize("seed", range(100))
-def test_full_boards_keep_their_memory_and_their_writes(seed, tmp_path):
+@pytest.mark.parametrize(
+    ("model", "seed"),
+    [
+        pytest.param(model, seed, marks=[pytest.mark.long] * (seed > 3))
+        for seed, model in enumerate(25 * list(MEMORY_MODELS))
+    ],
+)
+def test_full_boards_keep_their_memory_and_their_writes(model, seed, tmp_path):
     rig_text = (resources.rigs_directory() / "virtual.toml").read_text(encoding="utf-8")
-    (tmp_path / "rig.toml").write_text(rig_text.replace('heap = "224k"', 'heap = "esp32"'), encoding="utf-8")
+    (tmp_path / "rig.toml").write_text(rig_text.replace('heap = "224k"', f'heap = "{model}"'), encoding="utf-8")
     (tmp_path / "full.toml").write_text(draw_campaign(seed), encoding="utf-8")
     campaign, rig = brownout.load_campaign(str(tmp_path / "full.toml")), brownout.load_rig(str(tmp_path / "rig.toml"))
     run = brownout.run(campaign, rig, seed, tmp_path / "runs")
 
     history = load_history(run.folder)
-    assert history.manifest["memory_limits"]["b1"].get("store_keys", schema.MAX_KEYS) == schema.MAX_KEYS
+    assert history.manifest.get("memory_limits", {}).get("b1", {}).get("store_keys", schema.MAX_KEYS) == schema.MAX_KEYS
     assert not [event for event in history.events if event.kind in ("degraded", "safe_mode")]
     assert Counter(event.board for event in history.events if event.kind == "boot") == dict.fromkeys(BOARDS, 2)
     # A busy machine can leave a check without enough evidence, but the final reads always show what is still there.

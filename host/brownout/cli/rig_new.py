@@ -168,6 +168,8 @@ def _print_port(identity: PortIdentity) -> None:
         echo_line(f"{identity.port}: {identity.model}, MicroPython {identity.version.split('MicroPython ')[-1]}")
         if old_release := identity.describe_old_release():
             echo_line(f"{'warning: ' if identity.can_be_flashed else ''}{identity.port}: {old_release}", err=True)
+        if unused_psram := identity.describe_unused_psram():
+            echo_line(f"{identity.port}: {unused_psram}", err=True)
         if identity.has_radio and not identity.has_room_for_wifi:
             echo_line(f"{identity.port}: too little memory for Wi-Fi, so it will use its USB cable", err=True)
     elif identity.is_foreign and identity.output.trouble is not None:

@@ -27,6 +27,7 @@ from brownout.labs.bench.plan_validation import boards_without_reset_pin
 from brownout.labs.desk.ports import identify_by_prompt
 from brownout.on_gateway.serial_agent import GatewayPort, reset_board
 from cli_runner import run_in_process
+from fake_devices import FakeMicroPython, fake_serial_device
 from mqtt_helpers import wait_until
 
 # Kind of port -> its name under by-id, vendor, product, manufacturer, and whether RTS resets the board.
@@ -179,3 +180,28 @@ def test_bench_recognises_and_resets(tmp_path, model, machine, memory_kib, conne
         jig.restart_boards = lambda names: [restart_board(name, spec.port, 115_200) for name in names]
         jig.run("reset", ["b1"])
         wait_until(lambda: board.resets == ["rts" if resets_by_rts else "prompt"], "it is reset")
+
+
+@pytest.mark.parametrize(
+    ("model", "machine", "memory_kib", "image"),
+    [
+        ("esp32", "Generic ESP32 module with ESP32", 254, "ESP32_GENERIC-SPIRAM"),
+        ("esp32", "Generic ESP32 module with SPIRAM with ESP32", 254, ""),
+        ("esp32", "Generic ESP32 module with SPIRAM with ESP32", 4350, ""),
+        ("esp32-s3", "Generic ESP32S3 module with ESP32S3", 330, "ESP32_GENERIC_S3-SPIRAM_OCT"),
+        ("esp32-s3", "Generic ESP32S3 module with ESP32S3", 2370, ""),
+        ("esp32-c3", "ESP32C3 module with ESP32C3", 260, ""),
+    ],
+)
+def test_rig_new_and_doctor_name_the_image_for_unused_psram(tmp_path, model, machine, memory_kib, image):
+    board = FakeMicroPython(machine=machine)
+    board.modules["esp32"] = SimpleNamespace(HEAP_DATA=4, idf_heap_info=lambda _kind: [(memory_kib * 1024, 0, 0, 0)])
+    with fake_serial_device(board) as port:
+        results = [
+            run_in_process(*command.split(), folder=tmp_path)
+            for command in (f"rig new --ask --port {port}", "rig doctor")
+        ]
+    assert ("psram = true" in (tmp_path / "rig.toml").read_text()) == (memory_kib > 1024)
+    for result in results:
+        text = " ".join((result.stdout + result.stderr).split())
+        assert ("runs without PSRAM" in text) == bool(image) and image in text

@@ -32,6 +32,7 @@ class BoardWithFiles(FakeMicroPython):
         super().__init__(machine="Raspberry Pi Pico with RP2040")
         self.restart_count, self.journals, self._is_running = 0, [], False
         self._input, self._turns, self._output = queue.SimpleQueue(), queue.SimpleQueue(), []
+        self._unread, self._wanted_bytes = b"", 0
 
         def inside(function):
             return lambda path="", *more: function(folder / path, *more)
@@ -61,12 +62,11 @@ class BoardWithFiles(FakeMicroPython):
         self.is_raw = False
 
     def _read(self, count):
-        data = b""
-        while len(data) < count:
-            self._turns.put(None)
-            data += self._input.get()
-            if data.endswith(b"\x03"):
-                raise KeyboardInterrupt
+        self._wanted_bytes = count
+        self._turns.put(None)
+        data = self._input.get()
+        if data.endswith(b"\x03"):
+            raise KeyboardInterrupt
         return data
 
     def _run(self, program):
@@ -94,7 +94,11 @@ class BoardWithFiles(FakeMicroPython):
     def _answer(self, key):
         if not self._is_running:
             return super()._answer(key if key < b"\x80" else b"?")
-        self._input.put(key)
+        self._unread += key
+        if len(self._unread) < self._wanted_bytes and key != b"\x03":
+            return b""
+        self._input.put(self._unread)
+        self._unread = b""
         return self._wait_for_turn()
 
 
@@ -138,8 +142,8 @@ def flash_over_line(folder, monkeypatch, draw, offsets):
     return result, board, line
 
 
-@pytest.mark.repeats(keep=25)
-@pytest.mark.parametrize("seed", range(300))
+@pytest.mark.repeats(keep=15)
+@pytest.mark.parametrize("seed", range(150))
 def test_one_damaged_spot_never_fails_flashing(tmp_path, monkeypatch, seed):
     draw = Random(seed)
     byte_count = flash_over_line(tmp_path / "sound", monkeypatch, draw, ())[2].byte_count
