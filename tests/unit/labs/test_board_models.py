@@ -197,10 +197,8 @@ def test_rig_new_and_doctor_name_the_image_for_unused_psram(tmp_path, model, mac
     board = FakeMicroPython(machine=machine)
     board.modules["esp32"] = SimpleNamespace(HEAP_DATA=4, idf_heap_info=lambda _kind: [(memory_kib * 1024, 0, 0, 0)])
     with fake_serial_device(board) as port:
-        results = [
-            run_in_process(*command.split(), folder=tmp_path)
-            for command in (f"rig new --ask --port {port}", "rig doctor")
-        ]
+        commands = (f"rig new --ask --port {port}", "rig doctor")
+        results = [run_in_process(*command.split(), folder=tmp_path) for command in commands]
     assert ("psram = true" in (tmp_path / "rig.toml").read_text()) == (memory_kib > 1024)
     for result in results:
         text = " ".join((result.stdout + result.stderr).split())
