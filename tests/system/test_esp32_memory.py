@@ -77,9 +77,9 @@ print(len(_pins))
 """
 TRACEBACK_SCRIPT = """
 import sys
-from brownout_node import shell
+from brownout_node import startup
 try:
-    shell.shut_down(None, None)
+    startup.boot(None, None)
 except AttributeError as error:
     sys.print_exception(error)
 """
