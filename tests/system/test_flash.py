@@ -251,8 +251,8 @@ def test_busy_port_causes_no_reset(lab: LabUnderTest, firmware: Firmware) -> Non
 
 
 def fake_required_heap_kib(protocols: Sequence[str], *, frozen: bool, boards: int) -> int:
-    """60 KiB, 20 more for each protocol, 10 for each board and 30 for `byzantine`; half if it is frozen in."""
-    return (60 + 20 * len(protocols) + 10 * boards + 30 * ("byzantine" in protocols)) // (2 if frozen else 1)
+    """50 KiB, 20 more for each protocol, 10 for each board and 40 for `byzantine`; half if it is frozen in."""
+    return (50 + 20 * len(protocols) + 10 * boards + 40 * ("byzantine" in protocols)) // (2 if frozen else 1)
 
 
 def test_small_heap_is_rejected_before_writing(lab: LabUnderTest, firmware: Firmware) -> None:
