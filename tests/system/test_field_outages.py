@@ -111,14 +111,11 @@ def test_new_outage_plans_every_outage_and_offers_topics(tmp_path, monkeypatch):
     campaign, questions = write_default_campaign(
         tmp_path, monkeypatch, "--run", f"{PAHO_COMMAND} none", "--boards", "2", listen_s=16
     )
-    assert {"isolate", "broker_kill", "broker_off", "broker_refuse", "retained_command", "power_flap"} <= {
-        *campaign.kinds
-    }
+    assert {"isolate", "broker_kill", "broker_off", "broker_refuse", "power_flap"} <= {*campaign.kinds}
     assert campaign.under_test.by_kind
     assert not campaign.under_test.staggered  # two boards cannot show a lockstep
-    assert campaign.under_test.ask.topic == "dev/{board}/set"
-    (command,) = (fault for fault in campaign.faults if fault.kind == "retained_command")
-    assert command.parameters == {"topic": "dev/{board}/restart", "text": "1"}
+    assert "dev/{board}/set" in questions and "dev/{board}/restart" in questions
+    assert campaign.under_test.ask is None and "retained_command" not in campaign.kinds  # nobody has named a topic
     assert "a board gets 120 s to notice a dead connection" in questions
 
 
@@ -134,7 +131,8 @@ def test_sound_device_passes_the_default_campaign(tmp_path, monkeypatch):
     write_default_campaign(tmp_path, monkeypatch, "--run", f"{PAHO_COMMAND} none", "--boards", "3")
     verdict = run_brownout_json(tmp_path, "run", "outage.toml", "--rig", "rig.toml", "--seed", "1")
     assert verdict["verdict"] == "valid", [check for check in verdict["checks"] if check["verdict"] != "valid"]
-    assert [check["name"] for check in verdict["checks"] if not check["tested"]] == ["reset reasons"]
+    untested = {check["name"] for check in verdict["checks"] if not check["tested"]}
+    assert untested <= {"reset reasons", "still listens", "retained"}  # the last two need a topic
 
 
 @pytest.mark.long
