@@ -36,8 +36,8 @@ def test_board_reconnects_with_its_defaults(tmp_path, model):
         packages = ("mosquitto", "nftables", "polkitd", "uhubctl")
         subprocess.run([bench.folder / "gateways/east/bin/apt", "install", *packages], check=True, capture_output=True)
         (home / "reconnect.toml").write_text(CAMPAIGN, encoding="utf-8")
-        for command in (f"rig new --bench --gateway root@{gateway} --yes", "rig setup --install"):
-            run_brownout(*command.split(), folder=home, HOME=str(home))
+        for command in (f"rig new --bench --gateway root@{gateway} --wifi home --yes", "rig setup --install"):
+            run_brownout(*command.split(), code=0, folder=home, HOME=str(home), BROWNOUT_WIFI_PASSWORD="secret")
         board = load_rig(str(home / "rig.toml")).board("b1")
         assert (board.tls, board.psram) == (model != "esp32", model == "esp32-psram")
         command = "run reconnect.toml --seed 1 --trust-switches --json"
