@@ -6,6 +6,7 @@ import errno
 import os
 import re
 import shlex
+import signal
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -48,6 +49,9 @@ class LeaseExpiredError(RigError):
 
 class PortClosedError(RigError):
     """A command could not be sent to a board because its port is closed, as it is while the board is off."""
+
+
+STOP_SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
 
 class TerminationInterrupt(KeyboardInterrupt):

@@ -17,11 +17,10 @@ from dataclasses import replace
 from functools import lru_cache
 from multiprocessing.queues import SimpleQueue
 
+from ..errors import STOP_SIGNALS
 from .cut_trial import CutTrial, CutTrialRunner, Effort
 from .judge import RecoveryRules
 from .planned_cuts import PlannedCut, StartToCut
-
-STOP_SIGNALS = [number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")]
 
 Batch = Sequence[tuple[PlannedCut, Effort]]  # cuts of one operation
 

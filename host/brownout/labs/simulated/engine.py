@@ -17,6 +17,7 @@ class SimEngine:
         self.now_ns = 0
         self.order = 0
         self._stopped = False
+        self.urgent_call: Callable[[], object] | None = None  # comes before the next call; a signal handler may set it
         self.heap: list[tuple[int, int, Callable[..., Any], tuple[Any, ...]]] = []
 
     def call_at(self, time_ns: int, function: Callable[..., Any], *arguments: Any) -> None:
@@ -48,8 +49,15 @@ class SimEngine:
         heap = self.heap
         self._stopped = False
         while heap and not self._stopped:
+            if self.urgent_call is not None:
+                self.make_urgent_call()
             self.now_ns, _, function, arguments = heappop(heap)
             function(*arguments)
+
+    def make_urgent_call(self) -> None:
+        call, self.urgent_call = self.urgent_call, None
+        if call is not None:
+            call()
 
     def stop(self) -> None:
         self._stopped = True

@@ -15,6 +15,7 @@ from typing import Any
 import greenlet
 
 from .engine import SimEngine
+from .held_signals import hold_signals
 from .watchdog import interrupt_endless_loops
 
 
@@ -187,7 +188,7 @@ class VirtualClock:
         while main_task.is_alive():
             error: BaseException | None = None
             try:
-                with interrupt_endless_loops(self.engine):
+                with hold_signals(self.engine), interrupt_endless_loops(self.engine):
                     self.engine.run_until_stopped()
             except BaseException as raised:
                 error = raised
@@ -198,6 +199,8 @@ class VirtualClock:
                 main_task.greenlet.throw(
                     error or DeadlockError("every task of the run waits for something that cannot happen")
                 )
+            elif error is not None:  # Ctrl-C came during the last call
+                raise error
         if main_task.error is not None:
             raise main_task.error
 

@@ -16,6 +16,8 @@ from heapq import heappop
 
 from ...labs.simulated.engine import SimEngine
 
+MAX_WAIT_S = 0.1  # a signal does not end a wait
+
 
 class RealTimeEngine(SimEngine):
     def __init__(self) -> None:
@@ -34,8 +36,9 @@ class RealTimeEngine(SimEngine):
         heap = self.heap
         self._stopped = False
         while not self._stopped and (heap or self._selector.get_map()):
-            wait_s = max(0.0, (heap[0][0] - self._elapsed_ns()) / 1e9) if heap else None
-            ready = self._selector.select(wait_s)
+            self.make_urgent_call()
+            wait_s = max(0.0, (heap[0][0] - self._elapsed_ns()) / 1e9) if heap else MAX_WAIT_S
+            ready = self._selector.select(min(wait_s, MAX_WAIT_S))
             due_ns = self.now_ns = self._elapsed_ns()
             for key, _events in ready:
                 if key.fileobj in self._selector.get_map():  # an earlier callback may have unregistered it

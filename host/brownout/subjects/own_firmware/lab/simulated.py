@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import signal
-import threading
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
@@ -112,7 +110,6 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.lab = ProjectLab(self.engine, self.clock, rig, plan.sim, self.names, plan.seed)
         self.world, self.boards = self, self.lab.chips
         self._stack = ExitStack()
-        self._interrupts: list[Callable[[], object]] = []  # the calls of the handler for Ctrl-C that are still due
         switches = self._switches = observe_switches(self.lab.switches, observer, self.names, self.collect_link_events)
         self.power, self.link, self.broker, self.supply = (
             switches.power,
@@ -138,23 +135,6 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
 
     def support(self, kind: str) -> Support:
         return Support.INJECTED
-
-    def drive(self, function: Callable[[], None]) -> None:
-        """Defers Ctrl-C to the next poll. Inside a board's turn it would leave that board stuck, to be blamed."""
-        handler = signal.getsignal(signal.SIGINT)
-        if not callable(handler) or threading.current_thread() is not threading.main_thread():
-            super().drive(function)
-            return
-        signal.signal(signal.SIGINT, lambda number, _frame: self._interrupts.append(partial(handler, number, None)))
-        try:
-            super().drive(function)
-        finally:
-            signal.signal(signal.SIGINT, handler)
-        self._raise_deferred_interrupt()
-
-    def _raise_deferred_interrupt(self) -> None:
-        if self._interrupts:
-            self._interrupts.pop()()
 
     def __enter__(self) -> Self:
         logs = {name: self._open_console_log(name) for name in self.names}
@@ -200,7 +180,6 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.observer.begin_silent_boots()
         self.collect_link_events()  # also without new ones, since the time to notice a dead connection runs out
         self.engine.call_at(self.now_ns() + int(BOOT_POLL_INTERVAL_S * 1e9), self._poll_boards)
-        self._raise_deferred_interrupt()
 
     def _add_to_trace(self, events: list[BoardEvent]) -> None:
         for event in events:

@@ -1,0 +1,52 @@
+"""Lets Ctrl-C take effect between two calls of the engine.
+
+Inside a call it would tear a board's step. The run goes on to heal its faults, and the board would be blamed for what
+it then does.
+"""
+
+from __future__ import annotations
+
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from types import FrameType
+from typing import Any
+
+from ...errors import STOP_SIGNALS
+from .engine import SimEngine
+
+SAME_SIGNAL_WITHIN_S = 0.1  # `timeout` sends its signal twice: to the command, and to the command's group
+
+
+@contextmanager
+def hold_signals(engine: SimEngine) -> Iterator[None]:
+    """Leaves the signals' handlers to the engine. A second signal does not wait, as a call may never end."""
+    if threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    handlers: dict[int, Callable[[int, FrameType | None], Any]] = {}
+    held_since_s = 0.0
+
+    def on_signal(number: int, _frame: FrameType | None) -> None:
+        nonlocal held_since_s
+        if engine.urgent_call is None:
+            held_since_s = time.monotonic()
+            engine.urgent_call = partial(handlers[number], number, None)
+        elif time.monotonic() - held_since_s >= SAME_SIGNAL_WITHIN_S:
+            engine.make_urgent_call()
+
+    try:
+        for stop_signal in STOP_SIGNALS:
+            handler = signal.getsignal(stop_signal)
+            if callable(handler):
+                handlers[stop_signal] = handler
+                signal.signal(stop_signal, on_signal)
+        yield
+    finally:
+        for number, original in handlers.items():
+            if signal.getsignal(number) is on_signal:  # a handler may have put another in its place
+                signal.signal(number, original)
+        engine.make_urgent_call()
