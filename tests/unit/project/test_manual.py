@@ -180,6 +180,8 @@ def assert_cli_accepts(args: list[str], *, allow_incomplete: bool = False) -> No
     valid_options = {name for option in command.params for name in (*option.opts, *option.secondary_opts)} | {"--help"}
     for arg in remaining_args:
         assert not arg.startswith("--") or arg.split("=")[0] in valid_options, f"brownout {' '.join(args)}: no {arg}"
+    if remaining_args == ["--help"]:
+        return  # it would print the help, and exit
     if allow_incomplete and any(arg.isupper() or arg == "..." for arg in remaining_args):
         return  # a placeholder is no value
     try:

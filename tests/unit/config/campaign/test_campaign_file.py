@@ -72,7 +72,7 @@ def test_bundled_campaigns_cover_every_fault_group() -> None:
 def test_timings_and_triggers_match_their_implementations() -> None:
     config_keys = {row.split(":")[0] for row in config._DEFAULTS.split()}
     # The flasher fits these to a board's memory, and no campaign sets them.
-    flashed_keys = {*SMALL_LIMITS, "working_bytes", "batch_bytes"} - set(BOUND_KEYS)
+    flashed_keys = {*SMALL_LIMITS, "working_bytes", "batch_bytes", "tls_in_heap"} - set(BOUND_KEYS)
     assert {*TIMING_KEYS, *BOUND_KEYS} == config_keys - {"watchdog_ms", "flight", *flashed_keys} | {"seed"}
     assert TRIGGERS == RUNTIME_TRIGGERS
 

@@ -73,6 +73,7 @@ def test_build_includes_protocols_and_their_imports() -> None:
         "codec",
         "config",
         "errors",
+        "boot_code",
         "options",
         "node",
         "step",
