@@ -48,8 +48,8 @@ class ChipImage:
         return hashlib.sha256(self.data).hexdigest()
 
     @cached_property
-    def heap_bytes(self) -> int:
-        """The size of MicroPython's heap. A chip is started with this image and asked, as `flash` asks a board."""
+    def heap_bytes(self) -> int | None:
+        """The size of MicroPython's heap, asked of a chip as `flash` asks a board. None if it shows no prompt."""
         from brownout_chip.prompt import Prompt, PromptError
 
         chip = new_chip()
@@ -59,7 +59,7 @@ class ChipImage:
         try:
             return int(Prompt(chip, PROMPT_TIMEOUT_S).execute("import gc; print(gc.mem_alloc() + gc.mem_free())"))
         except PromptError:
-            raise RigError(f"{self.path} shows no prompt of MicroPython; {DOWNLOAD_URL} has images") from None
+            return None
 
 
 def new_chip(*arguments: Any) -> Any:

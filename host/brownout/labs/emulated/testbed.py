@@ -136,6 +136,8 @@ class ChipTestbed(SimTestbed):
 
     def _choose_limits(self, name: str, config: Mapping[str, Any]) -> Mapping[str, int]:
         """Returns the limits that `flash` gives a real Pico with this image."""
+        if self.image.heap_bytes is None:  # the run shows what such an image does instead
+            return {}
         custom_bytes = sum(len(file.data) for file in self.firmware.custom_files)
         estimate_heap_kib = partial(required_heap_kib, custom_bytes=custom_bytes)
         heap = BoardHeap(self.image.heap_bytes, WORD_BITS)
