@@ -158,9 +158,10 @@ class RequestLoop:
 
     # Sending.
 
-    def generate_request(self, slot: ClientSlot, name: str) -> RequestFields:
-        """An ordinary request of that kind, as this client's next."""
-        spec, context = self.operation_spec(name), self.pool.describe_next_operation(slot, name, self.plan.keys)
+    def generate_request(self, slot: ClientSlot, name: str, key_count: int | None = None) -> RequestFields:
+        """An ordinary request of that kind, as this client's next. key_count: instead of the workload's `keys`."""
+        spec = self.operation_spec(name)
+        context = self.pool.describe_next_operation(slot, name, key_count or self.plan.keys)
         key = spec.key(context)
         value = None if spec.value is None else spec.value(context, key)
         expected = None if spec.expected is None else spec.expected(context, key)

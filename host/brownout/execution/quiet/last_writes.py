@@ -9,6 +9,8 @@ from ..load.around_faults import STORE_OPERATIONS
 from ..load.requests import RequestLoop
 from ..load.slots import ClientSlot
 
+STORE_KEY_COUNT = 4  # the workload's `keys` are for other protocols, and so many could fill the gossip store
+
 
 class LastWrites:
     def __init__(self, loop: RequestLoop) -> None:
@@ -36,7 +38,8 @@ class LastWrites:
         if not boards or loop.is_draining or due_s > until_s:
             return
         slot = self._take_slot(name, boards[0])
-        request_fields = loop.generate_request(slot, name)
+        is_rumour = name == "write" and name not in loop.plan.mix
+        request_fields = loop.generate_request(slot, name, STORE_KEY_COUNT if is_rumour else None)
         pending = loop.start_operation(
             slot, request_fields, boards[:1], loop.plan.operation_timeout_s, not_before_s=due_s
         )
