@@ -58,6 +58,7 @@ def test_simulator_checks_and_reports_work(system: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_what_needs_linux_says_so_in_one_line(system: str, tmp_path: Path) -> None:
     (tmp_path / "saved").mkdir()
+    (tmp_path / "firmware.bin").touch()
     (tmp_path / "rig.toml").write_text("[[board]]", encoding="utf-8")
     guarded = [name for name in EXAMPLES if not LINUX_COMMANDS.isdisjoint((name, name.split()[0]))]
     commands = [

@@ -148,6 +148,7 @@ def test_light_loss_that_hits_nothing_is_valid_with_a_note():
 
 def test_rolling_blackout_stops_each_board_at_its_own_time():
     header = 'voters = 4\nlearners = 36\nprotocols = ["gossip"]\n[workload]\ndeletes = 0\nrumours_per_s = 5'
+    header += "\nquiet_heals = 0"  # a last write would be stale on all learners
     fault = 'kind = "blackout"; select = "learners"; stagger_s = 0.035; at_s = 1; for_s = 3'
     observation = observe_run(make_campaign(header, fault, name="stagger", duration_s=9), 1)
     overall, truth = measure_run(observation.history).overall, Truth(observation)
