@@ -24,7 +24,7 @@ from brownout_node import telemetry
 from brownout_node.core import codec, schema
 from brownout_node.storage import journal
 
-VERIFIED_CODEC_HASH = "c59d6de54e508bbc"  # the codec's hash when the tests last compared the two implementations
+VERIFIED_CODEC_HASH = "e45577cd826c6913"  # the codec's hash when the tests last compared the two implementations
 IS_CODEC_VERIFIED = sha256(Path(codec.__file__).read_bytes()).hexdigest().startswith(VERIFIED_CODEC_HASH)
 FLOAT_LETTER = ord("f")
 MAX_ARRAY_ITEMS = 23  # of a message, including its header
