@@ -41,7 +41,8 @@ def test_tutorial_is_under_eighty_lines() -> None:
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_tutorial_protocol_is_valid(tmp_path: Path, seed: int) -> None:
     verdict_by_check = run_tutorial(tmp_path, seed)
-    assert len(verdict_by_check) == len(select_checks(["membership", "bell"])) + 3  # its own, digests and majority
+    # The four others are its own, digests, majority and answers.
+    assert len(verdict_by_check) == len(select_checks(["membership", "bell"])) + 4
     assert set(verdict_by_check.values()) == {"valid"}, verdict_by_check
 
 
