@@ -155,9 +155,10 @@ def test_unchanged_firmware_passes_against_a_released_baseline(tmp_path, capsys)
     # A continued study does its runs again, instead of adding to those of the earlier release.
     continued = shutil.copytree(baseline, tmp_path / "continued")
     seeds = "{}-{}".format(*summary["seeds"])
-    # That release's boards did not catch up early, and waited for absent voters.
+    # That release's boards did not catch up early, and waited for absent voters. Its heals were under load.
     campaign, timing = tmp_path / "heal.toml", "[timing]\ncatch_up_early = 0\nnotice_absence = 0\n"
-    campaign.write_text((RELEASED / "study-with-faults" / "heal.toml").read_text() + timing)
+    released_text = (RELEASED / "study-with-faults" / "heal.toml").read_text()
+    campaign.write_text(released_text.replace("[workload]\n", "[workload]\nquiet_heals = 0\n") + timing)
     study = run_study(campaign, grid, seeds=seeds, out=continued, jobs=1)
     assert all(row["downtime_during_cut_ms"] is not None for row in study.rows)
     for folders in ((baseline, continued), (continued, baseline)):
