@@ -65,6 +65,7 @@ ARGUMENTS = {
     "new outage": "--program sensor --works alive",
     "new protocol": "tally",
     "new server": "store",
+    "request": "b1 get k",
     "power-cuts": "saver.py --jobs 1 --depth 1",
     "replay": "RUN",
     "report": "RUN",

@@ -59,7 +59,7 @@ HELP_SECTIONS = {
     "Understand": "runs.runs check.check run.report compare.compare replay.replay export.export export.bundle",
     "Search": "power_cuts.power_cuts sag.sag test.test explore.explore exhaustive.exhaustive shrink.shrink"
     " calibrate.calibrate",
-    "By hand": "lab.lab flash.flash power.power link.link console.console backup.backup backup.restore",
+    "By hand": "lab.lab flash.flash power.power link.link request.request console.console backup.backup backup.restore",
     "Set up": "rig.rig chip.chip new.new bench.benchmark completion.completion",
 }
 # The three routes of the manual, each with its first commands.

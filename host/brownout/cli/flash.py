@@ -21,8 +21,10 @@ from .common import (
 from .firmware import firmware_option, import_firmware
 from .printing import print_result, rich_console
 from .progress import LiveProgress
+from .request import load_campaign_of_protocols, protocols_option
 
 if TYPE_CHECKING:
+    from ..config.campaign.file import Campaign
     from ..hardware.flashing.session import FlashResult
     from ..labs.open_rig import OpenRig
 
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
 @plain_option
 @json_option
 @force_option
+@protocols_option("Flash the protocols and settings of this campaign, instead of the built-in ones.")
 @firmware_option("Flash this firmware instead of the built-in one")
 @click.option(
     "--give-back", "backwards", is_flag=True,
@@ -63,6 +66,7 @@ def flash(
     where: str | None = None,
     firmware: Path | None = None,
     backwards: bool = False,
+    campaign_name: str | None = None,
 ) -> None:
     """Flash the firmware to BOARDS, or all.
 
@@ -73,13 +77,19 @@ def flash(
     import_firmware(firmware)
     if folder is not None and backwards:
         raise click.UsageError("--give-back cannot be used with --as-image")
+    if campaign_name is not None and backwards:
+        raise click.UsageError("--give-back cannot be used with --campaign")
+    campaign = None if campaign_name is None else load_campaign_of_protocols(campaign_name)
     if folder is not None:
-        _write_board_images(boards, where, rig_name, folder, blocks)
+        _write_board_images(boards, where, rig_name, folder, blocks, campaign)
         return
     with open_rig_for_command(rig_name, force, changes_boards=True) as open_rig, LiveProgress() as progress:
-        results = (open_rig.uninstall_firmware if backwards else open_rig.flash)(
-            progress, _selected_boards(open_rig, boards, where)
-        )
+        names = _selected_boards(open_rig, boards, where)
+        if backwards:
+            results = open_rig.uninstall_firmware(progress, names)
+        else:
+            targets = open_rig.flash_targets_outside_run(names, campaign=campaign)
+            results = open_rig.write_flash_targets(targets, progress=progress)
     name_width = max((len(result.board) for result in results), default=0)
     lines = (f"{result.board:{name_width}}  {_format_flash_result(result, backwards)}" for result in results)
     print_result(as_json, [asdict(result) for result in results], lines)
@@ -111,14 +121,14 @@ def _selected_boards(open_rig: OpenRig, boards: tuple[str, ...], where: str | No
 
 
 def _write_board_images(
-    boards: tuple[str, ...], where: str | None, rig_name: str, folder: Path, block_count: int
+    boards: tuple[str, ...], where: str | None, rig_name: str, folder: Path, block_count: int, campaign: Campaign | None
 ) -> None:
     from ..hardware.flashing.board_image import JOURNAL_BLOCKS, build_journal_image, build_littlefs_image
     from ..hardware.flashing.build import build_config_file
     from ..util.outputs import write_output
 
     with open_rig_for_command(rig_name, read_only=True) as open_rig:
-        targets = open_rig.flash_targets_outside_run(_selected_boards(open_rig, boards, where))
+        targets = open_rig.flash_targets_outside_run(_selected_boards(open_rig, boards, where), campaign=campaign)
     folder.mkdir(parents=True, exist_ok=True)
     for target in targets:
         files = {file.path: file.data for file in (*target.firmware.files, build_config_file(target.config))}

@@ -55,6 +55,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "power cycle": ("b1 b2 --for 500ms",),
     "power reset": ("b1",),
     "power state": ("all",),
+    "request": ("b1 put colour red", "all read colour", "b1 set_schedule s 06:00 --campaign valves.toml"),
     "link cut": ("b1 b2", "b1"),
     "link isolate": ("b1", "--where wifi"),
     "link split": ("b1,b2 b3,b4,b5",),

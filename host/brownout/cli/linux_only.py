@@ -17,8 +17,8 @@ from .help import iter_leaf_commands
 # A group stands for all of its commands.
 LINUX_COMMANDS = frozenset({
     "backup", "benchmark", "chip write", "console", "flash", "heal", "lab", "link", "new outage", "power",
-    "restore", "rig discover", "rig lock", "rig new", "rig qualify", "rig set-aside", "rig setup", "rig setup-gateway",
-    "rig take-back", "rig unlock", "rig who",
+    "request", "restore", "rig discover", "rig lock", "rig new", "rig qualify", "rig set-aside", "rig setup",
+    "rig setup-gateway", "rig take-back", "rig unlock", "rig who",
 })  # fmt: skip
 
 

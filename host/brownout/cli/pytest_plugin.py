@@ -1,4 +1,8 @@
-"""A pytest plugin that runs campaigns. Fixtures: `rig`, `boards` and `campaign`. Options: `--rig` and `--firmware`.
+"""A pytest plugin that drives boards, and runs campaigns. Fixtures: `lab`, `campaign`, `rig` and `boards`.
+
+    def test_write_without_b2(lab):
+        lab.power.off("b2")
+        assert lab.request("b1", "put", "k", "v").ok
 
     def test_power(campaign):
         assert campaign("blackout", seed=3).verdict == "valid"
@@ -18,18 +22,38 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from .. import Rig, RunResult
+    from .. import Lab, Rig, RunResult
 
 RUN_RESULTS_KEY: pytest.StashKey[list[RunResult]] = pytest.StashKey()
+LAB_KEY: pytest.StashKey[Lab] = pytest.StashKey()
 MAX_EVIDENCE_LINES = 5
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("brownout", "brownout: campaigns on replica boards")
-    group.addoption("--rig", default="sim", help="A shipped rig's name, or a rig file, for campaigns. Default: sim.")
+    group.addoption("--rig", default="sim", help="A shipped rig's name, or a rig file. Default: sim.")
     group.addoption("--firmware", help="The boards' firmware: a folder laid out like `firmware/`, or that of a run.")
     group.addoption("--trust-code", action="store_true", help="Execute the firmware of somebody else's run.")
     group.addoption("--runs", default=None, help="Where runs are kept. Default: pytest's temporary folder.")
+    group.addoption("--seeds", help="Repeat each test that uses `lab` with these seeds, such as 1-50. Default: 1.")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "lab(campaign): the campaign whose boards, protocols and checks `lab` uses")
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    seeds_text = metafunc.config.getoption("--seeds")
+    if seeds_text is None or "lab_seed" not in metafunc.fixturenames:
+        return
+    from ..errors import UsageError
+    from ..util.seeds import parse_seeds
+
+    try:
+        seeds = parse_seeds(seeds_text)
+    except UsageError as error:
+        raise pytest.UsageError(str(error)) from None
+    metafunc.parametrize("lab_seed", seeds, ids="seed{}".format)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -84,6 +108,57 @@ def campaign(request: pytest.FixtureRequest, rig: Rig, tmp_path: Path) -> Iterat
         return result
 
     yield run_campaign
+
+
+@pytest.fixture
+def lab_seed() -> int:
+    """The seed of the run of `lab`; see --seeds."""
+    return 1
+
+
+@pytest.fixture
+def lab(request: pytest.FixtureRequest, rig: Rig, lab_seed: int, tmp_path: Path) -> Iterator[Lab]:
+    """Boards with empty stores, for the test to drive. @pytest.mark.lab("FILE.toml") says what they run."""
+    from .. import Lab, RigError, UsageError
+
+    runs_folder = Path(request.config.getoption("--runs") or tmp_path / "runs")
+    name = request.node.originalname.removeprefix("test_")
+    with ExitStack() as stack:
+        try:
+            boards = Lab(_find_marked_campaign(request.node), rig=rig, seed=lab_seed, out=runs_folder, name=name)
+            request.node.stash[LAB_KEY] = stack.enter_context(boards)
+        except (UsageError, RigError) as error:
+            raise pytest.fail.Exception(str(error), pytrace=False) from None
+        yield boards
+
+
+def _find_marked_campaign(item: pytest.Item) -> str | None:
+    """A relative path starts at the test's folder if the file is there, and otherwise at the current one."""
+    from .. import UsageError
+
+    marker = item.get_closest_marker("lab")
+    if marker is None:
+        return None
+    arguments = [*marker.args, *marker.kwargs.values()]
+    if len(arguments) != 1 or marker.kwargs.keys() - {"campaign"}:
+        raise UsageError('@pytest.mark.lab takes one campaign, as in @pytest.mark.lab("valves.toml")')
+    beside_test = item.path.parent / arguments[0]
+    return str(beside_test if beside_test.is_file() else arguments[0])
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Any:
+    """Ends the run of `lab` as a part of the test, so that a violation fails the test, and not its teardown."""
+    __tracebackhide__ = True
+    boards = item.stash.get(LAB_KEY, None)
+    if boards is None:
+        return (yield)
+    try:
+        with boards:
+            return (yield)
+    finally:
+        if boards.result is not None:
+            item.stash.setdefault(RUN_RESULTS_KEY, []).append(boards.result)
 
 
 @pytest.hookimpl(wrapper=True)

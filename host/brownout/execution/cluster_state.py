@@ -50,7 +50,7 @@ class ClusterState:
         self._last_events: dict[tuple[str, str], BoardEvent] = {}  # (kind or category, board) -> the last such event
         self._file_hashes: dict[str, dict[str, str]] = {}
         self._last_proposal: BoardEvent | None = None
-        self._leader: str | None = None  # for protocols that decide no heights
+        self._lead_event: BoardEvent | None = None  # for protocols that decide no heights
         self._decided_heights: dict[str, int] = {}
         self._digest_events: dict[tuple[str, str], BoardEvent] = {}  # (protocol, board) -> last digest of this boot
         self._change_events: dict[tuple[str, str], BoardEvent] = {}  # (protocol, board) -> last change of this boot
@@ -76,7 +76,7 @@ class ClusterState:
         if newest is None or (event.boot, event.sequence) > (newest.boot, newest.sequence) or event.kind == "boot":
             self._newest_events[event.board] = event
         if event.kind in LEADER_EVENTS:
-            self._leader = event.board
+            self._lead_event = event
         category, protocol = EVENT_ROLES.get(event.kind, ("", ""))
         if not category and event.kind not in TRACKED_EVENT_KINDS:
             return
@@ -262,7 +262,11 @@ class ClusterState:
 
     def proposer(self) -> str | None:
         """Returns the board that proposed last, or else the leader."""
-        return self._last_proposal.board if self._last_proposal else self._leader
+        event = self.last_lead_event()
+        return None if event is None else event.board
+
+    def last_lead_event(self) -> BoardEvent | None:
+        return self._last_proposal or self._lead_event
 
     def wait_for_trigger(self, trigger: str, timeout_s: float) -> BoardEvent | None:
         """Waits for the event that makes `trigger` true. Returns None on a timeout."""

@@ -121,21 +121,26 @@ class RunSession(BaseSession):
         self._roles = BoardRoles(self._cluster)
         # They tell the closing examination which keys there are.
         self._models = ProtocolModels(self._cluster, Circumstances(), lambda _problem: None)
-        self._awaited_writes: set[str] = set()  # without an examination, one of these has to show progress
         self._has_converged = False  # by the boards' own digests
-        is_due = plan.subject.has_clients and is_examination_due(plan, self._cluster)
-        self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
-        self.manifest[EXAMINATION_KEY] |= describe_deletion_test(plan, self._cluster)
-        if not is_due and (plan.workload.get("until_served") or not plan.workload.get("operations")):
-            names = {entry["operation"] for entry in plan.workload.get("operations", ())} or plan.workload["mix"]
-            self._awaited_writes = {name for name in names if operation_definition(name).is_write}
         self._survivors = tuple(board.name for board in plan.boards)  # the boards that no fault has taken for good
         self.ok_count = 0  # operations that were answered with ok
         self._last_served_ns = -1  # when the latest operation began that has shown progress
+        self._last_gossip_writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
+        self.prepare_closing()
+
+    def prepare_closing(self) -> None:
+        """Decides from the plan how the run will end. A session that writes its plan as it goes calls it again."""
+        plan = self.plan
+        is_due = plan.subject.has_clients and is_examination_due(plan, self._cluster)
+        self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
+        self.manifest[EXAMINATION_KEY] |= describe_deletion_test(plan, self._cluster)
+        self._awaited_writes: set[str] = set()  # without an examination, one of these has to show progress
+        if not is_due and (plan.workload.get("until_served") or not plan.workload.get("operations")):
+            names = {entry["operation"] for entry in plan.workload.get("operations", ())} or plan.workload["mix"]
+            self._awaited_writes = {name for name in names if operation_definition(name).is_write}
         self._serves_only_gossip = all(
             entry["operation"] in GOSSIP_OPERATIONS for entry in plan.workload.get("operations", ())
         )
-        self._last_gossip_writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
 
     def initial_manifest(self) -> dict[str, Any]:
         digest_protocols = ClientsPart.of(self.plan.subject).list_digest_protocols(self.plan.protocols)
@@ -312,6 +317,9 @@ class RunSession(BaseSession):
         return injector
 
     def watch_agreement(self) -> Agreement:
+        return self.watch_reports()
+
+    def watch_reports(self) -> ReportedAgreement:
         board_ids = {board.name: board.board for board in self.plan.boards}
         height_fields, converging = find_height_fields(vars(self.plan)), self.manifest.get(CONVERGING_KEY, ())
         agreement = ReportedAgreement(self.testbed.cluster_state, board_ids, height_fields, converging)

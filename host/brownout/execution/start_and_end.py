@@ -7,7 +7,7 @@ These concern only users' protocols that ask for them; see protocols/hooks.py an
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
 from ..config.campaign.planner import Plan
 from ..history.observation_reports import SETTLED_NS, ReportedObservation
@@ -31,6 +31,8 @@ class StepObserver(Protocol):
     def begin(self) -> None: ...
 
     def end(self) -> None: ...
+
+    def find_observation(self, name: str) -> dict[str, Any] | None: ...
 
 
 class StartAndEnd:

@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
+from ..config.campaign.file import Campaign
 from ..config.faults.kinds import HOST
 from ..config.faults.planned import PlannedFault, link_rules
 from ..config.rig.boards import (
@@ -34,7 +35,7 @@ from ..hardware.flashing.install_advice import format_install_advice
 from ..hardware.flashing.memory_limits import describe_capacity, find_shared_limits
 from ..hardware.flashing.session import FlashResult, FlashTarget
 from ..on_gateway.serial_agent import GatewayPort
-from ..protocols.registry import DEFAULT_PROTOCOLS
+from ..protocols.registry import DEFAULT_PROTOCOLS, protocol_config_entries, signing_keys_entry
 from ..subject_table import list_subject_folders
 from . import cluster_file
 from .bench import budgets
@@ -184,20 +185,26 @@ class OpenRig:
                 )
 
     def flash_targets_outside_run(
-        self, boards: Sequence[str] | None = None, extra_protocols: Sequence[str] = ()
+        self, boards: Sequence[str] | None = None, extra_protocols: Sequence[str] = (), campaign: Campaign | None = None
     ) -> list[FlashTarget]:
-        """The firmware and configuration that `flash` writes to each board."""
+        """The firmware and configuration that `flash` writes to each board. campaign: gives protocols and settings."""
         all_boards = board_roles_outside_run(self.rig)
         roster = [[board.board, board.name, board.weight] for board in all_boards]
         chosen_boards = [board for board in all_boards if boards is None or board.name in boards]
         incarnation = cluster_file.read_incarnation(self.lab.directory)
         protocols = (*incarnation.protocols, *(name for name in extra_protocols if name not in incarnation.protocols))
         settings = incarnation.board_settings | ({"protocols": list(protocols)} if extra_protocols else {})
-        return self.build_flash_targets(
-            chosen_boards,
-            lambda board: self.board_config(board, roster, cluster=incarnation.cluster, seed=0, **settings),
-            protocols=protocols,
-        )
+        sources = {}
+        if campaign is not None:
+            protocols = campaign.protocols
+            settings = {**campaign.timing, **protocol_config_entries(protocols, campaign.options)}
+            sources = {name: text for name, text in campaign.sources.items() if name != campaign.checker}
+
+        def config_for_board(board: PlannedBoard) -> dict[str, Any]:
+            keys = signing_keys_entry(protocols, 0, board.board, [other.board for other in all_boards])
+            return self.board_config(board, roster, cluster=incarnation.cluster, seed=0, **settings, **keys)
+
+        return self.build_flash_targets(chosen_boards, config_for_board, None, sources, protocols)
 
     def build_flash_targets(
         self,

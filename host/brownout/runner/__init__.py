@@ -154,6 +154,8 @@ def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
         stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
 
         # Judge and report.
+        if planned.plan.is_driven:  # Its session has written the plan as it went.
+            planned = replace(planned, plan=session.plan)
         return judge_and_report(planned, folder.path, judging, is_finished=session.manifest["finished"])
 
 

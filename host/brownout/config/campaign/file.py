@@ -199,6 +199,7 @@ class Campaign:
     checker_path: str = field(default="", compare=False, repr=False)  # the `__file__` of the check, if it needs one
     steps: tuple[Step, ...] = ()  # the host replays these first; all times count from their end
     leading: Leading | None = None
+    is_driven: bool = field(default=False, compare=False, repr=False)  # Python code gives its steps as it runs
     outage_log: OutageLog = field(default_factory=OutageLog, compare=False, repr=False)  # `faults` has its faults too
 
     @property

@@ -69,6 +69,7 @@ COPIED_FIELDS = (
     "steps",
     "leading",
     "explore_without",
+    "is_driven",
 )
 FAULT_CHANGES = ("left_out", "substituted", "cut_off_kinds")  # the fields that say how a plan differs from its campaign
 NONE_DRAWN = ("the random faults (this seed has drawn none within `duration_s`)",)
@@ -113,6 +114,7 @@ class Plan:
     leading: Leading | None = None
     own_names: Mapping[str, str] = field(default_factory=dict)  # by board: what the user's files call it
     citations: Mapping[str, str] = field(default_factory=dict)  # by fault: its line and times in a file of outages
+    is_driven: bool = field(default=False, compare=False)  # Python code gives its steps; not in plan.json
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -140,9 +142,9 @@ class Plan:
 
     @property
     def observed_protocols(self) -> tuple[str, ...]:
-        """Those whose observations the user's check asks for."""
+        """Those whose observations the user's check asks for, or the code that drives the run may ask for."""
         if not wants_observations(self.checker, self.sources):
-            return ()
+            return observable_protocols(self.protocols) if self.is_driven else ()
         return self.protocols if self.program is not None else observable_protocols(self.protocols)
 
     def to_document(self) -> dict[str, Any]:
@@ -151,7 +153,7 @@ class Plan:
         optional_fields.update(
             FOLDER_BY_TABLE, ["rig_sim", "checker_path", "steps", "leading", "explore_without", "random_faults"]
         )
-        optional_fields.update(["own_names", "citations", *FAULT_CHANGES])
+        optional_fields.update(["own_names", "citations", "is_driven", *FAULT_CHANGES])
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
@@ -204,14 +206,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     board_by_own_name = map_own_board_names(campaign, [board.name for board in boards])
     own_names = {board: name for name, board in board_by_own_name.items() if not re.fullmatch(r"b\d+", name)}
     campaign = connect_boards(campaign, rig, [board.name for board in boards], seed)
-    random = Random(f"{campaign.name}:{seed}")
-    planner = FaultPlanner(
-        campaign,
-        boards,
-        random,
-        read_set_aside_boards(rig.source),
-        {board.name: board.access_point for board in rig.boards},
-    )
+    planner = create_fault_planner(campaign, rig, boards, seed)
     planner.validate_operation_boards()
     if campaign.sites is not None:
         validate_site_boards(campaign.sites, planner.board_names, campaign.source)
@@ -250,6 +245,12 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         needs_chance=bool(campaign.chance) and not rig.place.imports_firmware,
         **{name: getattr(campaign, name) for name in COPIED_FIELDS},
     )
+
+
+def create_fault_planner(campaign: Campaign, rig: Rig, boards: Sequence[PlannedBoard], seed: int) -> FaultPlanner:
+    access_points = {board.name: board.access_point for board in rig.boards}
+    random = Random(f"{campaign.name}:{seed}")
+    return FaultPlanner(campaign, boards, random, read_set_aside_boards(rig.source), access_points)
 
 
 def _cite_logged_outages(campaign: Campaign, faults: Sequence[PlannedFault]) -> dict[str, str]:

@@ -99,6 +99,8 @@ class PlannedOperation:
     again: Mapping[str, float] = declare(TABLE.read_by(_read_resend_delays),
         "sends duplicates of the request, even if it was answered. Each entry is a board and a delay from the"
         " operation's start, in seconds and without a unit, such as `{ b2 = 0.4 }`", dict, stretch=TIME)
+    only: bool = declare(BOOLEAN, "whether the request goes to no other boards than those in `boards`",
+        False, needs=Need("`boards`", lambda use: "boards" in use.table))
     # fmt: on
 
 
@@ -193,6 +195,9 @@ class WorkloadPlan:
         for name in ("around_faults_per_s", "onset_per_s", "quiet_heals"):
             if not document[name]:
                 del document[name]
+        for entry in document["operations"]:
+            if not entry["only"]:
+                del entry["only"]
         return document
 
     @classmethod
@@ -276,10 +281,10 @@ def _read_operations(
     tables = document.get_table_array("operation")
     if len(tables) > MAX_OPERATIONS:
         raise document.make_error("operation", f"there are {len(tables)}", f"up to {MAX_OPERATIONS}")
-    return tuple(_read_operation(table, duration_s, model, protocols) for table in tables)
+    return tuple(read_operation(table, duration_s, model, protocols) for table in tables)
 
 
-def _read_operation(
+def read_operation(
     table: TomlTable, duration_s: float, model: str | None, protocols: tuple[str, ...]
 ) -> PlannedOperation:
     name = table.get_choice("operation", workloads.client_operations(model, protocols))

@@ -99,7 +99,8 @@ class ScriptedClients(RequestSource):
         if loop.is_draining:
             return
         shuffled_boards = slot.random.sample(loop.boards, len(loop.boards))
-        boards = [*entry.boards, *(board for board in shuffled_boards if board not in entry.boards)]
+        other_boards = [] if entry.only and entry.boards else shuffled_boards
+        boards = [*entry.boards, *(board for board in other_boards if board not in entry.boards)]
         value, expected = entry.value, entry.expected
         spec = loop.operation_spec(entry.operation)
         context = loop.pool.describe_next_operation(slot, entry.operation, loop.plan.keys)

@@ -122,6 +122,20 @@ class ReportedAgreement:
             for protocol in self._digest_protocols
         )
 
+    def have_caught_up(self, boards: Collection[str]) -> bool:
+        """Like `have_agreed`, but it does not wait for digests if the boards report their single updates."""
+        with self._lock:
+            if self._awaited:
+                return not any(self._list_lacking(board, self._awaited) for board in boards)
+        return self.can_watch() and self.have_agreed(boards)
+
+    def name_versions(self, board: str) -> dict[str, Any]:
+        """What the board holds, for a person to read."""
+        with self._lock:
+            versions = dict(self._versions[board])
+        names = {LOG: "next log height", STORE: "stamp of {!r}", MIRROR: "mirrored line {!r}", OWN: "holds {!r}"}
+        return {names[state].format(key): version for (state, key), version in versions.items()}
+
     def give_up(self, boards: Collection[str]) -> None:
         with self._lock:
             self._given_up |= {board: self._awaited for board in boards if self._list_lacking(board, self._awaited)}

@@ -24,6 +24,8 @@ from ..faults.testbed import FaultTestbed
 from .moments import Moment, has_trigger
 
 POLL_S = 0.02  # for what sends no notification: counters of messages, answers and connections
+# With this, a simulated step comes at the same nanosecond whenever its wait began, and after its faults' own timers.
+WAKING_MARGIN_S = 1.5e-9
 SELF_TIMED_KINDS = (*SUPPLY_KINDS, "link_flap")
 SWITCH_TIMEOUT_S = 60.0  # for a fault to begin or to end, apart from its own duration and its boards' boots
 
@@ -136,7 +138,9 @@ class ScriptInjector(FaultInjector):
     def _stop_clock_at(self, at_s: float) -> None:
         """Waits for that time. The clock also stands still while a gateway or the broker is away."""
         clock = self.campaign_clock
-        while (remaining_s := at_s - clock.elapsed_s()) > ROUNDING_S and not self.no_new_faults.wait(remaining_s):
+        while (remaining_s := at_s - clock.elapsed_s()) > ROUNDING_S:
+            if self.no_new_faults.wait(remaining_s + WAKING_MARGIN_S):
+                break
             self.watch.look()  # a stall that it finds sets the clock back
         clock.set_back(max(0, int(-remaining_s * 1e9)))  # a busy host wakes late
         clock.set_paused(paused=True)

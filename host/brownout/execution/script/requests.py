@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from ...config.campaign.workload import PlannedOperation
+from ...history.types import Operation
 from ..clients import Workload
 from ..load.requests import PendingOperation
 
@@ -15,7 +16,7 @@ class ScriptedRequests:
     def __init__(self, workload: Workload, on_change: Callable[[], None]) -> None:
         self._workload = workload
         self._on_change = on_change
-        self.operations = workload.plan.operations
+        self.operations: Sequence[PlannedOperation] = workload.plan.operations
         self.unsent: list[int] = []  # these are due, but their clients are still busy with earlier requests
         self._sent: dict[int, PendingOperation] = {}
         self._awaited: list[int] = []  # those that have come due since the last wait for answers
@@ -51,6 +52,11 @@ class ScriptedRequests:
     def are_answered(self) -> bool:
         """Whether a board has answered each request since the last call of `forget_awaited`. A refusal counts."""
         return all(index in self._sent and self._has_answer(self._sent[index]) for index in self._awaited)
+
+    def find_ended(self, index: int) -> Operation | None:
+        """That request, once it has an answer or has timed out."""
+        pending = self._sent.get(index)
+        return pending.operation if pending is not None and pending.has_ended else None
 
     def forget_awaited(self) -> None:
         self._awaited.clear()

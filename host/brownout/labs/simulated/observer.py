@@ -175,6 +175,12 @@ class Observer:
         """Takes the metrics' values. Invariants are checked on, until the run is over."""
         self._run_rules(self._end_measuring)
 
+    def find_observation(self, name: str) -> Observation | None:
+        """That of a running board. Raises UsageError if the user's code is at fault."""
+        if "error" in self.outcome:
+            raise UsageError(self.outcome["error"])
+        return self._running.get(name)
+
     def _run_rules(self, function: Callable[[], None]) -> None:
         try:
             function()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import combinations
 
 from ....config.campaign.under_test import UnderTest
@@ -28,7 +28,7 @@ class AgreementMonitor:
         self._latest_reports: dict[tuple[str, str], BoardEvent] = {}  # by board and key
         self._recent_values: dict[tuple[str, str], deque[str]] = {}  # likewise, without repeats
         self._last_return_ns = -REACTION_NS
-        self._leaders: set[str] = set()
+        self._leaders: list[str] = []  # in the order of their last claims
         self.last_input_ns = 0
         self._lock = threading.Lock()
         observer.follow(self._on_events)
@@ -39,14 +39,28 @@ class AgreementMonitor:
                 if event.kind == SHOWS:
                     self._note_report(event)
                 elif event.kind == ROLE:
-                    (self._leaders.add if event.fields["leads"] else self._leaders.discard)(event.board)
+                    self._note_role(event.board, leads=event.fields["leads"])
                 elif event.kind == INPUT:
                     self.last_input_ns = event.received_ns
                 elif event.kind == "boot":
-                    self._leaders.discard(event.board)
+                    self._note_role(event.board, leads=False)
                     self._latest_reports = {
                         place: report for place, report in self._latest_reports.items() if place[0] != event.board
                     }
+
+    def _note_role(self, board: str, *, leads: bool) -> None:
+        self._leaders = [leader for leader in self._leaders if leader != board] + ([board] if leads else [])
+
+    def list_leaders(self) -> list[str]:
+        """The boards that have claimed the lead in their current boot, and not stepped down. The newest comes last."""
+        with self._lock:
+            return list(self._leaders)
+
+    def list_shown_values(self, board: str) -> dict[str, str]:
+        """By key, what the board has last shown in its current boot."""
+        with self._lock:
+            reports = self._latest_reports.items()
+            return {key: report.fields["value"] for (owner, key), report in reports if owner == board}
 
     def find_deadlines_ns(self, disturbed_ns: int) -> tuple[int, int]:
         """From when on an agreement counts, and until when to wait for one. disturbed_ns: the last input or heal."""
@@ -58,7 +72,7 @@ class AgreementMonitor:
 
     def is_undecided(self, deadlines_ns: tuple[int, int]) -> bool:
         from_ns, until_ns = deadlines_ns
-        is_settled = self._now_ns() >= from_ns and self._has_one_leader() and self._do_states_agree()
+        is_settled = self._now_ns() >= from_ns and self._has_one_leader() and self.do_states_agree(self._boards)
         is_settled = is_settled and not self._may_agree_by_chance()
         return not is_settled and self._now_ns() < until_ns
 
@@ -82,13 +96,13 @@ class AgreementMonitor:
         # Without a sign for stepping down, only time tells whether a board still leads.
         shows_stepping_down = bool(self._under_test.follows or sign.expression)
         with self._lock:
-            return shows_stepping_down and len(self._leaders.intersection(sign.boards or self._boards)) == 1
+            return shows_stepping_down and len({*self._leaders} & {*(sign.boards or self._boards)}) == 1
 
-    def _do_states_agree(self) -> bool:
+    def do_states_agree(self, boards: Collection[str]) -> bool:
         if (sign := self._under_test.state) is None:
             return True
         with self._lock:
-            states = ShownStates(sign, self._boards, self._latest_reports.values())
+            states = ShownStates(sign, list(boards), self._latest_reports.values())
         for key in states.keys:
             series = [states.series(board, key) for board in states.boards]
             if not all(series) or not all(states.agree(one[-1], other[-1]) for one, other in combinations(series, 2)):

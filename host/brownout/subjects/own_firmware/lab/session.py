@@ -83,10 +83,14 @@ class OutageSession(BaseSession):
         if testbed.under_test.inputs:
             self._start_inputs(injector)
 
+    @property
+    def inputs_until_s(self) -> float:
+        return self.plan.duration_s
+
     def _start_inputs(self, injector: RecoveryAwareInjector) -> None:
         """Those that repeat go by the campaign's clock alone. The others are steps of the script."""
         entries = self.testbed.under_test.inputs
-        due_inputs = iter_due_inputs(entries, self.plan.faults, self.plan.duration_s)
+        due_inputs = iter_due_inputs(entries, self.plan.faults, self.inputs_until_s)
         self._inputs = InputGiver(
             self.testbed,
             (due for due in due_inputs if entries[due.index_in_campaign].every_s and due.at_s >= self.first_s),

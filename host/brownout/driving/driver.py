@@ -1,0 +1,270 @@
+"""Carries out the calls of a `Lab` on its run: it takes steps, waits, and remembers them for a failure's message."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from .. import runner
+from ..config.campaign.file import Campaign
+from ..config.faults import kinds
+from ..config.faults.planned import PlannedFault
+from ..errors import RigError, UsageError
+from ..execution.faults.lifecycle import PROOF_TIMEOUT_S
+from ..execution.session import RunSession
+from ..history.folder import REPORT
+from ..labs.run_part import RunPart
+from ..runner import RunResult
+from ..util.terminal_escape import escape_for_terminal
+from ..util.toml_reader import short_repr, spelling_hint
+from .handover import Handover, Job
+from .replicas import DrivenReplicas
+from .script import STEP_S
+from .session import DrivenSession
+
+__tracebackhide__ = True  # pytest then shows the line of the test that has failed, and not this file
+QUOTED_ACTION_COUNT = 12
+MAX_STATE_LENGTH = 300
+MAX_WAIT_S = 86_400
+PROOF_POLL_S = 0.05
+
+
+class Driver:
+    """run: `runner.run` with all its arguments but `course`."""
+
+    _session: DrivenSession
+
+    def __init__(self, campaign: Campaign, run: Callable[..., RunResult], *, trust_switches: bool) -> None:
+        self.handover = Handover()
+        session_class = _choose_session_class(campaign)
+
+        def create_session(*arguments: Any) -> DrivenSession:
+            self._session = session_class(
+                *arguments, campaign=campaign, handover=self.handover, trust_switches=trust_switches
+            )
+            return self._session
+
+        self._run = partial(run, course=create_session)
+        self._actions: deque[str] = deque(maxlen=QUOTED_ACTION_COUNT)
+        self._last_step_s = -math.inf
+        self._explained_error: BaseException | None = None
+        self.last_request_s = -math.inf
+
+    # The beginning and the end.
+
+    def start(self) -> None:
+        if not self.handover.has_started:
+            self.handover.start(self._run)
+        self._require_running()
+
+    def finish(self, error: BaseException | None) -> None:
+        """Has the run healed and judged. error: the one with which the user's code has ended, if any."""
+        if not self.handover.is_running:
+            return
+        if isinstance(error, KeyboardInterrupt):
+            self.handover.interrupt(error)
+            return
+        if error is not None:
+            self.explain(error)
+        situation = self._describe_situation()
+        self._wait_for_messages(list(self.session.injector.open_faults))
+        self.handover.give(None)
+        result = self.handover.result
+        assert result is not None
+        if error is not None:
+            error.add_note(_describe_verdict(result))
+        elif result.verdict != "valid":
+            raise AssertionError(f"{_describe_verdict(result)}\n{situation}")
+
+    @property
+    def session(self) -> DrivenSession:
+        self._require_running()
+        return self._session
+
+    def _require_running(self) -> None:
+        if self.handover.is_running:
+            return
+        if (result := self.handover.result) is not None and result.verdict != "valid":
+            raise AssertionError(f"the run has ended; {_describe_verdict(result)}")
+        raise UsageError("this lab's boards are not running; use it inside a `with` block")
+
+    def require_board(self, name: object) -> str:
+        names = self.session.testbed.names
+        if not isinstance(name, str) or name not in names:
+            hint = spelling_hint(name, names) if isinstance(name, str) else ""
+            raise UsageError(f"unknown board {short_repr(name)}{hint}; allowed: {', '.join(names)}")
+        return name
+
+    # Steps.
+
+    def take_step(self, job: Job, action: str) -> None:
+        self.note(action)
+        self._do(job)
+        self._last_step_s = self.now_s
+
+    def _do(self, job: Job) -> None:
+        self._require_running()
+        self.handover.give(job)
+        self._require_running()
+
+    def begin_faults(self, kind: str, keys_of_each: Sequence[Mapping[str, Any]]) -> list[PlannedFault]:
+        """Begins faults of one kind at the same moment."""
+        session = self.session
+        try:
+            entries = [session.read_fault(kind, self._convert_keys(keys)) for keys in keys_of_each]
+            specs = [spec for spec, _is_open in entries]
+            faults = session.plan_faults(specs)
+        except (UsageError, RigError) as error:
+            raise error.with_traceback(None) from None
+        begin = partial(session.injector.begin_faults, list(zip(specs, faults, strict=True)), are_open=entries[0][1])
+        self.take_step(begin, f"{kind} {', '.join(map(format_keys, keys_of_each))}")
+        return faults
+
+    def _convert_keys(self, keys: Mapping[str, Any]) -> dict[str, Any]:
+        """Python code may give a tuple for a list, a board's name for a list of one, and `from_` for `from`."""
+        values = {name.removesuffix("_"): _convert_to_lists(value) for name, value in keys.items()}
+        for name in ("select", "from", "to"):
+            if values.get(name) in (*self.session.testbed.names, kinds.HOST):
+                values[name] = [values[name]]
+        return values
+
+    def heal(self, faults: Sequence[PlannedFault]) -> None:
+        script = self.session.injector
+        open_faults = [fault for fault in faults if fault.id in script.open_faults]
+        if open_faults:
+            fault_ids = [fault.id for fault in open_faults]
+            self._wait_for_messages(fault_ids)
+            self.take_step(partial(script.end_faults, fault_ids), f"heal {', '.join(map(_name_fault, open_faults))}")
+        while any(script.is_in_place(fault) and kinds.FOR_GOOD not in fault.parameters for fault in faults):
+            self.pass_time(STEP_S)
+            self._last_step_s = self.now_s
+
+    def _wait_for_messages(self, fault_ids: Sequence[str]) -> None:
+        """A fault of the links that has met no message has tested nothing, so it lasts until one comes."""
+        session = self.session
+        deadline_s = self.now_s + PROOF_TIMEOUT_S * session.rig.pace[1]
+        while self.now_s < deadline_s:
+            is_idle = False
+            with suppress(RigError):  # the fault's own task meets the same error, and records it
+                is_idle = any(map(session.injector.has_met_no_message, fault_ids))
+            if not is_idle:
+                return
+            self.pass_time(PROOF_POLL_S)
+
+    # Time.
+
+    @property
+    def now_s(self) -> float:
+        return (self.session.testbed.now_ns() - self.session.injector.start_ns) / 1e9
+
+    def pass_time(self, seconds: float) -> None:
+        self._do(partial(self.session.injector.sleep, seconds))
+
+    def wait(
+        self, condition: Callable[[], object], timeout_s: float, what: str, *, quotes_value: bool = False
+    ) -> float:
+        """Returns the seconds until the condition held. what: what it waits for, in words."""
+        require_seconds("timeout_s", timeout_s)
+        started_s = self.now_s
+        self.note(f"wait for {what}")
+        while not (value := condition()):
+            if self.now_s - started_s >= timeout_s:
+                value_text = f"; it last gave {value!r}" if quotes_value else ""
+                error = TimeoutError(f"waited {timeout_s:g} s in vain for {what}{value_text}")
+                self.explain(error)
+                raise error
+            self.pass_time(STEP_S)
+        return round(self.now_s - started_s, 3)
+
+    def wait_until_agreed(self, timeout_s: float) -> float:
+        session, started_s = self.session, self.now_s
+        reported_s = self._last_step_s + session.find_report_delay_s()
+        caught_up_s: float | None = None
+        has_all_reports = False
+
+        def have_agreed() -> bool:
+            nonlocal caught_up_s, has_all_reports
+            boards = list(filter(session.is_on, session.testbed.names))
+            # The reports of the last step may still be on their way, and until then the boards may only seem to agree.
+            if not has_all_reports:
+                session.aim_at_newest_state(boards)
+                has_all_reports = self.now_s >= reported_s
+            if not session.have_caught_up(boards):
+                caught_up_s = None
+            elif caught_up_s is None:
+                caught_up_s = self.now_s
+            return has_all_reports and session.have_agreed(boards)
+
+        require_seconds("timeout_s", timeout_s)
+        self.wait(have_agreed, max(timeout_s, reported_s - started_s), "the boards to agree")
+        return round((self.now_s if caught_up_s is None else caught_up_s) - started_s, 3)
+
+    # What a failure shows.
+
+    def note(self, action: str) -> None:
+        self._actions.append(f"{self.now_s:8.2f} s  {action}")
+
+    def note_outcome(self, outcome: str) -> None:
+        self._actions[-1] += f" -> {outcome}"
+
+    def explain(self, error: BaseException) -> None:
+        """Adds the situation to the error when it is first seen, before any fault is healed."""
+        if error is not self._explained_error:
+            self._explained_error = error
+            error.add_note(self._describe_situation())
+
+    def _describe_situation(self) -> str:
+        lines = ["the last actions:", *self._actions] if self._actions else []
+        lines.append(f"the boards at {self.now_s:.2f} s:")
+        lines += [f"    {board}: {self._describe_board(board)}" for board in self.session.testbed.names]
+        return escape_for_terminal("\n".join(lines))
+
+    def _describe_board(self, board: str) -> str:
+        if not self.session.is_on(board):
+            return "off"
+        try:
+            state = self.session.describe_state(board)
+        except UsageError as error:  # the protocol's `observe` is at fault
+            state = str(error)
+        return state if len(state) <= MAX_STATE_LENGTH else f"{state[:MAX_STATE_LENGTH]}..."
+
+
+def _choose_session_class(campaign: Campaign) -> type[DrivenSession]:
+    if campaign.under_test is not None:
+        from .own_firmware import DrivenOwnFirmware
+
+        return DrivenOwnFirmware
+    if RunPart.of(campaign.subject).choose_session(campaign, runner.run) is not RunSession:
+        raise UsageError(f"{campaign.source}: a lab cannot drive servers; run the file with the fixture `campaign`")
+    return DrivenReplicas
+
+
+def _describe_verdict(result: RunResult) -> str:
+    lines = [f"the run is {result.verdict}; its report: {result.folder / REPORT}"]
+    for check in result.document["checks"]:
+        if check["verdict"] in ("invalid", "unknown"):
+            lines.append(f"    {check['name']}: {check['detail']}")
+    return escape_for_terminal("\n".join(lines))
+
+
+def require_seconds(name: str, value: object) -> None:
+    if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value <= MAX_WAIT_S:
+        raise UsageError(f"{name} = {short_repr(value)}; allowed: a number of seconds from 0 to {MAX_WAIT_S}")
+
+
+def _convert_to_lists(value: Any) -> Any:
+    if isinstance(value, set | frozenset):
+        value = sorted(value)
+    return [_convert_to_lists(item) for item in value] if isinstance(value, list | tuple) else value
+
+
+def format_keys(keys: Mapping[str, Any]) -> str:
+    return " ".join(f"{name}={value!r}" for name, value in keys.items())
+
+
+def _name_fault(fault: PlannedFault) -> str:
+    return f"{fault.kind} of {' '.join(fault.boards)}" if fault.boards and fault.kind != "split" else fault.kind
