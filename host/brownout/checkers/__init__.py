@@ -128,7 +128,8 @@ def require_tests(run: Run, checks: list[Check]) -> list[Check]:
         # A study that only measures has nothing that its faults could have tested.
         if any(check.tested and check.name not in RUN_HEALTH_CHECKS for check in required):
             checks = required
-    checks = downgrade_if_nothing_tested(checks)
+    if not run.plan.is_driven:  # otherwise its own assertions may be the test
+        checks = downgrade_if_nothing_tested(checks)
     if overall_verdict(checks) is Verdict.VALID and VerdictPart.of(run.subject).were_boards_idle(run):
         checks = _doubt_whole_run(checks, BOARDS_IDLE, Remedy.START_THE_PROTOCOL)
     return [_fit_remedy(run, check) for check in checks]

@@ -22,6 +22,7 @@ from .analysis.run.verdict_part import Demand, VerdictPart
 
 OWN_CHECK = ""  # stands for check(run), which chooses its own name
 MODEL_CHECK = "{model}"  # stands for the check that has the name of the workload's model
+CHECKS_OF_EVERY_TEST = ("faults", "invariants", "eventually")
 LET_CLIENTS_WORK = "give the campaign clients, and the time for their requests"
 
 
@@ -99,6 +100,9 @@ def _apply_demand(run: Run, demand: Demand, check: Check, result: Check) -> Chec
         is_tested = not reason and result.demands.get(demand.what, True)
         result = replace(result, demands={**result.demands, demand.what: is_tested})
     if not reason or result.verdict is not Verdict.VALID or demand.is_excused(run):
+        return result
+    # A test that drives the boards takes their description from a campaign, and itself says what it is about.
+    if run.plan.is_driven and demand.check not in CHECKS_OF_EVERY_TEST:
         return result
     detail, remedy = f"{demand.what} went untested: {reason}", check.remedy or demand.remedy
     return replace(result, verdict=Verdict.UNKNOWN, tested=True, detail=detail, remedy=remedy)

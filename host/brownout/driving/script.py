@@ -16,12 +16,14 @@ from ..config.faults import kinds
 from ..config.faults.planned import PlannedFault
 from ..config.faults.voltage import total_sag_duration_s
 from ..execution.faults.holds import LINK_RULE
+from ..execution.faults.injector import ROUNDING_S
 from ..execution.script.injector import ScriptInjector
 from ..execution.script.moments import Moment, has_scripted_end
 from ..history.types import FaultStage
 from ..util.clock import WallClock
 
 STEP_S = MIN_FAULT_S  # the least time between two steps
+LEAD_S = 10 * ROUNDING_S  # a step is waited for, as in its campaign, only if it is given so long before its time
 MIN_DURATION_S = 0.05  # of a campaign
 # What these kinds do, or how they are proven, depends on their length from the start.
 KINDS_THAT_NEED_A_LENGTH = ("link_flap", "bridge", "pause", "skew", "drift", "age")
@@ -58,7 +60,7 @@ class OpenScript(ScriptInjector):
 
     def find_next_step_s(self) -> float:
         """The first time that is still to come, and that no other step has."""
-        now_s = math.ceil(round(self.campaign_clock.elapsed_s() / STEP_S, 3)) * STEP_S
+        now_s = math.ceil((self.campaign_clock.elapsed_s() + LEAD_S) / STEP_S) * STEP_S
         at_s = round(max(now_s, self._last_step_s + STEP_S), 2)
         while at_s <= self._last_step_s or at_s in map(_find_end_s, self._timed_faults):
             at_s = round(at_s + STEP_S, 2)
@@ -68,7 +70,7 @@ class OpenScript(ScriptInjector):
         """The boot that ends a fault is waited for, so this may take longer."""
         until_ns = self.testbed.now_ns() + round(seconds * 1e9)
         while (remaining_s := (until_ns - self.testbed.now_ns()) / 1e9) > 0 and not self.no_new_faults.is_set():
-            if not self._end_next_timed_faults(self.campaign_clock.elapsed_s() + remaining_s):
+            if not self._end_next_timed_faults(self.campaign_clock.elapsed_s() + remaining_s + LEAD_S):
                 self.no_new_faults.wait(remaining_s)
 
     def take_step(self, moment: Moment) -> None:

@@ -84,7 +84,7 @@ class DrivenSession(BaseSession):
     def _write_script_down(self, duration_s: float) -> None:
         """From here on, plan and campaign say what was done: for the closing steps, the checks and later commands."""
         script = self.injector
-        common: dict[str, Any] = {"duration_s": duration_s, "waits": tuple(script.waits), "is_driven": False}
+        common: dict[str, Any] = {"duration_s": duration_s, "waits": tuple(script.waits)}
         self.campaign = replace(self.campaign, faults=tuple(script.specs.values()), **common)
         self.plan = replace(self.plan, faults=tuple(script.faults), **common)
         self.adopt_requests()

@@ -51,6 +51,7 @@ class StoredPlan:
     substituted: Sequence[str] = ()
     cut_off_kinds: Sequence[str] = ()
     needs_chance: bool = False
+    is_driven: bool = False  # Python code gave its steps
     checker: str | None = None
     sources: Mapping[str, str] = field(default_factory=dict)
     sites: Entries = field(default_factory=dict)

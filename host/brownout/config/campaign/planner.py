@@ -114,7 +114,7 @@ class Plan:
     leading: Leading | None = None
     own_names: Mapping[str, str] = field(default_factory=dict)  # by board: what the user's files call it
     citations: Mapping[str, str] = field(default_factory=dict)  # by fault: its line and times in a file of outages
-    is_driven: bool = field(default=False, compare=False)  # Python code gives its steps; not in plan.json
+    is_driven: bool = False  # Python code gives its steps while it runs
 
     @property
     def barrier_rules(self) -> list[LinkRule]:
@@ -178,8 +178,7 @@ class Plan:
         if self.explore_without:
             document["explore_without"] = list(self.explore_without)
         document |= {name: dict(table) for name in ("own_names", "citations") if (table := getattr(self, name))}
-        if self.needs_chance:
-            document["needs_chance"] = True
+        document |= {name: True for name in ("needs_chance", "is_driven") if getattr(self, name)}
         document |= {name: list(getattr(self, name)) for name in FAULT_CHANGES if getattr(self, name)}
         return document | ({} if self.sites is None else {"sites": self.sites.to_json()})
 

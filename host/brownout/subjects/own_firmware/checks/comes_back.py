@@ -169,7 +169,8 @@ def _report_unjudged_outages(run: Run, recoveries: Sequence[OutageRecovery], fin
         if of_cause and not any(recovery.is_conclusive or recovery.has_resumed for recovery in of_cause):
             detail = f"none of {_format_outage_counts(of_cause)} could be judged: {NOT_JUDGED}"
             findings.open(detail, {"board": of_cause[0].board})
-    if not any(recovery.is_conclusive for recovery in proven) and not _has_worked_through_trial(run, recoveries):
+    needs_outage = not (run.plan.is_driven or _has_worked_through_trial(run, recoveries))
+    if needs_outage and not any(recovery.is_conclusive for recovery in proven):
         findings.open("the run did not see the end of any outage")
     for recovery in recoveries:
         if recovery.until_ns >= run.ended_ns and not recovery.is_conclusive:

@@ -1,0 +1,176 @@
+"""`Lab` in the simulator: what its calls do, what they refuse, and what its run leaves."""
+
+import json
+import re
+
+import pytest
+from brownout import Lab, UsageError, load_campaign, load_rig, run
+from brownout.config.faults.kinds import KINDS
+from brownout.contracts import Support
+from brownout.driving.script import can_stay_open
+from brownout.util import resources
+from lab_scripts import PUMPS, fail_over, restart_sensor, run_drawn_script, write_sensor
+
+pytestmark = pytest.mark.rest
+POLL_MS = 10
+
+
+def read_trace(result):
+    return json.loads((result.folder / "manifest.json").read_text())["trace_hash"]
+
+
+def list_stages(folder):
+    records = map(json.loads, (folder / "faults.jsonl").read_text().splitlines())
+    return [(record["kind"], record["stage"]) for record in records]
+
+
+@pytest.mark.repeats(keep=2)
+@pytest.mark.parametrize("seed", range(1, 21))
+def test_times_agree_with_the_protocol_and_the_report(seed, tmp_path):
+    with Lab(PUMPS, seed=seed, out=tmp_path) as lab:
+        took_s, agreed_s = fail_over(lab)
+    cut, split = lab.result.document["metrics"]["faults"]
+    assert 0.8 <= took_s <= 1.05  # a second after the last beat
+    assert agreed_s <= 0.25  # with the next beat
+    assert abs(1000 * took_s - cut["leaderless_time"]["ms"]) <= 2 * POLL_MS
+    assert abs(1000 * agreed_s - split["catch_up"]["store"]["ms"]) <= 2 * POLL_MS
+
+
+@pytest.mark.repeats(keep=6)
+@pytest.mark.parametrize("seed", range(200))
+def test_drawn_script_is_valid_and_repeats_its_trace(seed, tmp_path):
+    campaign, operations = (PUMPS, ["set_schedule"]) if seed % 2 else (None, ["put", "get", "cas", "write", "read"])
+    results = []
+    for _ in range(2):
+        with Lab(campaign, seed=seed, out=tmp_path) as lab:
+            run_drawn_script(lab, seed, operations)
+        results.append(lab.result)
+    results.append(run(load_campaign(str(lab.result.folder / "campaign.toml")), load_rig("sim"), seed, tmp_path))
+    assert [result.verdict for result in results] == ["valid"] * 3
+    assert len(set(map(read_trace, results))) == 1
+
+
+KEYS_BY_KIND = {
+    "split": {"shape": "halves"},
+    "one_way": {"from_": "b1", "to": ("b2", "b3")},
+    "loss": {"percent": 50},
+    "delay": {"ms": 50},
+    "bandwidth": {"bytes_per_s": 500},
+}
+OPEN_KINDS = [
+    kind
+    for kind, support in load_rig("sim").support.items()
+    if can_stay_open(kind) and support is not Support.ABSENT and KINDS[kind].handler != "sites"
+]
+
+
+@pytest.mark.repeats(keep=3)
+@pytest.mark.parametrize("kind", OPEN_KINDS)
+def test_fault_without_duration_lasts_until_its_heal_and_is_proven(kind, tmp_path):
+    with Lab(out=tmp_path) as lab, lab.fault(kind, **KEYS_BY_KIND.get(kind, {})):
+        for board in lab.boards:
+            lab.request(board, "write")
+        lab.sleep(1)
+        (folder,) = tmp_path.iterdir()
+        assert (kind, "healed") not in list_stages(folder)
+    assert list_stages(folder)[-2:] == [(kind, "proven"), (kind, "healed")]
+
+
+def test_request_goes_to_its_board_only(tmp_path):
+    with Lab(out=tmp_path) as lab:
+        with lab.power.off("b1"):
+            assert lab.request("b1", "put", "k", "lost").status == "timeout"
+            assert lab.request("b2", "put", "k", "v").ok
+        assert lab.request("b1", "get", "k").value == "v"
+        assert lab.request("b1", "cas", "k", "w", expected="other").status == "mismatch"
+
+
+def test_restarted_leader_does_not_lead_by_its_earlier_claim(tmp_path):
+    with Lab(PUMPS, out=tmp_path) as lab:
+        lab.wait_until(lambda: lab.leader == "b1")
+        lab.power.cycle("b1", off_s=0)
+        assert lab.leader is None
+
+
+def test_agreement_is_not_taken_from_before_the_last_request(tmp_path):
+    with Lab(PUMPS, out=tmp_path) as lab, lab.partition("b1", lab.boards[1:]):
+        lab.request("b1", "set_schedule")
+        with pytest.raises(TimeoutError, match="waited 1 s in vain for the boards to agree") as caught:
+            lab.wait_until_agreed(timeout_s=1)
+    assert re.search(r"b1: .*'version': \(1, 1\).*\n +b2: .*'version': \(0, 0\)", caught.value.__notes__[0])
+
+
+def test_mistakes_name_what_is_allowed_and_leave_the_run_usable(tmp_path):
+    mistakes = {
+        "unknown board 'b6'.*allowed: b1, b2": lambda: lab.power.off("b6"),
+        "unknown board None; allowed: b1": lambda: lab.request(None, "put"),
+        "unknown board 'B1'.*allowed: b1": lambda: lab["B1"],
+        "unknown board 'c'": lambda: lab.partition(["b1"], ["c"]),
+        "unknown board 'b9'": lambda: lab.fault("isolate", select=["b9"]),
+        "name at least one board": lambda: lab.power.on(),
+        "'putt'.*allowed: .*put, get": lambda: lab.request("b1", "putt"),
+        "vaule.*allowed: .*value": lambda: lab.request("b1", "put", vaule="v"),
+        "value: .*allowed": lambda: lab.request("b1", "put", value=5),
+        "'los'.*allowed: ": lambda: lab.fault("los"),
+        "percent.*allowed": lambda: lab.fault("loss"),
+        "at_s.*allowed: .*select": lambda: lab.fault("cut", at_s=1),
+        "for_s.*missing": lambda: lab.fault("pause"),
+        "seconds = -1; allowed": lambda: lab.sleep(-1),
+        "timeout_s = '5'; allowed": lambda: lab.wait_until_agreed("5"),
+        "allowed: a function": lambda: lab.wait_until(True),
+        r"observe\(self\)": lambda: lab["b1"].observe(),
+        "allowed here: observe": lambda: lab["b1"].expect("x"),
+    }
+    with Lab(out=tmp_path) as lab:
+        for message, mistake in mistakes.items():
+            with pytest.raises(UsageError, match=message):
+                mistake()
+        with pytest.raises(TimeoutError, match=r"0.1 s in vain for the condition; it last gave \[\]"):
+            lab.wait_until(list, timeout_s=0.1)
+    with pytest.raises(UsageError, match="not running"):
+        lab.sleep(1)
+
+
+def test_servers_are_refused(tmp_path):
+    starter = next(resources.bundled_campaigns()["demo"].parents[2].glob("**/starter/etcd.toml"))
+    with pytest.raises(UsageError, match="cannot drive servers"):
+        Lab(starter, out=tmp_path)
+
+
+@pytest.mark.parametrize("error", [ZeroDivisionError, KeyboardInterrupt])
+def test_error_leaves_the_rig_healed_and_a_campaign(error, tmp_path):
+    with pytest.raises(error), Lab(out=tmp_path) as lab:  # noqa: PT012
+        lab.power.off("b2")
+        lab.partition("b1", "b3")
+        lab.sleep(1)
+        raise error
+    (folder,) = tmp_path.iterdir()
+    assert {("cut", "healed"), ("split", "healed")} <= set(list_stages(folder))
+    assert [fault.kind for fault in load_campaign(str(folder / "campaign.toml")).faults] == ["cut", "split"]
+    assert (folder / "report.html").exists()
+
+
+def test_unchanged_firmware_is_read_from_its_last_fault_on(tmp_path):
+    with Lab(write_sensor(tmp_path), out=tmp_path) as lab:
+        restart_sensor(lab)
+        with pytest.raises(TimeoutError, match="'starting' from b2") as caught:
+            lab["b2"].expect("starting", timeout_s=1)
+    assert re.search(r"b2: .*last lines \[.*'alive \d+'", caught.value.__notes__[0])
+    assert load_campaign(str(lab.result.folder / "campaign.toml")).kinds == ("cut", "pause")
+
+
+def test_unchanged_firmware_needs_no_fault_to_pass(tmp_path):
+    with Lab(write_sensor(tmp_path), out=tmp_path) as lab:
+        assert lab["b1"].expect("mode (.+)")[1] == "auto"
+
+
+def test_unchanged_firmware_that_does_not_come_back_fails_without_an_assertion(tmp_path):
+    program = (
+        "import os, time\nis_first = 'ran' not in os.listdir()\nopen('ran', 'w').close()\n"
+        "while True:\n    if is_first:\n        print('alive')\n        print('mode auto')\n    time.sleep(0.5)\n"
+    )
+    with (
+        pytest.raises(AssertionError, match="comes back: b1"),
+        Lab(write_sensor(tmp_path, program), out=tmp_path) as lab,
+    ):
+        lab.power.cycle("b1")
