@@ -65,9 +65,9 @@ def request(
     rig_name: str,
     as_json: bool,
 ) -> int:
-    """Send a request to running BOARDS, and print their answers.
+    """Send a request to running BOARDS.
 
-    The boards are neither flashed nor restarted. BOARDS is one name, several with commas between them, or `all`. Each
+    Prints their answers, and neither flashes nor restarts them. BOARDS is one name, several with commas, or `all`. Each
     is asked in turn, so `brownout request all read KEY` shows what each board holds. OPERATION is `put`, `get` or `cas`
     on the voted log, `write`, `read` or `delete` on the gossip store, or one of your own protocol.
 

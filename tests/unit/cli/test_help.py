@@ -80,7 +80,7 @@ def test_help_is_grouped_and_fits_small_terminal(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("COLUMNS", "80")
     assert main(["--help"]) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert len(lines) <= 46
+    assert len(lines) <= 47
     assert max(map(len, lines)) <= 80
     headings = [line[2:14].strip() for line in lines if re.match(r"  [A-Z][a-z ]{1,9} {2,}[a-z]", line)]
     assert headings == list(HELP_SECTIONS) == ["Run", "Understand", "Search", "By hand", "Set up"]

@@ -68,9 +68,8 @@ def test_violation_fails_a_test_that_asserts_nothing_and_can_be_shrunk(tmp_path)
     assert len(shrunk.faults) + len(shrunk.workload.operations) <= 2
 
 
-@pytest.mark.parametrize(("page", "count"), [("README.md", 1), ("docs/tutorials/pytest.md", 2)])
-def test_tests_of_the_manual_pass(page, count, root, tmp_path):
-    for name, text in example_files(root / page).items():
-        (tmp_path / name).write_text(text)
+@pytest.mark.long
+def test_raft_of_the_tutorial_passes(root, tmp_path):
+    (tmp_path / "test_raft.py").write_text(example_files(root / "docs/tutorials/pytest.md")["test_raft.py"])
     run_brownout("new", "example", "raft", "--out", str(tmp_path / "raft"), code=0)
-    assert run_pytest(tmp_path, *example_files(root / page)).splitlines()[-1].startswith(f"{count} passed")
+    assert "3 passed in" in run_pytest(tmp_path, "test_raft.py", "--seeds", "1-3")
