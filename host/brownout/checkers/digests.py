@@ -7,6 +7,7 @@ only if the protocol declares that all boards converge.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Hashable, Mapping, Sequence
 
 from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads.model import end_time_ns
@@ -16,6 +17,7 @@ from ..history.types import Check
 from ..protocols.programs.protocol import PROGRAM
 from ..util.plurals import format_count, inflect
 from .analysis.holdings.divergence import Divergence
+from .analysis.holdings.holdings import Holdings
 from .analysis.run.quiet_heals import find_last_effect_ns
 from .analysis.run.run import Run
 from .analysis.stats.interval_index import subtract_spans
@@ -39,13 +41,9 @@ def check(run: Run) -> Check:
             findings.open("no board gave a digest, so their states cannot be compared")
             continue
         state_label = _name_state(protocol)
-        (common_digest, _), *_ = Counter(digests.values()).most_common(1)
-        reference_board, *matching_boards = (board for board in sorted(digests) if digests[board] == common_digest)
-        divergent_boards = [board for board in sorted(digests) if digests[board] != common_digest]
+        reference_board, divergent_boards = _find_divergent_boards(digests)
         if not divergent_boards:
-            summaries.append(
-                f"{format_count(1 + len(matching_boards), 'board holds', 'boards hold')} the same {state_label}"
-            )
+            summaries.append(f"{format_count(len(digests), 'board holds', 'boards hold')} the same {state_label}")
             if final_state["same"]:
                 _check_deadline(run, findings, protocol, state_label)
             continue
@@ -103,8 +101,31 @@ def _check_every_stretch(run: Run, findings: Findings, protocol: str) -> None:
             if is_recorded and run.piece.has(due_ns) and not divergence.is_blind_while_judged(from_ns, due_ns):
                 detail = f"the boards did not reach the same {_name_state(protocol)} in {run.converge_ns / 1e9:g} s"
                 detail += f" without writes or faults, from {run.moment(from_ns)}"
-                findings.wrong(detail, deadline(due_ns - run.converge_ns, run.converge_ns), kind=FindingKind.LATE)
+                reference_board, boards = _find_divergent_boards(_read_states(run, meter.holdings, due_ns - 1))
+                detail += _name_difference(reference_board, boards)
+                missed = deadline(due_ns - run.converge_ns, run.converge_ns)
+                findings.wrong(
+                    detail, missed, kind=FindingKind.LATE, board=next(iter(boards), ""), peers=[reference_board]
+                )
                 return
+
+
+def _find_divergent_boards(states: Mapping[str, Hashable]) -> tuple[str, list[str]]:
+    """The first board with the commonest state, and all that hold another."""
+    (common_state, _), *_ = Counter(states.values()).most_common(1)
+    reference_board = min(board for board in states if states[board] == common_state)
+    return reference_board, [board for board in sorted(states) if states[board] != common_state]
+
+
+def _name_difference(reference_board: str, boards: Sequence[str]) -> str:
+    return f" ({abbreviate_boards(boards)} still differed from {reference_board})" if boards else ""
+
+
+def _read_states(run: Run, holdings: Holdings, at_ns: int) -> dict[str, Hashable]:
+    """What each running board held at that time."""
+    states = {board: state for from_ns, board, state in holdings.states if from_ns <= at_ns}
+    *_, running = (boards for from_ns, boards in run.timeline.running_sets if from_ns <= at_ns)
+    return {board: states[board] for board in sorted(running)}
 
 
 def _name_state(protocol: str) -> str:
@@ -130,6 +151,16 @@ def _check_deadline(run: Run, findings: Findings, protocol: str, state_label: st
         detail = f"the boards reached the same {state_label} {elapsed_s:.2f} s after the last change or heal"
         detail += f"; the limit is {run.converge_ns / 1e9:g} s"
         remedy = Remedy.RAISE_LIMIT if agreed_ns < run.ended_ns else ""
+        due_ns = quiet_since_ns + run.converge_ns
+        reference_board, boards = _find_divergent_boards(_read_states(run, meter.holdings, due_ns))
         findings.overdue(
-            run, quiet_since_ns, run.converge_ns, detail, until_ns=agreed_ns, setting="converge_within_s", remedy=remedy
+            run,
+            quiet_since_ns,
+            run.converge_ns,
+            detail + _name_difference(reference_board, boards),
+            until_ns=agreed_ns,
+            setting="converge_within_s",
+            board=next(iter(boards), ""),
+            peers=[reference_board],
+            remedy=remedy,
         )

@@ -42,15 +42,15 @@ def print_verdict(document: VerdictDocument, folder: Path | None = None, notes: 
         print_lines(_fold_screen(document, story, layout, folder, notes))
         return
 
-    _print_each_check(document, story)
-    print_lines(_describe_figures(document, layout, MAX_FAULTS_SHOWN))
-    _print_outage_results(document)
     ending = _describe_verdict(document, story, layout, is_folded=False)
     for note in notes:
         ending += layout.wrap("", note)
     ending += _list_next_steps(folder, story, layout) if folder else ()
     if story is not None:
         print_lines(_tell_story(story, layout, SCREEN_LINES - len(ending)))
+    _print_each_check(document, story)
+    print_lines(_describe_figures(document, layout, MAX_FAULTS_SHOWN))
+    _print_outage_results(document)
     print_lines(ending)
 
 
@@ -353,7 +353,7 @@ def _describe_check(check: CheckDocument, document: VerdictDocument, story: Stor
     """The finding of an outage test is long, since it has a cause and a remedy. So only the story tells it."""
     if story is None or "outages" not in document or check["name"] != story.check or not check.get("first"):
         return str(check["detail"])
-    return str(check["detail"]).replace(check["first"]["detail"], "see below")
+    return str(check["detail"]).replace(check["first"]["detail"], "see above")
 
 
 def _print_each_check(document: VerdictDocument, story: Story | None) -> None:

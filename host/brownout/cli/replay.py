@@ -56,7 +56,7 @@ EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
     "debug",
     is_flag=True,
     help="With --board: open Python's debugger in the protocol's code, at the step where --until or --break stops, "
-    "if a protocol handles a message or a timer tick in that step. It cannot step into a replica program.",
+    "if a protocol handles an input, a timer or a tick in that step. It cannot step into a replica program.",
 )
 @click.option("--own-firmware", is_flag=True, help="Use the installed firmware instead of the run's.")
 @firmware_option("Replay with this firmware instead of the run's")

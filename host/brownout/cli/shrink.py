@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from ..config.campaign.file import Campaign
     from ..config.rig.file import Rig
     from ..history.verdict import CheckDocument
-    from ..output.story import Story
     from ..search.shrink.shrink import ShrinkResult
     from ..shrinking.explicit import FailedRun
 
@@ -42,7 +41,6 @@ if TYPE_CHECKING:
 
 DEFAULT_TIME_LIMIT = "5m"
 LONGER_FACTOR = 6  # for the time limit of a command that finishes the shrinking
-MAX_UNFINISHED_STEPS = 60  # a result that was cut short is told only if it is this small
 SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
 
 
@@ -337,9 +335,9 @@ def _print_shrink_result(
 
     console = rich_console()
     rates = list(_describe_failure_rates(result, rig, verified))
-    is_told = result.ended == "smallest" or 0 < len(result.campaign.steps) <= MAX_UNFINISHED_STEPS
+    is_told = result.ended == "smallest" or result.campaign.steps
     if is_told and not result.runs_on_rig:
-        _print_story_of(result.campaign, run, SCREEN_LINES - SUMMARY_LINES - len(rates))
+        _print_story_of(result.campaign, SCREEN_LINES - SUMMARY_LINES - len(rates))
     window = "" if result.window_s is None else ", from {:.0f} s to {:.0f} s of the run".format(*result.window_s)
     console.print(f"from      {_format_campaign_size(result.before)}{window}")
     duration = "" if result.campaign.steps else f", {result.campaign.duration_s:g} s"
@@ -366,29 +364,19 @@ def _format_longer_command(run: Path, options: Mapping[str, object], spent_s: fl
     return shlex.join(arguments)
 
 
-def _print_story_of(campaign: Campaign, failed_run: Path, max_lines: int) -> None:
-    """Simulates the result once more, and tells how it fails, unless the failed run has told that in fewer steps."""
+def _print_story_of(campaign: Campaign, max_lines: int) -> None:
+    """Simulates the result once more, and tells how it fails."""
     from .. import runner as runner
     from ..config.rig.file import load_rig
     from ..output.story import read_story
-    from ..verdicts import load_verdict
     from .closing import print_story
 
     # The result is written by now, so a simulation that cannot run only leaves out the story.
     with tempfile.TemporaryDirectory(prefix="brownout-") as folder, suppress(RigError, UsageError):
         run = runner.run(campaign, load_rig("sim"), campaign.chance.get("seed", 1), Path(folder))
         story = read_story(run.document, run.folder)
-        with suppress(UsageError):  # a run that has broken off may have no verdict
-            first_story = read_story(load_verdict(failed_run), failed_run)
-            if first_story is not None and _is_shorter(first_story, story):
-                story = first_story
         if story is not None:
             print_story(story, max_lines)
-
-
-def _is_shorter(story: Story, other: Story | None) -> bool:
-    """Only shrunk steps are a whole story, so a check's bare proof never counts as shorter than those."""
-    return story.is_shrunk and (other is None or not other.is_shrunk or len(story.steps) < len(other.steps))
 
 
 def _describe_count(result: ShrinkResult, rig: str) -> str:

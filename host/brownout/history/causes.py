@@ -29,8 +29,12 @@ class CauseStep(PartedStep):
     fault: str  # the id of the fault that made this boot or this copy; empty if none did
 
 
-class Origin(TypedDict):
-    """The fault of the run for which a step stands: one of these boards' power, or of their links, at that time."""
+class FurtherOrigin(TypedDict, total=False):
+    is_clock: bool
+
+
+class Origin(FurtherOrigin):
+    """The fault of the run for which a step stands: one of these boards' power, clocks or links, at that time."""
 
     at_s: float
     boards: list[str]
@@ -39,6 +43,7 @@ class Origin(TypedDict):
 
 class FurtherToldStep(TypedDict, total=False):
     origin: Origin
+    is_offence: bool  # it has broken the rule
 
 
 class ToldStep(FurtherToldStep):
@@ -55,7 +60,10 @@ class ToldStep(FurtherToldStep):
 
 
 class FurtherShrunkSteps(TypedDict, total=False):
-    has_other_arrivals: bool  # messages that the steps do not tell have arrived, without an effect
+    has_needless_arrivals: bool  # messages that the steps do not tell have arrived, and it also fails without them
+    has_other_arrivals: bool  # in its place, by earlier releases, which did not try that
+    found_s: float  # when the rule broke, on the clock of `sentence`
+    broken_s: float  # the same on the clock of the steps, if that was in the ending
     abridged_from: int  # if the steps were too many to be told: how many lines they would have taken
     later_steps: list[ToldStep]  # what changed the failing boards in the ending
     lasting_kinds: list[str]  # of the run's faults that go on in the ending

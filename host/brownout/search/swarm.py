@@ -13,8 +13,8 @@ from random import Random
 from typing import Any
 
 from ..config.campaign.file import Campaign, CheckLimits, FaultSpec, NemesisSpec, Selector
-from ..config.campaign.planner import FaultPlanner, load_code_of
-from ..config.campaign.workload import WorkloadPlan
+from ..config.campaign.planner import FaultPlanner, is_drift_measurable, load_code_of
+from ..config.campaign.workload import PlannedOperation, WorkloadPlan
 from ..config.faults import kinds
 from ..config.faults.voltage import total_sag_duration_s
 from ..config.rig.file import PlannedBoard
@@ -207,6 +207,14 @@ def short_check_limits(campaign: Campaign, timing: Mapping[str, int], faults: Se
     )
 
 
+def _fit_script(operations: Sequence[PlannedOperation], length_s: float) -> tuple[PlannedOperation, ...]:
+    """A script that is longer than the drawn run gets quicker, so that it keeps all its requests and their order."""
+    last_s = max((operation.at_s for operation in operations), default=0.0)
+    if last_s <= length_s:
+        return tuple(operations)
+    return tuple(replace(operation, at_s=round(operation.at_s / last_s * length_s, 3)) for operation in operations)
+
+
 class _RunGenerator:
     def __init__(
         self,
@@ -324,6 +332,11 @@ class _RunGenerator:
         random = self.random
         for_s = min(fault.for_s * random.uniform(0.3, 1.2), 0.7 * self.faulty_s) if fault.for_s else 0.0
         for_s = round(max(for_s, 0.05), 3) if kinds.KINDS[fault.kind].has_duration else 0.0
+        if fault.kind == "drift" and not is_drift_measurable(fault.parameters["ppm"], for_s):
+            # A higher rate could be more than the protocol allows for, so it gets all the time that there is.
+            for_s = round(min(fault.for_s, self.faulty_s - 0.1), 3)
+            if for_s <= 0 or not is_drift_measurable(fault.parameters["ppm"], for_s):
+                return None
         at_s = round(random.uniform(0.1, max(0.1, self.faulty_s - for_s)), 3)
         parameters = dict(fault.parameters)
         for direction in ("from", "to"):
@@ -439,6 +452,7 @@ class _RunGenerator:
         rumour_factors = (0.0 if mix else 0.25, 0.5, 1.0, 1.0)  # a run without any load would test nothing
         return replace(
             max_workload,
+            operations=_fit_script(max_workload.operations, self.faulty_s),
             clients=random.randint(min(1, max_workload.clients), max_workload.clients),
             operations_per_s=round(max_workload.operations_per_s * random.uniform(0.3, 1.0), 3),
             keys=random.randint(1, max_workload.keys),

@@ -12,6 +12,7 @@ MAX_LATEST_LINES = 14
 MAX_RARE_LINES = 6
 MAX_CITED_LINES = 4
 MAX_POWER_LINES = 4
+MAX_SENDING_LINES = 6
 MAX_GAPS = 4
 
 
@@ -21,7 +22,7 @@ def select_lines(
     find_sort: Callable[[Line], Hashable],
     is_cited: Callable[[Line], bool],
 ) -> list[Line]:
-    """The last losses of power, what the check cites, and the last changes of the failing boards.
+    """The last faults of power and clocks, what the check cites, and the failing boards' last changes and their causes.
 
     find_sort: what alike changes have in common; None for a line that changes nothing.
     """
@@ -41,11 +42,14 @@ def select_lines(
 
     power_lines = [line for line in lines if line.stop or line.turn.step.power]
     power_lines.sort(key=lambda line: line.turn.board in boards)
-    selected = [
-        *(last_by_sort[sort] for sort in (*latest_sorts, *rare_sorts)),
-        *[line for line in lines if is_cited(line)][-MAX_CITED_LINES:],
-        *power_lines[-MAX_POWER_LINES:],
-    ]
+    clock_lines = [line for line in lines if line.turn.step.drift_ppm is not None and not line.turn.is_unnamed]
+    changes = [last_by_sort[sort] for sort in (*latest_sorts, *rare_sorts)]
+    changes += [line for line in lines if is_cited(line)][-MAX_CITED_LINES:]
+
+    # The mistake may be that of a board which has only sent the message, and keeps the rule itself.
+    letters = {line.turn.received for line in changes}
+    sending_lines = [line for line in lines if line.turn.board not in boards and not letters.isdisjoint(line.turn.sent)]
+    selected = [*changes, *sending_lines[-MAX_SENDING_LINES:], *power_lines[-MAX_POWER_LINES:], *clock_lines]
     selected_ids = set(map(id, selected))
     return [line for line in lines if id(line) in selected_ids]
 

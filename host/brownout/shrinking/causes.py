@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-import re
 import warnings
 from collections.abc import Mapping
 from contextlib import redirect_stdout
@@ -12,7 +10,7 @@ from io import StringIO
 from typing import Any
 
 from ..checkers import check_to_json, find_violated_check
-from ..checkers.analysis.timeline.timebase import TIME_KEYS, TimeConverter
+from ..checkers.analysis.timeline.timebase import TIME_KEYS, TimeConverter, move_times
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan, can_follow_steps
 from ..config.rig.file import Rig, load_rig
@@ -25,10 +23,13 @@ from ..history.verdict import VerdictDocument
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import user_code_location
 from .endings import Draft, iter_drafts
+from .last_inputs import list_last_inputs
 from .narration import Narrator
+from .needed_arrivals import ArrivalTrials
 from .recording import Recording
 from .shrinker import shrink_steps
 from .trials import BrokenRule, Failure, StepTrials, comes_after_steps
+from .violation import Violation
 from .without_steps import find_enough_faults, list_last_changes
 
 # Work is counted in calls of the simulator, so that every machine tells the same story. A second has about 15,000.
@@ -71,6 +72,8 @@ def find_causes(
 def add_last_changes(causes: Causes | None, history: History, verdict: VerdictDocument) -> Causes | None:
     """For a story without steps: adds what the failing boards last reported, if they have reported anything."""
     first = find_first_check(verdict)
+    if causes is not None and "last_changes" in causes:  # a simulation has seen more than the boards report
+        return causes
     if first is None or not (last_changes := list_last_changes(history, first)):
         return causes
     causes = causes or _make_empty_causes(first)
@@ -121,7 +124,10 @@ def _shrink_failure(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name
     run_times_s = {label: (at_ns - began_ns) / 1e9 for label, at_ns in recording.step_times_ns.items()}
     if draft is not None and (shrunk := tell_steps(draft, trials, run_times_s)):
         found["shrunk"] = shrunk
-    elif plan.faults:
+        return found
+    if last_inputs := list_last_inputs(recording, rig, noise, check):
+        found["last_changes"] = last_inputs
+    if plan.faults:
         enough = find_enough_faults(recording.plan, rig, noise, trials.rule, FAULT_TRIAL_CALLS)
         if len(enough) < len(plan.faults):
             found["enough"] = enough
@@ -140,18 +146,14 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
     )
     if failure is None:
         return None
-    document = TimeConverter(failure.history).convert_times(check_to_json(failure.check))
-    proof = document.get("first", {}).get("proof", [])
-    events = [entry for entry in proof if evidence_type(entry) is EvidenceType.EVENT]
-    cited_events = {(one["board"], one.get("boot"), one.get("sequence")) for one in events}
+    first = TimeConverter(failure.history).convert_times(check_to_json(failure.check)).get("first", {})
+    proof, violation = first.get("proof", []), Violation.of(failure, trials.rule, first, has_ending=draft.needs_ending)
     sentence = trials.rule.find_in(failure.check) or ""
-    violation_s = document.get("first", {}).get("at_s", math.inf) - failure.history.manifest["steps"]["held_s"]
     steps = narrator.tell(
         failure.history,
-        cited_events,
+        violation,
         run_times_s,
-        boards=_list_failing_boards(failure, sentence, proof),
-        ending_until_s=violation_s if draft.needs_ending else None,
+        find_needed=ArrivalTrials(draft, trials, narrator, sentence).find_needed,
         max_lines=MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS,
     )
     # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
@@ -164,24 +166,21 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
     shrunk = ShrunkSteps(
         steps=steps,
         later_steps=later_steps,
-        has_other_arrivals=any(line.turn.is_unnamed for line in narrator.lines),
+        has_needless_arrivals=narrator.has_untold_arrivals,
         lasting_kinds=sorted({fault.kind for fault in draft.campaign.faults}),
         board_count=draft.campaign.boards,
-        ended_s=failure.leader.now_ns / 1e9,
+        ended_s=narrator.ended_ns / 1e9,
         ending=_describe_ending(draft) if draft.needs_ending else "",
         proof=_list_proof_in_ending(proof, failure) if draft.needs_ending else [],
         sentence=sentence,
     )
+    if "at_s" in first:
+        shrunk["found_s"] = first["at_s"]
+        if violation.in_ending_s is not None:
+            shrunk["broken_s"] = violation.in_ending_s
     if narrator.abridged_from:
         shrunk["abridged_from"] = narrator.abridged_from
     return shrunk
-
-
-def _list_failing_boards(failure: Failure, sentence: str, proof: list[dict[str, Any]]) -> set[str]:
-    """Those that the finding names or cites; all, if it has none."""
-    boards = set(failure.history.board_names().values())
-    named = {*re.findall(r"[\w-]+", sentence), *(str(entry.get("board")) for entry in proof)}
-    return boards & named or boards
 
 
 def _describe_ending(draft: Draft) -> str:
@@ -195,10 +194,7 @@ def _describe_ending(draft: Draft) -> str:
 
 def _list_proof_in_ending(proof: list[dict[str, Any]], failure: Failure) -> list[dict[str, Any]]:
     """What the check cites from after the steps, with times that leave out how long the clocks were held."""
-    held_s, entries = failure.history.manifest["steps"]["held_s"], []
-    for entry in proof:
-        times = {key: entry[key] - held_s for key in TIME_KEYS if isinstance(entry.get(key), int | float)}
-        is_later = times and evidence_time_s(entry | times) > failure.leader.now_ns / 1e9
-        if is_later and evidence_type(entry) is not EvidenceType.FAULT:
-            entries.append(entry | times)
-    return entries
+    moved = [move_times(entry, -failure.history.manifest["steps"]["held_s"]) for entry in proof]
+    dated = [entry for entry in moved if any(isinstance(entry.get(key), int | float) for key in TIME_KEYS)]
+    later = [entry for entry in dated if evidence_time_s(entry) > failure.leader.now_ns / 1e9]
+    return [entry for entry in later if evidence_type(entry) is not EvidenceType.FAULT]

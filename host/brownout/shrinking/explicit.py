@@ -115,7 +115,7 @@ def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread
     operations = to_planned_operations(requests, started_ns, until_s, spread_clients, model)
     voter_count = sum(board.weight > 0 for board in run_plan.boards)
     has_custom_code = not run_plan.subject.runs_in_this_process or set(run_plan.sources) - {run_plan.checker}
-    no_load: dict[str, Any] = {"mix": run_plan.workload["mix"], "operations_per_s": 0.0, "rumours_per_s": 0.0}
+    no_load: dict[str, Any] = {"operations_per_s": 0.0, "rumours_per_s": 0.0}
     return Campaign(
         name=f"shrunk-{run_plan.campaign.removeprefix('shrunk-')}"[:MAX_NAME_LENGTH],
         source="shrink",
@@ -129,6 +129,7 @@ def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread
             WorkloadPlan(),
             operation_timeout_s=float(run_plan.workload["operation_timeout_s"]),
             model=model,
+            mix=run_plan.workload["mix"],
             consistency=run_plan.workload.get("consistency"),
             availability=run_plan.workload.get("availability", 0.0),
             operations=operations,

@@ -41,8 +41,8 @@ class Gap:
 class MissedMessages:
     """The gaps in what the boards got from this leader. has_ending: the boards ran freely afterwards."""
 
-    def __init__(self, leader: Leader, leading: Leading | None, *, has_ending: bool) -> None:
-        self._letters, self._end_ns = leader.post.letters, leader.now_ns
+    def __init__(self, leader: Leader, leading: Leading | None, end_ns: int, *, has_ending: bool) -> None:
+        self._letters, self._end_ns = [letter for letter in leader.post.letters if letter.sent_ns <= end_ns], end_ns
         self._usual_ns = round((leading.arrive_within_ms if leading else USUAL_TRANSIT_MS) * NS_PER_MS)
         self._off_spans = list_off_spans(leader.taken)
         self._under_way = set(leader.under_way)

@@ -3,37 +3,35 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
-from hashlib import sha256
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Literal
 
 from ..checkers import evidence
-from ..config.campaign.led_steps import OFF, ON, RESET, TORN, WIPED
+from ..config.campaign.led_steps import OFF, ON, RESET, TORN
 from ..execution.steps.leader import NS_PER_MS
 from ..execution.steps.post import Letter
 from ..history.causes import ToldStep
 from ..history.types import History
 from ..output.story import words
 from ..protocols.hooks import STARTED_EVENT
-from ..protocols.registry import MESSAGE_IDS, MESSAGES, PROTOCOLS
+from ..protocols.registry import PROTOCOLS
 from ..util.plurals import join_names
 from ..util.value_changes import describe_value_changes, format_value
 from . import abridging
-from .hidden_steps import IGNORED, remark_on_ignored_messages, remark_on_postponed_timers
+from .hidden_steps import remark_on_ignored_messages, remark_on_postponed_timers
+from .input_words import describe_action, describe_content
 from .missed_messages import Gap, MissedMessages
 from .rounds import describe_net_changes, describe_rounds
 from .stored_words import describe_contents, describe_writes
+from .told_steps import join_alike, make_plain_step
+from .violation import Violation
 from .watch import InputWatch, Line
 
 ROUTINE_EVENTS = ("boot", "connected", "digest", "metrics", "rejected", "update_held", "submitted", STARTED_EVENT)
 MAX_EVENTS = 2  # of one line
-MAX_BODY_LENGTH = 200
 MAX_ALIKE_LINES = 3  # a change that comes more often by itself is told once for each row of such changes
 MAX_LATER_LINES = 40  # after the steps; of more, the middle is left out
 ORDER_S = 1e-6  # steps at one time are this far apart in the story, so that sorting keeps their order
-SAME_TIME_S = 0.0005  # the story shows whole milliseconds
-POWER_WORDS = {OFF: "loses power", WIPED: "loses power, and its journal", ON: "restarts", RESET: "restarts"}
 
 
 class Narrator(InputWatch):
@@ -42,31 +40,33 @@ class Narrator(InputWatch):
     def tell(
         self,
         history: History,
-        cited_events: set[tuple[str, int, int]],
+        violation: Violation,
         run_times_s: Mapping[int, float],
         *,
-        boards: Collection[str],
-        ending_until_s: float | None,
+        find_needed: Callable[[list[Line]], list[Line]],
         max_lines: int,
     ) -> list[ToldStep]:
-        """cited_events: those in the proof of the violation, each by its board, boot and number.
+        """run_times_s: by the label of a step, its time in the failed run.
 
-        run_times_s: by the label of a step, its time in the failed run.
-        boards: the failing ones. ending_until_s: the story's time of the violation, if that comes after the steps.
+        find_needed: says which of these lines, whose messages have arrived by themselves, must not be left out.
         max_lines: a longer story is abridged, and `abridged_from` then says how long it was.
         """
-        self._history, self._cited_events, self._run_times_s = history, cited_events, run_times_s
-        # Built-in protocols say in their events what they do.
-        self._built_in_names = {name for name in self._state_names if "." in name and "._" not in name}
-        self._state_names = {name for name in self._state_names if "." not in name}
-        self._told_letters: set[Letter] = set()
+        self._history, self._violation, self._run_times_s = history, violation, run_times_s
+        self._state_names -= self._built_in_names  # built-in protocols say in their events what they do
         self._repeats: dict[int, list[Line]] = {}  # by the id of a line: the earlier ones that it stands for
         self._events = {(event.board, event.boot, event.sequence): event for event in history.events}
-        self._missed = MissedMessages(self.leader, self._campaign.leading, has_ending=ending_until_s is not None)
+        self._end_at_violation()
+        lines_with_values = (line for line in self.lines + self._ending_lines if not line.turn.step.power)
+        self._varying_names = {name for line in lines_with_values for name in self.list_own_changes(line)}
+        has_ending, boards = violation.in_ending_s is not None, violation.boards
+        self._missed = MissedMessages(self.leader, self._campaign.leading, self.ended_ns, has_ending=has_ending)
         gaps = self._missed.list_gaps()
-        self._ending_lines = [] if ending_until_s is None else self._list_ending_lines(boards, ending_until_s)
         remark_on_ignored_messages(self.lines + self._ending_lines, gaps, boards, self._is_own)
         remark_on_postponed_timers(self.lines + self._ending_lines, boards)
+
+        for line in find_needed(self._list_untold_arrivals()):
+            line.is_needed = True
+        self.has_untold_arrivals = bool(self._list_untold_arrivals())
         lines = self._fold_routine(self._select_lines())
         told = self._tell_entries(self._add_gaps(lines, gaps))
         self.abridged_from = len(told) if len(told) > max_lines else 0
@@ -74,6 +74,22 @@ class Narrator(InputWatch):
             return told
         lines = abridging.select_lines(lines, boards, self._find_sort_of_change, self._is_cited)
         return self._tell_entries(self._add_gaps(lines, abridging.select_gaps(gaps, boards)))
+
+    def _end_at_violation(self) -> None:
+        """Finds the line that has broken the rule, if one has, and leaves out what came after it."""
+        violation, self.ended_ns = self._violation, self.leader.now_ns
+        if violation.in_ending_s is not None:
+            self._ending_lines = self._list_ending_lines(violation.boards, violation.in_ending_s)
+            self._breaking_line = violation.find_line_in_ending(self._ending_lines)
+            return
+        self._ending_lines, self._breaking_line = [], violation.find_line(self.lines)
+        if self._breaking_line is not None:
+            index = next(index for index, line in enumerate(self.lines) if line is self._breaking_line)
+            self.lines, self.ended_ns = self.lines[: index + 1], self._breaking_line.at_ns
+
+    def _list_untold_arrivals(self) -> list[Line]:
+        told_ids = set(map(id, self._list_lines_worth_telling()))
+        return [line for line in self.lines if line.turn.is_unnamed and id(line) not in told_ids]
 
     def _add_gaps(self, lines: Sequence[Line], gaps: Sequence[Gap]) -> list[Line | Gap]:
         """A gap is told right after the turn in which its first message was sent."""
@@ -109,7 +125,7 @@ class Narrator(InputWatch):
                 else:
                     told.append(self._tell_line(entry, len(told), sent_s))
                     sent_s |= dict.fromkeys(entry.turn.sent, told[-1]["at_s"])
-        return _join_alike(told)
+        return join_alike(told)
 
     def _is_worth_folding(self, lines: Sequence[Line]) -> bool:
         """One message to several boards takes only one line anyway, which also has its fields."""
@@ -122,7 +138,7 @@ class Narrator(InputWatch):
     def _find_sort_of_round(self, line: Line) -> Hashable:
         """What a timer, or a timely message, shares with its repetitions. None unless it is of little consequence."""
         letter, step = line.turn.received, line.turn.step
-        is_timer = letter is None and bool(line.timers) and step.wait_ms is not None
+        is_timer = letter is None and step.wait_ms is not None
         is_message = letter is not None and not line.timers and not self._missed.measure_delay_ms(letter)
         if not (is_timer or is_message):
             return None
@@ -130,7 +146,7 @@ class Narrator(InputWatch):
         has_output = line.stop or line.answered or line.remarks or line.turn.stored or self._list_events(line)
         # A protocol that observes nothing does not say which of its values matter, so all of them do.
         important_names = self._observed_names or self._state_names
-        if is_out_of_order or has_output or not important_names.isdisjoint(line.changed_names):
+        if is_out_of_order or has_output or self._is_cited(line) or not important_names.isdisjoint(line.changed_names):
             return None
         # A heartbeat that changes a further value than the others is no repetition of them.
         names = tuple(name for name in line.changed_names if name in self._state_names)
@@ -140,14 +156,14 @@ class Narrator(InputWatch):
         first_ns = min(self._repeats.get(id(line), [line])[0].at_ns for line in lines)
         rounds = describe_rounds(lines, [self._count_turns(line) for line in lines])
         action = f"the usual rounds since {first_ns / 1e9:.3f} s ({rounds})"
-        told = _make_plain_step([], lines[-1].at_ns / 1e9 + index * ORDER_S, "the usual rounds", action)
-        told["effects"] = describe_net_changes(lines, self._state_names)
+        told = make_plain_step([], lines[-1].at_ns / 1e9 + index * ORDER_S, "the usual rounds", action)
+        told["effects"] = describe_net_changes(lines, self._varying_names)
         return told
 
     def _find_sort_of_change(self, line: Line) -> Hashable:
         """What alike changes have in common, whoever has sent their message. None if the line changes nothing."""
         events = tuple(self._events[key].kind for key in self._list_events(line))
-        if not (events or self._has_effect(line)):
+        if not (events or self._has_effect(line) or self.list_own_changes(line)):
             return None
         names = tuple(name for name in line.changed_names if name in (self._observed_names or self._state_names))
         trigger = line.turn.received.kind if line.turn.received else line.turn.step.request
@@ -163,14 +179,15 @@ class Narrator(InputWatch):
 
     def tell_ending(self) -> list[ToldStep]:
         """Each change of the failing boards after the steps, up to the violation."""
-        lines = self._fold_routine([line for line in self._ending_lines if self._has_effect(line)])
+        changes = [line for line in self._ending_lines if self._has_effect(line) or self.list_own_changes(line)]
+        lines = self._fold_routine(changes)
         told = self._tell_entries(lines)
         for step in told:  # only the arrivals were watched
             step["sent_s"] = step["at_s"] if step["sources"] else None
         if (omitted_count := len(told) - MAX_LATER_LINES) <= 1:
             return told
         half, text = MAX_LATER_LINES // 2, f"{omitted_count} further changes follow"
-        omission = _make_plain_step([], told[half]["at_s"], text, text)
+        omission = make_plain_step([], told[half]["at_s"], text, text)
         return [*told[:half], omission, *told[-half:]]
 
     def _tell_line(self, line: Line, index: int, sent_s: Mapping[Letter, float]) -> ToldStep:
@@ -188,11 +205,17 @@ class Narrator(InputWatch):
         )
         if step.power and step.label in self._run_times_s:
             told["origin"] = {"at_s": self._run_times_s[step.label], "boards": [line.turn.board], "is_power": True}
+        if (step.drift_ppm or step.ahead_ms) and not line.turn.is_unnamed:
+            told["is_fault"] = True
+            if (at_s := self._run_times_s.get(step.label)) is not None:
+                told["origin"] = {"at_s": at_s, "boards": [line.turn.board], "is_power": False, "is_clock": True}
+        if line is self._breaking_line:
+            told["is_offence"] = True
         return told
 
     def _tell_gap(self, gap: Gap, index: int) -> ToldStep:
         label, text = self._missed.describe(gap, self._describe_content)
-        told = _make_plain_step([gap.receiver], gap.from_ns / 1e9 + index * ORDER_S, label, text)
+        told = make_plain_step([gap.receiver], gap.from_ns / 1e9 + index * ORDER_S, label, text)
         told["is_fault"] = True
         if not gap.is_off and (at_s := self._run_times_s.get(gap.letters[0].sent_in)) is not None:
             told["origin"] = {"at_s": at_s, "boards": [gap.receiver, *gap.senders], "is_power": False}
@@ -251,24 +274,32 @@ class Narrator(InputWatch):
     def _list_lines_worth_telling(self) -> list[Line]:
         """Most ticks do nothing, or only send what nobody gets, and most messages that no step names change nothing."""
         lines = []
+        self._told_letters: set[Letter] = set()
+        involved_boards = set(self._violation.boards)  # those whose present state can still have a part in the failure
         for line in reversed(self.lines):
             turn = line.turn
             is_heard = not self._told_letters.isdisjoint(turn.sent)
+            if is_heard:
+                involved_boards.add(turn.board)
             if turn.step.board is not None and turn.step.late_ms is None and not turn.is_unnamed:
-                is_told = turn.step.power != TORN
+                is_told = turn.step.power != TORN or self._is_cited(line)
             elif turn.is_unnamed:
-                is_told = self._has_effect(line) or is_heard
+                is_told = self._has_effect(line) or is_heard or line.is_needed
+            elif turn.board in involved_boards and self.list_own_changes(line):
+                is_told = True
             else:  # a message that a tick only repeats needs no line of its own, since its delivery names it
                 is_told = self._has_effect(line) or (is_heard and bool(self._list_events(line)))
             if is_told:
                 lines.append(line)
+                involved_boards.add(turn.board)
                 self._told_letters.update(filter(None, [turn.received]))
         return lines[::-1]
 
     def _is_cited(self, line: Line) -> bool:
-        return any((line.turn.board, *event) in self._cited_events for event in line.events)
+        return line is self._breaking_line or self._violation.cites_event_of(line)
 
     def _has_effect(self, line: Line) -> bool:
+        """Whether it is told without a trial."""
         is_cited = self._is_cited(line)
         has_changed = not (self._observed_names | self._state_names).isdisjoint(line.changed_names)
         return bool(
@@ -279,34 +310,9 @@ class Narrator(InputWatch):
         return describe_writes(line.turn.stored, is_program=self._campaign.program is not None)
 
     def _describe_action(self, line: Line) -> tuple[str, str]:
-        """In a word or two, and in full."""
-        names = join_names([repr(name) for name in line.timers]) if line.timers else ""
-        timers = f"runs its {'timer' if len(line.timers) == 1 else 'timers'} {names}" if names else ""
-        if line.turn.step.wait_ms is not None and line.turn.received is None:
-            return timers or "lets time pass", timers or "lets time pass"
-        label, action = self._describe_input(line)
-        return label, f"{timers}, and {action}" if timers else action
-
-    def _describe_input(self, line: Line) -> tuple[str, str]:
-        step = line.turn.step
-        if (letter := line.turn.received) is not None:
-            head = "gets"
-            if not line.turn.is_unnamed and (step.again or step.older):
-                head = "gets a copy of" if step.again else "gets an old"
-            delay_ms = 0 if step.again else self._missed.measure_delay_ms(letter)
-            delay = f", sent {delay_ms} ms earlier," if delay_ms else ""
-            return f"{head} {letter.kind}", f"{head} {letter.kind}{self._describe_content(letter)}{delay}"
-        if step.request is not None:
-            entry = {"operation": step.request, "key": step.key, "value": step.value, "expected": step.expected}
-            head = "is asked again to" if step.again else "is asked to"
-            return f"{head} {step.request}", f"{head} {words.describe_request(entry)}"
-        if step.power is not None:
-            text = POWER_WORDS[step.power]
-        elif step.drift_ppm is not None:
-            text = f"has a clock that gains {step.drift_ppm / 1e4:g} % and is {step.ahead_ms} ms ahead"
-        else:
-            text = "connects" if step.connects else "starts"
-        return text, text
+        if (letter := line.turn.received) is None:
+            return describe_action(line)
+        return describe_action(line, self._describe_content(letter), self._missed.measure_delay_ms(letter))
 
     def _describe_repeats(self, line: Line) -> str:
         repeats = self._repeats.get(id(line))
@@ -314,25 +320,26 @@ class Narrator(InputWatch):
 
     def _describe_content(self, letter: Letter) -> str:
         is_own = self._is_own(letter)
-        return _describe_content(letter, self._history.board_names(), is_own=is_own) if letter.kind else ""
+        return describe_content(letter, self._history.board_names(), is_own=is_own) if letter.kind else ""
 
     def _is_own(self, letter: Letter) -> bool:
         return any(letter.kind in PROTOCOLS[name].handled_messages for name in self._own_protocols)
 
     def _iter_effects(self, line: Line) -> Iterator[str]:
-        names = [name for name in line.changed_names if name in self._observed_names | self._state_names]
+        names = self.list_own_changes(line)
         is_boot = line.turn.step.power in (ON, RESET)
         if is_boot and (self._own_protocols or self._campaign.program is not None):
             yield describe_contents(line.journal, is_program=self._campaign.program is not None)
         if is_boot:  # what a restart takes away is often not observed
-            names += [name for name in line.changed_names if name in self._built_in_names]
+            names += [name for name in line.changed_names if name in self._built_in_names and "._" not in name]
         if names:
             yield describe_value_changes(self._name_codes(line.old, names), self._name_codes(line.new, names))
-        kept_names = [name for name in line.new if is_boot and name in self._observed_names and name not in names]
-        if kept_names:
-            yield "has " + ", ".join(f"{name} {format_value(line.new[name])}" for name in kept_names)
+        if is_boot:
+            state_names = (self._observed_names | self._varying_names).difference(names)
+            if kept := [f"{name} {format_value(value)}" for name, value in line.new.items() if name in state_names]:
+                yield "has " + ", ".join(kept)
         events = self._list_events(line)
-        cited = [event for event in events if event in self._cited_events]
+        cited = [event for event in events if event in self._violation.events]
         is_explained = names and (self._own_protocols or self._campaign.program is not None)
         for event in cited or ([] if is_explained else events[-MAX_EVENTS:]):
             yield words.describe_event(evidence.step(self._events[event]), self._history.board_names())
@@ -358,36 +365,7 @@ class Narrator(InputWatch):
     def _list_events(self, line: Line) -> list[tuple[str, int, int]]:
         keys = [(line.turn.board, *event) for event in line.events]
         arrived = [key for key in keys if key in self._events]
-        return [key for key in arrived if key in self._cited_events or self._events[key].kind not in ROUTINE_EVENTS]
-
-
-def _make_plain_step(boards: list[str], at_s: float, label: str, action: str) -> ToldStep:
-    return ToldStep(
-        boards=boards, at_s=at_s, label=label, action=action, effects="", sources=[], sent_s=None, is_fault=False
-    )
-
-
-def _join_alike(steps: list[ToldStep]) -> list[ToldStep]:
-    """Makes one step of a message that several boards get at one time, or that one board gets from several."""
-    joined = steps[:1]
-    for step in steps[1:]:
-        last = joined[-1]
-        if step["action"] != last["action"] or step["at_s"] - last["at_s"] >= SAME_TIME_S:
-            joined.append(step)
-        elif (step["sources"], step["effects"]) == (last["sources"], last["effects"]) and _adds(last, step, "boards"):
-            last["boards"] += step["boards"]
-        elif IGNORED in (last["effects"], step["effects"]):  # one line would not say whose message that was
-            joined.append(step)
-        elif step["boards"] == last["boards"] and _adds(last, step, "sources"):
-            last["sources"] += step["sources"]
-            last["effects"] = "; ".join(filter(None, (last["effects"], step["effects"])))
-        else:
-            joined.append(step)
-    return joined
-
-
-def _adds(last: ToldStep, step: ToldStep, key: Literal["boards", "sources"]) -> bool:
-    return not set(step[key]) <= set(last[key])
+        return [key for key in arrived if key in self._violation.events or self._events[key].kind not in ROUTINE_EVENTS]
 
 
 def _is_repetition(last: Line, line: Line) -> bool:
@@ -398,35 +376,3 @@ def _is_repetition(last: Line, line: Line) -> bool:
         if one.remarks or any(letter.delivered_ns is not None for letter in one.turn.sent):
             return False
     return (last.timers, last.changed_names) == (line.timers, line.changed_names)
-
-
-def _describe_content(letter: Letter, board_names: Mapping[int, str], *, is_own: bool) -> str:
-    if isinstance(letter.content, bytes):  # a program's body
-        text = letter.content.decode(errors="replace")
-        return f" {text[:MAX_BODY_LENGTH]}" + ("…" if len(text) > MAX_BODY_LENGTH else "")
-    assert isinstance(letter.content, tuple | list)
-    names = [declaration.partition(":")[0] for declaration in MESSAGES[MESSAGE_IDS[letter.kind]][2].split()]
-    values = dict(zip(names, letter.content, strict=False))
-    if not is_own:  # a built-in protocol has codes, and empty fields
-        named = words.name_codes(values, board_names)
-        values = {
-            name.removesuffix("_id"): _decode_built_in(letter.kind, name, value)
-            for name, value in named.items()
-            if value is not None or name == "value_id"
-        }
-    fields = [f"{name} {format_value(value)}" for name, value in values.items()]
-    return f"({', '.join(fields)})" if fields else ""
-
-
-def _decode_built_in(kind: str, name: str, value: object) -> object:
-    """A proposal is shown by the hash with which votes name it, so that the story gives both the same letter."""
-    if (kind, name) == ("proposal", "value") and isinstance(value, bytes):
-        return _Word(sha256(value).hexdigest()[:16])
-    return _Word(value.hex()) if name == "value_id" and isinstance(value, bytes) else value
-
-
-class _Word(str):
-    """A text that is shown without quotes."""
-
-    def __repr__(self) -> str:
-        return str(self)

@@ -13,14 +13,15 @@ from .watch import Line, Values
 def describe_rounds(lines: Sequence[Line], line_counts: Sequence[int]) -> str:
     """Such as `3 × timer 'pulse' of b1; 3 × beat from b1 to b2 and b3; 3 × ack from b2 and b3 to b1`.
 
-    lines: each is a timer, or the arrival of a message. line_counts: for how many of those each stands.
+    lines: each is a timer, a tick, or the arrival of a message. line_counts: for how many of those each stands.
     """
     counts_by_kind: dict[str, Counter[tuple[str, str]]] = defaultdict(Counter)
     for line, count in zip(lines, line_counts, strict=True):
         if letter := line.turn.received:
             counts_by_kind[letter.kind][letter.sender, letter.receiver] += count
         else:  # a timer is counted like a message without a receiver
-            counts_by_kind[f"timer {join_names([repr(name) for name in line.timers])}"][line.turn.board, ""] += count
+            kind = f"timer {join_names([repr(name) for name in line.timers])}" if line.timers else "tick"
+            counts_by_kind[kind][line.turn.board, ""] += count
 
     texts = []
     for kind, counts in counts_by_kind.items():

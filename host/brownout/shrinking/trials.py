@@ -30,7 +30,7 @@ from ..labs.simulated.testbed import SimTestbed
 from .absences import USUAL_TRANSIT_MS, Absences
 
 SETUP_CALLS = 300  # what it costs to start and check a run, in calls of the simulator
-BUILT_IN_CHECKS = frozenset(row.name for row in (*LEADING_ROWS, *TRAILING_ROWS)) - {"crashes"}
+BUILT_IN_CHECKS = frozenset(row.name for row in (*LEADING_ROWS, *TRAILING_ROWS)) - {"crashes"} | {"digests"}
 # What differs between two violations of one rule: texts in quotes, lists, and words that have a digit.
 PARTICULARS = re.compile(r"'[^']*'|\[.*\]|\{.*\}|\w*\d\w*|None|s\b|\W")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import reprlib
 from collections.abc import Mapping, Sequence
+from os.path import commonprefix
 from typing import Any
 from zlib import crc32
 
@@ -78,4 +79,7 @@ def _narrow_to_difference(name: str, old: Any, new: Any) -> tuple[str, Any, Any]
         old, new = ({key: value for key, value in side.items() if key in keys} for side in (old, new))
     elif isinstance(old, set | frozenset) and isinstance(new, set | frozenset) and is_long and old & new:
         name, old, new = f"{name} (in part)", old - new, new - old
+    elif isinstance(old, str) and isinstance(new, str) and old != new and format_value(old) == format_value(new):
+        first = len(commonprefix([old, new]))
+        name, old, new = f"{name}[{first}:]", old[first:], new[first:]
     return name, old, new

@@ -11,8 +11,13 @@ from ...util.text_table import Line, Row
 from .log_states import Doubt, is_plain_state
 from .outage_events import find_meaning
 
-# A line begins with Unix seconds, or with what `log_timestamp_format` gives.
-_LINE_PATTERN = re.compile(r"(\d[\d\-/.:T +Z]*): (\D.*)")
+_PREFIX = (
+    r"(?:.{1,160}? [\w.@/-]+(?:\[\d+\])?: )??"  # journalctl, syslog
+    r"(?:\S+ +\|\S* +|\[\S+\] )?"  # docker compose, kubectl
+    r"(?:\d{4}-\d\d-\d\dT\S+ (?:std(?:out|err) [FP] )?)?"  # a container's own time
+)
+# A line begins with Unix seconds, or with what `log_timestamp_format` gives. That time counts, and not a prefix's.
+_LINE_PATTERN = re.compile(_PREFIX + r"(\d[\d\-/.:T +Z]*): (\D.*)")
 _CONNECTED_PATTERN = re.compile(r"New (?:client|bridge) connected from \S+ as (.+?)(?: \(.*\))?\.?")
 _CLIENT = r"Client (.+?)(?: \[\S+\])?"  # some versions add its address
 _LOST_PATTERNS = [
@@ -20,7 +25,9 @@ _LOST_PATTERNS = [
     re.compile(r"(?:Socket error|Bad socket read/write) on client (.+?)(?:, disconnecting|: ).*"),
 ]
 _LEFT_PATTERN = re.compile(_CLIENT + r" disconnected\.")
-_REPLACED_PATTERN = re.compile(_CLIENT + r" already connected, closing old connection\.")
+_REPLACED_PATTERN = re.compile(
+    _CLIENT + r" (?:already connected, closing old connection|disconnected: session taken over)\.?"
+)
 _BROKER_PATTERN = re.compile(r"mosquitto version \S+ (starting|terminating)")
 _NAMELESS_PATTERN = re.compile(r"<unknown>|auto-[\dA-F-]{36}|mosq[-/]\w{18}")  # ids that a broker or a tool makes up
 STATE_KEYS = ("availability", "state", "status", "event")
@@ -31,21 +38,34 @@ def read_mosquitto_log(lines: Sequence[Line]) -> tuple[list[Row], list[Doubt]]:
     """Rows with a time, a client and `online` or `offline`. There are none if this is no such log."""
     rows: list[Row] = []
     doubts: list[Doubt] = []
+    replaced_clients: set[str] = set()  # those whose new connection has not been logged yet
+    away_clients: set[str] = set()
     for line, text in lines:
         if not (parts := _LINE_PATTERN.fullmatch(text.strip())):
             continue
         time, message = parts.groups()
         lost = next(filter(None, (pattern.fullmatch(message) for pattern in _LOST_PATTERNS)), None)
         connected, left = _CONNECTED_PATTERN.fullmatch(message), _LEFT_PATTERN.fullmatch(message)
-        if match := connected or lost or left:
+        if match := _REPLACED_PATTERN.fullmatch(message):
+            replaced_clients.add(match[1])
+            if match[1] not in away_clients:  # otherwise it only takes up the session that the broker has kept
+                text = f"{match[1]!r} was back before the broker missed it, so that outage is left out"
+                doubts.append(Doubt(line, text))
+        elif match := connected or lost or left:
             if _NAMELESS_PATTERN.fullmatch(match[1]):
                 doubts.append(Doubt(line, "a client without a name of its own is left out"))
                 continue
+            if connected:
+                replaced_clients.discard(match[1])
+                away_clients.discard(match[1])
+            elif match[1] in replaced_clients:  # some versions also log the end of the old connection
+                replaced_clients.remove(match[1])
+                continue
+            else:
+                away_clients.add(match[1])
             rows.append((line, [time, match[1], "online" if connected else "offline"]))
             if left:
                 doubts.append(Doubt(line, f"{match[1]!r} has disconnected on purpose, which is taken for an outage"))
-        elif match := _REPLACED_PATTERN.fullmatch(message):
-            doubts.append(Doubt(line, f"{match[1]!r} was back before the broker missed it, so that outage is left out"))
         elif (match := _BROKER_PATTERN.fullmatch(message)) and rows:
             doubts.append(Doubt(line, f"the broker is {match[1]}; its own outage is left out"))
         elif message.startswith("Client ") and "connect" in message and "sending" not in message.lower():

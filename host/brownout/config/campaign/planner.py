@@ -260,6 +260,10 @@ def _cite_logged_outages(campaign: Campaign, faults: Sequence[PlannedFault]) -> 
     return {fault_id: citations[places[key]] for fault_id, key in keys.items() if key in places}
 
 
+def is_drift_measurable(ppm: float, for_s: float) -> bool:
+    return abs(ppm) * for_s / 1000 >= MIN_DRIFT_MS
+
+
 def _skew_end_s(fault: PlannedFault) -> float:
     """When the clock runs again: it stands still for as long as it was ahead."""
     return round(fault.at_s + fault.for_s + int(fault.parameters["ms"]) / 1000, 3)
@@ -492,7 +496,7 @@ class FaultPlanner:
             return {"which": sorted(sampled)}
         if spec.kind == "drift":
             total_drift_ms = abs(float(spec.parameters["ppm"])) * spec.for_s / 1000
-            if total_drift_ms < MIN_DRIFT_MS:
+            if not is_drift_measurable(float(spec.parameters["ppm"]), spec.for_s):
                 min_ppm = int(MIN_DRIFT_MS * 1000 / max(spec.for_s, 0.001)) + 1
                 problem = (
                     f"{spec.parameters['ppm']} comes to {total_drift_ms:.0f} ms in {spec.for_s} s,"

@@ -102,6 +102,7 @@ class Leader:
         self.patience_ms = max(MIN_PATIENCE_MS, 2 * longest_wait_ms)
         self.on_turn: Callable[[Turn], None] | None = None
         self.may_deliver: Callable[[Letter], bool] = lambda _letter: True  # if not, the step that names it is skipped
+        self.may_arrive_unnamed: Callable[[Letter], bool] = lambda _letter: True  # if not, it is lost
         self._cluster, self._boards, self._clients = cluster, boards, clients
         self._numbers = {board.name: board.board for board in plan.boards}
         self._tick_period_ns = single_board_config(plan.timing).tick_ms * NS_PER_MS
@@ -187,7 +188,7 @@ class Leader:
         return letter
 
     def _deliver(self, letter: Letter, *, is_unnamed: bool = False) -> bool:
-        if letter.receiver in self._stopped:
+        if letter.receiver in self._stopped or (is_unnamed and not self.may_arrive_unnamed(letter)):
             letter.is_lost = True
             return False
         if not is_unnamed:

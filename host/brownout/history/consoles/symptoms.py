@@ -74,6 +74,14 @@ HARMLESS_REASON = re.compile(
 FILE_SYSTEM_DAMAGE = re.compile(
     r"(?:The |FAT )?[Ff]ilesystem appears to be corrupted"  # MicroPython
     r"|.*\bCorrupted dir pair at (?!\{?(?:0x)?[01],? (?:0x)?[01]\b)"  # littlefs, other than its superblock
+    r"|.*\b(?:LFS assert: |lfs\.c:\d+:.*[Aa]ssert|assert failed: lfs_\w+ |Superblock \w+ has become unwritable"
+    r"|Cycle detected in tail list)"
+    # A node with a wrong checksum is what any power cut leaves in JFFS2, so it counts only if a file needs it.
+    rf"|{_KERNEL_PREFIX}(?:(?:jffs2|JFFS2):? error: |(?:jffs2: )?(?:Newly-erased block contained word "
+    r"|(?:Erase at|Write of \d+ bytes at|Write clean marker to block at) 0x\w+ failed|\w+ CRC \w+ != calculated CRC "
+    r"|\w+ CRC failed on REF_PRISTINE ))"
+    rf"|{_KERNEL_PREFIX}(?:(?:ubi\d+|UBI) error: (?!.*(?:cannot attach|cannot open|no valid UBI magic))"
+    r"|(?:ubi\d+|UBI|UBIFS) warning\b.*\bswitch(?:ed)? to read-only mode)"
     rf"|{_KERNEL_PREFIX}(?:EXT[234]-fs error|EXT[234]-fs \(\w+\): (?:Remounting filesystem read-only|error count\b)"
     r"|EXT[234]-fs warning .*I/O error"
     r"|Aborting journal on device|FAT-fs \(\w+\): (?:error|Filesystem has been set read-only)"
@@ -85,6 +93,8 @@ MOUNT_FAILURE = re.compile(
     r".*\bCorrupted dir pair at "
     rf"|[EW] {ESP_TIME} (?:SPIFFS|esp_littlefs|vfs_fat_spiflash): (?:f_)?mount failed"
     r"|.{0,60}\bcan't mount \(LFS -\d+\)"  # Zephyr
+    rf"|{_KERNEL_PREFIX}(?:jffs2: )?(?:jffs2_scan_eraseblock\(\): Magic bitmask |Cowardly refusing to erase blocks)"
+    rf"|{_KERNEL_PREFIX}(?:ubi\d+|UBI) error: .*cannot attach"
     r"|Performing initial setup"  # MicroPython on ESP32 and ESP8266
 )
 FORMATTING = re.compile(r"\bformat(?:ting|ted)\b|Performing initial setup", re.IGNORECASE)

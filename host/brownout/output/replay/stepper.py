@@ -6,8 +6,6 @@ Must not print; the command line does that.
 from __future__ import annotations
 
 import bdb
-import pdb
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -16,6 +14,7 @@ from ...checkers.analysis.timeline.timebase import TimeConverter
 from ...errors import UsageError
 from ...execution.recording.contents import MissingMessageError
 from ...execution.recording.recording import Recording
+from .debugger import attach_debugger
 from .engine import BoardReplay, RunReplay, copy_containers, node_state, state_target_name
 
 EXPRESSION_BUILTINS = {"len": len, "any": any, "all": all, "min": min, "max": max, "sum": sum, "sorted": sorted}
@@ -27,6 +26,7 @@ class ReplayStepper:
     def __init__(self, recording: Recording, board_name: str) -> None:
         self._time_converter = TimeConverter(recording.history, recording.events_on_disk)
         self._board_name = board_name
+        self._sources = recording.history.plan.get("sources", {})
         self._replay = RunReplay(recording)
         self.board: BoardReplay = self._replay.board(board_name)
 
@@ -142,22 +142,10 @@ class ReplayStepper:
         """Starts pdb in the protocol that handles this step's inputs. Returns False if there is no such step."""
         if not self.go_to_step(step - 1):
             return False
-        self.board.before_inputs = _attach_debugger
+        self.board.before_inputs = partial(attach_debugger, self._sources)
         with suppress(bdb.BdbQuit):  # quitting the debugger is not an error
             return self.step_forward()
         return True
-
-
-def _attach_debugger(board: BoardReplay) -> None:
-    """Wraps every handler of the node in a debugger that stops at its first line."""
-    debugger = pdb.Pdb()
-    node: Any = board.node
-    handlers: dict[int, Callable[..., None]] = node._handlers
-    tick_handlers = [type(protocol).on_tick for protocol in node.protocols]
-    for kind, handler in [item for item in handlers.items() if callable(item[1])]:
-        handlers[kind] = partial(debugger.runcall, handler)
-    for protocol, tick_handler in zip(node.protocols, tick_handlers, strict=True):
-        protocol.on_tick = partial(debugger.runcall, tick_handler, protocol)
 
 
 def compile_break_expression(expression: str) -> Any:

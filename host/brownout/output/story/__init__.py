@@ -25,7 +25,7 @@ from .causes import add_path, build_last_changes, describe_enough_faults, read_c
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
 from .field_log import FieldLog
-from .shrunk import build_shrunk_steps
+from .shrunk import RunFinding, build_shrunk_steps
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
 from .words import ShortNames
 
@@ -65,7 +65,7 @@ class Story:
     finding: FindingFields = field(default_factory=FindingFields)
     has_all_faults: bool = False  # its steps have every fault that led to the violation
     heading: str = ""  # a sentence before the steps, on what is enough to break the rule; empty if that is not known
-    is_shrunk: bool = False  # its steps, and their times, are those of a shorter run that breaks the same rule
+    is_shrunk: bool = False  # its steps are those of a shorter run that breaks the same rule
     is_cut_short: bool = False  # the search for those steps has used up its time
     run_offence: Step | None = None  # then this is the offending step of the run itself
     board_on_rig: str = ""  # what the rig calls `board`, if the story uses the names of the user's files
@@ -200,13 +200,16 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         has_few_faults = len(list_fault_spans(history)) <= MAX_SMALL_CAMPAIGN_FAULTS
         story = _relate_to_needed_fault(story, history, shrunk) if has_few_faults else replace(story, when="")
         others = "no other message arrives" + (" until the boards run freely" if shrunk["ending"] else "")
-        others = "other messages change nothing" if shrunk.get("has_other_arrivals") else others
+        others = "other messages change nothing" if shrunk.get("has_needless_arrivals") else others
         heading = f"these steps alone break the same rule; {others}"
+        if shrunk.get("has_other_arrivals"):
+            heading = "these steps break the same rule, with other messages that are not shown"
         if line_count := shrunk.get("abridged_from"):
             heading = f"of {line_count} steps that break the same rule, these are the last faults and changes"
         if shrunk["board_count"] < len(history.board_names()):
             heading = f"on {shrunk['board_count']} boards instead of {len(history.board_names())}, {heading}"
-    steps = build_shrunk_steps(shrunk, story.board, history.board_names(), FieldLog(history).cite_origin)
+    finding = RunFinding(story.sentence, story.board, story.at_s, story.clock)
+    steps = build_shrunk_steps(shrunk, finding, history.board_names(), FieldLog(history).cite_origin)
     return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)
 
 

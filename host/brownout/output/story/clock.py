@@ -38,11 +38,15 @@ class RunClock:
         zero = datetime.fromtimestamp(self.zero_unix_s or 0)
         return (zero - zero.replace(hour=0, minute=0, second=0, microsecond=0)).total_seconds()
 
-    def restate_moments(self, sentence: str) -> str:
-        """A check's sentence, with the moments in it named by this clock."""
-        if self.zero_unix_s is None:
+    def restate_moments(self, sentence: str, later_s: float = 0.0) -> str:
+        """A sentence, with the moments in it named by this clock. later_s: by which this is ahead of the sentence's."""
+        if self.zero_unix_s is None and not later_s:
             return sentence
-        return MOMENT_PATTERN.sub(lambda match: f"{match[1]} {self.format(float(match[2]), 1)}", sentence)
+
+        def restate(match: re.Match[str]) -> str:
+            return f"{match[1]} {self.format(float(match[2]) + later_s, len(match[2].partition('.')[2]))}"
+
+        return MOMENT_PATTERN.sub(restate, sentence)
 
     def format(self, at_s: float, digits: int = 3) -> str:
         """`2.057 s`, or `01:12:29.804` in this computer's time zone. digits: after the decimal point."""

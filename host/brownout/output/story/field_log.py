@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from ...config.faults.kinds import CLOCK_KINDS
 from ...history.causes import Origin
 from ...history.types import History
 from .faults import FaultSpan, list_fault_spans
@@ -40,6 +41,7 @@ class FieldLog:
             if span.restarts_boards == origin["is_power"] and span.from_s <= origin["at_s"] + SWITCHING_S
         ]
         if not origin["is_power"]:
+            spans = [span for span in spans if (span.kind in CLOCK_KINDS) == origin.get("is_clock", False)]
             spans = [span for span in spans if span.until_s is None or origin["at_s"] <= span.until_s]
         own_spans = (span for board in origin["boards"] for span in reversed(spans) if board in self._list_hit(span))
         return next(own_spans, None)

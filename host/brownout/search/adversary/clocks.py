@@ -7,6 +7,7 @@ from dataclasses import replace
 from random import Random
 
 from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.planner import is_drift_measurable
 from ...config.faults.kinds import CLOCK_KINDS
 
 FAULT_SHARE = 0.75  # of the seeds that get each of these faults; a board with a wrong clock is excused from some checks
@@ -25,6 +26,6 @@ def draw_clock_faults(campaign: Campaign, boards: Sequence[str], length_s: float
         free_boards = [board for board in free_boards if board not in selected]
         at_s = 0.0 if fault.kind == "drift" else random.uniform(0, length_s)
         for_s = min(fault.for_s, length_s - at_s)
-        if selected:
+        if selected and (fault.kind != "drift" or is_drift_measurable(fault.parameters["ppm"], round(for_s, 3))):
             drawn.append(replace(fault, at_s=at_s, for_s=for_s, jitter_s=0.0, when=None, select=tuple(selected)))
     return drawn

@@ -174,3 +174,37 @@ def test_what_mosquitto_cannot_tell_is_named(tmp_path):
     outages, warnings = read(tmp_path, "\n".join(f"{1772406000 + at_s}: {one}" for at_s, one in enumerate(messages)))
     assert outages == [("pump", 0, 1), ("pump", 4, 6)]
     assert [warning.split(":")[1] for warning in warnings] == ["3", "4", "5", "6"]
+
+
+PREFIXES = [
+    "",
+    "Mar 03 08:17:41 hub addon_core_mosquitto[432]: ",
+    "2026-03-03T08:17:41+0100 hub mosquitto[432]: ",
+    "Mar  3 08:17:41 hub mosquitto: ",
+    "[ 1234.567890] hub mosquitto[432]: ",
+    "mosquitto-1  | ",
+    "2026-03-03T08:17:41.123456789Z ",
+    "broker_1  | 2026-03-03T08:17:41.123456789Z ",
+    "2026-03-03T08:17:41.123456789+00:00 stderr F ",
+    "[pod/broker-0/mosquitto] ",
+]
+REPLACED = "Client pump already connected, closing old connection."
+TAKEOVERS = [
+    [REPLACED],
+    [REPLACED, "Client pump disconnected."],
+    [REPLACED, "Socket error on client pump, disconnecting."],
+    [REPLACED, "Client pump closed its connection."],
+    ["Client pump [192.0.2.1:1] disconnected: session taken over."],
+]
+
+
+@pytest.mark.parametrize("prefix", PREFIXES)
+@pytest.mark.parametrize("takeover", TAKEOVERS)
+def test_mosquitto_is_read_behind_a_prefix_and_a_takeover_is_no_outage(tmp_path, prefix, takeover):
+    connected = "New client connected from 192.0.2.1:1 as pump (p2, c1, k15)."
+    lost = "Client pump has exceeded timeout, disconnecting."
+    messages = [(1, connected), *((10, one) for one in takeover), (10, connected), (20, lost), (50, connected)]
+    for spell_time in (lambda at_s: 1772406000 + at_s, "2026-03-03 09:40:{:02}".format):
+        outages, warnings = read(tmp_path, "\n".join(f"{prefix}{spell_time(at_s)}: {one}" for at_s, one in messages))
+        assert [(board, end_s - start_s) for board, start_s, end_s in outages] == [("pump", 30)]
+        assert len(warnings) == 1 and "was back before the broker missed it" in warnings[0]

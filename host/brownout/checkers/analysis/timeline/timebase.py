@@ -38,6 +38,12 @@ def campaign_start_ns(history: History) -> int:
     return int(Manifest.of(history).began_ns or 0)
 
 
+def move_times(entry: Mapping[str, Any], later_s: float) -> dict[str, Any]:
+    """An entry of evidence, with each of its times so much later."""
+    times = {key: entry[key] + later_s for key in TIME_KEYS if isinstance(entry.get(key), int | float)}
+    return {**entry, **times}
+
+
 def _is_dated_by_other_proof(entry: Mapping[str, Any]) -> bool:
     """Whether a finding names one event, but has the time of something else, such as a deadline."""
     dating_steps = [step for step in entry.get("proof", ()) if step.get("at_s") == entry["at_s"]]
