@@ -81,11 +81,11 @@ class Narrator(InputWatch):
         if violation.in_ending_s is not None:
             self._ending_lines = self._list_ending_lines(violation.boards, violation.in_ending_s)
             self._breaking_line = violation.find_line_in_ending(self._ending_lines)
+            self._ending_lines = _cut_after(self._ending_lines, self._breaking_line)
             return
         self._ending_lines, self._breaking_line = [], violation.find_line(self.lines)
         if self._breaking_line is not None:
-            index = next(index for index, line in enumerate(self.lines) if line is self._breaking_line)
-            self.lines, self.ended_ns = self.lines[: index + 1], self._breaking_line.at_ns
+            self.lines, self.ended_ns = _cut_after(self.lines, self._breaking_line), self._breaking_line.at_ns
 
     def _list_untold_arrivals(self) -> list[Line]:
         told_ids = set(map(id, self._list_lines_worth_telling()))
@@ -175,7 +175,10 @@ class Narrator(InputWatch):
         for line in self.later_lines:
             line.at_ns = self.leader.now_ns + max(0, line.at_ns - released_ns)
         own_lines = (line for line in self.later_lines if line.turn.board in boards)
-        return [line for line in own_lines if line.at_ns <= until_s * 1e9 + NS_PER_MS]
+        lines = [line for line in own_lines if line.at_ns <= until_s * 1e9 + NS_PER_MS]
+        for line in lines:  # the violation's time is rounded, and must not come before its cause
+            line.at_ns = round(min(line.at_ns, until_s * 1e9))
+        return lines
 
     def tell_ending(self) -> list[ToldStep]:
         """Each change of the failing boards after the steps, up to the violation."""
@@ -366,6 +369,11 @@ class Narrator(InputWatch):
         keys = [(line.turn.board, *event) for event in line.events]
         arrived = [key for key in keys if key in self._events]
         return [key for key in arrived if key in self._violation.events or self._events[key].kind not in ROUTINE_EVENTS]
+
+
+def _cut_after(lines: list[Line], last: Line | None) -> list[Line]:
+    count = next((count for count, line in enumerate(lines, 1) if line is last), len(lines))
+    return lines[:count]
 
 
 def _is_repetition(last: Line, line: Line) -> bool:

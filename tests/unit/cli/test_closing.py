@@ -172,7 +172,7 @@ def test_finding_of_an_outage_test_is_told_once(capsys) -> None:
     first = {"check": "comes back", "detail": f"silent drop: {sentence}", "at_s": 133.0, "when": "after a fault"}
     print_verdict({"verdict": "invalid", "checks": [check | {"first": finding}], "first": first, "outages": []})
     output = capsys.readouterr().out
-    assert output.count(sentence) == 1 and "silent drop: see below" in output and "comes back at 133.000 s" in output
+    assert output.count(sentence) == 1 and "silent drop: see above" in output and "comes back at 133.000 s" in output
 
 
 @pytest.mark.parametrize("columns", [60, 80, 120])

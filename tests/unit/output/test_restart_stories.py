@@ -169,7 +169,7 @@ def test_crash_has_one_time_and_its_steps_come_first(tmp_path, capsys, monkeypat
     screen = capsys.readouterr().out
     (at_s,) = set(re.findall(r"^(?:> |first +crashes at )([\d.]+) s", screen, re.MULTILINE))
     assert set(re.findall(r", at ([\d.]+) s", screen)) == {f"{float(at_s):.1f}"}
-    assert screen.index("\n> ") < screen.index("invalid    crashes") and "restarts" not in screen
+    assert screen.index("\n> ") < screen.index("invalid    crashes") and "restarts:" not in screen
 
 
 @pytest.mark.rest

@@ -9,6 +9,7 @@ import brownout
 import pytest
 from brownout.cli import main
 from brownout.output.story import read_story
+from brownout.output.story.causes import read_causes
 from brownout.output.story.commands import list_next_commands
 from brownout.search.assumptions import list_changed_settings
 from sim_runner import SIM_RIG
@@ -37,7 +38,10 @@ def write_campaign(folder, text, *changes):
 def tell(campaign, folder):
     run = brownout.run(campaign, SIM_RIG, 1, folder / "runs")
     story = read_story(run.document, run.folder)
-    return story, [f"{step.at_s:.3f} {' '.join(step.boards)} {step.text}" for step in story.steps], run.folder
+    # The tests give times as the steps count them, which the story has moved to the clock of the run.
+    later_s = story.steps[0].at_s - read_causes(run.folder)["shrunk"]["steps"][0]["at_s"]
+    lines = [f"{step.at_s - later_s:.3f} {' '.join(step.boards)} {step.text}" for step in story.steps]
+    return story, [story.clock.restate_moments(line, -later_s) for line in lines], run.folder
 
 
 def test_silence_is_told_with_what_was_missed_and_what_followed(tmp_path):
@@ -73,9 +77,7 @@ def test_of_two_timers_that_are_due_together_the_one_that_acts_is_named(tmp_path
     timers = f'node.set_timer("beat", {first_ms}, self._beat)\n        node.set_timer("end", 300, self._stop)'
     changes = (beat, f"{timers}\n\n    def observe"), ("        self.count += 1\n", "")
     _story, lines, _folder = tell(write_campaign(tmp_path, "step = [{ wait_ms = 301 }]", *changes), tmp_path)
-    assert [line for line in lines if "timer" in line] == [
-        "0.300 b1 b2 b3 each runs its timer 'end': stopped False → True"
-    ]
+    assert [line for line in lines if "timer" in line] == ["0.300 b1 runs its timer 'end': stopped False → True"]
 
 
 def test_story_and_shrunk_file_use_the_names_and_times_of_a_log(tmp_path):

@@ -240,7 +240,7 @@ def test_story_has_each_step_at_its_time_with_what_was_stored(tmp_path):
         if not step["label"].startswith("misses")
     ] == [
         (0.4, "b1", "claims 0 → 1"),
-        (0.5, "b1", "claims 1 → 2"),
+        (0.5, "b1", "claims 1 → 2; sends pump_beat"),
         (0.6, "b1", "drives False → True; stores 0x30000 = b'drives'"),
         (0.7, "b1", ""),
         (1.302, "b2", "claims 0 → 2"),

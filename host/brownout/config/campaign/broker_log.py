@@ -38,7 +38,7 @@ def read_mosquitto_log(lines: Sequence[Line]) -> tuple[list[Row], list[Doubt]]:
     """Rows with a time, a client and `online` or `offline`. There are none if this is no such log."""
     rows: list[Row] = []
     doubts: list[Doubt] = []
-    replaced_clients: set[str] = set()  # those whose new connection has not been logged yet
+    takeovers: dict[str, tuple[int, str]] = {}  # by client: line and time, until its new connection is logged
     away_clients: set[str] = set()
     for line, text in lines:
         if not (parts := _LINE_PATTERN.fullmatch(text.strip())):
@@ -47,20 +47,19 @@ def read_mosquitto_log(lines: Sequence[Line]) -> tuple[list[Row], list[Doubt]]:
         lost = next(filter(None, (pattern.fullmatch(message) for pattern in _LOST_PATTERNS)), None)
         connected, left = _CONNECTED_PATTERN.fullmatch(message), _LEFT_PATTERN.fullmatch(message)
         if match := _REPLACED_PATTERN.fullmatch(message):
-            replaced_clients.add(match[1])
+            takeovers[match[1]] = line, time
             if match[1] not in away_clients:  # otherwise it only takes up the session that the broker has kept
-                text = f"{match[1]!r} was back before the broker missed it, so that outage is left out"
-                doubts.append(Doubt(line, text))
+                remark = f"{match[1]!r} was back before the broker missed it, so that outage is left out"
+                doubts.append(Doubt(line, remark))
         elif match := connected or lost or left:
             if _NAMELESS_PATTERN.fullmatch(match[1]):
                 doubts.append(Doubt(line, "a client without a name of its own is left out"))
                 continue
+            takeover_line, takeover_time = takeovers.pop(match[1], (-1, ""))
             if connected:
-                replaced_clients.discard(match[1])
                 away_clients.discard(match[1])
-            elif match[1] in replaced_clients:  # some versions also log the end of the old connection
-                replaced_clients.remove(match[1])
-                continue
+            elif line == takeover_line + 1 or time == takeover_time:
+                continue  # some versions also log the end of the old connection
             else:
                 away_clients.add(match[1])
             rows.append((line, [time, match[1], "online" if connected else "offline"]))
