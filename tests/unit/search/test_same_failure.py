@@ -241,7 +241,9 @@ def test_story_has_each_step_at_its_time_with_what_was_stored(tmp_path):
     ] == [
         (0.4, "b1", "claims 0 → 1"),
         (0.5, "b1", "claims 1 → 2; sends pump_beat"),
-        (0.6, "b1", "drives False → True; stores 0x30000 = b'drives'"),
+        (0.502, "b2", ""),  # without these two beats, b2 would claim the pump sooner
+        (0.6, "b1", "drives False → True; stores 0x30000 = b'drives'; sends pump_beat"),
+        (0.602, "b2", ""),
         (0.7, "b1", ""),
         (1.302, "b2", "claims 0 → 2"),
         (1.402, "b2", "drives False → True; stores 0x30000 = b'drives'"),
