@@ -34,7 +34,7 @@ def serve_runs(runs_dir: Path, *args: str, state_dir: Path | None = None) -> Ite
             process.terminate()
             _, stderr = process.communicate(timeout=60)
             urls["said"] = stderr
-    assert process.returncode == 0, stderr
+    assert process.returncode == 130, stderr  # a signal has ended it, and nothing else
 
 
 def send_http_request(url: str, method: str = "GET", body: Any = None, **headers: str) -> tuple[int, str]:
