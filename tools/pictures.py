@@ -3,7 +3,7 @@
     python tools/pictures.py [--runs FOLDER]
     python tools/pictures.py --night RUN        only the charts of a night, from the folder of a finished run
     python tools/pictures.py --demo             only the demo's pictures, and its screen in the README
-    python tools/pictures.py --story            only the story under "Catch a bug" in the README; needs no Chromium
+    python tools/pictures.py --story            only the counterexample of the first tutorial; needs no Chromium
 
 It needs Chromium and a quiet machine, and about ten minutes. With --runs, the runs are kept there and used again, which
 helps when only a page's style changes. It fails if a run does not end with the verdict that its picture is to show.
@@ -159,10 +159,10 @@ def capture_terminal(*args: str, folder: Path) -> list[str]:
     return TERMINAL_CODE.sub("", output.decode()).splitlines()
 
 
-def write_story_to_readme(folder: Path) -> None:
-    """Runs the README's own commands that plant a bug and catch it, and quotes the screen up to the verdict."""
-    readme = ROOT / "README.md"
-    text = readme.read_text("utf-8")
+def write_story_to_tutorial(folder: Path) -> None:
+    """Runs the tutorial's own commands that plant a bug and catch it, and quotes the screen up to the verdict."""
+    page = DOCS / "tutorials" / "start.md"
+    text = page.read_text("utf-8")
     commands = text.partition("## Catch a bug")[2].partition("```sh minutes\n")[2].partition("```")[0]
     *planting, catching = commands.splitlines()
     shutil.rmtree(folder, ignore_errors=True)
@@ -170,7 +170,7 @@ def write_story_to_readme(folder: Path) -> None:
     script = "\n".join([f'brownout() {{ {shlex.join(BROWNOUT)} "$@"; }}', *planting])
     subprocess.run(["sh", "-ec", script], cwd=folder, check=True)
     story = quote_until_verdict(capture_terminal(*shlex.split(catching)[1:], folder=folder), "INVALID")
-    readme.write_text(STORY_SECTION.sub(lambda match: f"{match[1]}```text\n{story}```\n{match[2]}", text), "utf-8")
+    page.write_text(STORY_SECTION.sub(lambda match: f"{match[1]}```text\n{story}```\n{match[2]}", text), "utf-8")
 
 
 def run_study_once(folder: Path, *args: str) -> dict[str, Any]:
@@ -233,7 +233,7 @@ def take_pictures_of_demo(runs_folder: Path, profile: Path) -> None:
 
 def take_pictures(runs_folder: Path, profile: Path) -> None:
     take_pictures_of_demo(runs_folder, profile)
-    write_story_to_readme(runs_folder / "story")
+    write_story_to_tutorial(runs_folder / "story")
     raft_report = run_raft_with_bug(runs_folder / "raft")
     search_report = search_one_sector_program(runs_folder / "search")
     PICTURES_FOLDER.mkdir(exist_ok=True)
@@ -250,12 +250,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--runs", type=Path, help="keep the runs in this folder, and use those that it has")
     parser.add_argument("--night", type=Path, help="take only the picture of a night, from this run's folder")
-    parser.add_argument("--story", action="store_true", help="write only the README's story")
+    parser.add_argument("--story", action="store_true", help="write only the first tutorial's counterexample")
     parser.add_argument("--demo", action="store_true", help="take only the demo's pictures, and quote its screen")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         if options.story:
-            write_story_to_readme(Path(folder) / "story")
+            write_story_to_tutorial(Path(folder) / "story")
         elif options.demo:
             take_pictures_of_demo((options.runs or Path(folder)).resolve(), Path(folder) / "browser")
         elif options.night:

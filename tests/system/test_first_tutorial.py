@@ -1,4 +1,4 @@
-"""docs/tutorials/start.md and the README's planted bug work in a fresh copy, from the installation on."""
+"""docs/tutorials/start.md works in a fresh copy, from the installation on."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ COMMAND_BLOCK = re.compile(r"^```sh[^\n]*\n(.*?)^```$", re.MULTILINE | re.DOTALL
 def test_commands_lead_from_a_fresh_copy_to_a_faithful_replay(tmp_path):
     clone = tmp_path / "clone"
     shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(".*", "runs", "build", "__pycache__", "node_modules"))
-    page = (ROOT / "docs/tutorials/start.md").read_text(encoding="utf-8")
-    bug_section = (ROOT / "README.md").read_text(encoding="utf-8").partition("## Catch a bug")[2].partition("\n## ")[0]
+    page, _, bug_section = (ROOT / "docs/tutorials/start.md").read_text(encoding="utf-8").partition("## Catch a bug")
     # The commands that find the bug exit with 1.
     script = "".join([*COMMAND_BLOCK.findall(page), "set +e\n", *COMMAND_BLOCK.findall(bug_section)])
     result = subprocess.run(["bash", "-ec", script], cwd=clone, capture_output=True, text=True, check=False)

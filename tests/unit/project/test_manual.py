@@ -277,9 +277,9 @@ def test_quoted_output_is_what_the_commands_print(command_results) -> None:
 
 
 @pytest.mark.rest
-def test_readme_planted_bug_is_detected(tmp_path: Path) -> None:
+def test_planted_bug_of_first_tutorial_is_detected(tmp_path: Path) -> None:
     """Its own lines make the broken firmware; simulated boards show the bug sooner than the virtual ones there."""
-    lines = [line for _tag, block in code_blocks(ROOT / "README.md", "sh") for line in block.splitlines()]
+    lines = [line for _tag, block in code_blocks(DOCS / "tutorials/start.md", "sh") for line in block.splitlines()]
     patch_commands = [line for line in lines if line.startswith("sed ") or line.endswith("--out broken")]
     assert len(patch_commands) == 2
     script = "\n".join([f'brownout() {{ "{sys.executable}" -m brownout "$@"; }}', *patch_commands])
