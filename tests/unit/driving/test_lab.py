@@ -2,6 +2,7 @@
 
 import json
 import re
+import signal
 
 import pytest
 from brownout import Lab, UsageError, load_campaign, load_rig, run
@@ -148,6 +149,11 @@ def test_error_leaves_the_rig_healed_and_a_campaign(error, tmp_path):
     assert {("cut", "healed"), ("split", "healed")} <= set(list_stages(folder))
     assert [fault.kind for fault in load_campaign(str(folder / "campaign.toml")).faults] == ["cut", "split"]
     assert (folder / "report.html").exists()
+
+
+def test_ctrl_c_reaches_the_users_code_at_once(tmp_path):
+    with Lab(out=tmp_path), pytest.raises(KeyboardInterrupt):
+        signal.raise_signal(signal.SIGINT)
 
 
 def test_unchanged_firmware_is_read_from_its_last_fault_on(tmp_path):

@@ -15,6 +15,8 @@ from functools import partial
 from types import FrameType
 from typing import Any
 
+import greenlet
+
 from ...errors import STOP_SIGNALS
 from .engine import SimEngine
 
@@ -29,10 +31,13 @@ def hold_signals(engine: SimEngine) -> Iterator[None]:
         return
     handlers: dict[int, Callable[[int, FrameType | None], Any]] = {}
     held_since_s = 0.0
+    hub = greenlet.getcurrent()
 
-    def on_signal(number: int, _frame: FrameType | None) -> None:
+    def on_signal(number: int, frame: FrameType | None) -> None:
         nonlocal held_since_s
-        if engine.urgent_call is None:
+        if greenlet.getcurrent() is hub.parent:  # the run waits for the code that drives it, so no step can be torn
+            handlers[number](number, frame)
+        elif engine.urgent_call is None:
             held_since_s = time.monotonic()
             engine.urgent_call = partial(handlers[number], number, None)
         elif time.monotonic() - held_since_s >= SAME_SIGNAL_WITHIN_S:
