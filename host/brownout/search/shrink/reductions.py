@@ -13,7 +13,8 @@ from random import Random
 from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.steps import cut_steps, retime_events
 from ...config.campaign.steps import stretch_campaign as stretch_campaign
-from ...config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS, KINDS, POWER_FAULTS
+from ...config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS, KINDS, POWER_FAULTS, SUPPLY
+from ...config.faults.voltage import total_sag_duration_s
 from ..swarm import fewest_voters
 
 MIN_DURATION_S = 0.5
@@ -53,10 +54,17 @@ def truncate_campaign(campaign: Campaign, duration_s: float) -> Campaign:
         if fault.at_s + 0.05 <= duration_s and find_effect_time_s(fault) <= duration_s:
             for_s = round(min(fault.for_s, duration_s - fault.at_s), 3)
             faults.append(replace(fault, for_s=for_s))
-    cut = cut_steps(campaign, 0.0, duration_s, faults)
+    cut = make_room_for_sags(cut_steps(campaign, 0.0, duration_s, faults))
     if campaign.workload.operations and not cut.workload.operations:  # it would get a random load
         return campaign
     return cut
+
+
+def make_room_for_sags(campaign: Campaign) -> Campaign:
+    """A sag takes longer than its `for_s`, and a file is refused if its campaign ends before the voltage is back."""
+    sags = (fault for fault in campaign.faults if KINDS[fault.kind].handler == SUPPLY)
+    ends_s = (sag.at_s + sag.jitter_s + total_sag_duration_s(sag.for_s, sag.parameters) for sag in sags)
+    return replace(campaign, duration_s=max([campaign.duration_s, *(round(end_s, 6) for end_s in ends_s)]))
 
 
 def find_effect_time_s(fault: FaultSpec) -> float:
@@ -66,7 +74,7 @@ def find_effect_time_s(fault: FaultSpec) -> float:
 
 def shift_events_earlier(campaign: Campaign, by_s: float) -> Campaign:
     duration_s = round(max(MIN_DURATION_S, campaign.duration_s - by_s), 3)
-    return retime_events(campaign, duration_s, lambda at_s: round(max(0.0, at_s - by_s), 3))
+    return make_room_for_sags(retime_events(campaign, duration_s, lambda at_s: round(max(0.0, at_s - by_s), 3)))
 
 
 def hurry_campaign(campaign: Campaign, factor: float) -> Campaign:
@@ -74,7 +82,7 @@ def hurry_campaign(campaign: Campaign, factor: float) -> Campaign:
     duration_s = round(max(MIN_DURATION_S, campaign.duration_s * factor), 3)
     hurried = retime_events(campaign, duration_s, lambda at_s: floor(at_s * factor * 1000) / 1000)
     faults = (replace(fault, for_s=floor(fault.for_s * factor * 1000) / 1000) for fault in hurried.faults)
-    return replace(hurried, faults=tuple(faults))
+    return make_room_for_sags(replace(hurried, faults=tuple(faults)))
 
 
 def replace_faults_with_repeats(campaign: Campaign) -> Campaign:
