@@ -681,26 +681,23 @@ def replace_marked_table(page: str, name: str, new_table: str) -> str:
 
 
 def metrics_page() -> str:
-    from brownout.measuring.comparing.run_summary import METRIC_LABELS, METRICS_WITH_MEAN, metric_label
-    from brownout.measuring.metrics.kind_metrics import KIND_METRICS
+    from brownout.measuring.metrics.metric_table import EXTREME, FAULT, METRICS, RUN, STRETCH
 
-    rows = [(inline_code(name), metric_label(name)) for name in METRIC_LABELS]
-    operation_meaning = (
-        "time from when a client is due to send a request until it has the result, ms. Each kind of request has its"
-        " own metric, with the kind in place of NAME: `operation_put_ms` is for `put` requests"
-    )
-    rows.append((inline_code("operation_NAME_ms"), operation_meaning))
+    samples = {FAULT: "fault", STRETCH: "stretch", RUN: "run", EXTREME: "run"}
+    rows = [(inline_code(name), metric.label, samples[metric.sampled]) for name, metric in METRICS.items()]
+    mean_names = [name for name, metric in METRICS.items() if "mean" in metric.statistics]
+    kind_names = [metric.by_kind[0].format("KIND") for metric in METRICS.values() if metric.by_kind]
+    operation_meaning = "time from when a request of the kind NAME, such as `put`, is due until its result, ms"
+    rows.append((inline_code("operation_NAME_ms"), operation_meaning, "stretch"))
     return (
-        f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/measuring/comparing/run_summary.py`.\n\n"
+        f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/measuring/metrics/metric_table.py`.\n\n"
         "These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`.\n"
-        "[Convergence figures](../concepts/convergence.md) defines the main ones. A run has many\n"
-        "updates, faults and operations, so it gives many samples of each duration. A metric in ms is the\n"
-        "median of its samples, unless its row says longest or mean.\n\n"
-        "The [glossary](../concepts/how-a-run-works.md#glossary) explains the other terms.\n\n"
+        "[Convergence figures](../concepts/convergence.md) defines the main ones. A metric in ms is a run's median,\n"
+        "unless its row says longest or mean. Less is better, except for free memory and the flash's life.\n\n"
         "A board that thinks another has failed first *suspects* it, and may later *declare it dead*. Either is\n"
         "*false* if the other board had in fact been running and reachable for a whole ping interval\n"
         "(`probe_period_ms`).\n\n"
-        + markdown_table(("metric", "what is measured, and its unit"), rows)
+        + markdown_table(("metric", "what is measured, and its unit", "one sample per"), rows)
         + "\nSpread, catch-up and divergence count only running boards, and `residue` only those that run at the end.\n"
         "A board that had an update but has lost it by then counts as never reached.\n"
         "`first_suspicion_ms` has a sample for each board that a judged fault puts out of another's reach:\n"
@@ -711,9 +708,8 @@ def metrics_page() -> str:
         "Messages and bytes are those between boards, headers included, from the first boot until the closing\n"
         "examination. That can be longer than `duration_s`, since the run waits for progress and convergence.\n"
         "A broadcast counts once as sent, and once for each receiver as received. Lost messages count as sent.\n\n"
-        "Your protocol gets spread, catch-up, staleness and `failover_takeover_ms` if it\n"
-        "[reports its updates and its leader](../concepts/convergence.md#your-own-protocol). Your check can\n"
-        "[add metrics](../guides/studies.md#your-own-metrics).\n\n"
+        "Your [protocol](../concepts/convergence.md#your-own-protocol) can have these metrics too, and your check can\n"
+        "[add others](../guides/studies.md#your-own-metrics).\n\n"
         "If service stops several times during one fault, the longest stop is that fault's downtime. It is\n"
         "measured on the requests to the log; if the run has none, it is measured on those to the store.\n\n"
         "The `write` metrics cover the requests to the log that carry a value, and whose first try went to a board\n"
@@ -730,12 +726,11 @@ def metrics_page() -> str:
         "that the others waited for it counts as a lower bound of `failover_takeover_ms`.\n\n"
         "`operation_NAME_ms` and `spread_ms` also have 90th and 99th percentiles, such as\n"
         "`operation_put_p99_ms`. If a run has fewer than 100 samples, the 99th percentile is the longest of them.\n"
-        f"{', '.join(map(inline_code, METRICS_WITH_MEAN))} also have means, such as `spread_mean_ms`.\n\n"
+        f"{', '.join(map(inline_code, mean_names))} also have means, such as `spread_mean_ms`.\n\n"
         "A fault's figure is a sample only if it was [measured or cut short](../concepts/convergence.md#what-a-summary"
         "-covers).\n"
         "These metrics also exist for each [kind of fault](faults.md) that a run has, as the median over the faults\n"
-        f"of that kind: {', '.join(inline_code(name.format('KIND')) for name, _ in KIND_METRICS.values())}.\n"
-        "For example, `store_catch_up_after_split_ms` is the store's catch-up after a partition.\n"
+        f"of that kind: {', '.join(map(inline_code, kind_names))}.\n"
     )
 
 

@@ -105,8 +105,9 @@ def test_released_protocol_template_passes_its_tests(tmp_path: Path) -> None:
 def test_stored_study_is_compared(
     release: str, spreads_ms: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    assert main(["compare", str(unpack(DATA_FOLDER / release / "study" / "study.tar.gz", tmp_path))]) == 0
-    assert re.search(f"^spread_ms +{spreads_ms} ", capfd.readouterr().out, re.MULTILINE)
+    assert main(["compare", str(unpack(DATA_FOLDER / release / "study" / "study.tar.gz", tmp_path)), "--json"]) == 0
+    row = next(row for row in json.loads(capfd.readouterr().out)["metrics"] if row["metric"] == "spread_ms")
+    assert re.fullmatch(spreads_ms, f"{row['before']['median']:.4g} {row['after']['median']:.4g}")
 
 
 @pytest.mark.system

@@ -9,12 +9,13 @@ from brownout.checkers.analysis.run.run import Run
 from brownout.config.campaign.fit import with_duration
 from brownout.labs.simulated.board import SimBoard
 from brownout.labs.simulated.testbed import SimTestbed
-from brownout.measuring.degradation.costs import FIGURES, measure_costs
+from brownout.measuring.degradation.costs import measure_costs
 from brownout_node.core import codec, schema
 from sim_runner import SIM_RIG
 
 # What a sound board of `soak` costs in the simulator. A decay adds as much again by the time that it has doubled.
 USUAL_LATENCY_NS, USUAL_SPREAD_NS, USUAL_JOURNAL_BYTES, USUAL_MEMORY_BYTES = 7_800_000, 4_400_000, 3000, 8000
+FIGURES = ("latency", "spread", "messages", "erases", "journal", "memory")
 JUNK_KEY, JUNK_RECORD_BYTES = 0x40000, 100
 MAX_EXCESS = 8.0
 

@@ -184,6 +184,22 @@ def test_served_comparison_is_the_commands_with_the_older_run_as_baseline(browse
     assert swapped_result == read_comparison(browser) != commands_result
 
 
+def test_comparison_names_its_sides_and_the_numbers_in_a_row_agree(browser, samples):
+    show(browser, samples.comparison.as_uri())
+    header, *rows = browser.evaluate(
+        "[...document.querySelector('table.figures').rows].map((row) => [...row.cells].map((cell) => cell.textContent))"
+    )
+    assert [name.strip() for name in header[1:4]] == ["baseline", "candidate", "change"]
+    changed_rows = [row for row in rows if row[3].endswith("%")]
+    assert len(changed_rows) > 20 and any(row[3] != "0 %" for row in changed_rows)
+    for row in changed_rows:
+        baseline, candidate, change, *interval = map(float, re.findall(r"[-+]?\d+\.?\d*", " ".join(row[1:5])))
+        assert change == pytest.approx(100 * (candidate / baseline - 1), abs=0.501), row
+        assert not interval or interval[0] <= change <= interval[1], row
+    line_count = browser.evaluate("document.querySelector('figure svg').querySelectorAll('text.name').length")
+    assert line_count >= len(changed_rows)
+
+
 def test_compare_without_ticks_gives_a_hint_and_offers_only_settings(browser, server):
     tick_and_compare(browser, server)
     assert "Tick at least two runs" in read_text(browser, "#wrong")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ..errors import UsageError
 from ..util.outputs import open_output
 from ..util.plurals import format_count
 from .common import PATH, json_option
@@ -21,7 +22,8 @@ if TYPE_CHECKING:
     from ..measuring.comparing.groups import Groups
     from .compare_gate import GateResult
 
-RUNS_FOLDER = Path("runs")
+RUNS_FOLDER, PAGE_NAME = Path("runs"), "comparison.html"
+MAX_ROWS, MAX_MAIN_ROWS = 15, 5
 
 
 def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: str | None) -> float | None:
@@ -30,7 +32,7 @@ def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: s
     return None if text is None else float(text.removesuffix("%"))
 
 
-SPARE_COLUMNS = ("faults", "stretches", "shift", "p-value", "95 % interval")  # the least needed first
+SPARE_COLUMNS = ("samples", "95 % interval")  # the least needed first
 
 
 @click.command()
@@ -47,18 +49,24 @@ SPARE_COLUMNS = ("faults", "stretches", "shift", "p-value", "95 % interval")  # 
     "--fail-above",
     metavar="PERCENT",
     callback=_parse_percent,
-    help="Exit with 1 if a metric gets significantly worse, by more than this, such as 20%, or if more "
-    "runs are invalid than in the first group. Exit with 3 if there is too little data to tell, or if two nights "
-    "are not both valid, were not measured alike, or have a figure that looks worse than this.",
+    help="Exit with 1 if a metric gets significantly worse, by more than this, such as 20%, or if more runs are "
+    "invalid than in the baseline. Exit with 3 if one looks worse than this but could not be tested, or if there is "
+    "too little data to tell.",
 )
-@click.option("--metric", "metrics", metavar="NAME", multiple=True, help="Compare only this metric. May be repeated.")
 @click.option(
-    "--all",
-    "shows_all",
-    is_flag=True,
-    help="Print every metric. By default only the main ones and the largest significant changes are printed.",
+    "--metric",
+    "metrics",
+    metavar="NAME",
+    multiple=True,
+    help="Compare only this metric, with its slow tail and its kinds of fault. May be repeated.",
 )
-@click.option("--out", "page", type=PATH, help="Write an HTML page with charts to this file.")
+@click.option("--all", "shows_all", is_flag=True, help="Print every metric, and not only fifteen.")
+@click.option(
+    "--out",
+    "page",
+    type=PATH,
+    help=f"Write the HTML page to this file, and not to {PAGE_NAME} in the last run or study. --json writes only this.",
+)
 @json_option
 def compare(
     runs: tuple[Path, ...],
@@ -71,18 +79,13 @@ def compare(
 ) -> int:
     """Show what a change did to the figures.
 
-    Divides runs into two to eight groups, and compares the metrics of each group, such as convergence times, with those
-    of the first. RUNS are single runs, folders that contain runs (by default `runs`), or studies, which are the folders
-    that `brownout sweep` writes.
+    Divides runs into two to eight groups. The first is the baseline, and each other is a candidate, whose metrics are
+    compared with the baseline's. RUNS are single runs, folders that contain runs (by default `runs`), or studies, which
+    are the folders that `brownout sweep` writes.
 
-    For the statistical test, each run counts as one sample; in a study, a group's runs with the same seed count as one.
-    The command warns if a group has fewer than six samples, and more samples reveal smaller changes. Two groups are
-    compared seed by seed (a paired test) if both ran the same seeds once each, and there are enough seeds for that test
-    to show a difference.
-
-    If a group has fewer than six runs, but each has a run with more than ten faults, they are compared as two nights:
-    recovery, catch-up and downtime over the faults of each kind, and spread, latency, messages, erases, journal and
-    memory over stretches of the night. What differs between the nights, such as rig or load, is named.
+    With six runs or more in each group, each run is one sample. Fewer runs are compared over their faults, and over the
+    stretches between them; a study always needs six seeds. Use the same seeds on both sides: they are then compared run
+    by run or fault by fault, which shows far smaller changes.
 
     Beside boards that keep a log, a server's catch-up counts as that of its log. The rows are then the figures that
     both have: a calm write, and for each kind of fault the downtime, a write during it, and the catch-up.
@@ -95,32 +98,59 @@ def compare(
     studies, each study is a group. If you name one study that varies a single setting, each value of that setting is a
     group.
     """
-    from ..measuring.comparing.compare import compare_groups, select_main_rows
-    from ..measuring.comparing.compare_nights import are_nights
+    from ..measuring.comparing.compare import compare_groups
     from ..measuring.comparing.groups import select_metrics
-    from ..measuring.comparing.night_limits import hold_against_limit
+    from ..measuring.comparing.limits import DEFAULT_LIMIT_PERCENT
     from ..output.report.comparison import write_comparison
     from .compare_gate import judge_comparison
 
     is_key_given = click.get_current_context().get_parameter_source("by") is not click.core.ParameterSource.DEFAULT
     with LiveProgress() as progress:
         groups = _read_groups(runs or (RUNS_FOLDER,), by if is_key_given else None, metrics, shows_all, progress)
-        document = compare_groups(select_metrics(groups, metrics, with_kinds=are_nights(groups)) if metrics else groups)
+        limit_percent = DEFAULT_LIMIT_PERCENT if fail_above is None else fail_above
+        document = compare_groups(select_metrics(groups, metrics) if metrics else groups, limit_percent)
     gate = None
     if fail_above is not None:
-        gate = judge_comparison(document, fail_above, metrics)
+        gate = judge_comparison(document)
         document |= {"caveats": gate.caveats, "result": gate.line}
-        for row in document["metrics"] if document["nights"] else ():
-            row["result"] = hold_against_limit(row, fail_above)
     last_lines = [*gate.caveats, gate.line] if gate else []
     if page is not None:
         with open_output(page) as draft:
             write_comparison(document, draft)
-        last_lines.insert(0, f"drawn     {page}")
-    rows = document["metrics"] if shows_all or metrics else select_main_rows(document["metrics"], groups)
+        last_lines.insert(0, f"page      {page}")
+    elif not as_json:
+        last_lines.insert(0, f"page      {_write_default_page(document, groups.last_folder / PAGE_NAME)}")
+    rows = document["metrics"] if shows_all else select_shown_rows(document["metrics"], groups)
     json_document = _comparison_to_json(document, gate)
     print_result(as_json, json_document, lambda: _print_comparison(document, rows, last_lines))
     return gate.exit_code if gate else 0
+
+
+def _write_default_page(document: Mapping[str, Any], path: Path) -> str:
+    """Returns what to say of it. Runs may be compared where they cannot be changed."""
+    from ..output.report.comparison import write_comparison
+
+    try:
+        path.unlink(missing_ok=True)  # in somebody else's folder, it could be a link to any file
+        return str(write_comparison(document, path))
+    except (OSError, UsageError):
+        return f"none, since {path} cannot be written; --out names another file"
+
+
+def select_shown_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
+    """What stands in the way of a pass, the campaign's main metrics, and the next worst. They keep their order."""
+    from ..measuring.comparing.limits import WORSE
+    from ..measuring.comparing.run_summary import MAIN_METRICS
+    from ..measuring.comparing.servers_beside_log import SERVER_NOTE
+
+    main_names = groups.main_metrics or [*groups.own_metrics, *MAIN_METRICS]
+    main_rows = [row for name in main_names for row in rows if row["metric"] == name]
+    if SERVER_NOTE in groups.notes:
+        return main_rows[:MAX_ROWS]
+    grave_rows = [row for row in rows if row["doubt"] or row["result"] == WORSE]
+    preferred = [*grave_rows[: MAX_ROWS - 1], *main_rows[:MAX_MAIN_ROWS], *rows]
+    shown_ids = list(dict.fromkeys(map(id, preferred)))[:MAX_ROWS]
+    return [row for row in rows if id(row) in shown_ids]
 
 
 def _read_groups(
@@ -159,25 +189,22 @@ def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
 
 def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
     from ..measuring.comparing.compare import format_verdict_summary
-    from ..output.report.comparison import comparison_tables, describe_method
-    from ..output.report.comparison_text import describe_no_change, list_changes, list_difference_lines
+    from ..output.report import comparison_text as text
     from ..output.report.convergence import MARKS_NOTE
     from .compare_gate import is_marked
 
     echo_line(f"grouped by {document['by']}; --by chooses another key", err=True)
     for name, reason in document["passed_over"].items():
         echo_line(f"skipped {name}: {reason}", err=True)
-    lines = [f"{sort:9} {change}" for sort, change in list_changes(document)] or [describe_no_change(document)]
-    lines += [*list_difference_lines(document), format_verdict_summary(document)]
-    lines += [line for line in describe_method(document) if line not in lines]
-    lines += document["notes"]
-    lines += ["runs with equal seeds are paired"] if any(row["paired"] for row in document["metrics"]) else []
-    for table in comparison_tables({**document, "metrics": rows}):
+    lines = [f"{role:11} {name}" for role, name in text.list_sides(document)]
+    changes = [f"{sort:11} {change}" for sort, change in text.list_changes(document)]
+    lines += changes or [text.describe_no_change(document)]
+    lines += [format_verdict_summary(document), *text.list_method_lines(document), *document["notes"]]
+    if rows:
+        table = text.tabulate(document, rows)
         lines += ["", *_fit_table([table.header, *table.rows], create_layout().width)]
     if hidden_count := len(document["metrics"]) - len(rows):
-        moved_count = sum(row["moved"] for row in document["metrics"]) - sum(row["moved"] for row in rows)
-        moved_text = f", {moved_count or 'none'} of them significant" if moved_count or not document["nights"] else ""
-        lines.append(f"{format_count(hidden_count, 'more row')}{moved_text}; --all prints them")
+        lines.append(f"{format_count(hidden_count, 'more row')} on the page; --all prints them")
     lines += [MARKS_NOTE] if any(map(is_marked, rows)) else []
     for line in (*lines, *last_lines):
         echo_line(line)

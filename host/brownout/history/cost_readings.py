@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from .types import BoardEvent
 
 COST_READINGS_KEY = "cost_readings"  # in the manifest: board -> its lines of `format_reading`, in order of time
+MEMORY_GROWTH_KEY = "memory_growth"  # in the manifest: board -> the attribute or variable that has grown most
 WHOLE_RUN = -1  # in place of a boot's number: the counters go on through restarts
 
 
@@ -32,6 +33,7 @@ class CostReading(NamedTuple):
     journal_bytes: int
     journal_capacity: int
     memory_bytes: int
+    sent_bytes: int = 0  # only the simulator counts these
     free_memory_bytes: int = 0
     counted_since: int = WHOLE_RUN
 
@@ -56,7 +58,7 @@ def read_metrics_event(event: BoardEvent, happened_ns: int, journal_capacity: in
 
 
 def format_reading(reading: CostReading) -> str:
-    """The numbers from `at_ns` to `memory_bytes` in one line, which keeps a night's manifest short."""
+    """The numbers from `at_ns` to `sent_bytes` in one line, which keeps a night's manifest short."""
     return " ".join(map(str, reading[1:-2]))
 
 

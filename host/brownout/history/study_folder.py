@@ -26,8 +26,8 @@ RIG, FIRMWARE, BOARDS = "rig", "firmware", "boards"  # columns that every study 
 MARK_COLUMNS = ("lower_bounds", "uncertain", "upper_bounds")  # each names the metrics with one mark of a Figure
 TEXT_COLUMNS = (*MARK_COLUMNS[:2], "found", "folder", "command", *MARK_COLUMNS[2:])
 SLOWDOWN = "slowdown"
-JSON_COLUMNS = ("metric_errors_ms", "lower_medians", "earlier_summaries")  # each holds a table by metric
-ERRORS, LOWER_MEDIANS, EARLIER_SUMMARIES = JSON_COLUMNS
+JSON_COLUMNS = ("metric_errors_ms", "lower_medians", "earlier_summaries", "slow_tails")  # tables by metric
+ERRORS, LOWER_MEDIANS, EARLIER_SUMMARIES, SLOW_TAILS = JSON_COLUMNS
 FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS, *JSON_COLUMNS)
 STUDIES_FOLDER = Path("studies")
 CURVES_CSV, FAULTS_CSV = "curves.csv", "faults.csv"
@@ -60,6 +60,7 @@ class RunRow:
     lower_medians: Mapping[str, tuple[float, bool]] = field(default_factory=dict)  # see stored_metrics.py
     earlier_summaries: Mapping[str, Sequence[Any]] | None = None  # the same; None if `metrics` has those
     read_files: Mapping[str, str] = field(default_factory=dict)  # path -> hash, of what the user's check has read
+    slow_tails: Mapping[str, float] = field(default_factory=dict)  # those that `metrics` lacks, for comparisons
 
 
 class ResultStore:

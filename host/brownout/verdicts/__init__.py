@@ -25,6 +25,7 @@ from ..history.verdict import VerdictDocument
 from ..measuring.metrics.figures import RunFigures
 from ..measuring.verdict_metrics import compute_coverage, compute_metrics
 from ..protocols.code_ban import ban_check_files
+from .degradation import check_degradation, is_degradation_checked
 
 MAX_NAMED_FAULTS = 3
 
@@ -43,6 +44,9 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     manifest = indexed_run.manifest
     time_converter = indexed_run.times
     subject = VerdictPart.of(indexed_run.subject)
+    run_metrics = build_metrics(RunFigures(indexed_run))
+    if is_degradation_checked(indexed_run):
+        checks = [*checks, check_degradation(run_metrics.get("costs"), run_metrics["faults"])]
     check_documents = time_converter.convert_times(
         [check_to_json(check, include_findings=subject.lists_every_finding) for check in checks]
     )
@@ -53,7 +57,7 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
         "rung": manifest.rung,  # the kind of rig: sim, chip, virtual or bench
         "checks": check_documents,
         "first": describe_first_violation(lambda: indexed_run, check_documents),
-        "metrics": build_metrics(RunFigures(indexed_run)),
+        "metrics": run_metrics,
         "coverage": compute_coverage(history),
         "clock": CAMPAIGN_CLOCK,
     }

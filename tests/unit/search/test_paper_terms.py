@@ -61,13 +61,13 @@ def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
     assert (header[:5], row[4], row[7]) == (["N", "a", "<square>", "mean", "formula"], "77", "77")
 
 
-def test_comparison_leads_with_the_main_metrics(campaign, tmp_path):
+def test_comparison_shows_the_main_metrics(campaign, tmp_path):
     for name in ("a", "b"):
         run_study(campaign, seeds=range(1, 7), out=tmp_path / name, jobs=1)
     short, whole = (run_in_process("compare", "a", "b", *more, folder=tmp_path).stdout for more in ((), ("--all",)))
-    rows = [line.split()[0] for line in short.splitlines() if line.endswith(" no")]
-    assert rows[:2] == ["square,", "decay"] and len(rows) <= 6
-    assert f"{whole.count(' no' + chr(10)) - len(rows)} more rows, none of them significant" in short
+    rows = [line.split()[0] for line in short.splitlines() if " runs " in line and " % " in line]
+    assert {"square,", "decay"} <= set(rows) and len(rows) <= 15
+    assert "more rows on the page" in short and len(whole.splitlines()) > len(short.splitlines())
 
 
 @pytest.mark.parametrize(

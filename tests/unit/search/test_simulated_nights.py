@@ -4,7 +4,7 @@ from itertools import combinations, product
 
 import pytest
 from brownout.contracts import quiet
-from brownout.measuring.comparing.compare import compare_groups, explain_inconclusive, find_regressions
+from brownout.measuring.comparing.compare import compare_groups
 from brownout.measuring.comparing.groups import FOLDER, group_run_folders
 from cli_runner import run_brownout, run_brownout_json
 
@@ -123,9 +123,9 @@ def test_unchanged_nights_pass_and_a_catch_up_that_is_twice_as_slow_does_not(run
             trials |= groups.trials
 
     def name_regressions(pair, above_percent):
-        document = compare_groups(groups._replace(trials={str(folder): trials[str(folder)] for folder in pair}))
-        assert explain_inconclusive(document) is None
-        return {row["metric"] for row in find_regressions(document, above_percent)}
+        sides = {str(folder): trials[str(folder)] for folder in pair}
+        document = compare_groups(groups._replace(trials=sides), above_percent)
+        return {row["metric"] for row in document["metrics"] if row["result"] == "worse"}
 
     false_count = sum(bool(name_regressions(pair, 0)) for pair in combinations(plain, 2))
     found_count = sum("store_catch_up_after_cut_ms" in name_regressions(pair, 20) for pair in product(plain, slow))

@@ -23,8 +23,9 @@ from brownout.config.campaign.settings import format_setting_value, load_campaig
 from brownout.config.campaign.sweep import SweepSpec
 from brownout.history.study_folder import ResultStore
 from brownout.labs.bench.budgets import require_study_budget
-from brownout.measuring.comparing.run_summary import metric_label, summarise_runs
+from brownout.measuring.comparing.run_summary import summarise_runs
 from brownout.measuring.comparing.stored_metrics import read_run_metrics
+from brownout.measuring.metrics.metric_table import metric_label
 from brownout.search.sweep.grid import plan_study
 from brownout.search.sweep.runs import execute_runs, list_missing_runs
 from brownout.util import resources

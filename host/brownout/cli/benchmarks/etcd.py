@@ -21,7 +21,7 @@ from ...errors import RigError
 from ...measuring.comparing.groups import FOLDER, Trial, read_groups
 from ...measuring.comparing.run_summary import summarise_runs
 from ...measuring.comparing.servers_beside_log import CALM_WRITE, LOG_CATCH_UP
-from ...measuring.metrics.kind_metrics import name_kind_metric
+from ...measuring.metrics.metric_table import name_kind_metric
 from ...output.report.convergence import NO_VALUE, format_figure, format_number
 from ...runner import run
 from ...subjects.servers.catch_up import MARKER_INTERVAL_S

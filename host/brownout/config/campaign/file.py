@@ -156,6 +156,9 @@ class CheckLimits:
         "whether a run may be `valid` although a fault found nothing to act on, such as no message to drop, or a"
         " `[[wait]]` was in vain. `shrink` sets it, because fixed code may no longer send the message that showed"
         " the bug", False)
+    allow_degradation: bool = declare(BOOLEAN,
+        "whether a run may be `valid` although a metric [grows over it](../guides/long-runs.md#decay), as memory does"
+        " with a leak. If it is false, `run` and `sweep` have the check `degradation`, which needs 90 s or more", True)
     # fmt: on
 
 

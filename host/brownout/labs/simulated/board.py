@@ -119,7 +119,7 @@ class SimBoard(PoweredBoard, Replica):
     _timer_call_ns: int | None = None  # when the earliest call of `_on_timer` is scheduled
 
     has_addressed_peer = False  # in any of its boots
-    sent_count = 0  # its messages in all of its boots
+    sent_count = sent_bytes = 0  # its messages in all of its boots
 
     def __init__(
         self,
@@ -588,6 +588,7 @@ class SimBoard(PoweredBoard, Replica):
             return
         self._has_sent = True
         self.sent_count += 1
+        self.sent_bytes += len(data)
         if self._effects_left >= 0:
             self._count_effect()
         if self.allocations_left is not None:

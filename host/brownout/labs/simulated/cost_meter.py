@@ -6,6 +6,7 @@ It only looks, so a run is the same with and without it. The number of readings 
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Sequence
 
 from brownout_node.core.node import Node
@@ -19,6 +20,7 @@ STEP_NS = 2_000_000_000  # as often as a board reports
 DENSE_STEPS = 30  # the first minute has every step, since it shows what a board costs before any fault
 MAX_READINGS = 8000  # of all boards together
 MIN_WEIGHING_NS = 10_000_000_000
+FILLING_NS = 20_000_000_000  # after a boot, sound buffers grow too
 MAX_WEIGHINGS = 1500  # of all boards together; weighing takes far longer than the other readings
 
 
@@ -36,6 +38,8 @@ class CostMeter:
         self._stride = math.ceil(2 * self._last_step * len(boards) / MAX_READINGS) or 1
         self._weighing_ns = max(MIN_WEIGHING_NS, self._duration_ns * len(boards) // MAX_WEIGHINGS)
         self.lines_by_board: dict[str, list[str]] = {board.name: [] for board in boards}
+        self._latest_sizes: dict[str, tuple[int, dict[str, int]]] = {}  # board -> its boot, and its parts
+        self._growths: dict[str, Counter[str]] = {}
 
     def start(self) -> None:
         self._take_step(0)
@@ -67,6 +71,23 @@ class CostMeter:
                 erases=board.flash.erase_count,
                 journal_bytes=board.journal._live,
                 journal_capacity=board.journal._capacity,
-                memory_bytes=weigh_node(board.node) if is_weighing_due else 0,
+                memory_bytes=self._weigh(board, board.node) if is_weighing_due else 0,
+                sent_bytes=board.sent_bytes,
             )
             self.lines_by_board[board.name].append(format_reading(reading))
+
+    def _weigh(self, board: SimBoard, node: Node) -> int:
+        """Also adds up by how much each part has grown within this boot."""
+        sizes = weigh_node(node)
+        earlier_boot, earlier_sizes = self._latest_sizes.get(board.name, (None, {}))
+        if earlier_boot == node.boot:
+            growth = self._growths.setdefault(board.name, Counter())
+            growth.update(sizes)
+            growth.subtract(earlier_sizes)
+        if board.uptime_ns >= FILLING_NS:
+            self._latest_sizes[board.name] = node.boot, sizes
+        return sum(sizes.values())
+
+    def name_growing_parts(self) -> dict[str, str]:
+        """Board -> the attribute or variable that has grown most."""
+        return {board: growth.most_common(1)[0][0] for board, growth in self._growths.items()}

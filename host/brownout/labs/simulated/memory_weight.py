@@ -25,26 +25,39 @@ MUTABLE_TYPES = (list, dict, set, bytearray, deque)
 SEQUENCE_TYPES = (list, tuple, set, frozenset, deque)
 
 
-def weigh_node(node: Any) -> int:
-    """The bytes of all that the node and its protocols hold, also in their classes and modules."""
-    seen_ids = {id(node.config)}
-    pending: list[Any] = [node]
-    total_bytes = 0
-    while pending:
-        value = pending.pop()
-        value_type = type(value)
-        if value_type is int:
-            total_bytes += 0 if -MAX_SMALL_INTEGER <= value < MAX_SMALL_INTEGER else 2 * BLOCK_BYTES
-        elif value is not None and value_type is not bool and id(value) not in seen_ids:
-            seen_ids.add(id(value))
-            content_bytes, parts = _open_object(value)
-            total_bytes += BLOCK_BYTES + content_bytes + -content_bytes % BLOCK_BYTES
-            pending += parts
-    return total_bytes
+def weigh_node(node: Any) -> dict[str, int]:
+    """The bytes of all that the node and its protocols hold, also in their classes and modules.
+
+    They are given for each attribute or variable that holds them, such as `Tally.seen`.
+    """
+    seen_ids, seen_types = {id(node.config)}, set()
+    holders: deque[tuple[str, Any]] = deque([(type(node).__name__, node)])
+    sizes: dict[str, int] = {}
+    while holders:
+        name, held = holders.popleft()
+        pending, total_bytes = [held], 0
+        while pending:
+            value = pending.pop()
+            value_type = type(value)
+            if value_type is int:
+                total_bytes += 0 if -MAX_SMALL_INTEGER <= value < MAX_SMALL_INTEGER else 2 * BLOCK_BYTES
+            elif value is not None and value_type is not bool and id(value) not in seen_ids:
+                seen_ids.add(id(value))
+                content_bytes, parts = _open_object(value)
+                total_bytes += BLOCK_BYTES + content_bytes + -content_bytes % BLOCK_BYTES
+
+                # Further objects of one class are entries of whatever holds them, and count under its name.
+                if isinstance(parts, dict) and (value_type not in seen_types or isinstance(value, type)):
+                    seen_types.add(value_type)
+                    holders += parts.items()
+                else:
+                    pending += parts.values() if isinstance(parts, dict) else parts
+        sizes[name] = sizes.get(name, 0) + total_bytes
+    return sizes
 
 
 def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
-    """The size of an object's own contents, and the objects that it refers to."""
+    """The size of an object's own contents, and the objects that it refers to: as a table, if they have names."""
     if isinstance(value, (str, bytes, bytearray)):
         return len(value), ()
     if isinstance(value, SEQUENCE_TYPES):
@@ -54,7 +67,7 @@ def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
     if isinstance(value, array):
         return value.itemsize * len(value), ()
     if isinstance(value, type):
-        return 0, _iter_shared_data(value)
+        return 0, dict(_iter_shared_data(value))
     if isinstance(value, MethodType):
         return 0, (value.__self__,)
     if isinstance(value, FunctionType) and _is_firmware(value):
@@ -66,9 +79,10 @@ def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
     classes = [base for base in type(value).__mro__ if _is_firmware(base)]
     if not classes or isinstance(value, Journal | Replica):
         return 0, ()
-    attributes = getattr(value, "__dict__", {})
-    slots = [getattr(value, name, None) for name in getattr(value, "__slots__", ())]
-    return 2 * WORD_BYTES * (len(attributes) + len(slots)), (*attributes.values(), *slots, *classes)
+    attributes = {name: getattr(value, name, None) for name in getattr(value, "__slots__", ())}
+    attributes |= getattr(value, "__dict__", {})
+    parts = {f"{classes[0].__name__}.{name}": part for name, part in attributes.items()}
+    return 2 * WORD_BYTES * len(attributes), parts | {base.__name__: base for base in classes}
 
 
 def _is_firmware(definition: type | FunctionType) -> bool:
@@ -84,7 +98,7 @@ def _iter_closed_values(function: FunctionType) -> Iterator[Any]:
             continue
 
 
-def _iter_shared_data(firmware_class: type) -> Iterator[Any]:
+def _iter_shared_data(firmware_class: type) -> Iterator[tuple[str, Any]]:
     """The lists and tables that a class keeps in itself, in its methods' defaults, or in its module."""
     if not _is_firmware(firmware_class) or firmware_class.__module__ in SHARED_MODULES:
         return
@@ -95,8 +109,12 @@ def _iter_shared_data(firmware_class: type) -> Iterator[Any]:
     variables = methods[0].__globals__ if methods else vars(module) if module else {}
     if variables.get("__name__") != firmware_class.__module__:  # the simulator has replaced that method
         variables = {}
-    for name, value in (*vars(firmware_class).items(), *variables.items()):
-        if isinstance(value, MUTABLE_TYPES) and not name.startswith("__"):
-            yield value
+    module_name = firmware_class.__module__.rpartition(".")[2]
+    for owner, table in ((firmware_class.__name__, vars(firmware_class)), (module_name, variables)):
+        for name, value in table.items():
+            if isinstance(value, MUTABLE_TYPES) and not name.startswith("__"):
+                yield f"{owner}.{name}", value
     for method in methods:
-        yield from (default for default in method.__defaults__ or () if isinstance(default, MUTABLE_TYPES))
+        for index, default in enumerate(method.__defaults__ or (), 1):
+            if isinstance(default, MUTABLE_TYPES):
+                yield f"{method.__qualname__}, default {index}", default

@@ -1,281 +1,169 @@
-"""Compares the verdicts and metrics of groups of runs, each with the first.
+"""Compares the metrics of groups of runs, each candidate with the baseline, which is the first. Must not judge a run.
 
-Each run contributes one value for each metric: values within a run are not independent, so pooling them would show
-differences that do not exist. Where there are too few runs for that, compare_nights.py compares two nights.
-This module must not judge a run.
+With enough runs, each gives one value for each metric: values within a run are not independent, so pooling them would
+show differences that do not exist. With fewer, a metric is compared over its faults or stretches, if it has any.
 """
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from itertools import groupby
-from math import inf
-from operator import itemgetter
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Any
 
-from ...checkers.analysis.run.own_metrics import HIGHER, LOWER
-from ...checkers.analysis.stats.confidence import (
-    CONFIDENCE,
-    MIN_VALUES,
-    compare_medians,
-    estimate_paired_shift,
-    round_significant,
-)
-from ...checkers.analysis.stats.permutation import compute_p_values
-from ..degradation.costs import HIGHER_IS_BETTER
-from ..metrics.kind_metrics import NIGHT_METRICS, divide_by_kind, list_kind_metrics
-from .compare_nights import (
-    FAULTS,
-    MAY_BE_LONGER,
-    RISEN_MEAN,
-    are_nights,
-    compare_over_samples,
-    describe_nights,
-    find_sample_key,
-)
+from ...checkers.analysis.stats.change import estimate_change
+from ...checkers.analysis.stats.confidence import CONFIDENCE, MIN_VALUES, round_significant
+from ...checkers.analysis.stats.distribution import Figure
+from ..metrics.metric_table import FAULT, RUN, STRETCH, Metric, find_metric, name_statistic
 from .groups import Groups, Trial
-from .night_limits import find_negligible_change, is_mean_worse
+from .limits import DEFAULT_LIMIT_PERCENT, hold_against_limit, rank_row
 from .run_setups import select_unlike
-from .run_summary import MAIN_METRICS, summarise_runs
+from .run_summary import summarise_runs
 
-MAX_MAIN_METRICS, MAX_OTHER_CHANGES = 6, 4
-MIN_FAULTS = 10  # of one kind, on each side; about so many give an interval
+MIN_PAIRED_SHARE = 2 / 3  # of the values of either side; with fewer pairs, all values are compared without pairing
+TYPICAL_DIGITS = 4  # those that are shown, so that a row's change is exactly that of its two values
+Values = Mapping[Hashable, Figure]  # in order; values with the same key make a pair
 
 
-def compare_groups(groups: Groups) -> dict[str, Any]:
-    """Builds the output of `brownout compare`."""
-    (_, before), *others = groups.trials.items()
+def compare_groups(groups: Groups, limit_percent: float = DEFAULT_LIMIT_PERCENT) -> dict[str, Any]:
+    """Builds the output of `brownout compare`. Its rows are sorted, with the worst first."""
     verdicts = {
         name: Counter(verdict for trial in trials for verdict in trial.verdicts)
         for name, trials in groups.trials.items()
     }
     smallest_size = min(map(len, groups.trials.values()))
-    rows = [row for name, after in others for row in _compare_two_groups(before, after, name, len(others))]
-    nights = describe_nights(groups) if are_nights(groups) else None
-    for index, entries in compare_over_samples(rows, groups).items() if nights else ():
-        rows[index] |= entries
+    has_samples = all(trial.samples for trials in groups.trials.values() for trial in trials)
+    are_nights = smallest_size < MIN_VALUES and has_samples
+    rows = [row for name in list(groups.trials)[1:] for row in _compare_with_baseline(groups, name, are_nights)]
+
+    # Many metrics must not make a false alarm likelier. One that cannot raise any does not count.
+    test_count = sum(row["chance"] is not None and row["low"] != row["high"] for row in rows)
     are_measured_alike = groups.differences is not None and not select_unlike(groups.differences)
     for row in rows:
-        usual_details = {"better": HIGHER if row["metric"] in HIGHER_IS_BETTER else LOWER}
-        details = groups.own_metrics.get(row["metric"], usual_details)
-        row |= {"percent": _express_in_percent(row), "better": details.get("better"), "unit": details.get("unit", "")}
-        row |= _allow_for_errors(row, are_measured_alike)
-    has_fault_intervals = any(FAULTS in row and is_tested(row) for row in rows)
+        if row["chance"] is not None:
+            row["chance"] = round_significant(min(1.0, row["chance"] * max(1, test_count)))
+        is_significant = row["chance"] is not None and row["chance"] <= 1 - CONFIDENCE
+        # Runs that were measured alike share the fixed part of each error, and their interval covers the rest.
+        row["within_error"] = is_significant and not are_measured_alike and _is_within_error(row)
+        row["moved"] = is_significant and not row["within_error"]
+        row |= hold_against_limit(row, _describe_metric(groups, row["metric"]), groups, limit_percent)
+    fault_counts = {name: _count_faults(trials) for name, trials in groups.trials.items()}
+    length_s = min(sum(trial.duration_s for trial in trials) for trials in groups.trials.values())
+    too_few = f"too few runs to compare: one group has {smallest_size}, and each needs {MIN_VALUES}"
     return {
         "by": groups.key,
+        "limit_percent": limit_percent,
         "groups": {name: counts.total() for name, counts in verdicts.items()},
         "verdicts": {name: dict(sorted(counts.items())) for name, counts in verdicts.items()},
-        "too_few": f"too few runs to compare: one group has {smallest_size}, and each needs {MIN_VALUES}"
-        if smallest_size < MIN_VALUES
-        else None,
+        "too_few": too_few if smallest_size < MIN_VALUES else None,
         "passed_over": groups.skipped,
         "notes": list(groups.notes),
-        "metrics": rows,
-        FAULTS: nights[FAULTS] if nights and has_fault_intervals else None,
-        "nights": nights,
+        "metrics": sorted(rows, key=rank_row),
+        "faults": fault_counts if are_nights else None,
+        "nights": {"faults": fault_counts, "length_s": length_s} if are_nights else None,
         "are_heals_alike": groups.are_heals_alike,
         "differences": list(groups.differences or ()),
     }
 
 
-def read_sides(row: Mapping[str, Any]) -> tuple[Any, Any]:
-    """The medians that a row compares, with their marks: those of its samples, or else those of the runs."""
-    source = row.get(find_sample_key(row), row)
-    return source["before"], source["after"]
+def _count_faults(trials: Sequence[Trial]) -> dict[str, int]:
+    return dict(sum((Counter(trial.fault_counts) for trial in trials), Counter[str]()))
 
 
-def is_tested(row: Mapping[str, Any]) -> bool:
-    """Whether the row has a p-value, or an interval over its samples."""
-    return row["low" if find_sample_key(row) else "chance"] is not None
+def _describe_metric(groups: Groups, name: str) -> Metric:
+    """That of the table, unless a user's check has reported it, or its slow tail."""
+    for own_name, details in groups.own_metrics.items():
+        if name == own_name or (name == name_statistic(own_name) and name not in groups.own_metrics):
+            whole_name = "" if name == own_name else own_name
+            return Metric(name, details.get("unit", ""), RUN, "", details.get("better"), part_of=whole_name)
+    return find_metric(name) or Metric(name, "", RUN, "")
 
 
-def _allow_for_errors(row: Mapping[str, Any], are_measured_alike: bool) -> dict[str, Any]:
-    """The entries that the errors of the two measurements change. A shift that they could make up is no change."""
-    # Nights that were measured alike share the fixed part of each error, such as the gap between probes or the delay of
-    # a switch. The rest scatters from fault to fault, so their interval covers it already.
-    if are_measured_alike and find_sample_key(row):
-        return {"within_error": False}
-    errors_ms = sum(side.get("error_ms") or 0.0 for side in read_sides(row) if side)
-    is_within_error = row["moved"] and errors_ms >= abs(row["shift"]) > 0
-    entries = {"moved": row["moved"] and not is_within_error, "within_error": is_within_error}
-    if RISEN_MEAN in row and errors_ms >= row[RISEN_MEAN]["after"] - row[RISEN_MEAN]["before"]:
-        entries[RISEN_MEAN] = None
-
-    # An interval over faults stands in for a p-value, so it must not promise more than was measured.
-    if FAULTS in row and is_tested(row):
-        entries["low"] = round_significant(min(row["low"], row["shift"] - errors_ms))
-        entries["high"] = round_significant(max(row["high"], row["shift"] + errors_ms))
-    return entries
+def _is_within_error(row: Mapping[str, Any]) -> bool:
+    return bool(sum(row[side].get("error_ms") or 0.0 for side in ("before", "after")) >= abs(row["shift"]))
 
 
-def _express_in_percent(row: Mapping[str, Any]) -> float | None:
-    """The shift as a share of the first group's median. None if either median is a bound, or lies below its error."""
-    before, after = read_sides(row)
-    if not before or not after or not before["median"] or row["shift"] is None:
-        return None
-    has_bound = any(side.get(mark) for side in (before, after) for mark in ("at_most", "more_than"))
-    if has_bound or any((side.get("error_ms") or -1.0) >= abs(side["median"]) for side in (before, after)):
-        return None
-    # Paired runs can fall by more than that median, if the slow ones fall most. No time falls by more than all of it,
-    # so the change of the medians is given then.
-    change = row["shift"] if row["shift"] >= -abs(before["median"]) else after["median"] - before["median"]
-    return round_significant(100 * change / abs(before["median"]))
-
-
-def _compare_two_groups(
-    before: Sequence[Trial], after: Sequence[Trial], group: str, comparison_count: int
-) -> list[dict[str, Any]]:
-    """One row for each cell and metric. Runs are paired if both groups have the same seeds, each once."""
-    after_by_seed = {trial.seed: trial for trial in after if trial.seed is not None}
-    is_paired = {trial.seed for trial in before} == set(after_by_seed) and len(before) == len(after) == len(
-        after_by_seed
-    )
-    # n pairs give a p-value of at least 2 / 2^n, so with too few, only the unpaired test can show a difference.
-    is_paired &= 2 * comparison_count * 0.5 ** len(before) <= 1 - CONFIDENCE
-    after = [after_by_seed[trial.seed] for trial in before if trial.seed is not None] if is_paired else after
-    p_values = compute_p_values(
-        [trial.values for trial in before], [trial.values for trial in after], is_paired=is_paired
-    )
-    if len(before) == 1 or len(after) == 1:  # one run does not show how much the runs of its group differ
-        p_values = {key: p_value for key, p_value in p_values.items() if p_value * comparison_count <= 1 - CONFIDENCE}
-    keys = dict.fromkeys(key for trial in (*before, *after) for key in trial.figures)
-    cells = list(dict.fromkeys(cell for cell, _ in keys))
+def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list[dict[str, Any]]:
+    """One row for each cell and metric."""
+    sides = next(iter(groups.trials.values())), groups.trials[group]
+    keys = {key for trials in sides for trial in trials for key in trial.figures}
+    sampled_names: set[str] = set()
+    if are_nights:
+        sampled_names = set.intersection(*({name for trial in trials for name in trial.samples} for trials in sides))
     rows = []
-    for key in sorted(keys, key=lambda key: (cells.index(key[0]), key[1])):
-        p_value = min(1.0, p_values[key] * comparison_count) if key in p_values else None
-        rows.append(
-            {
-                "metric": key[1],
-                "cell": key[0],
-                "group": group,
-                "paired": is_paired,
-                **_measure_change(key, before, after, is_paired),
-                "chance": p_value and round_significant(p_value),
-                "moved": p_value is not None and p_value <= 1 - CONFIDENCE,
-            }
-        )
+    for cell, name in sorted(keys | {("", name) for name in sampled_names}):
+        metric, over = _describe_metric(groups, name), RUN
+        before, after = (_list_run_values(trials, (cell, name)) for trials in sides)
+        if name in sampled_names and metric.figure:
+            over = FAULT if metric.sampled == FAULT else STRETCH
+            before, after = (_list_samples(trials, name) for trials in sides)
+        if before or after:
+            unit = "" if metric.figure else metric.unit  # our own metrics have it in their names
+            description = {"metric": name, "cell": cell, "group": group, "better": metric.better, "unit": unit}
+            rows.append({**description, "over": over, **_measure_change(before, after, over != RUN)})
     return rows
 
 
-def _measure_change(
-    key: tuple[str, str], before: Sequence[Trial], after: Sequence[Trial], is_paired: bool
-) -> dict[str, Any]:
-    old, new = ([trial.figures[key] for trial in trials if key in trial.figures] for trials in (before, after))
-    old_values, new_values = [figure.value for figure in old], [figure.value for figure in new]
-    pairs = zip(before, after, strict=True) if is_paired else ()
-    shift: Sequence[float] = (inf, inf, inf)
-    if differences := [
-        b.figures[key].value - a.figures[key].value for a, b in pairs if key in a.figures and key in b.figures
-    ]:
-        shift = estimate_paired_shift(differences)
-    elif change := compare_medians(old_values, new_values):
-        shift = change.shift, change.low, change.high
+def _list_run_values(trials: Sequence[Trial], key: tuple[str, str]) -> Values:
+    numbered = _number_repeats([trial.seed for trial in trials])
+    return {seed: trial.figures[key] for seed, trial in zip(numbered, trials, strict=True) if key in trial.figures}
+
+
+def _list_samples(trials: Sequence[Trial], name: str) -> Values:
+    """Those of one run after another. Only runs with the same plan of faults have keys in common."""
+    schedules = _number_repeats([trial.schedule for trial in trials])
     return {
-        "values": {"before": old_values, "after": new_values},
-        "before": summarise_runs(old) if old else None,
-        "after": summarise_runs(new) if new else None,
-        **dict(zip(("shift", "low", "high"), map(round_significant, shift), strict=True)),
+        (schedule, key): sample
+        for schedule, trial in zip(schedules, trials, strict=True)
+        for key, sample in trial.samples.get(name, {}).items()
     }
 
 
-def select_main_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
-    """The rows of the metrics that matter for the campaign, and after them the largest of the other changes."""
-    night_rows = [row for row in rows if find_sample_key(row)]
-    rows = [row for row in rows if not find_sample_key(row)]
-    present = {row["metric"] for row in rows}
-    latencies = sorted(name for name in present if re.fullmatch(r"operation_.*(?<!_p\d\d)_ms", name))
-    usual = [*groups.own_metrics, *(() if night_rows else (*MAIN_METRICS, *latencies, "messages_sent"))]
-    names = [name for name in groups.main_metrics or usual if name in present]
-    names = [name for name in names if not night_rows or name not in NIGHT_METRICS]  # those pool the kinds
-    del names[max(MAX_MAIN_METRICS, len(groups.main_metrics), len(groups.own_metrics)) :]
-    names = list(dict.fromkeys(part for name in names for part in (name, *divide_by_kind(name, present))))
-    selected: list[Mapping[str, Any]] = night_rows
-    for _table, grouped in groupby(rows, itemgetter("group", "cell")):
-        table = list(grouped)
-        changed = [row for row in table if row["moved"] and row["metric"] not in names]
-        selected += [row for name in names for row in table if row["metric"] == name] if names or night_rows else table
-        changed.sort(key=lambda row: -inf if row["percent"] is None else -abs(row["percent"]))
-        selected += changed[:MAX_OTHER_CHANGES] if names or night_rows else ()
-    return selected
+def _number_repeats(keys: Sequence[Hashable]) -> list[Hashable]:
+    """A key of its own for each: [7, 7] -> [(7, 0), (7, 1)]. None is unknown, and so equals no other key."""
+    return [object() if key is None else (key, keys[:index].count(key)) for index, key in enumerate(keys)]
 
 
-def find_regressions(document: Mapping[str, Any], above_percent: float) -> list[Mapping[str, Any]]:
-    """The rows that got worse significantly, by more than this share of the first group's median."""
-    return [
-        row
-        for row in document["metrics"]
-        if (row["moved"] and is_worse(row, above_percent)) or is_mean_worse(row, above_percent)
-    ]
+def _measure_change(before: Values, after: Values, is_in_order: bool) -> dict[str, Any]:
+    shared_keys = [key for key in before if key in after]
+    is_paired = len(shared_keys) >= MIN_PAIRED_SHARE * max(len(before), len(after))
+    is_paired &= len(shared_keys) >= MIN_VALUES or min(len(before), len(after)) < MIN_VALUES
+    old, new = ([side[key] for key in (shared_keys if is_paired else side)] for side in (before, after))
+    old_values, new_values = [figure.value for figure in old], [figure.value for figure in new]
+    entries: dict[str, Any] = {
+        "paired": is_paired,
+        "values": {"before": old_values, "after": new_values},
+        "before": _summarise_side(old, old_values),
+        "after": _summarise_side(new, new_values),
+        **dict.fromkeys(("shift", "percent", "low", "high", "chance")),
+    }
+    if not old or not new:
+        return entries
+    change = estimate_change(old_values, new_values, is_paired=is_paired, is_in_order=is_in_order)
+    baseline = entries["before"]["typical"] = _round_typical(change.before)
+    candidate = entries["after"]["typical"] = _round_typical(change.after)
+    shift = candidate - baseline
+    entries["shift"] = round_significant(shift)
+    entries["percent"] = round_significant(100 * shift / abs(baseline)) if baseline else None
+    if change.low is not None and change.high is not None:
+        rounding = shift - (change.after - change.before)
+        entries["low"], entries["high"] = (round_significant(end + rounding) for end in (change.low, change.high))
+        entries["chance"] = change.chance
+    return entries
 
 
-def is_worse(row: Mapping[str, Any], above_percent: float) -> bool:
-    """Whether a row that has a shift got worse by more than this share, significantly or not."""
-    worsening = row["shift"] * (-1 if row["better"] == HIGHER else 1)
-    if find_sample_key(row) and worsening <= find_negligible_change(row["metric"]):
-        return False
-    return bool(row["better"] and worsening > above_percent / 100 * abs(read_sides(row)[0]["median"]))
+def _round_typical(value: float) -> float:
+    return float(f"{value:.{TYPICAL_DIGITS}g}")
 
 
-def explain_doubt(row: Mapping[str, Any]) -> str | None:
-    """Why a row's rise may not be real, or None."""
-    before, after = read_sides(row)
-    if before["uncertain"] or after["uncertain"]:
-        return "uncertain"
-    return "only a bound" if before["more_than"] or after.get("at_most") else None
-
-
-def explain_inconclusive(document: Mapping[str, Any], asked_names: Sequence[str] = ()) -> str | None:
-    """Why a regression could have gone unnoticed, or None. asked_names: the metrics that the user has chosen."""
-    if not document.get("are_heals_alike", True):
-        return "only some of these runs had quiet heals, so their recoveries cannot be compared; repeat the others"
-    if document.get("nights"):
-        return _explain_inconclusive_nights(document, asked_names)
-    for row in document["metrics"]:
-        if row["after"] is None and row["metric"] in list_kind_metrics():
-            continue  # other seeds may draw other kinds of fault; the metric of all faults still has to be there
-        if row["after"] is None and row["before"]["count"] >= MIN_VALUES:
-            return f"no run of {row['group']} has {row['metric']}"
-        if reason := _explain_unfinished(row):
-            return reason
-    return document["too_few"] or (None if document["metrics"] else "these runs have no metrics")
-
-
-def _explain_unfinished(row: Mapping[str, Any]) -> str | None:
-    # A tail is a lower bound as soon as one request times out, so only medians count.
-    is_median = not re.search(r"^longest_|_(p90|p99|mean)_ms$", row["metric"])
-    before, after = read_sides(row)
-    mark = MAY_BE_LONGER if find_sample_key(row) else "more_than"
-    if is_median and before and after and after[mark] > before[mark]:
-        return f"{row['metric']} did not finish in {row['group']}, so it may have risen by more than is shown"
-    return None
-
-
-def _explain_inconclusive_nights(document: Mapping[str, Any], asked_names: Sequence[str]) -> str | None:
-    rows = [row for row in document["metrics"] if find_sample_key(row)]
-    night_names = {*NIGHT_METRICS, *list_kind_metrics(), *(row["metric"] for row in rows)}
-    if not night_names.issuperset(asked_names):
-        return str(document["too_few"])
-    first_group = next(iter(document["groups"]))
-    for group in list(document["groups"])[1:]:
-        if not any(row["group"] == group and is_tested(row) for row in rows):
-            return f"{group} has too few faults of the kinds that {first_group} has"
-    for row in rows:
-        if is_tested(row) and (reason := _explain_unfinished(row)):
-            return reason
-        if is_tested(row) or FAULTS not in row:
-            continue
-
-        # Both nights had enough of these faults, but only the later one has enough cases: its boards were left behind
-        # more often, and there is nothing to compare their times with.
-        _metric, kind = list_kind_metrics()[row["metric"]]
-        old_count, new_count = (side["count"] if side else 0 for side in read_sides(row))
-        if document["nights"][FAULTS][first_group].get(kind, 0) >= MIN_FAULTS and new_count >= max(
-            MIN_FAULTS, 3 * old_count
-        ):
-            return f"{row['metric']} has {new_count} cases in {row['group']}, and only {old_count} in {first_group}"
-    return None
+def _summarise_side(figures: Sequence[Figure], values: Sequence[float]) -> dict[str, Any] | None:
+    """Its `typical` value stands only until both sides are put on one scale."""
+    if not figures:
+        return None
+    return {
+        **summarise_runs(figures),
+        "typical": _round_typical(estimate_change(values, values[:1], is_paired=False, is_in_order=False).before),
+        "unfinished": sum(figure.is_lower_bound for figure in figures),
+    }
 
 
 def format_verdict_summary(document: Mapping[str, Any]) -> str:

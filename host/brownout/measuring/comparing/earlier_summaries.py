@@ -12,13 +12,20 @@ from ...checkers.analysis.stats.distribution import Duration, Figure
 from ..metrics.fault_figures import CATCH_UPS, DOWNTIMES
 from ..metrics.fault_summary import name_key
 from ..metrics.figures import RunFigures
-from ..metrics.kind_metrics import LATER_METRICS, list_kind_metrics, summarise_samples
+from ..metrics.kind_metrics import summarise_samples
+from ..metrics.metric_table import list_kind_metrics
 
 METRICS = frozenset(
     (
         *(f"{name_key(figure)}_ms" for figure in (*CATCH_UPS, *DOWNTIMES.values())),
         *("downtime_ms", "longest_catch_up_ms", "longest_downtime_ms"),
     )
+)
+LATER_METRICS = (
+    *("recovery_ms", "boot_ms", "join_ms", "all_suspect_ms", "first_cleared_ms", "all_cleared_ms"),
+    *("calm_write_ms", "fault_write_ms", "onset_downtime_ms", "leaderless_time_ms"),
+    *("calm_messages_per_s", "calm_bytes_per_s", "erases_per_hour", "flash_life_days"),
+    *("journal_bytes", "journal_fill_share", "memory_bytes", "least_free_memory_bytes"),
 )
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -18,9 +19,9 @@ from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.stored_study import StoredStudy, open_study
 from ...history.study_folder import FAILED, FIRMWARE, is_study_folder
 from ...util.toml_reader import spelling_hint
-from ..metrics.kind_metrics import FaultSamples, list_kind_metrics
+from ..metrics.metric_table import list_kind_metrics, metric_label, name_statistic
 from .run_setups import Difference, Setup, have_like_heals, list_differences
-from .run_summary import metric_label
+from .samples import Samples
 from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
 
@@ -32,19 +33,16 @@ class Trial(NamedTuple):
     """What is independent of all others in its group: one run, or all runs of one seed in a study.
 
     figures: (cell, metric) -> its value; the cell is empty if there is only one.
-    faults, stretches, duration_s: those of a run that is named by its folder.
+    The others are those of a run that is named by its folder. schedule: equal for runs with the same plan of faults.
     """
 
     seed: int | None
     verdicts: list[str]
     figures: dict[tuple[str, str], Figure]
-    faults: FaultSamples = FaultSamples()
-    stretches: Mapping[str, Sequence[float]] = {}
+    samples: Samples = {}
+    schedule: str | None = None
+    fault_counts: Mapping[str, int] = {}
     duration_s: float = 0.0
-
-    @property
-    def values(self) -> dict[tuple[str, str], float]:
-        return {key: figure.value for key, figure in self.figures.items()}
 
 
 class StudiedRun(NamedTuple):
@@ -64,6 +62,8 @@ class Groups(NamedTuple):
     notes: what was done about runs that an earlier release has measured.
     differences: between runs that are named by their folders; None if their plans are not known.
     are_heals_alike: all have quiet heals, or none has.
+    are_nights_on_boards: they are too few to be compared as runs, and were not simulated.
+    last_folder: the last study or run that was read.
     """
 
     key: str
@@ -74,6 +74,8 @@ class Groups(NamedTuple):
     notes: Sequence[str] = ()
     differences: Sequence[Difference] | None = None
     are_heals_alike: bool = True
+    are_nights_on_boards: bool = False
+    last_folder: Path = Path()
 
 
 def read_groups(paths: Sequence[Path], key: str | None, progress: Progress, *, is_thorough: bool = False) -> Groups:
@@ -92,18 +94,20 @@ def read_groups(paths: Sequence[Path], key: str | None, progress: Progress, *, i
     return _group_studies(studies, FOLDER if len(studies) > 1 else key, progress)
 
 
-def select_metrics(groups: Groups, names: Sequence[str], *, with_kinds: bool = False) -> Groups:
-    """with_kinds: the metric of all faults also selects that of each kind."""
-    names = list(names)
+def select_metrics(groups: Groups, names: Sequence[str]) -> Groups:
+    """A metric also selects its slow tail, and its part for each kind of fault."""
     known = sorted({name for trials in groups.trials.values() for trial in trials for _, name in trial.figures})
     for name in (name for name in names if name not in known):
         problem = f"--metric: no run has {name!r}{spelling_hint(name, known)}; allowed: {', '.join(known)}"
         raise UsageError("\n".join([problem, *groups.notes]))
-    if with_kinds:
-        names += [name for name, (metric, _kind) in list_kind_metrics().items() if metric in names]
+    selected = {*names, *map(name_statistic, names)}
+    selected |= {name for name, (metric, _kind) in list_kind_metrics().items() if metric in names}
 
     def select(trial: Trial) -> Trial:
-        return trial._replace(figures={key: figure for key, figure in trial.figures.items() if key[1] in names})
+        figures = {key: figure for key, figure in trial.figures.items() if key[1] in selected}
+        # A run that has samples keeps all their names, since that says that it can be compared by them.
+        samples = {name: values if name in selected else {} for name, values in trial.samples.items()}
+        return trial._replace(figures=figures, samples=samples)
 
     return groups._replace(trials={name: list(map(select, trials)) for name, trials in groups.trials.items()})
 
@@ -145,7 +149,9 @@ def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress)
         notes.append(SERVER_NOTE)
     trials = {group: _join_by_seed(run for run in runs if run.group == group) for group in cells_by_group}
     are_heals_alike = len({study.has_quiet_heals for study in studies.values()}) == 1
-    return Groups(key, trials, skipped, own_metrics, main_metrics, notes, are_heals_alike=are_heals_alike)
+    return Groups(
+        key, trials, skipped, own_metrics, main_metrics, notes, None, are_heals_alike, last_folder=folders[-1]
+    )
 
 
 def _sort_rows_into_cells(
@@ -192,7 +198,7 @@ def _join_by_seed(runs: Iterable[StudiedRun]) -> list[Trial]:
     for run in runs:
         trial = trials.setdefault(run.seed, Trial(run.seed, [], {}))
         trial.verdicts.append(run.verdict)
-        trial.figures.update({(run.cell, name): figure for name, figure in run.metrics.figures.items()})
+        trial.figures.update({(run.cell, name): figure for name, figure in run.metrics.list_figures().items()})
     return list(trials.values())
 
 
@@ -201,7 +207,7 @@ def group_run_folders(
 ) -> Groups:
     """contents: a folder -> the runs in it, or none if it is a run itself."""
     folder_by_run = {run: path for path, runs in contents.items() for run in runs or [path]}
-    manifests, skipped = _read_finished_manifests(list(folder_by_run))
+    manifests, skipped = _read_finished_manifests(list(folder_by_run), contents)
     group_by_run = _firmware_labels(manifests)
     if key is None:
         version_count = len(set(group_by_run.values()))
@@ -215,7 +221,8 @@ def group_run_folders(
     _require_group_count(key, list(group_by_run.values()))
 
     # Runs are compared by all their metrics if there are enough of them, and nights only by those of their verdicts.
-    is_thorough |= min(Counter(group_by_run.values()).values()) >= MIN_VALUES
+    has_enough_runs = min(Counter(group_by_run.values()).values()) >= MIN_VALUES
+    is_thorough |= has_enough_runs
     metrics_by_run: dict[Path, StoredMetrics] = {}
     own_metrics: dict[str, Any] = {}
     for run in group_by_run:
@@ -228,22 +235,37 @@ def group_run_folders(
     setups = {run: Setup(manifests[run], _read_plan(run)) for run in group_by_run}
     trials: dict[str, list[Trial]] = {}
     for run, group_name in group_by_run.items():
-        metrics, duration_s = metrics_by_run[run], setups[run].plan.get("duration_s", 0.0)
-        figures = {("", name): figure for name, figure in metrics.figures.items()}
-        trial = Trial(
-            manifests[run].get("seed"), [metrics.verdict], figures, metrics.faults, metrics.stretches, duration_s
-        )
-        trials.setdefault(group_name, []).append(trial)
-    differences = list_differences(list(setups.values()))
-    return Groups(key, trials, skipped, own_metrics, like_metrics, notes, differences, have_like_heals(setups.values()))
+        trials.setdefault(group_name, []).append(_make_trial(metrics_by_run[run], setups[run]))
+    differences, are_heals_alike = list_differences(list(setups.values())), have_like_heals(setups.values())
+    is_on_boards = any(manifest.get("rung") != "sim" for manifest in manifests.values())
+    return Groups(key, trials, skipped, own_metrics, like_metrics, notes, differences, are_heals_alike)._replace(
+        are_nights_on_boards=is_on_boards and not has_enough_runs, last_folder=list(group_by_run)[-1]
+    )
+
+
+def _make_trial(metrics: StoredMetrics, setup: Setup) -> Trial:
+    return Trial(
+        setup.manifest.get("seed"),
+        [metrics.verdict],
+        {("", name): figure for name, figure in metrics.list_figures().items()},
+        metrics.samples,
+        json.dumps(setup.plan.get("faults")),
+        metrics.fault_counts,
+        setup.plan.get("duration_s", 0.0),
+    )
 
 
 def _read_plan(run: Path) -> dict[str, Any]:
     return read_plan(run) if (run / PLAN).exists() else {}
 
 
-def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:
-    """Returns the manifests of the runs that ended normally, and the reason why each other run is skipped."""
+def _read_finished_manifests(
+    runs: Sequence[Path], named: Container[Path]
+) -> tuple[dict[Path, Mapping[str, Any]], dict[str, str]]:
+    """Returns the manifests of the runs that ended normally, and the reason why each other run is skipped.
+
+    named: what the user has named. A damaged run among these is an error.
+    """
     manifests: dict[Path, Mapping[str, Any]] = {}
     skip_reasons = {}
     for run in runs:
@@ -251,8 +273,11 @@ def _read_finished_manifests(runs: Sequence[Path]) -> tuple[dict[Path, Mapping[s
             manifest = read_manifest(run)
         except NewerFormatError:
             raise
-        except (RigError, UsageError):
-            skip_reasons[str(run)] = "no run"
+        except (RigError, UsageError) as error:
+            is_damaged = (run / PLAN).exists()
+            if is_damaged and run in named:
+                raise
+            skip_reasons[str(run)] = str(error) if is_damaged else "no run"
             continue
         if manifest.get("finished") is False or "reason" in manifest:
             skip_reasons[str(run)] = "did not end by itself"

@@ -18,7 +18,8 @@ from ...history.integrity import VERDICT
 from ..degradation.costs import summarise_costs
 from ..metrics.fault_summary import set_aside_loaded_heals
 from ..metrics.kind_metrics import summarise_faults
-from .run_summary import TAIL_PERCENTILES, round_figure, summarise_overall
+from ..metrics.metric_table import TAIL_PERCENTILES
+from .run_summary import round_figure, summarise_overall
 
 MEMORY_FACTOR = 2  # the analysis also holds an index of the messages, and tables of the events
 

@@ -8,7 +8,7 @@ from itertools import pairwise
 from statistics import median
 from typing import Any, NamedTuple, TypedDict
 
-from ...checkers.analysis.stats.dependence import estimate_shift
+from ...checkers.analysis.stats.change import estimate_change
 from ...checkers.analysis.stats.rank_test import MIN_RATIO
 from ...history.runs import firmware_digests, firmware_name
 from ...protocols.registry import DEFAULT_PROTOCOLS
@@ -16,7 +16,7 @@ from ...util.plurals import format_count, join_names
 
 FIRMWARE = "firmware"  # the one aspect that is under test; all others are part of the measurement
 MAX_NAMED_KEYS = 4
-FAULT_TIME_CONFIDENCE = 0.999  # seeds draw other lengths and pauses, and chance must not make two nights unlike
+MAX_FAULT_TIME_CHANCE = 0.001  # seeds draw other lengths and pauses, and chance must not make two nights unlike
 RIG_TABLES = ("sim", "rig_sim", "noise", "network", "sites")  # of a plan
 
 
@@ -130,9 +130,9 @@ def _list_fixed_parameters(faults: Sequence[Mapping[str, Any]]) -> dict[str, flo
 
 
 def _are_unlike(first_s: Sequence[float], second_s: Sequence[float]) -> bool:
-    shift = estimate_shift(first_s, second_s, FAULT_TIME_CONFIDENCE)
+    chance = estimate_change(first_s, second_s, is_paired=False, is_in_order=False).chance
     shorter_s, longer_s = sorted(median(times_s) for times_s in (first_s, second_s))
-    return (shift.low > 0 or shift.high < 0) and longer_s >= MIN_RATIO * shorter_s
+    return chance is not None and chance <= MAX_FAULT_TIME_CHANCE and longer_s >= MIN_RATIO * shorter_s
 
 
 def _describe_protocols(first: Setup, second: Setup) -> str:

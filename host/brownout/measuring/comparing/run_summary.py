@@ -12,117 +12,56 @@ from collections.abc import Iterable, Mapping, Sequence
 from statistics import fmean, median_low
 from typing import Any
 
-from ...checkers.analysis.run.own_metrics import Measure, pick_quantiles
+from ...checkers.analysis.run.own_metrics import HIGHER, Measure, pick_quantiles
 from ...checkers.analysis.stats.confidence import mean_interval, median_interval, round_significant
-from ...checkers.analysis.stats.distribution import Duration, Figure, bound_percentile_errors, duration_percentile
+from ...checkers.analysis.stats.distribution import (
+    Duration,
+    Figure,
+    bound_percentile_errors,
+    duration_percentile,
+    percentile,
+)
 from ...history.study_folder import FIXED_COLUMNS
 from ..degradation.costs import measure_costs, summarise_costs
-from ..metrics.figures import STALENESS_DELAYS_MS, RunFigures
-from ..metrics.kind_metrics import LATER_METRICS, label_kind_metric, list_kind_metrics, summarise_faults
+from ..metrics.figures import RunFigures
+from ..metrics.kind_metrics import summarise_faults
+from ..metrics.metric_table import (
+    METRICS,
+    OPERATION,
+    STALENESS_DELAYS_MS,
+    TAIL_PERCENTILES,
+    list_kind_metrics,
+    metric_label,
+    name_statistic,
+)
 from ..metrics.node_traffic import node_metrics
-from .earlier_summaries import list_earlier_samples
+from .earlier_summaries import LATER_METRICS, list_earlier_samples
 
 # What a study or a comparison shows first, after the metrics of the user's own check.
 MAIN_METRICS = ("spread_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
-TAIL_PERCENTILES = (90, 99)
-METRICS_WITH_MEAN = ("spread_ms", "first_suspicion_ms", "failover_takeover_ms")  # as in the literature
-# Besides the operations' latencies.
-METRICS_WITH_DISTRIBUTION = (*METRICS_WITH_MEAN, "store_catch_up_ms", "own_spread_ms")
+METRICS_WITH_DISTRIBUTION = ("store_catch_up_ms", "own_spread_ms")  # besides those with further statistics
 SENT_METRICS = ("messages_sent", "bytes_sent", "messages_sent_per_s", "bytes_sent_per_s")
 PER_UPDATE_METRICS = ("messages_per_update", "bytes_per_update")
 RECEIVED_METRICS = ("messages_received", "bytes_received")
 COST_METRICS = ("repair_interval_ms", "copies_per_board", "redundancy", "bytes_per_decision")
-# Metric -> what it is, and its unit. The metrics of operations, means and tails are named by a rule.
-METRIC_LABELS = {
-    "spread_ms": "spread of an update to all boards, ms",
-    "longest_spread_ms": "longest spread of an update to all boards, ms",
-    "fault_spread_ms": "spread of updates written during a fault, ms",
-    "store_catch_up_ms": "catch-up of the store after a heal, ms",
-    "longest_catch_up_ms": "longest catch-up of the store after a heal, ms",
-    "log_catch_up_ms": "catch-up of the log after a heal, ms",
-    "recovery_ms": "time from a fault's end until the boards agree, with their boots and joins, ms",
-    "boot_ms": "time from the return of the power until a fault's boards have booted, ms",
-    "join_ms": "time from their boots until a fault's boards have reached their broker, ms",
-    "own_spread_ms": "spread in your protocol, if it runs beside gossip or mirror, ms",
-    "own_catch_up_ms": "catch-up in your protocol, if it runs beside gossip or mirror, ms",
-    "repair_interval_ms": "mean time between requests to a board to compare stores, ms",
-    "onset_downtime_ms": "downtime at the onset or the end of a fault, ms",
-    "downtime_ms": "downtime during a fault, ms",
-    "longest_downtime_ms": "longest downtime during any fault, ms",
-    "log_downtime_ms": "downtime of the log or of your own operations during a fault, ms",
-    "gossip_downtime_ms": "downtime of the gossip store during a fault, ms",
-    "calm_write_ms": "latency of a write between faults, ms",
-    "fault_write_ms": "latency of a write during a fault, ms",
-    "leaderless_time_ms": "time without a leader after a fault that took the leader away, ms",
-    "failover_commit_ms": "from the proposer's power cut to the next decision, ms",
-    "failover_takeover_ms": "time until another board replaces a dead proposer or leader, ms",
-    "first_suspicion_ms": "time from a fault to the first suspicion, ms",
-    "all_suspect_ms": "time from a fault until all boards suspect those that it has put out of reach, ms",
-    "first_cleared_ms": "time from a board's return until the first suspicion of it is cleared, ms",
-    "all_cleared_ms": "time from a board's return until all suspicions of it are cleared, ms",
-    "false_suspicions_per_minute": "false suspicions, per minute",
-    "false_deaths_per_minute": "false declarations of death, per minute",
-    "divergence_share": "share of the time in which stores differ",
-    "longest_divergence_ms": "longest time in which stores differ, ms",
-    **{f"stale_after_{ms}_ms_share": f"share of reads that miss a write after {ms} ms" for ms in STALENESS_DELAYS_MS},
-    "residue": "share of boards that an update never reached",
-    "messages_sent": "messages sent by all boards",
-    "bytes_sent": "bytes sent by all boards",
-    "messages_received": "messages received by all boards",
-    "bytes_received": "bytes received by all boards",
-    "messages_sent_per_s": "messages sent by all boards, per second",
-    "bytes_sent_per_s": "bytes sent by all boards, per second",
-    "messages_per_update": "messages sent, per update",
-    "bytes_per_update": "bytes sent, per update",
-    "copies_per_board": "copies of an update received, per board",
-    "redundancy": "copies of updates received, per copy that was new",
-    "bytes_per_decision": "traffic of the log, bytes per decision",
-    "calm_messages_per_s": "messages sent by the busiest board between faults, per second",
-    "erases_per_hour": "flash erases of the busiest board, per hour",
-    "flash_life_days": "life of a new flash at that rate of erases, days",
-    "journal_bytes": "most data in any board's journal, bytes",
-    "journal_fill_share": "share of its journal that this data takes",
-    "memory_bytes": "most memory in use on any board, bytes",
-    "least_free_memory_bytes": "least free memory on any board, bytes",
-    "proposal_to_prevote_ms": "from a proposal to a board's first vote (prevote), ms",
-    "prevote_to_precommit_ms": "from a board's first vote to its second (precommit), ms",
-    "precommit_to_decision_ms": "from a board's second vote to its decision, ms",
-}
-# A user's check may report a metric under one of these names, or those of LATER_METRICS. It then replaces Brownout's.
+# A user's check may report a metric under one of these names, since they came later. It then replaces Brownout's.
 UNRESERVED_METRICS = (
     *("spread_ms", "spread_mean_ms", "spread_p90_ms", "spread_p99_ms", "fault_spread_ms"),
     *("store_catch_up_ms", "log_catch_up_ms"),
     *("downtime_ms", "longest_downtime_ms", "log_downtime_ms", "gossip_downtime_ms"),
+    *LATER_METRICS,
 )
-_STATISTIC_PATTERN = re.compile(r"_(mean|p90|p99)(?=_ms$)")
 LowerMedians = dict[str, tuple[float, bool]]  # metric -> its value, and whether that is only a lower bound
 
 
-def metric_label(name: str) -> str | None:
-    """What a metric is, and its unit; None if there is no such metric."""
-    if name in list_kind_metrics():
-        return label_kind_metric(name)
-    base_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
-    operation = re.fullmatch(r"operation_(.+)_ms", base_name)
-    label = f"latency of {operation[1]}, ms" if operation else METRIC_LABELS.get(base_name)
-    if statistic is None:
-        return label
-    exists = base_name in METRICS_WITH_MEAN if statistic[1] == "mean" else _has_tails(base_name)
-    return f"{statistic[1]} {label}" if exists else None
+def _list_statistics(name: str) -> tuple[str, ...]:
+    return METRICS.get(name, OPERATION).statistics
 
 
-def metric_sort_key(name: str) -> tuple[int, str]:
-    """Sorts metrics as in METRIC_LABELS, each before its mean, its tails and its kinds of fault."""
-    base_name = list_kind_metrics()[name][0] if name in list_kind_metrics() else _STATISTIC_PATTERN.sub("", name)
-    return [*METRIC_LABELS, base_name].index(base_name), name.removesuffix("_ms")
-
-
-def _has_tails(name: str) -> bool:
-    return name == "spread_ms" or name.startswith("operation_")
-
-
-def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dict[str, Figure]:
-    """Metric -> its value. Metrics without a case are left out."""
+def summarise_run(
+    figures: RunFigures, traffic: Mapping[str, Any] | None, costs: Mapping[str, Any] | None = None
+) -> dict[str, Figure]:
+    """Metric -> its value. Metrics without a case are left out. costs: that metric, if the caller has it."""
     times: dict[str, Duration | None] = {}
     store, samples = figures.run.store, figures.study_samples
     missing_update_count = store.holdings.unreported_count if store else 0
@@ -130,15 +69,15 @@ def summarise_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> dic
         stem = name.removesuffix("_ms")
         missing_count = missing_update_count if name in ("spread_ms", "fault_spread_ms") else 0
         times[name] = duration_percentile(values, 50, missing_count)
-        if name in METRICS_WITH_MEAN and values:
+        if "mean" in _list_statistics(name) and values:
             mean = _mean_duration(values)
             times[f"{stem}_mean_ms"] = mean._replace(is_uncertain=mean.is_uncertain or missing_count > 0)
-        for rank in TAIL_PERCENTILES if _has_tails(name) else ():
+        for rank in TAIL_PERCENTILES if "p90" in _list_statistics(name) else ():
             times[f"{stem}_p{rank}_ms"] = duration_percentile(values, rank, missing_count)
     times["longest_spread_ms"] = duration_percentile(samples["spread_ms"], 100, missing_update_count)
     metrics = {name: Figure(*time) for name, time in times.items() if time} | _summarise_whole_run(figures)
     metrics |= summarise_faults(figures.study_fault_rows, figures.main_downtime)
-    metrics |= summarise_costs(measure_costs(figures.run))
+    metrics |= summarise_costs(costs or measure_costs(figures.run))
     if traffic:
         is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
         metrics |= {name: _mark(traffic[name], traffic["unknown"]) for name in (*COST_METRICS, *SENT_METRICS)}
@@ -186,12 +125,31 @@ def list_distributions(figures: RunFigures) -> dict[str, Measure]:
     """Metric -> the quantiles of its samples. Those that did not finish are None, and come last."""
     distributions = {}
     for name, values in figures.study_samples.items():
-        if values and (name in METRICS_WITH_DISTRIBUTION or _has_tails(name)):
+        if values and (name in METRICS_WITH_DISTRIBUTION or _list_statistics(name)):
             finished_ms = sorted(round(value.ms, 2) for value in values if not value.is_unfinished)
             distributions[name] = {
                 "quantiles": pick_quantiles([*finished_ms, *[None] * (len(values) - len(finished_ms))])
             }
     return distributions
+
+
+def list_tails(figures: RunFigures) -> dict[str, float]:
+    """The slow tails that `compare` gates, but for which a study has no column."""
+    tails = {}
+    for name, samples in figures.study_samples.items():
+        if samples and "p90" not in _list_statistics(name):
+            tails[name_statistic(name)] = round(percentile(sorted(sample.ms for sample in samples), 90), 3)
+    return tails
+
+
+def add_own_tails(tails: Mapping[str, float], details: Mapping[str, Measure]) -> dict[str, float]:
+    """Adds the worst tenth's edge of each metric that a user's check has given as samples, in place of Brownout's."""
+    own_names = set(map(name_statistic, details))
+    joined = {name: value for name, value in tails.items() if name not in own_names}
+    for name, measure in details.items():
+        if "quantiles" in measure and measure.get("better"):
+            joined[name_statistic(name)] = percentile(measure["quantiles"], 10 if measure["better"] == HIGHER else 90)
+    return joined
 
 
 def list_lower_medians(figures: RunFigures) -> LowerMedians:
@@ -233,7 +191,7 @@ def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Fig
 
 def _is_reserved_name(name: str) -> bool:
     """Names that came after the first release are not reserved, because users' checks were free to take them."""
-    is_later_name = name in UNRESERVED_METRICS or name in list_kind_metrics() or name in LATER_METRICS
+    is_later_name = name in UNRESERVED_METRICS or name in list_kind_metrics()
     return not is_later_name and bool(metric_label(name.lower()) or name.lower() in FIXED_COLUMNS)
 
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
 from ...config.faults.kinds import KINDS
-from ..metrics.kind_metrics import name_kind_metric
+from ..metrics.metric_table import name_kind_metric
 from .stored_metrics import StoredMetrics
 
 Value = TypeVar("Value")
@@ -31,7 +31,8 @@ def set_servers_beside_log(runs: Sequence[StoredMetrics]) -> list[str]:
         return []
     for run in server_runs:
         run.figures = _rename_catch_ups(run.figures)
-        run.faults = run.faults._replace(samples=_rename_catch_ups(run.faults.samples))
+        run.tails = _rename_catch_ups(run.tails)
+        run.samples = _rename_catch_ups(run.samples)
     names = [CALM_WRITE, *(name_kind_metric(metric, kind) for metric in FAULT_METRICS for kind in KINDS)]
     return [name for name in names if any(name in run.figures for run in runs)]
 

@@ -12,6 +12,7 @@ that it can be compared with theirs.
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,23 +23,27 @@ from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
 from ...checkers.analysis.timeline.run_index import FLAPPING_LINK_KINDS
 from ...history.documents import read_manifest, read_verdict
 from ...history.folder import MANIFEST, VERDICT
-from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS
+from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS, SLOW_TAILS
 from ...subject_table import find_subject
 from ..degradation.costs import measure_costs
-from ..metrics.fault_summary import set_aside_loaded_heals
-from ..metrics.kind_metrics import FaultSamples, list_fault_samples, list_kind_metrics
+from ..metrics.fault_summary import FaultRow, set_aside_loaded_heals
+from ..metrics.figures import RunFigures
+from ..metrics.metric_table import list_kind_metrics, metric_label, name_statistic
 from ..metrics.run_database import RunDatabase
 from ..metrics.traffic import measure_traffic
 from .earlier_summaries import is_fault_summary, summarise_as_earlier
+from .kept_metrics import keep_metrics, read_kept_metrics
 from .long_run_summary import name_main_downtime, summarise_long_run, summarise_verdict
 from .run_summary import (
     LowerMedians,
     add_own_lower_medians,
+    add_own_tails,
     list_lower_medians,
-    metric_label,
+    list_tails,
     read_own_metrics,
     summarise_run,
 )
+from .samples import Samples, list_run_samples
 
 # The metrics that count from the beginning or the end of a fault.
 DATED_METRICS = frozenset(
@@ -78,10 +83,20 @@ class StoredMetrics:
     has_earlier_summaries: bool = False  # `figures` has its faults summarised as earlier releases did
     earlier_summaries: Mapping[str, Figure] | None = None  # otherwise those summaries, if they are known
     own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
-    faults: FaultSamples = field(default_factory=FaultSamples)  # empty unless they have today's definitions
-    stretches: Mapping[str, Sequence[float]] = field(default_factory=dict)  # metric -> its value in each stretch
+    tails: Mapping[str, float] = field(default_factory=dict)  # the slow tails that `figures` lacks
+    samples: Samples = field(default_factory=dict)  # without faults, unless these have today's definitions
+    fault_counts: Mapping[str, int] = field(default_factory=dict)  # kind -> how many were judged
     verdict: str = "none"
     catches_up_like_log: bool = False  # its one catch-up is stored as the store's, but belongs beside the log's
+
+    def list_figures(self) -> dict[str, Figure]:
+        """Its figures, and their slow tails. A tail has the error and the marks of its median."""
+        tails = {
+            name_statistic(name): figure._replace(value=self.tails[name_statistic(name)])
+            for name, figure in self.figures.items()
+            if name_statistic(name) in self.tails
+        }
+        return tails | self.figures
 
 
 def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMetrics:
@@ -93,22 +108,15 @@ def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMe
     own_values, own_details = read_own_metrics(verdict.get("checks", ()))
     is_verdict_enough = prefers_verdict and "pieces" in verdict and "costs" in verdict["metrics"]
     if values := summarise_verdict(verdict["metrics"]) if is_verdict_enough else summarise_long_run(folder):
-        metrics, costs = StoredMetrics(values), verdict["metrics"].get("costs")
-        metrics.is_dated_late = any("lasted_error_ms" not in row for row in verdict["metrics"]["faults"])
-        metrics.has_earlier_summaries = any("states" not in row for row in verdict["metrics"]["faults"])
-        if not (metrics.is_dated_late or metrics.has_earlier_summaries):
-            metrics.faults = list_fault_samples(
-                set_aside_loaded_heals(verdict["metrics"]["faults"]), name_main_downtime(verdict["metrics"])
-            )
+        metrics = _read_long_run(values, verdict["metrics"])
+    elif kept := read_kept_metrics(folder):
+        metrics = StoredMetrics(**kept)
     else:
         with RunDatabase(folder) as database:
-            values = summarise_run(database.figures, measure_traffic(database))
-            metrics = StoredMetrics(values, list_lower_medians(database.figures))
-            metrics.earlier_summaries = summarise_as_earlier(database.figures)
-            metrics.faults = list_fault_samples(database.figures.study_fault_rows, database.figures.main_downtime)
-            costs = measure_costs(database.figures.run)
+            figures = database.figures
+            metrics = _measure_run(figures, measure_traffic(database), measure_costs(figures.run))
     metrics.verdict = str(verdict.get("verdict", "none"))
-    metrics.stretches = costs["stretches"] if costs else {}
+    metrics.tails = add_own_tails(metrics.tails, own_details)
     metrics.figures |= own_values
     metrics.lower_medians = add_own_lower_medians(metrics.lower_medians, own_values, own_details)
     metrics.own_details = own_details
@@ -117,6 +125,45 @@ def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMe
         if "quantiles" in details and SAMPLE_COUNT not in details:
             metrics.earlier_names.add(name)
     return metrics
+
+
+def _read_long_run(figures: dict[str, Figure], stored: Mapping[str, Any]) -> StoredMetrics:
+    """stored: the `metrics` of its verdict."""
+    metrics, rows = StoredMetrics(figures), set_aside_loaded_heals(stored["faults"])
+    metrics.is_dated_late = any("lasted_error_ms" not in row for row in stored["faults"])
+    metrics.has_earlier_summaries = any("states" not in row for row in stored["faults"])
+    if metrics.is_dated_late or metrics.has_earlier_summaries:
+        rows = []
+    _add_samples(metrics, rows, name_main_downtime(stored), stored.get("costs"))
+    return metrics
+
+
+def keep_run_metrics(
+    folder: Path, figures: RunFigures, traffic: Mapping[str, Any] | None, costs: Mapping[str, Any] | None
+) -> None:
+    """For the report, which has measured most of this already."""
+    metrics = _measure_run(figures, traffic, costs)
+    names = ("figures", "lower_medians", "earlier_summaries", "tails", "samples", "fault_counts")
+    keep_metrics(folder, {name: getattr(metrics, name) for name in names})
+
+
+def _measure_run(
+    figures: RunFigures, traffic: Mapping[str, Any] | None, costs: Mapping[str, Any] | None
+) -> StoredMetrics:
+    """All that does not come from the run's verdict."""
+    metrics = StoredMetrics(
+        summarise_run(figures, traffic, costs), list_lower_medians(figures), tails=list_tails(figures)
+    )
+    metrics.earlier_summaries = summarise_as_earlier(figures)
+    _add_samples(metrics, figures.study_fault_rows, figures.main_downtime, costs)
+    return metrics
+
+
+def _add_samples(
+    metrics: StoredMetrics, rows: Sequence[FaultRow], main_downtime: str, costs: Mapping[str, Any] | None
+) -> None:
+    metrics.samples = list_run_samples(rows, main_downtime, costs["stretches"] if costs else {})
+    metrics.fault_counts = Counter(row["kind"] for row in rows if row["is_judged"])
 
 
 def _catches_up_like_log(folder: Path) -> bool:
@@ -142,6 +189,7 @@ def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Cont
     if earlier_summaries is not None or not figures:
         earlier_figures = {name: Figure(*entry) for name, entry in (earlier_summaries or {}).items()}
         metrics = StoredMetrics(figures, lower_medians, earlier_summaries=earlier_figures)
+        metrics.tails = json.loads(row.get(SLOW_TAILS) or "{}")
         metrics.catches_up_like_log = bool(row.get("folder")) and _catches_up_like_log(study_folder / row["folder"])
         return metrics
 

@@ -10,29 +10,13 @@ from collections.abc import Iterable, Sequence
 from itertools import accumulate, groupby
 from typing import NamedTuple
 
-from .cost_table import (
-    BYTES,
-    COUNT,
-    ERASES,
-    ITEMS,
-    JOURNAL,
-    LATENCY,
-    MEMORY,
-    MESSAGES,
-    PROGRAMS,
-    READINGS,
-    REQUESTS,
-    SECONDS,
-    SPREAD,
-    Bin,
-    CostTable,
-    SeriesKey,
-    join_bins,
-)
+from ..metrics.metric_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, SUSPICIONS, TRAFFIC
+from .cost_table import BYTES, COUNT, ITEMS, PROGRAMS, READINGS, REQUESTS, SECONDS, Bin, CostTable, SeriesKey, join_bins
 
-TIMES, RATES, SIZES = (LATENCY, SPREAD), (MESSAGES, ERASES), (JOURNAL, MEMORY)
-SECONDS_PER_UNIT = {MESSAGES: 1, ERASES: 3600}  # messages are given per second, and erases per hour
+TIMES, SIZES = (LATENCY, SPREAD), (JOURNAL, MEMORY)
+SECONDS_PER_UNIT = {MESSAGES: 1, TRAFFIC: 1, SUSPICIONS: 60, ERASES: 3600}  # for each rate
 MIN_EXPECTED_COUNT = 1.5  # a bin in which fewer erases are due is joined with the next
+MIN_TAIL_COUNT = 8  # so is one with fewer times, for their slow tail
 
 
 class Point(NamedTuple):
@@ -58,15 +42,16 @@ class CostSeries:
     def __init__(self, key: SeriesKey, axis: str, points: Sequence[Point]) -> None:
         self.key, self.axis, self.points = key, axis, points
         self._whole = join_bins(point.contents for point in points)
-        if key.figure in RATES:
+        if key.figure in SECONDS_PER_UNIT:
             self._load = _fit_load([point.contents for point in points])
+        if key.figure in SECONDS_PER_UNIT or key.is_tail:
             self.points = self._join_sparse_points()
 
     def measure(self, points: Iterable[Point]) -> float:
         """The figure over these points together."""
         contents = join_bins(point.contents for point in points)
         if self.key.figure in TIMES:
-            return _find_median(contents)
+            return _find_percentile(contents, 0.9 if self.key.is_tail else 0.5)
         if self.key.figure in SIZES:
             return contents[BYTES] / contents[READINGS]
 
@@ -94,6 +79,8 @@ class CostSeries:
         return [self.measure(points) for _index, points in stretches]
 
     def _is_sparse(self, points: Sequence[Point]) -> bool:
+        if self.key.is_tail:
+            return sum(sum(point.contents.values()) for point in points) < MIN_TAIL_COUNT
         return sum(self._load.expect(point.contents) for point in points) < MIN_EXPECTED_COUNT
 
     def _join_sparse_points(self) -> list[Point]:
@@ -132,14 +119,16 @@ def list_cost_series(table: CostTable) -> list[CostSeries]:
             for index, contents in sorted(bins_by_index.items())
         ]
         all_series.append(CostSeries(key, axis, points))
+        if key.figure in TIMES and not key.board:
+            all_series.append(CostSeries(key._replace(is_tail=True), axis, points))
     return all_series
 
 
-def _find_median(counts_by_value: Bin) -> float:
+def _find_percentile(counts_by_value: Bin, share: float) -> float:
     values = sorted(counts_by_value)
     totals = list(accumulate(counts_by_value[value] for value in values))
-    lower = next(value for value, total in zip(values, totals, strict=True) if 2 * total >= totals[-1])
-    upper = next(value for value, total in zip(values, totals, strict=True) if 2 * total > totals[-1])
+    lower = next(value for value, total in zip(values, totals, strict=True) if total >= share * totals[-1])
+    upper = next(value for value, total in zip(values, totals, strict=True) if total > share * totals[-1])
     return float(lower + upper) / 2
 
 

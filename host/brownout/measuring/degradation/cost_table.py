@@ -23,11 +23,12 @@ from ...checkers.analysis.stats.interval_index import Span, subtract_spans
 from ...hardware.flashing.board_image import BLOCK_BYTES, JOURNAL_BLOCKS
 from ...history.cost_readings import CostReading, iter_simulated_readings, read_metrics_event
 from ...history.piece import STATE_PREFIX
+from ..metrics.metric_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, SUSPICIONS, TRAFFIC
 
-LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY = "latency", "spread", "messages", "erases", "journal", "memory"
 TIME, UPTIME = "time", "uptime"
 WRITTEN, RECEIVED = "written", "received"  # the updates that a board wrote, and those that it got from others
-COUNT, SECONDS, REQUESTS = "count", "seconds", "requests"  # the sums in a bin of messages or of erases
+OWN = "own"  # the updates of a user's protocol that runs beside another store
+COUNT, SECONDS, REQUESTS = "count", "seconds", "requests"  # the sums in a bin of a rate
 PROGRAMS = "programs"  # a further sum in a bin of erases: the writes of pages that lead to them
 BYTES, READINGS, ITEMS = "bytes", "readings", "items"  # those in a bin of the journal or of memory
 STATE_KEY = f"{STATE_PREFIX}costs"
@@ -44,12 +45,14 @@ ITEM_SIZES = {"entry": 0.4, "client": 0.3, "key": 1.0}  # as shares of the room 
 class SeriesKey(NamedTuple):
     """Names the values of one figure.
 
-    detail: LOG, GOSSIP or an operation for a latency, and WRITTEN or RECEIVED for a spread. No board means all.
+    detail: LOG, GOSSIP or an operation for a latency, and WRITTEN, RECEIVED or OWN for a spread. No board means all.
+    is_tail: the values are the 90th percentiles of a time, and not its medians.
     """
 
     figure: str
     board: str = ""
     detail: str = ""
+    is_tail: bool = False
 
 
 class Spending(NamedTuple):
@@ -138,6 +141,7 @@ class _PieceGatherer:
     def gather(self) -> CostTable:
         self._add_latencies()
         self._add_spreads()
+        self._add_own_spreads()
         for reading in self._list_readings():
             self._add_reading(reading)
 
@@ -190,6 +194,14 @@ class _PieceGatherer:
             for board in arrivals_ns.keys() - {writer}:
                 arrival_ms = min(spread.ms, (arrivals_ns[board] - update.at_ns) / 1e6)
                 self._add_time([SeriesKey(SPREAD, board, RECEIVED)], update.at_ns, spread._replace(ms=arrival_ms))
+
+    def _add_own_spreads(self) -> None:
+        run, store = self._run, self._run.own_store
+        if store is None or store is run.store:
+            return
+        for index in store.updates_between(run.piece.from_ns, run.piece.until_ns):
+            if not (spread := store.spreads[index]).all.is_unfinished:
+                self._add_time([SeriesKey(SPREAD, "", OWN)], spread.update.at_ns, spread.all)
 
     def _add_time(self, keys: Iterable[SeriesKey], at_ns: int, time: Duration) -> None:
         """A time that reaches into a fault, or that the bench's own delays may have made, says nothing of a board."""
@@ -244,8 +256,18 @@ class _PieceGatherer:
         if later.erases >= earlier.erases and not self._was_mostly_cut_off(later.board, earlier.at_ns, later.at_ns):
             erases = {COUNT: later.erases - earlier.erases, PROGRAMS: max(0, later.programs - earlier.programs), **load}
             self._add(SeriesKey(ERASES, later.board), middle_ns, uptime_s, erases)
-        if later.sent >= earlier.sent and self._is_calm(earlier.at_ns, later.at_ns):
-            self._add(SeriesKey(MESSAGES, later.board), middle_ns, uptime_s, {COUNT: later.sent - earlier.sent, **load})
+        if later.sent < earlier.sent or not self._is_calm(earlier.at_ns, later.at_ns):
+            return
+        self._add(SeriesKey(MESSAGES, later.board), middle_ns, uptime_s, {COUNT: later.sent - earlier.sent, **load})
+        if later.sent_bytes:
+            traffic = {COUNT: later.sent_bytes - earlier.sent_bytes, **load}
+            self._add(SeriesKey(TRAFFIC, later.board), middle_ns, uptime_s, traffic)
+
+        # False suspicions belong to all boards, so they are counted between the readings of only one.
+        if later.board == self._run.boards[0] and (views := self._run.views) is not None:
+            first, last = (bisect_left(views.false_suspicions, (one.at_ns,)) for one in (earlier, later))
+            count = sum(not suspicion.is_uncertain for suspicion in views.false_suspicions[first:last])
+            self._add(SeriesKey(SUSPICIONS), middle_ns, None, {COUNT: count, **load})
 
     def _was_mostly_cut_off(self, board: str, from_ns: int, until_ns: int) -> bool:
         cut_off_ns = 0

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, TypedDict
 
+from ...checkers.analysis.run.own_metrics import HIGHER
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.service.waiting import GOSSIP, LOG
 from ...checkers.analysis.stats.confidence import round_significant
@@ -15,35 +16,31 @@ from ...checkers.analysis.stats.distribution import Figure
 from ...checkers.analysis.stats.rank_test import MAX_CHANCE, MIN_GROUP_SIZE
 from ...config.rig.boards import load_board_model
 from ...errors import UsageError
-from .cost_series import TIMES, CostSeries, list_cost_series
-from .cost_table import (
+from ...history.cost_readings import MEMORY_GROWTH_KEY
+from ..metrics.metric_table import (
+    COSTS,
     ERASES,
     JOURNAL,
     LATENCY,
-    MAX_EVEN_BINS,
     MEMORY,
     MESSAGES,
+    METRICS,
     SPREAD,
-    TIME,
-    WRITTEN,
-    CostTable,
-    Spending,
-    count_journal_blocks,
-    gather_costs,
+    STRETCH,
+    SUSPICIONS,
+    TRAFFIC,
+    name_statistic,
 )
+from .cost_series import TIMES, CostSeries, list_cost_series
+from .cost_table import MAX_EVEN_BINS, OWN, TIME, WRITTEN, CostTable, Spending, count_journal_blocks, gather_costs
 from .decay import Decay, find_decays, find_middle_s
 from .trend import MIN_DURATION_S
 
-FIGURES = (LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY)
 # A figure of single boards -> the metric under which that of the costliest board is compared.
 BOARD_METRICS = {
-    MESSAGES: "calm_messages_per_s",
-    ERASES: "erases_per_hour",
-    JOURNAL: "journal_bytes",
-    MEMORY: "memory_bytes",
+    metric.figure: name for name, metric in METRICS.items() if metric.sampled == STRETCH and metric.figure not in TIMES
 }
 SPENT_METRICS = (*BOARD_METRICS.values(), "journal_fill_share", "least_free_memory_bytes", "flash_life_days")
-HIGHER_IS_BETTER = ("least_free_memory_bytes", "flash_life_days")
 MIN_STRETCH_S = 3.0
 
 
@@ -52,7 +49,8 @@ class DecayRecord(TypedDict):
 
     figure: str
     board: str | None  # None for all boards together
-    detail: str | None
+    detail: str | None  # for memory, the attribute or variable that has grown most, if the simulator has seen it
+    is_tail: bool
     against: str
     before: float
     before_s: float
@@ -74,13 +72,16 @@ def measure_costs(run: Run) -> dict[str, Any] | None:
     stretch_s = max(MIN_STRETCH_S, run.plan.duration_s / MAX_EVEN_BINS)
     compared = _choose_compared_series(all_series)
     spent = _sum_up_spending(run, table.spending)
-    if messages := compared.get(BOARD_METRICS[MESSAGES]):
-        spent[BOARD_METRICS[MESSAGES]] = _describe_amount(messages.key.board, messages.measure(messages.points))
+    for name in (BOARD_METRICS[MESSAGES], BOARD_METRICS[TRAFFIC]):
+        if busiest := compared.get(name):
+            spent[name] = _describe_amount(busiest.key.board, busiest.measure(busiest.points))
     followed = {series.key.figure for series in all_series if len(series.points) >= 2 * MIN_GROUP_SIZE}
+    if MESSAGES in followed:  # suspicions are read with them, and a sound run has too few for a series
+        followed.add(SUSPICIONS)
     return {
         "spent": {name: spent.get(name) for name in SPENT_METRICS},
         "decays": list_decays(run, table, all_series) if is_followed(run) else None,
-        "not_followed": [figure for figure in FIGURES if figure not in followed or not is_followed(run)],
+        "not_followed": [figure for figure in COSTS if figure not in followed or not is_followed(run)],
         "stretch_s": round(stretch_s, 3),
         "stretches": {
             name: [round_significant(value) for value in series.list_stretch_values(stretch_s)]
@@ -104,11 +105,13 @@ def _choose_compared_series(all_series: Sequence[CostSeries]) -> dict[str, CostS
     """Metric -> its series over the night: of all boards for a time, and of the costliest board for the others."""
     compared: dict[str, CostSeries] = {}
     for series in (series for series in all_series if series.axis == TIME):
-        figure, board, detail = series.key
-        if figure == SPREAD and not board and detail == WRITTEN:
-            compared["spread_ms"] = series
+        figure, board, detail, is_tail = series.key
+        if figure == SPREAD and not board and detail in (WRITTEN, OWN):
+            name = "own_spread_ms" if detail == OWN else "spread_ms"
+            compared[name_statistic(name) if is_tail else name] = series
         elif figure == LATENCY and not board and detail not in (LOG, GOSSIP):
-            compared[f"operation_{detail}_ms"] = series
+            name = f"operation_{detail}_ms"
+            compared[name_statistic(name) if is_tail else name] = series
         elif figure not in TIMES and board:
             rival = compared.setdefault(BOARD_METRICS[figure], series)
             if series.measure(series.points) > rival.measure(rival.points):
@@ -143,7 +146,7 @@ def _sum_up_spending(run: Run, spending: Mapping[str, Spending]) -> dict[str, di
     amounts = {}
     for name, value_by_board in values.items():
         if value_by_board:
-            board = (min if name in HIGHER_IS_BETTER else max)(value_by_board, key=value_by_board.__getitem__)
+            board = (min if METRICS[name].better == HIGHER else max)(value_by_board, key=value_by_board.__getitem__)
             amounts[name] = _describe_amount(board, value_by_board[board])
     return amounts
 
@@ -168,11 +171,13 @@ def list_decays(
 ) -> list[DecayRecord]:
     decays = find_decays(all_series, run.manifest.rung == "sim", max_chance)
     records = [_describe_decay(run, table, decay) for decay in decays]
-    return sorted(records, key=lambda record: FIGURES.index(record["figure"]))
+    return sorted(records, key=lambda record: COSTS.index(record["figure"]))
 
 
 def _describe_decay(run: Run, table: CostTable, decay: Decay) -> DecayRecord:
-    figure, board, detail = decay.series.key
+    figure, board, detail, is_tail = decay.series.key
+    if figure == MEMORY:
+        detail = run.history.manifest.get(MEMORY_GROWTH_KEY, {}).get(board, "")
     before, after = decay.values
     limit = _find_limit(run, figure, table.spending.get(board))
     limit_in_s = None
@@ -185,6 +190,7 @@ def _describe_decay(run: Run, table: CostTable, decay: Decay) -> DecayRecord:
         "figure": figure,
         "board": board or None,
         "detail": detail or None,
+        "is_tail": is_tail,
         "against": decay.series.axis,
         "before": round(before, 2),
         "before_s": round(find_middle_s(decay.before), 1),

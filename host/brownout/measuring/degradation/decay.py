@@ -16,11 +16,13 @@ from statistics import NormalDist, fmean
 from typing import NamedTuple
 
 from ...checkers.analysis.stats.rank_test import MAX_CHANCE, MIN_GROUP_SIZE, MIN_RATIO, score_association
+from ..metrics.metric_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, SUSPICIONS, TRAFFIC
 from .cost_series import SIZES, CostSeries, Point, count_items
-from .cost_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, TIME
+from .cost_table import TIME
 
 # The least rise that is worth a remark. Times and memory vary more on boards than in the simulator.
 MIN_RISES = {MESSAGES: 1.0, ERASES: 60.0, JOURNAL: 1024.0, MEMORY: 4096.0, LATENCY: 10.0, SPREAD: 10.0}
+MIN_RISES |= {TRAFFIC: 30.0, SUSPICIONS: 2.0}
 MIN_SIMULATED_RISES = MIN_RISES | {MEMORY: 2048.0, LATENCY: 1.5, SPREAD: 1.5}
 MIN_SIZE_RATIO = 1.03  # sizes hardly scatter, and a heap's large fixed part would hide a leak behind MIN_RATIO
 BYTES_PER_KEY = {JOURNAL: 120, MEMORY: 400}  # what a new key may rightly add
@@ -58,7 +60,10 @@ def find_decays(all_series: Sequence[CostSeries], is_simulated: bool, max_chance
 
     named = []
     for figure in dict.fromkeys(decay.series.key.figure for decay in decays):
-        named += _choose_boards([decay for decay in decays if decay.series.key.figure == figure], all_series)
+        # A slow tail is news only if the median has not risen too.
+        own_decays = [decay for decay in decays if decay.series.key.figure == figure]
+        of_medians = [decay for decay in own_decays if not decay.series.key.is_tail]
+        named += _choose_boards(of_medians or own_decays, all_series)
     return named
 
 

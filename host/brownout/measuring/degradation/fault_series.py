@@ -22,7 +22,7 @@ class Case(NamedTuple):
 
 
 class Series(NamedTuple):
-    """figure: a key of RECOVERY_PARTS, or one of DOWNTIMES. kind: empty if the cases are of several kinds.
+    """figure: a key of RECOVERY_PARTS, or a figure of faults. kind: empty if the cases are of several kinds.
 
     is_beyond_fault: the times are the part of a downtime that exceeds its fault's length.
     """
@@ -38,10 +38,14 @@ def list_series(rows: Sequence[FaultRow]) -> list[Series]:
     all_series = []
     for figure in (*RECOVERY_PARTS, *DOWNTIMES):
         for kind, kind_rows in rows_by_kind.items():
-            if cases := _select_telling(list(_iter_cases(kind_rows, figure))):
+            if cases := list_cases(kind_rows, figure):
                 series = Series(figure, kind, cases)
                 all_series.append(_subtract_lengths(series) if figure in DOWNTIMES else series)
     return all_series
+
+
+def list_cases(rows: Sequence[FaultRow], figure: str) -> list[Case]:
+    return _select_telling(list(_iter_cases(rows, figure)))
 
 
 def _iter_cases(rows: Sequence[FaultRow], figure: str) -> Iterator[Case]:

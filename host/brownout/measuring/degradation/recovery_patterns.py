@@ -169,13 +169,13 @@ def _is_large(pattern: Pattern) -> bool:
         longer, shorter, longer_ms, shorter_ms = shorter, longer, shorter_ms, longer_ms
 
     # The errors of the medians take long to work out, and most candidates fail without them.
-    return longer_ms >= min_ratio * shorter_ms and _lies_above(find_median(longer), find_median(shorter))
+    return longer_ms >= min_ratio * shorter_ms and lies_above(find_median(longer), find_median(shorter))
 
 
-def _lies_above(longer: Duration, shorter: Duration) -> bool:
+def lies_above(longer: Duration, shorter: Duration, min_difference_ms: float = MIN_DIFFERENCE_MS) -> bool:
     """Whether the difference is worth a remark, and more than the errors could make up."""
     errors_ms = sum(time.error_ms for time in (longer, shorter) if time.error_ms != UNKNOWN_ERROR)
-    return longer.ms - shorter.ms >= max(MIN_DIFFERENCE_MS, errors_ms)
+    return longer.ms - shorter.ms >= max(min_difference_ms, errors_ms)
 
 
 def _score(candidate: _Candidate) -> float:
@@ -194,7 +194,7 @@ def _find_outliers(series: Series) -> Outliers | None:
     most = min(max(FEW_CASES, int(FEW_SHARE * len(ordered))), len(ordered) - MIN_USUAL_CASES)
     for count in range(most, 0, -1):
         is_wide = logs[count - 1] - logs[count] >= math.log(MIN_OUTLIER_RATIO)
-        is_beyond_errors = _lies_above(ordered[count - 1].duration, ordered[count].duration)
+        is_beyond_errors = lies_above(ordered[count - 1].duration, ordered[count].duration)
         if is_wide and is_beyond_errors and _estimate_chance_of_gap(logs, count) <= MAX_OUTLIER_CHANCE:
             return Outliers(series, ordered[:count], ordered[count])
     return None

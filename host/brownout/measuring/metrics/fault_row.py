@@ -45,6 +45,7 @@ class MeasuredFault(TypedDict):
     dated_within_ms: dict[str, float | None]  # the errors of the moments `fault`, `heal` and `boot`
     onset_downtime: NotRequired[Time]
     leaderless_time: NotRequired[Time]
+    failover: NotRequired[dict[str, Time | None]]  # `commit` and `takeover`, if it took the proposer or leader away
     boot: Time | None
     join: Time | None
     catch_up: CatchUps

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from ...checkers.analysis.stats.confidence import median_interval
-from ...checkers.analysis.stats.distribution import Duration, summarise_durations
+from ...checkers.analysis.stats.distribution import Duration, pick_statistic, summarise_durations
 
 FaultRow = Mapping[str, Any]
 DurationJson = Mapping[str, Any]
@@ -28,6 +28,8 @@ UNDER_LOAD = "under_load"
 CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
 RECOVERY, ONSET_DOWNTIME = "recovery", "onset downtime"
 LEADERLESS = "leaderless time"
+FAULT_WRITE, FAULT_SPREAD = "latency of a write during a fault", "spread during a fault"
+FAILOVER_COMMIT, FAILOVER_TAKEOVER = "time until the next decision after a fail-over", "take-over"
 MEDIAN_INTERVAL_KEY = "p50_interval_ms"  # in a summary
 RECOVERY_PARTS = {"booting_ms": "booting", "connecting_ms": "connecting", "exchanging_ms": "exchanging data"}
 
@@ -59,6 +61,20 @@ FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
 }
 
 
+def _read_median_spread(row: FaultRow) -> DurationJson | None:
+    summary = row["during"].get("spread_ms", {})
+    return Duration(*pick_statistic(summary, "p50")).to_json() if summary.get("count") else None
+
+
+# These have no state of their own: each judged fault that has one gives a sample. Earlier releases' rows have none.
+STATELESS_FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
+    FAULT_WRITE: lambda row: row["during"].get("write"),
+    FAULT_SPREAD: _read_median_spread,
+    FAILOVER_COMMIT: lambda row: row.get("failover", {}).get("commit"),
+    FAILOVER_TAKEOVER: lambda row: row.get("failover", {}).get("takeover"),
+}
+
+
 def name_key(figure: str) -> str:
     """A figure's name in JSON and CSV files: `store catch-up` is `store_catch_up`."""
     return figure.replace(" ", "_").replace("-", "_")
@@ -79,6 +95,9 @@ def set_aside_loaded_heals(rows: Iterable[FaultRow]) -> list[FaultRow]:
 
 def read_sample(row: FaultRow, figure: str) -> Duration | None:
     """What the fault adds to a summary of that figure."""
+    if figure in STATELESS_FIGURES:
+        value = STATELESS_FIGURES[figure](row) if row.get("is_judged") else None
+        return Duration.from_json(value) if value else None
     value, state = FIGURES[figure](row), read_state(row, figure)
     if value is None or state in (NOTHING, UNDER_LOAD, NOT_JUDGED):
         return None
@@ -91,12 +110,6 @@ def read_sample(row: FaultRow, figure: str) -> Duration | None:
 def list_samples(rows: Iterable[FaultRow], figure: str) -> list[Duration]:
     samples = (read_sample(row, figure) for row in rows)
     return [sample for sample in samples if sample is not None]
-
-
-def list_median_writes(rows: Iterable[FaultRow]) -> list[Duration]:
-    """The median write during each fault that was judged, and had any. The rows of earlier releases have none."""
-    writes = (row["during"].get("write") for row in rows if row.get("is_judged"))
-    return [Duration.from_json(write) for write in writes if write]
 
 
 def summarise_figure(rows: Sequence[FaultRow], figure: str) -> dict[str, Any]:

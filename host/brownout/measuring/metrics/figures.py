@@ -43,8 +43,8 @@ from .fault_row import MeasuredFault, Time, Views
 from .fault_summary import LEADERLESS, ONSET_DOWNTIME
 from .kind_metrics import list_metric_samples
 from .leaders import list_terms, measure_leader_changes
+from .metric_table import STALENESS_DELAYS_MS
 
-STALENESS_DELAYS_MS = (10, 100, 1000)
 MAX_ROUNDS = 23
 DURING = ("during",)
 ALL_PHASES: Final = ("before", "during", "after")
@@ -304,7 +304,12 @@ class RunFigures:
     @cached_property
     def study_fault_rows(self) -> list[MeasuredFault]:
         """The table of faults of the verdict and of a study, from which all their summaries are made."""
-        return self.fault_rows(DURING)
+        rows, failovers = self.fault_rows(DURING), {failover.fault: failover for failover in self.failovers}
+        for row in rows:
+            if failover := failovers.get(row["fault"]):
+                commit, takeover = map(duration_to_json, (failover.commit, failover.takeover))
+                row["failover"] = {"commit": commit, "takeover": takeover}
+        return rows
 
     @cached_property
     def study_samples(self) -> dict[str, list[Duration]]:

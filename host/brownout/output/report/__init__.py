@@ -13,6 +13,7 @@ from ...checkers.analysis.service.latency import VOTE_DELAY_NAMES
 from ...history.folder import REPORT, read_manifest_and_plan
 from ...history.gc_tuning import disable_gc
 from ...history.verdict import VerdictDocument
+from ...measuring.comparing.stored_metrics import keep_run_metrics
 from ...measuring.metrics import energy
 from ...measuring.metrics.run_database import RunDatabase
 from ...measuring.metrics.run_metrics import compute_samples_and_analysis
@@ -54,6 +55,8 @@ def _render_run_report(database: RunDatabase, verdict: VerdictDocument, folder: 
     evidence = page.failed_check_evidence(checks)
     metric_samples, analysis = compute_samples_and_analysis(database)
     write_fault_csv(folder, run, analysis["faults"])
+    if run.finished:
+        keep_run_metrics(folder, figures, analysis["traffic"], verdict["metrics"].get("costs"))
     latencies, delays = curves.latency_samples(figures), curves.message_delay_samples(metric_samples)
     violation_times = page.first_violation_times(checks)
     charts = {

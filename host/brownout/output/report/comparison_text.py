@@ -1,37 +1,25 @@
-"""Says in words what a comparison has found, for the page and for the terminal. Must not compute statistics."""
+"""Says in words and in one table what a comparison has found, for the page and for the terminal.
+
+Must not compute statistics.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ...checkers.analysis.run.own_metrics import HIGHER
-from ...measuring.comparing.compare import read_sides
-from ...measuring.comparing.compare_nights import FAULTS, RISEN_MEAN, STRETCHES, find_sample_key
-from ...measuring.comparing.night_limits import find_negligible_change, is_mean_worse
-from ...measuring.comparing.run_summary import metric_label
-from ...measuring.metrics.kind_metrics import KIND_PHRASES, list_kind_metrics
-from .convergence import format_ms, format_number, format_time, mark_figure
-from .cost_text import format_bytes
+from ...measuring.comparing.limits import CANNOT_BE_TOLD, NO_WORSE, WORSE, is_beyond_limit
+from ...measuring.metrics.metric_table import FAULT, RUN, STRETCH, find_metric
+from ...util.plurals import format_count
+from .convergence import NO_VALUE, Table, format_number, mark_figure
 
-KIND_WORDS = KIND_PHRASES | {"isolate": "an isolation", "loss": "a loss of messages"}
-FAULT_FIGURE_WORDS = {
-    "recovery_ms": "recovery after {}",
-    "store_catch_up_ms": "catch-up of the store after {}",
-    "log_catch_up_ms": "catch-up of the log after {}",
-    "onset_downtime_ms": "downtime at the onset of {}",
-    "downtime_ms": "longest downtime during {}",
-}
-STRETCH_FIGURE_WORDS = {
-    "spread_ms": "spread of an update between faults",
-    "calm_messages_per_s": "messages of the busiest board between faults",
-    "erases_per_hour": "flash erases of the busiest board",
-    "journal_bytes": "data in the fullest journal",
-    "memory_bytes": "memory in use on the fullest board",
-}
-UNITS = {"_ms": "ms", "_per_s": "a second", "_per_hour": "an hour", "_per_minute": "a minute", "_bytes": "bytes"}
-MIN_TOLD_PERCENT = 5  # a smaller change between two nights is left to the table
-MAX_TOLD_CHANGES = 6  # for the better, and as many for the worse
+HEADER = ("metric", "baseline", "candidate", "change", "95 % interval", "samples", "result")
+BETTER = "better"
+SAMPLE_NOUNS = {RUN: "run", FAULT: "fault", STRETCH: "stretch"}
+MIN_TOLD_PERCENT = 5  # a smaller change is left to the table
+MAX_TOLD_CHANGES = 2  # of each sort
+NIGHTS_NOTE = "the intervals cover the faults and stretches of these runs, and not what differs from run to run"
 
 
 def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
@@ -40,16 +28,11 @@ def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
 
 
 def name_row_in_words(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
-    """The same for people: `recovery after a power cut`."""
-    name = row["metric"]
-    if FAULTS in row:
-        metric, kind = list_kind_metrics()[name]
-        words = FAULT_FIGURE_WORDS[metric].format(KIND_WORDS.get(kind, f"the fault {kind.replace('_', ' ')}"))
-    elif STRETCHES in row:
-        operation = name.removeprefix("operation_").removesuffix("_ms")
-        words = STRETCH_FIGURE_WORDS.get(name, f"latency of {operation} between faults")
-    else:
-        words = (metric_label(name) or name).removesuffix(", ms").removesuffix(", bytes").removesuffix(", per second")
+    """The same for people: `catch-up of the store after a power cut`."""
+    metric = find_metric(row["metric"])
+    words = metric.words if metric else row["metric"]
+    if row["over"] == STRETCH and find_unit(row) == "ms":
+        words += " between faults"
     return _add_place(comparison, row, words)
 
 
@@ -59,78 +42,110 @@ def _add_place(comparison: Mapping[str, Any], row: Mapping[str, Any], name: str)
 
 
 def find_unit(row: Mapping[str, Any]) -> str:
-    return str(row["unit"] or next((unit for ending, unit in UNITS.items() if row["metric"].endswith(ending)), ""))
+    metric = find_metric(row["metric"])
+    return str(row["unit"] or (metric.unit if metric else ""))
 
 
-def format_side(row: Mapping[str, Any], side: Mapping[str, Any]) -> str:
-    """The median of one group, with its unit and its marks."""
-    unit = find_unit(row)
-    if unit == "ms":
-        return format_time({**side, "ms": side["median"]})
-    text = format_bytes(side["median"]) if unit == "bytes" else f"{format_number(side['median'], 3)} {unit}".rstrip()
-    return mark_figure(text, side)
+def format_side(side: Mapping[str, Any] | None, unit: str = "") -> str:
+    """The typical value of the baseline or of the candidate, with its marks."""
+    return mark_figure(f"{format_number(side['typical'])} {unit}".rstrip(), side) if side else NO_VALUE
 
 
-def format_change(row: Mapping[str, Any], change: float) -> str:
-    """A shift or an end of its interval, with its sign and without a unit."""
-    return "+" * (change > 0) + format_number(change, 3 if find_sample_key(row) else 4)
+def _format_change(row: Mapping[str, Any], change: float) -> str:
+    """With its sign, and as a percentage of the baseline unless that is zero."""
+    if baseline := abs(row["before"]["typical"]):
+        return f"{round(100 * change / baseline):+}".replace("+0", "0")
+    return "+" * (change > 0) + format_number(change)
 
 
-def describe_change(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
-    """`recovery after a power cut, from 200 ms to 1.80 s (+800 %)`."""
-    if _has_only_mean_risen(row):
-        before, after = (format_ms(row[RISEN_MEAN][side]) for side in ("before", "after"))
-        return f"{name_row_in_words(comparison, row)}, on average from about {before} to about {after}"
-    before, after = (format_side(row, side) for side in read_sides(row))
-    amount = f"{format_change(row, row['shift'])} {find_unit(row)}".rstrip()
-    if row["percent"] is not None:
-        amount = f"{round(row['percent']):+} %"
-    elif find_unit(row) == "ms" and "≤" in before + after:  # the shift is not the difference of two bounds
-        return f"{name_row_in_words(comparison, row)}, by about {format_time({'ms': abs(row['shift'])})}"
-    return f"{name_row_in_words(comparison, row)}, from {before} to {after} ({amount})"
+def _format_changes(row: Mapping[str, Any], *keys: str) -> str:
+    if row[keys[0]] is None:
+        return NO_VALUE
+    return " .. ".join(_format_change(row, row[key]) for key in keys) + " %" * bool(row["before"]["typical"])
 
 
-def list_changes(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """(`worse`, `better` or `changed`; what), with the largest significant changes of each sort first."""
-    rows_by_sort: dict[str, list[Mapping[str, Any]]] = {"worse": [], "better": [], "changed": []}
-    for row in filter(_is_worth_telling, comparison["metrics"]):
-        is_better = (row["shift"] > 0) == (row["better"] == HIGHER) and not _has_only_mean_risen(row)
-        rows_by_sort["changed" if not row["better"] else "better" if is_better else "worse"].append(row)
-    changes = []
-    for sort, rows in rows_by_sort.items():
-        rows.sort(key=lambda row: -abs(row["shift"]) / (abs(read_sides(row)[0]["median"]) or 1e-9))
-        changes += [(sort, describe_change(comparison, row)) for row in rows[:MAX_TOLD_CHANGES]]
-        if len(rows) > MAX_TOLD_CHANGES:
-            changes.append((sort, f"and {len(rows) - MAX_TOLD_CHANGES} more"))
-    return changes
+def name_result(row: Mapping[str, Any]) -> str:
+    if row["result"] == NO_WORSE and _is_worth_telling(row) and _is_better(row):
+        return BETTER
+    if row["result"] == CANNOT_BE_TOLD and not row["better"]:
+        return "not judged"
+    return str(row["doubt"] or row["result"])
 
 
-def _has_only_mean_risen(row: Mapping[str, Any]) -> bool:
-    return is_mean_worse(row, MIN_TOLD_PERCENT) and not _has_median_moved(row)
+def tabulate(comparison: Mapping[str, Any], rows: Sequence[Mapping[str, Any]]) -> Table:
+    return Table(list(HEADER), [_format_row(comparison, row) for row in rows])
+
+
+def _format_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> list[str]:
+    old_count, new_count = (len(row["values"][side]) for side in ("before", "after"))
+    counts = str(old_count) if old_count == new_count else f"{old_count} and {new_count}"
+    noun = SAMPLE_NOUNS[row["over"]] if counts == "1" else row["over"]
+    return [
+        ", ".join(
+            filter(None, [name_row(comparison, row), row["unit"], "higher is better" * (row["better"] == HIGHER)])
+        ),
+        format_side(row["before"]),
+        format_side(row["after"]),
+        _format_changes(row, "shift"),
+        _format_changes(row, "low", "high"),
+        f"{counts} {noun}",
+        name_result(row),
+    ]
+
+
+def _is_better(row: Mapping[str, Any]) -> bool:
+    return bool((row["shift"] > 0) == (row["better"] == HIGHER))
 
 
 def _is_worth_telling(row: Mapping[str, Any]) -> bool:
-    return _has_median_moved(row) or _has_only_mean_risen(row)
+    return bool(row["moved"] and abs(row["shift"]) > MIN_TOLD_PERCENT / 100 * abs(row["before"]["typical"]))
 
 
-def _has_median_moved(row: Mapping[str, Any]) -> bool:
-    if not (row["moved"] and row["shift"] and all(read_sides(row))):
-        return False
-    if not find_sample_key(row):
-        return True
-    least_change = MIN_TOLD_PERCENT / 100 * read_sides(row)[0]["median"]
-    return bool(abs(row["shift"]) > max(least_change, find_negligible_change(row["metric"])))
+def describe_change(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
+    """`catch-up of the store after a power cut, from 200 ms to 1800 ms (+800 %)`."""
+    before, after = (format_side(row[side], find_unit(row)) for side in ("before", "after"))
+    return f"{name_row_in_words(comparison, row)}, from {before} to {after} ({_format_changes(row, 'shift')})"
+
+
+def list_changes(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """(`worse`, `looks worse`, `better` or `changed`; what), with the largest changes of each sort first."""
+    rows_by_sort: dict[str, list[Mapping[str, Any]]] = {WORSE: [], "looks worse": [], BETTER: [], "changed": []}
+    for row in comparison["metrics"]:
+        if row["doubt"] and is_beyond_limit(row):
+            rows_by_sort["looks worse"].append(row)
+        elif row["result"] == WORSE:
+            rows_by_sort[WORSE].append(row)
+        elif _is_worth_telling(row) and row["better"] and _is_better(row):
+            rows_by_sort[BETTER].insert(0, row)  # the best row comes last
+        elif _is_worth_telling(row):
+            rows_by_sort["changed"].append(row)
+    return [
+        (sort, describe_change(comparison, row))
+        for sort, rows in rows_by_sort.items()
+        for row in rows[:MAX_TOLD_CHANGES]
+    ]
 
 
 def describe_no_change(comparison: Mapping[str, Any]) -> str:
     """What stands in the place of the changes if there are none."""
-    if comparison["too_few"] and not comparison["nights"]:
+    if comparison["too_few"] and all(row["low"] is None for row in comparison["metrics"]):
         return str(comparison["too_few"])
-    if comparison["nights"]:
-        return "no figure is clearly better or worse"
     return "no metric changed significantly"
 
 
-def list_difference_lines(comparison: Mapping[str, Any]) -> list[str]:
-    noun = "nights" if comparison["nights"] else "runs"
-    return [f"the {noun} differ in their {entry['aspect']}: {entry['detail']}" for entry in comparison["differences"]]
+def list_sides(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """(`baseline` or `candidate`; its name and its number of runs)."""
+    return [
+        ("candidate" if index else "baseline", f"{name} ({format_count(count, 'run')})")
+        for index, (name, count) in enumerate(comparison["groups"].items())
+    ]
+
+
+def list_method_lines(comparison: Mapping[str, Any]) -> list[str]:
+    """How the runs differ, and how they were compared."""
+    lines = [f"the runs differ in their {entry['aspect']}: {entry['detail']}" for entry in comparison["differences"]]
+    if any(row["paired"] for row in comparison["metrics"]):
+        lines.append(
+            "runs with the same faults are paired" if comparison["nights"] else "runs with equal seeds are paired"
+        )
+    return [*lines, NIGHTS_NOTE] if comparison["nights"] else lines

@@ -10,7 +10,8 @@ from itertools import groupby
 from typing import Any
 
 from ...checkers.analysis.service.waiting import GOSSIP, LOG
-from ...measuring.degradation.cost_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, RECEIVED, SPREAD, UPTIME
+from ...measuring.degradation.cost_table import OWN, RECEIVED, UPTIME
+from ...measuring.metrics.metric_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, SUSPICIONS, TRAFFIC
 from ...util.plurals import join_names
 from .convergence import format_ms
 
@@ -21,6 +22,8 @@ FIGURE_NAMES = {
     ERASES: "flash erases",
     JOURNAL: "the journal",
     MEMORY: "memory",
+    TRAFFIC: "bytes sent",
+    SUSPICIONS: "false suspicions",
 }
 # What happens when a figure reaches its limit.
 LIMIT_PHRASES = {
@@ -49,7 +52,9 @@ def format_cost(figure: str, value: float) -> str:
         return format_ms(value)
     if figure in (JOURNAL, MEMORY):
         return format_bytes(value)
-    return f"{value:.1f} a second" if figure == MESSAGES else f"{value:,.0f} an hour"
+    if figure == MESSAGES:
+        return f"{value:.1f} a second"
+    return f"{value:,.0f} " + {TRAFFIC: "a second", SUSPICIONS: "a minute", ERASES: "an hour"}[figure]
 
 
 def describe_spending(costs: Mapping[str, Any] | None) -> str:
@@ -71,11 +76,14 @@ def describe_spending(costs: Mapping[str, Any] | None) -> str:
             parts[-1] += f", at which a new flash lasts {format_roughly(life['value'] * 86_400)}"
     else:
         unmeasured.append("flash erases")
+    if spent["calm_messages_per_s"] and not spent.get("calm_bytes_per_s"):
+        unmeasured.append("the bytes sent over time")
     if unmeasured:
         parts.append(f"this rig does not measure {join_names(unmeasured)}")
 
     # What the rig cannot measure at all has just been named.
-    amounts = {MEMORY: spent["memory_bytes"], JOURNAL: fill, ERASES: erases}
+    amounts = {MEMORY: spent["memory_bytes"], JOURNAL: fill, ERASES: erases, TRAFFIC: spent.get("calm_bytes_per_s")}
+    amounts[SUSPICIONS] = None  # they are read with the messages
     if unfollowed := [FIGURE_NAMES[figure] for figure in costs["not_followed"] if amounts.get(figure, True)]:
         parts.append(f"too few readings between the faults to tell a decay of {join_names(unfollowed)}")
     return "; ".join(parts)
@@ -96,13 +104,18 @@ def list_decay_remarks(decays: Sequence[Mapping[str, Any]] | None) -> list[str]:
 
 def _name_subject(decay: Mapping[str, Any]) -> str:
     figure, detail, board = decay["figure"], decay["detail"], decay["board"] or "all boards"
+    tail = "slow tail (p90) of the " if decay.get("is_tail") else ""
     if figure == LATENCY:
         operations = {LOG: "", GOSSIP: " of the gossip store"}.get(detail, f" of `{detail}`")
-        return f"The latency{operations} on {board}"
+        return f"The {tail}latency{operations} on {board}"
+    if figure == SPREAD and detail == OWN:
+        return f"The {tail}spread in your protocol"
     if figure == SPREAD:
-        return f"The spread of updates {'to' if detail == RECEIVED else 'from'} {board}"
-    if figure == MESSAGES:
-        return f"The rate of messages from {decay['board'] or 'each board'}"
+        return f"The {tail}spread of updates {'to' if detail == RECEIVED else 'from'} {board}"
+    if figure == SUSPICIONS:
+        return "The rate of false suspicions"
+    if figure in (MESSAGES, TRAFFIC):
+        return f"The rate of {FIGURE_NAMES[figure]} from {decay['board'] or 'each board'}"
     if figure == ERASES:
         return f"The rate of flash erases on {decay['board'] or 'each board'}"
     return f"The {'journal' if figure == JOURNAL else 'memory in use'} on {board}"
@@ -119,4 +132,5 @@ def _describe_decay(decay: Mapping[str, Any]) -> str:
     outlook = ""
     if decay["limit_in_s"] is not None:
         outlook = f"; at this rate {LIMIT_PHRASES[figure]} about {format_roughly(decay['limit_in_s'])}"
-    return f"{_name_subject(decay)} {course}{outlook}."
+    place = f" `{decay['detail']}` grew most." if figure == MEMORY and decay["detail"] else ""
+    return f"{_name_subject(decay)} {course}{outlook}.{place}"

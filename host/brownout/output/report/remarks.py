@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from ...checkers.analysis.stats.distribution import Duration
+from ...measuring.degradation.fault_growth import find_growths
 from ...measuring.degradation.fault_series import Case, Series
 from ...measuring.degradation.recovery_patterns import (
     BOARD,
@@ -20,11 +21,18 @@ from ...measuring.degradation.recovery_patterns import (
     find_patterns,
 )
 from ...measuring.metrics.fault_summary import RECOVERY, RECOVERY_PARTS, FaultRow
+from ...util.plurals import join_names
 from .convergence import format_ms, format_time
 from .recovery_text import name_fault, name_kind
 
 MAX_NAMED_CASES = 3
 COUNT_WORDS = {1: "One fault stands", 2: "Two faults stand", 3: "Three faults stand"}
+FIGURE_WORDS = {
+    "first suspicion": "time until the first suspicion",
+    "all suspect": "time until all boards suspect",
+    "first cleared": "time until the first suspicion is cleared",
+    "all cleared": "time until all suspicions are cleared",
+}
 FormatMoment = Callable[[float], str]  # takes seconds since the campaign began
 
 
@@ -32,7 +40,7 @@ def list_remarks(rows: Sequence[FaultRow], format_moment: FormatMoment) -> list[
     """A sentence for each thing that stands out. What several kinds of fault share is said once."""
     patterns, all_outliers = find_patterns(rows)
     clauses_by_claim: dict[str, list[str]] = {}
-    for pattern in patterns:
+    for pattern in [*patterns, *find_growths(rows, patterns)]:
         clauses_by_claim.setdefault(_state_claim(pattern), []).append(_give_figures(pattern, format_moment))
     remarks = [f"{claim}: {'; '.join(clauses)}." for claim, clauses in clauses_by_claim.items()]
     return remarks + [_describe_outliers(outliers, format_moment) for outliers in all_outliers]
@@ -41,6 +49,8 @@ def list_remarks(rows: Sequence[FaultRow], format_moment: FormatMoment) -> list[
 def _name_figure(series: Series) -> str:
     if series.figure in RECOVERY_PARTS:
         return f"time spent {RECOVERY_PARTS[series.figure]}"
+    if series.figure in FIGURE_WORDS:
+        return FIGURE_WORDS[series.figure]
     return f"{series.figure} beyond the fault's length" if series.is_beyond_fault else series.figure
 
 
@@ -65,9 +75,9 @@ def _give_figures(pattern: Pattern, format_moment: FormatMoment) -> str:
     own, others = find_median(pattern.own), find_median(pattern.others)
     own_place, others_place = _name_groups(pattern, format_moment)
     if not pattern.series.kind:
-        return (
-            f"over all kinds of fault, {own.ms / max(1.0, others.ms):.1f} times as long {own_place} as {others_place}"
-        )
+        kinds = sorted({case.row["kind"] for case in pattern.series.cases})
+        scope = join_names(list(map(name_kind, kinds))) if len(kinds) <= MAX_NAMED_CASES else "all kinds of fault"
+        return f"over {scope}, {own.ms / max(1.0, others.ms):.1f} times as long {own_place} as {others_place}"
     kind = name_kind(pattern.series.kind)
     return f"for {kind}, a median of {_format(own)} {own_place}, against {_format(others)} {others_place}"
 

@@ -13,8 +13,8 @@ from typing import Any
 from ...history.folder import REPORT
 from ...history.stored_study import FORMER_METRIC_NAMES
 from ...history.study_folder import BOARDS, RIG
-from ...measuring.comparing.run_summary import metric_label
-from ...measuring.metrics.kind_metrics import divide_by_kind, list_kind_metrics
+from ...measuring.metrics.kind_metrics import divide_by_kind
+from ...measuring.metrics.metric_table import list_kind_metrics, metric_label
 from ...util.atomic_write import write_text
 from . import templates
 from .chart_files import CHARTS_FOLDER

@@ -13,8 +13,8 @@ from typing import Any
 from ...checkers.analysis.stats.confidence import MIN_VALUES, MIN_VALUES_FOR_MEAN
 from ...checkers.asked_for import describe_demand_counts
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
-from ...measuring.comparing.run_summary import metric_label
-from ...measuring.metrics.kind_metrics import divide_by_kind, list_shown_kinds, name_kind_metric
+from ...measuring.metrics.kind_metrics import divide_by_kind, list_shown_kinds
+from ...measuring.metrics.metric_table import metric_label, name_kind_metric
 from ...util.plurals import format_count
 from .convergence import NO_VALUE, Table, format_figure_with_interval, format_number, name_figure
 

@@ -25,7 +25,7 @@ from ...execution.recording.firmware import PACKAGE, refuse_outdated
 from ...execution.recording.rerun_command import format_command, rerun_argv
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
-from ...measuring.comparing.run_summary import METRIC_LABELS, metric_label
+from ...measuring.metrics.metric_table import METRICS, metric_label
 from ...util import resources
 from ...util.toml_reader import TomlTable, spelling_hint
 from .theory import apply_formulas
@@ -161,7 +161,7 @@ def _validate_spec(spec: SweepSpec, seeds: range) -> None:
 
 
 def require_known_metrics(spec: SweepSpec, own_names: Iterable[str] = ()) -> None:
-    names = [*own_names, *METRIC_LABELS]
+    names = [*own_names, *METRICS]
     labelled = [name for name in spec.labels if "." not in name and name not in (BOARDS, RIG, FIRMWARE)]
     for name in (*spec.metrics, *spec.formulas, *labelled, *filter(None, {spec.against} - {BOARDS})):
         if name not in names and metric_label(name) is None:

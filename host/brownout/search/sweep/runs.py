@@ -43,11 +43,14 @@ from ...measuring.comparing.earlier_summaries import summarise_as_earlier
 from ...measuring.comparing.run_summary import (
     LowerMedians,
     add_own_lower_medians,
+    add_own_tails,
     list_distributions,
     list_lower_medians,
+    list_tails,
     read_own_metrics,
     summarise_run,
 )
+from ...measuring.degradation import costs as degradation_costs
 from ...measuring.metrics.figures import RunFigures
 from ...measuring.metrics.run_database import RunDatabase
 from ...measuring.metrics.traffic import MessageTally, measure_costs, measure_traffic
@@ -55,6 +58,7 @@ from ...output.report.fault_csv import list_fault_lines
 from ...protocols.programs.journal_store import STORE_ADDRESS
 from ...protocols.registry import single_board_config
 from ...util.operating_system import count_usable_cores
+from ...verdicts.degradation import check_degradation, is_degradation_checked
 from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
 from .read_files import FileChanges, watch_check_file
@@ -87,6 +91,7 @@ class Measurement(NamedTuple):
     lower_medians: LowerMedians = {}
     faults: Sequence[Mapping[str, Any]] = ()
     earlier_summaries: Mapping[str, Any] = {}
+    slow_tails: Mapping[str, float] = {}
 
 
 def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
@@ -238,6 +243,8 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
             return run.cell.fingerprint, RunRow(run.seed, FAILED, found=str(error))
         index = Run(history)  # checks and figures share its timelines
         checks, figures = checkers.run_checks(history, index), RunFigures(index)
+        if is_degradation_checked(index):
+            checks.append(check_degradation(degradation_costs.measure_costs(index), figures.study_fault_rows))
         is_counted = run.cell.campaign.subject.has_clients  # users' own firmware sends no messages of Brownout's
         costs = measure_costs(index, tally.received, tally.sent_by_kind) if is_counted else None
         measurement = _measure_run(figures, costs) if _has_figures(run.cell) else Measurement()
@@ -251,7 +258,9 @@ def _measure_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> Meas
     faults = list_fault_lines(figures.run, figures.study_fault_rows)
     metrics, distributions = summarise_run(figures, traffic), list_distributions(figures)
     earlier_summaries = {name: figure[:4] for name, figure in summarise_as_earlier(figures).items()}
-    return Measurement(metrics, distributions, list_lower_medians(figures), faults, earlier_summaries)
+    return Measurement(
+        metrics, distributions, list_lower_medians(figures), faults, earlier_summaries, list_tails(figures)
+    )
 
 
 def _has_figures(cell: Cell) -> bool:
@@ -336,4 +345,5 @@ def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Me
         faults=measurement.faults,
         earlier_summaries=measurement.earlier_summaries,
         lower_medians=add_own_lower_medians(measurement.lower_medians, own_values, own_details),
+        slow_tails=add_own_tails(measurement.slow_tails, own_details),
     )

@@ -30,6 +30,7 @@ from ...history.study_folder import (
     LOWER_MEDIANS,
     MARK_COLUMNS,
     RIG,
+    SLOW_TAILS,
     SLOWDOWN,
     SUMMARY,
     TEXT_COLUMNS,
@@ -41,11 +42,10 @@ from ...history.study_folder import (
 from ...measuring.comparing.run_summary import (
     MAIN_METRICS,
     metric_label,
-    metric_sort_key,
     summarise_mean,
     summarise_runs,
 )
-from ...measuring.metrics.kind_metrics import list_kind_metrics
+from ...measuring.metrics.metric_table import list_kind_metrics, metric_sort_key
 from ...output.report.fault_csv import list_fault_columns
 from ...util.atomic_write import write_text
 from .curves import combine_curves, summarise_spread
@@ -167,6 +167,7 @@ def _iter_table_rows(study: Study, store: ResultStore, summaries: Sequence[Any])
                 SLOWDOWN: row.slowdown,
                 ERRORS: json.dumps(_list_errors_ms(row)),
                 LOWER_MEDIANS: json.dumps(row.lower_medians),
+                SLOW_TAILS: json.dumps(row.slow_tails),
                 EARLIER_SUMMARIES: json.dumps(row.earlier_summaries),
                 **_describe_run(study, cell, row),
                 **{name: figure[0] for name, figure in row.metrics.items()},

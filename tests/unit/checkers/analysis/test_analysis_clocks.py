@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import json
 import random
-from collections.abc import Iterable
-from itertools import combinations
 from pathlib import Path
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.stats.confidence import compare_medians, median_interval
+from brownout.checkers.analysis.stats.confidence import median_interval
 from brownout.checkers.analysis.timeline.clocks import EventTimeBounds
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.planner import plan
@@ -21,9 +19,6 @@ from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout.measuring.metrics.run_database import RunDatabase
 from eventful_runs import write_run_folder
-from executed_lines import count_executed_lines
-from hypothesis import given
-from hypothesis import strategies as st
 from thoroughness import quick_or_long
 
 pytestmark = pytest.mark.rest
@@ -127,57 +122,6 @@ def test_median_interval_needs_enough_values() -> None:
     single_value = median_interval([4.0])
     assert single_value is not None
     assert json.dumps(single_value.to_json()) == '{"median": 4.0, "low": null, "high": null, "count": 1}'
-
-
-def test_difference_detects_shift_but_not_noise() -> None:
-    rng = random.Random(5)
-    before = [rng.gauss(100, 10) for _ in range(30)]
-    slower = [rng.gauss(120, 10) for _ in range(30)]
-    real_change = compare_medians(before, slower)
-    assert real_change is not None and real_change.moved and real_change.low <= 20 <= real_change.high
-    false_positives = sum(
-        change.moved
-        for change in (
-            compare_medians([rng.gauss(0, 1) for _ in range(6)], [rng.gauss(0, 1) for _ in range(6)])
-            for _ in range(100)
-        )
-        if change is not None
-    )
-    assert false_positives <= 13  # 5 are expected; more than 13 come by chance once in 2,000 times
-    exact = compare_medians([1.0, 2.0, 3.0], [4.0, 5.0, 6.0])
-    assert exact is not None and exact.is_exact and exact.chance == pytest.approx(0.1) and not exact.moved
-    assert compare_medians([], [1.0]) is None
-
-
-@given(st.lists(st.integers(0, 5), min_size=1, max_size=6), st.lists(st.integers(0, 5), min_size=1, max_size=6))
-def test_difference_p_value_matches_permutation_test(before: list[int], after: list[int]) -> None:
-    change = compare_medians(before, after)
-    assert change is not None and change.is_exact
-
-    def rank_sum_deviation(chosen: Iterable[int]) -> float:
-        """How far their ranks are from the average, where equal values share theirs."""
-        pooled = [*before, *after]
-        ranks = [
-            sum(value < pooled[index] for value in pooled) + (pooled.count(pooled[index]) + 1) / 2 for index in chosen
-        ]
-        return abs(sum(ranks) - len(before) * (len(pooled) + 1) / 2)
-
-    deviations = [rank_sum_deviation(chosen) for chosen in combinations(range(len(before) + len(after)), len(before))]
-    assert change.chance == pytest.approx(
-        sum(deviation >= rank_sum_deviation(range(len(before))) - 1e-9 for deviation in deviations) / len(deviations)
-    )
-
-
-def test_large_group_difference_is_fast_and_consistent() -> None:
-    rng = random.Random(7)
-    before, after = ([rng.gauss(mean, 1) for _ in range(50)] for mean in (0.0, 0.4))
-    with count_executed_lines() as line_counts:
-        exact = compare_medians(before, after)
-    assert line_counts.total() < 100_000  # to draw permutations would take millions
-    approximate = compare_medians(before * 20, after * 20)
-    assert exact is not None and exact.is_exact and approximate is not None and not approximate.is_exact
-    assert approximate.chance < exact.chance < 0.2
-    assert exact.low < approximate.low < approximate.shift < approximate.high < exact.high
 
 
 @pytest.mark.parametrize("seed", range(10))

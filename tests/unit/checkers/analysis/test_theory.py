@@ -6,7 +6,7 @@ from statistics import mean
 
 import pytest
 from brownout.checkers.analysis.stats import theory
-from brownout.checkers.analysis.stats.confidence import compare_medians, median_interval
+from brownout.checkers.analysis.stats.confidence import median_interval
 
 
 @pytest.mark.parametrize(("running_count", "fanout", "loss"), [(64, 2, 0.0), (64, 2, 0.6), (40, 3, 0.2)])
@@ -42,19 +42,16 @@ def test_detection_times_match_random_probes(board_count):
 
 @pytest.mark.parametrize("count", [6, 7, 12, 30])
 def test_intervals_cover_the_truth(count):
-    """Over 200 seeds, with skewed values whose median is 1, and a second group that is greater by 0.5."""
-    covered = [0, 0]
+    """Over 200 seeds, with skewed values whose median is 1."""
+    covered_count = 0
     for seed in range(200):
         random = Random(f"{seed} {count}")
-        before, after = ([random.lognormvariate(0, 1) + shift for _ in range(count)] for shift in (0, 0.5))
-        intervals = median_interval(before), compare_medians(before, after)
-        for place, (interval, true) in enumerate(zip(intervals, (1, 0.5), strict=True)):
-            assert math.isfinite(interval.low) and math.isfinite(interval.high)
-            covered[place] += interval.low <= true <= interval.high
-    assert min(covered) >= 180
+        interval = median_interval([random.lognormvariate(0, 1) for _ in range(count)])
+        assert math.isfinite(interval.low) and math.isfinite(interval.high)
+        covered_count += interval.low <= 1 <= interval.high
+    assert covered_count >= 180
 
 
 def test_five_values_have_no_interval():
     values = [1.0, 2.0, 3.0, 4.0, 5.0]
     assert median_interval(values).to_json()["low"] is None
-    assert compare_medians(values, [*values, 6.0]).high == math.inf

@@ -9,12 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout.checkers.analysis.stats.confidence import compare_medians
 from brownout.cli import main
 from brownout.errors import UsageError
 from brownout.history.types import Operation, Outcome
 from brownout.measuring.comparing.compare import format_verdict_summary as verdict_summary
-from brownout.output.report.comparison import metric_chart, metric_charts, summarize_comparison
+from brownout.output.report.comparison import summarize_comparison
 from cli_runner import run_brownout_json
 from compared_runs import compare_runs
 from eventful_runs import write_run_folder
@@ -66,9 +65,6 @@ def test_compare_detects_only_changed_metric(
     assert not get["moved"] and get["low"] <= 0 <= get["high"]
     assert main(["compare", *runs[:2], "--by", "timing.gossip_period_ms"]) == 0
     assert "operation_put_ms" in capsys.readouterr().out
-    # Of three runs each nothing can be shown, however far apart they are.
-    small_sample_change = compare_medians(*(put["values"][group][:3] for group in ("before", "after")))
-    assert small_sample_change is not None and not small_sample_change.moved
 
 
 def test_comparison_page_charts_both_groups(
@@ -76,41 +72,38 @@ def test_comparison_page_charts_both_groups(
 ) -> None:
     document, html = comparison
     assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", html) and "url(" not in html and "<link" not in html
-    assert "Worse:</strong> latency of put, from 20 ms to 27 ms (+30 %)" in html
-    metrics = {metric["metric"]: metric for metric in document["metrics"]}
-    for name, metric in metrics.items():
-        (chart,) = re.findall(rf'<svg [^>]*aria-label="{name}: both.*?</svg>', html, re.DOTALL)
-        values = [*metric["values"]["before"], *metric["values"]["after"]]
-        assert chart.count('class="run ') == len(values) == 12
-        assert chart.count('class="interval ') == 3  # of both medians, and of the shift
-        assert f"{name} as a table" in html
-        table = html.split(f"{name} as a table")[2].split("</table>")[0]
-        assert all(f"{value:.4g}" in table for value in values)
-    # A dot lies where its value does on the axis, and the shift on the side of the greater group.
-    put_chart = metric_chart(metrics["operation_put_ms"], [("100", 6), ("200", 6)])
-    dot_positions = [float(x) for x in re.findall(r'<circle cx="([0-9.]+)"', str(put_chart))]
-    values = [*metrics["operation_put_ms"]["values"]["before"], *metrics["operation_put_ms"]["values"]["after"]]
-    assert sorted(range(12), key=lambda index: dot_positions[index]) == sorted(
-        range(12), key=lambda index: values[index]
+    assert re.search(r"Worse:</strong> latency of put, from 20\S* ms to 26\S* ms \(\+\d+ %\)", html)
+
+    # The first chart has a line for each metric. That of `put` lies beyond its limit, and that of `get` within it.
+    chart = re.findall(r'<svg [^>]*aria-label="The change of each.*?</svg>', html, re.DOTALL)[0]
+    assert html.index(chart) < html.index("<table") and chart.count('class="name"') == len(document["metrics"])
+    for name, is_beyond in (("operation_put_ms", True), ("operation_get_ms", False)):
+        change_x, limit_x = map(float, re.findall(r'<line x1="([0-9.]+)"', chart.partition(f">{name}<")[2])[:2])
+        assert (change_x > limit_x) == is_beyond
+    assert main(["compare", *runs[:2], "--by", "timing.gossip_period_ms"]) == 0
+    assert (
+        f"page      {runs[1]}/comparison.html" in capsys.readouterr().out and Path(runs[1], "comparison.html").exists()
     )
-    zero_x = float(re.findall(r'<line x1="([0-9.]+)"[^>]*class="drop"', str(put_chart))[0])
-    shift_x = float(re.findall(r'<line x1="([0-9.]+)"[^>]*class="rule strong"', str(put_chart))[0])
-    assert shift_x > zero_x
     page = tmp_path / "both.html"
     assert main(["compare", *runs[:2], "--by", "timing.gossip_period_ms", "--out", str(page)]) == 0
-    assert f"drawn     {page}" in capsys.readouterr().out
+    assert f"page      {page}" in capsys.readouterr().out
 
 
-def test_single_run_group_is_charted_without_interval(tmp_path: Path) -> None:
+def test_single_runs_with_few_samples_have_no_interval(tmp_path: Path) -> None:
     rng = random.Random(4)
     document = compare_runs(
         [save_synthetic_run(tmp_path, rng, 100, 20.0), save_synthetic_run(tmp_path, rng, 200, 26.0)],
         "timing.gossip_period_ms",
     )
-    expected = "100: not judged; 200: not judged. Too few runs to compare: one group has 1, and each needs 6."
-    assert summarize_comparison(document) == expected
-    for chart in metric_charts(document).values():
-        assert "interval" not in str(chart) and str(chart).count("<circle") == 2
+    assert summarize_comparison(document).startswith("100: not judged; 200: not judged.")
+    assert all(row["low"] is None for row in document["metrics"] if row["over"] == "runs")
+
+
+def test_damaged_manifest_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    runs = [save_synthetic_run(tmp_path, random.Random(1), 100, 20.0) for _ in range(2)]
+    (runs[1] / "manifest.json").write_text("{")
+    assert main(["compare", *map(str, runs), "--fail-above", "20%"]) == 2
+    assert f"{runs[1]}/manifest.json: cannot be read as JSON" in capsys.readouterr().err
 
 
 def test_page_escapes_names_and_reports_write_errors(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,91 +1,134 @@
-"""`compare --fail-above` passes two nights only for what it has tested."""
+"""`compare --fail-above` gates every metric of the table, and passes only what it has tested."""
 
 import math
-import re
 from copy import deepcopy
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.stats.dependence import leads_at_the_ends
+from brownout.checkers.analysis.stats.change import estimate_change, find_student_chance
 from brownout.checkers.analysis.stats.distribution import Figure
 from brownout.cli.compare_gate import judge_comparison
-from brownout.measuring.comparing.compare import compare_groups
-from brownout.measuring.comparing.groups import Groups, Trial
+from brownout.measuring.comparing.groups import Trial
 from brownout.measuring.comparing.run_setups import Setup, list_differences
-from brownout.measuring.metrics.kind_metrics import list_fault_samples, summarise_faults
-from brownout.output.report.comparison import write_comparison
-from brownout.output.report.comparison_text import list_changes
+from brownout.measuring.comparing.samples import list_run_samples
+from brownout.measuring.metrics.metric_table import EXTREME, RUN, find_metric
+from brownout.output.report.comparison_text import tabulate
 from drawn_decays import plan_soak
+from drawn_metrics import NAMES, compare_trials, draw_trial, judge_trials
 from drawn_nights import draw_night
 
-KINDS = ("cut", "isolate", "split", "loss")
-SECONDS_PER_FAULT = 15.5  # as in `soak`
-# Metric -> its usual value in a stretch, and how much that scatters.
-STRETCH_FIGURES = {
-    "spread_ms": (40, 0.35),
-    "operation_put_ms": (90, 0.2),
-    "calm_messages_per_s": (19, 0.2),
-    "erases_per_hour": (800, 0.15),
-    "journal_bytes": (3000, 0.03),
-    "memory_bytes": (95_000, 0.01),
-}
-FAULT_FIGURES = [f"{stem}_{kind}_ms" for stem in ("store_catch_up_after", "downtime_during") for kind in KINDS]
+FEW = ("spread_ms", "recovery_ms", "memory_bytes")
 
 
-def draw_trial(seed, length_s, doubled="", verdict="valid"):
-    random, rows = Random(f"stretches {seed}"), draw_night(seed, round(length_s / SECONDS_PER_FAULT), kinds=KINDS)
-    faults = list_fault_samples(rows, "log downtime")
-    samples = {
-        name: [one._replace(ms=one.ms * (1 + (name == doubled))) for one in ones]
-        for name, ones in faults.samples.items()
-    }
-    figures, stretches = summarise_faults(rows, "log downtime"), {}
-    for name, (usual, scatter) in STRETCH_FIGURES.items():
-        mood, stretches[name] = random.gauss(), []
-        for _ in range(min(96, round(length_s / 6))):
-            mood = 0.4 * mood + math.sqrt(1 - 0.4**2) * random.gauss()
-            stretches[name].append(usual * math.exp(scatter * mood) * (1 + (name == doubled)))
-        figures[name] = Figure(stretches[name][0])
-    figures_by_key = {("", name): figure for name, figure in figures.items()}
-    return Trial(seed, [verdict], figures_by_key, faults._replace(samples=samples), stretches, length_s)
-
-
-def compare_trials(before, after, differences=()):
-    return compare_groups(Groups("folder", {"a": [before], "b": [after]}, {}, differences=differences))
-
-
-def judge_pair(seed, length_s, doubled=""):
-    return judge_comparison(
-        compare_trials(draw_trial(2 * seed, length_s), draw_trial(2 * seed + 1, length_s, doubled)), 20
-    )
-
-
-def draw_figure(seed):
-    return Random(seed).choice([*STRETCH_FIGURES, *FAULT_FIGURES])
+@pytest.mark.parametrize("run_count", [1, 8])
+def test_every_metric_of_the_table_is_gated(run_count):
+    for name in NAMES:
+        names = {name, "boot_ms"}
+        before = [draw_trial(seed, names=names, count=24) for seed in range(run_count)]
+        after = [draw_trial(seed, 1, name, names=names, count=24) for seed in range(run_count)]
+        result = judge_trials(before, after)
+        has_one_value = run_count == 1 and find_metric(name).sampled in (RUN, EXTREME)
+        assert (result.exit_code, name in result.line) == (3 if has_one_value else 1, True), name
 
 
 @pytest.mark.rest
-def test_no_pair_of_any_length_passes_with_a_figure_that_is_twice_as_bad():
-    lengths_s = [math.exp(Random(seed).uniform(math.log(150), math.log(2400))) for seed in range(60)]
-    assert all(judge_pair(seed, length_s, draw_figure(seed)).exit_code for seed, length_s in enumerate(lengths_s))
+def test_no_pair_passes_with_a_metric_or_its_slowest_quarter_twice_as_bad():
+    for case in range(150):
+        random = Random(case)
+        name, share, seeds = random.choice(NAMES), random.choice((1, 0.25)), range(random.choice((1, 1, 3, 8)))
+        if find_metric(name).better == "higher":  # to halve the lowest quarter moves a mean by less than the limit
+            share = 1
+        other = random.choice((0, 0, 100)) if find_metric(name).sampled not in (RUN, EXTREME) else 0
+        before = [draw_trial(1000 * case + seed, names={name, *FEW}) for seed in seeds]
+        after = [draw_trial(1000 * case + seed + other, 1, name, share, {name, *FEW}) for seed in seeds]
+        assert judge_trials(before, after).exit_code, (case, name, share)
 
 
 @pytest.mark.rest
-def test_an_hour_names_the_figure_that_is_twice_as_bad():
-    results = [(draw_figure(seed), judge_pair(seed, 3600, draw_figure(seed))) for seed in range(20)]
-    assert sum(result.exit_code == 1 and name in result.line for name, result in results) >= 19
+def test_harmless_change_passes_and_so_does_a_repetition():
+    exit_codes = [judge_trials([draw_trial(seed)], [draw_trial(seed, 1)]).exit_code for seed in range(10)]
+    assert exit_codes == [0] * 10
+    assert judge_trials([draw_trial(1, count=2)], [draw_trial(1, count=2)], 0).exit_code == 0
 
 
-@pytest.mark.long
-def test_unchanged_hours_pass():
-    exit_codes = [judge_pair(seed, 3600).exit_code for seed in range(100)]
-    assert exit_codes.count(1) <= 5 and exit_codes.count(0) >= 85
+def test_metric_with_too_few_pairs_is_named_first():
+    before = [draw_trial(seed, names=FEW if seed < 5 else FEW[:1]) for seed in range(8)]
+    after = [draw_trial(seed, 1, "recovery_ms", names=FEW if seed < 5 else FEW[:1]) for seed in range(8)]
+    document = compare_trials(before, after)
+    assert judge_comparison(document).exit_code == 3 and document["metrics"][0]["metric"].startswith("recovery")
 
 
-def test_short_nights_say_how_long_they_would_have_to_be_and_that_is_enough():
-    result = judge_pair(2, 300)
-    minutes = int(re.search(r"nights of about (\d+) minutes would tell", result.line)[1])
-    assert result.exit_code == 3 and judge_pair(2, 60 * minutes).exit_code == 0
+def test_numbers_in_a_row_agree():
+    document = compare_trials([draw_trial(1)], [draw_trial(2, 1, "spread_ms")])
+    for _name, baseline, candidate, change, interval, *_ in tabulate(document, document["metrics"]).rows:
+        percent = int(change.removesuffix(" %"))
+        assert percent == pytest.approx(100 * (float(candidate) / float(baseline) - 1), abs=0.501)
+        if ".." in interval:
+            low, high = map(int, interval.removesuffix(" %").split(" .. "))
+            assert low <= percent <= high
+
+
+@pytest.mark.parametrize(("score", "degrees"), [(12.706, 1), (4.303, 2), (2.571, 5), (2.228, 10), (1.984, 100)])
+def test_chance_is_that_of_students_table(score, degrees):
+    assert find_student_chance(score, degrees) == pytest.approx(0.05, abs=1e-4)
+
+
+@pytest.mark.parametrize(("count", "is_paired", "dependence"), [(6, True, 0), (12, False, 0), (100, False, 0.5)])
+def test_interval_of_an_unchanged_metric_covers_zero(count, is_paired, dependence):
+    random = Random(count)
+
+    def draw():
+        moods = [random.gauss()]
+        while len(moods) < count:
+            moods.append(dependence * moods[-1] + math.sqrt(1 - dependence**2) * random.gauss())
+        return list(map(math.exp, moods))
+
+    changes = [estimate_change(draw(), draw(), is_paired=is_paired, is_in_order=count > 50) for _ in range(200)]
+    assert 180 <= sum(change.low <= 0 <= change.high for change in changes) < 200
+
+
+def make_night(rows, schedule=None):
+    return Trial(None, ["valid"], {}, list_run_samples(rows, "log downtime", {}), schedule)
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize("dependence", [0, 0.7])
+def test_at_most_one_unchanged_pair_of_nights_in_twenty_is_a_regression(dependence):
+    nights = [make_night(draw_night(seed, 50, kinds=("cut", "isolate"), dependence=dependence)) for seed in range(120)]
+    pairs = zip(nights[::2], nights[1::2], strict=True)
+    assert sum(judge_trials([before], [after]).exit_code == 1 for before, after in pairs) <= 3
+
+
+def test_slower_kind_of_fault_is_named():
+    before, after = draw_night(1, kinds=("cut", "isolate")), draw_night(2, kinds=("cut", "isolate"), plant="twice")
+    names = [row["metric"] for row in judge_trials([make_night(before)], [make_night(after)]).regressions]
+    assert "store_catch_up_after_cut_ms" in names and not any("isolate" in name for name in names)
+
+
+@pytest.mark.parametrize(("count", "is_unknown"), [(2, False), (30, True)])
+def test_cases_that_were_cut_short_make_it_unknown_only_if_they_could_matter(count, is_unknown):
+    after = draw_night(1, 50)
+    for row in after[:count]:
+        row["states"]["log_downtime"] = "cut_short"
+        row["during"]["outage"]["log"]["cut_short_after_ms"] = 1
+    result = judge_trials([make_night(draw_night(1, 50), "same")], [make_night(after, "same")])
+    assert (result.exit_code, "did not finish" in result.line) == (3 * is_unknown, is_unknown)
+
+
+def test_boards_that_are_now_left_behind_never_pass():
+    before = draw_night(1, 50)
+    for row in before[2:]:
+        row["states"] |= {"recovery": "nothing", "store_catch_up": "nothing"}
+    document = compare_trials([make_night(before, "same")], [make_night(draw_night(1, 50), "same")], 200)
+    assert judge_comparison(document).exit_code == 3 and document["metrics"][0]["doubt"] == "more cases"
+
+
+@pytest.mark.parametrize(("error_ms", "differences", "exit_code"), [(100, None, 1), (300, None, 3), (300, (), 1)])
+def test_difference_within_the_errors_is_unknown_unless_both_sides_share_them(error_ms, differences, exit_code):
+    def make_runs(ms):
+        return [Trial(seed, ["valid"], {("", "boot_ms"): Figure(ms + seed, error_ms=error_ms)}) for seed in range(8)]
+
+    assert judge_trials(make_runs(400), make_runs(800), differences=differences).exit_code == exit_code
 
 
 @pytest.mark.parametrize(
@@ -93,50 +136,14 @@ def test_short_nights_say_how_long_they_would_have_to_be_and_that_is_enough():
     [(("invalid", "invalid"), 3), (("invalid", "valid"), 3), (("unknown", "unknown"), 3), (("valid", "invalid"), 1)],
 )
 def test_only_valid_nights_pass(verdicts, exit_code):
-    trials = [draw_trial(seed, 900, verdict=verdict) for seed, verdict in enumerate(verdicts)]
-    assert judge_comparison(compare_trials(*trials), 200).exit_code == exit_code
+    assert judge_trials(*([draw_trial(1, names=FEW, verdict=verdict)] for verdict in verdicts)).exit_code == exit_code
 
 
-def test_figure_that_the_later_night_has_lost_does_not_pass():
-    before, after = draw_trial(1, 1200), draw_trial(2, 1200)
-    del after.stretches["memory_bytes"], after.figures["", "memory_bytes"]
-    assert "not measured in both nights: memory in use" in judge_comparison(compare_trials(before, after), 50).line
-    result = judge_comparison(compare_trials(after, before), 50)
-    assert result.exit_code == 0 and any("memory in use" in caveat for caveat in result.caveats)
-
-
-def test_few_milliseconds_are_no_regression_and_a_bound_has_no_percentage():
-    before, after = draw_trial(1, 1200), draw_trial(2, 1200, "spread_ms")
-    for trial in (before, after):
-        trial.stretches["spread_ms"] = [ms / 12 for ms in trial.stretches["spread_ms"]]
-    bounds = after.faults.samples["recovery_after_cut_ms"]
-    bounds[:] = [sample._replace(is_upper_bound=True) for sample in bounds]
-    document = compare_trials(before, after)
-    rows = {row["metric"]: row for row in document["metrics"]}
-    assert rows["spread_ms"]["percent"] > 50 and judge_comparison(document, 50).exit_code == 0
-    assert rows["recovery_after_cut_ms"]["percent"] is None
-
-
-def test_error_that_both_nights_share_does_not_hide_their_difference():
-    before, after = draw_trial(1, 1200), draw_trial(2, 1200, "downtime_during_cut_ms")
-    for trial in (before, after):
-        samples = trial.faults.samples["downtime_during_cut_ms"]
-        samples[:] = [sample._replace(error_ms=300.0) for sample in samples]
-    assert judge_comparison(compare_trials(before, after), 20).line.endswith("%: downtime_during_cut_ms")
-
-
-def test_answer_comes_first_in_words_and_each_axis_fits_its_data(tmp_path):
-    document = compare_trials(
-        draw_trial(1, 1200, "erases_per_hour"), draw_trial(2, 1200, "store_catch_up_after_cut_ms")
-    )
-    worse, better = list_changes(document)
-    assert re.fullmatch(r"catch-up of the store after a power cut, from \d+ ms to \d+ ms \(\+\d+ %\)", worse[1])
-    assert (worse[0], better[0]) == ("worse", "better") and better[1].startswith("flash erases of the busiest board")
-    page = write_comparison(document, tmp_path / "page.html").read_text()
-    assert page.index(worse[1]) < page.index("<table")
-    (chart,) = re.findall(r'<svg [^>]*aria-label="memory in use.*?</svg>', page)
-    ticks = [float(tick.replace(",", "")) for tick in re.findall(r">([\d,.]+) bytes</text>", chart)]
-    assert len(ticks) > 2 and all(88_000 < tick < 102_000 for tick in ticks)
+def test_metric_that_the_candidate_has_lost_does_not_pass():
+    whole, lacking = ([draw_trial(1, names=names)] for names in (FEW, FEW[:2]))
+    assert judge_trials(whole, lacking).line.endswith("did not measure these: memory_bytes")
+    result = judge_trials(lacking, whole)
+    assert result.exit_code == 0 and any("memory_bytes" in caveat for caveat in result.caveats)
 
 
 def make_setup(seed):
@@ -161,17 +168,5 @@ def test_what_differs_is_named_and_only_other_firmware_can_pass(seed, aspect):
     CHANGES[aspect](second)
     differences = list_differences([first, second])
     assert [difference["aspect"] for difference in differences] == [aspect]
-    result = judge_comparison(compare_trials(draw_trial(1, 900), draw_trial(2, 900), differences), 200)
+    result = judge_trials([draw_trial(1, names=FEW)], [draw_trial(2, names=FEW)], 200, differences)
     assert (result.exit_code, aspect in result.line) == ((0, False) if aspect == "firmware" else (3, True))
-
-
-def draw_downtimes(random, count=55):
-    """As under `soak`: most faults cost no more than the gap between probes, and some cost up to a timeout."""
-    return [random.uniform(11, 13) if random.random() < 0.4 else random.uniform(20, 300) for _ in range(count)]
-
-
-def test_doubling_of_scattered_downtimes_is_seen_at_their_ends():
-    random = Random(1)
-    pairs = [(draw_downtimes(random), draw_downtimes(random)) for _ in range(100)]
-    assert sum(leads_at_the_ends(first, second, 0.002) for first, second in pairs) <= 1
-    assert sum(leads_at_the_ends(first, [2 * ms for ms in second], 0.002) for first, second in pairs) >= 95

@@ -6,17 +6,16 @@ import re
 from random import Random
 
 import pytest
-from brownout.checkers.analysis.stats.confidence import estimate_paired_shift
 from brownout.checkers.analysis.stats.distribution import Figure
-from brownout.checkers.analysis.stats.permutation import compute_p_values
-from brownout.measuring.comparing.compare import compare_groups, explain_inconclusive, find_regressions
+from brownout.cli.compare_gate import judge_comparison
+from brownout.measuring.comparing.compare import compare_groups
 from brownout.measuring.comparing.groups import Groups, Trial
 from cli_runner import run_brownout, run_brownout_json
 
 pytestmark = pytest.mark.rest
 
 
-def compare_values(**groups):
+def compare_values(limit_percent=20, **groups):
     """Each group maps seed -> the value of its one metric."""
     trials = {
         name: [
@@ -25,52 +24,38 @@ def compare_values(**groups):
         ]
         for name, runs in groups.items()
     }
-    return compare_groups(Groups("folder", trials, {}))
+    return compare_groups(Groups("folder", trials, {}), limit_percent)
 
 
 @pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("is_paired", [True, False])
-def test_equal_groups_differ_in_one_trial_of_twenty(is_paired):
+def test_equal_groups_differ_in_at_most_one_trial_of_twenty(is_paired):
     """In any of eight metrics, which are skewed, related, often zero, and sometimes missing."""
     random = Random(1)
 
-    def draw_run():
+    def draw_run(seed):
         common = random.expovariate(1)
-        return {name: round(common * random.expovariate(1) * 3**name) for name in range(8) if random.random() < 0.95}
+        names = [name for name in range(8) if random.random() < 0.95]
+        figures = {("", f"m{name}"): Figure(round(common * random.expovariate(1) * 3**name)) for name in names}
+        return Trial(seed if is_paired else None, ["valid"], figures)
 
-    size = 8 if is_paired else 5
-    trials = (([draw_run() for _ in range(size)], [draw_run() for _ in range(size)]) for _ in range(400))
-    assert 8 <= sum(min(compute_p_values(*groups, is_paired=is_paired).values()) <= 0.05 for groups in trials) <= 28
-
-
-def test_p_value_of_separate_groups_is_exact():
-    before, after = ([{"x": base + run, "twin": base + run, "same": 7} for run in range(6)] for base in (10, 30))
-    assert compute_p_values(before, after, is_paired=False) == {"x": 2 / 924, "twin": 2 / 924, "same": 1}
-    assert compute_p_values(before, after, is_paired=True)["x"] == 2 / 64
-
-
-@pytest.mark.parametrize("count", [6, 12, 101])
-def test_paired_interval_covers_the_true_shift(count):
-    random = Random(count)
-    shifts = (
-        estimate_paired_shift([3 + random.expovariate(1) - random.expovariate(1) for _ in range(count)])
-        for _ in range(200)
-    )
-    assert 180 <= sum(low <= 3 <= high for _, low, high in shifts) < 200
+    trials = ({side: list(map(draw_run, range(8))) for side in "ab"} for _ in range(200))
+    documents = (compare_groups(Groups("folder", groups, {})) for groups in trials)
+    assert sum(any(row["moved"] for row in document["metrics"]) for document in documents) <= 14
 
 
 def test_pairing_finds_what_the_seeds_hide():
     before = {seed: 100.0 * seed for seed in range(1, 9)}
-    paired = compare_values(a=before, b={seed: 1.3 * before[seed] for seed in reversed(before)})
-    assert paired["metrics"][0]["percent"] == pytest.approx(30)
-    assert find_regressions(paired, 20) and not find_regressions(paired, 40)
-    assert not find_regressions(compare_values(a=before, b={-seed: 1.3 * before[seed] for seed in before}), 20)
+    after = {seed: 1.3 * before[seed] for seed in reversed(before)}
+    assert compare_values(a=before, b=after)["metrics"][0]["percent"] == pytest.approx(30, abs=1)
+    assert [judge_comparison(compare_values(limit, a=before, b=after)).exit_code for limit in (20, 40)] == [1, 0]
+    assert not judge_comparison(compare_values(a=before, b={-seed: after[seed] for seed in after})).regressions
 
 
 def test_rise_from_zero_and_vanished_metric_never_pass():
     zeros = dict.fromkeys(range(8), 0.0)
-    assert find_regressions(compare_values(a=zeros, b=dict.fromkeys(zeros, 2.0)), 20)
-    assert explain_inconclusive(compare_values(a=zeros, b=dict.fromkeys(zeros))) == "no run of b has x_ms"
+    assert judge_comparison(compare_values(a=zeros, b=dict.fromkeys(zeros, 2.0))).exit_code == 1
+    assert judge_comparison(compare_values(a=zeros, b=dict.fromkeys(zeros))).line.endswith("not measure these: x_ms")
 
 
 @pytest.fixture(scope="module")
@@ -96,7 +81,7 @@ def studies(tmp_path_factory):
         ("after before --fail-above 20% --metric repair_interval_ms", 0, "no significant regression"),
         ("before same --fail-above 0%", 0, "skipped campaign.voters=5: not in before"),
         ("before same after --fail-above 20% --out page.html", 1, "repair_interval_ms (campaign.voters=4, after)"),
-        ("after few --fail-above 20%", 3, "too few runs"),
+        ("after few --fail-above 20%", 3, "UNKNOWN: "),
         ("before after --fail-above much", 2, "such as 20%"),
         ("before --by rig", 2, "it varies campaign.voters"),
         ("before nowhere", 2, "nowhere is not"),

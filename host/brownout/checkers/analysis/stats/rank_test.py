@@ -24,7 +24,11 @@ def score_association(positions: Sequence[float], values: Sequence[float], *, ar
 
     are_in_order: the values follow each other in time, so that neighbours may resemble each other.
     """
-    position_ranks, ranks = doubled_ranks(positions), doubled_ranks(values)
+    return score_correlation(doubled_ranks(positions), doubled_ranks(values), are_in_order=are_in_order)
+
+
+def score_correlation(position_ranks: Sequence[float], ranks: Sequence[float], *, are_in_order: bool) -> float:
+    """The same for ranks, or for other scores without far outliers."""
     strength = min(0.999, abs(correlation(position_ranks, ranks)))
     score = math.atanh(strength) * math.sqrt((len(ranks) - 3) / SPEARMAN_VARIANCE)
     if not are_in_order:

@@ -1,0 +1,54 @@
+"""Keeps what `compare` needs of a run in its folder, since measuring it again takes seconds.
+
+The file is only a shortcut. One that is damaged, or belongs to another run or release, is passed over.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from ... import __version__
+from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
+from ...history.folder import MANIFEST
+from ...util.atomic_write import write_text
+
+KEPT_METRICS = "metrics.json"
+
+
+def _seal(folder: Path, fields: Mapping[str, Any]) -> str:
+    """Changes with the release, the run and the contents."""
+    contents = (folder / MANIFEST).read_bytes() + json.dumps([__version__, fields]).encode()
+    return hashlib.sha256(contents).hexdigest()
+
+
+def keep_metrics(folder: Path, fields: Mapping[str, Any]) -> None:
+    """fields: those of a StoredMetrics. An unknown error is infinite, which JSON cannot express, so it becomes null."""
+    plain = json.loads(json.dumps(fields), parse_constant=lambda _name: None)
+    (folder / KEPT_METRICS).unlink(missing_ok=True)  # in somebody else's folder, it could be a link to any file
+    write_text(folder / KEPT_METRICS, json.dumps({"seal": _seal(folder, plain), "fields": plain}))
+
+
+def read_kept_metrics(folder: Path) -> dict[str, Any] | None:
+    try:
+        document = json.loads((folder / KEPT_METRICS).read_bytes())
+        fields = dict(document["fields"])
+        if document["seal"] != _seal(folder, fields):
+            return None
+        return fields | {
+            "figures": _read_figures(fields["figures"]),
+            "earlier_summaries": _read_figures(fields["earlier_summaries"]),
+            "samples": {name: _read_figures(samples) for name, samples in fields["samples"].items()},
+        }
+    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+        return None
+
+
+def _read_figures(entries: Mapping[str, Any]) -> dict[str, Figure]:
+    return {
+        name: Figure(value, is_lower, is_uncertain, is_upper, UNKNOWN_ERROR if error is None else error, tuple(causes))
+        for name, (value, is_lower, is_uncertain, is_upper, error, causes) in entries.items()
+    }

@@ -1,0 +1,187 @@
+"""The one table of metrics: what each is, its unit, which way is better, how it is sampled, and what follows it.
+
+Reports and studies take their names and labels from here, the check for degradation what it follows, and `compare` what
+it gates. Must not measure.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, replace
+from functools import cache
+
+from ...checkers.analysis.run.own_metrics import HIGHER, LOWER
+from ...config.faults.kinds import KINDS
+from .fault_summary import FAILOVER_COMMIT, FAILOVER_TAKEOVER, FAULT_SPREAD, FAULT_WRITE, LEADERLESS, ONSET_DOWNTIME
+
+# What gives a metric a sample: each fault, each stretch of time between the faults, or only the whole run. An extreme
+# also has one value in a run, which a single slow case can move.
+FAULT, STRETCH, RUN, EXTREME = "faults", "stretches", "runs", "extreme"
+# The costs that degradation/cost_table.py follows between the faults.
+LATENCY, SPREAD, MESSAGES, TRAFFIC = "latency", "spread", "messages", "traffic"
+ERASES, JOURNAL, MEMORY, SUSPICIONS = "erases", "journal", "memory", "suspicions"
+COSTS = (LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY, TRAFFIC, SUSPICIONS)
+STALENESS_DELAYS_MS = (10, 100, 1000)
+TAIL_PERCENTILES = (90, 99)
+# A unit -> a change that is too small to matter, whatever its percentage. A share has no unit.
+NEGLIGIBLE_CHANGES = {"ms": 0.5, "per second": 0.1, "per minute": 0.2, "per hour": 10.0, "bytes": 64.0, "": 0.002}
+# In a title, the names of these kinds of fault would say nothing to the reader of a paper.
+KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power cycle", "blackout": "a blackout"}
+
+
+@dataclass(frozen=True)
+class Metric:
+    """words: what it is. sampled: FAULT, STRETCH, RUN or EXTREME.
+
+    figure: the series in which its degradation shows, which is one of COSTS or a figure of fault_summary.py.
+    by_kind: its name and its words for the faults of one kind. statistics: those that a study has beside the median.
+    part_of: the metric of which it is a statistic, or the part for one kind of fault.
+    """
+
+    words: str
+    unit: str
+    sampled: str
+    figure: str
+    better: str | None = LOWER
+    by_kind: tuple[str, str] | None = None
+    statistics: tuple[str, ...] = ()
+    part_of: str = ""
+
+    @property
+    def label(self) -> str:
+        return f"{self.words}, {self.unit}" if self.unit else self.words
+
+
+def _of_faults(words: str, figure: str, *by_kind: str, statistics: tuple[str, ...] = ()) -> Metric:
+    kind_texts = (by_kind[0], by_kind[1]) if by_kind else None
+    return Metric(words, "ms", FAULT, figure, by_kind=kind_texts, statistics=statistics)
+
+
+# fmt: off
+METRICS = {
+    "spread_ms": Metric("spread of an update to all boards", "ms", STRETCH, SPREAD, statistics=("mean", "p90", "p99")),
+    "longest_spread_ms": Metric("longest spread of an update to all boards", "ms", EXTREME, SPREAD),
+    "fault_spread_ms": _of_faults("spread of updates written during a fault", FAULT_SPREAD),
+    "store_catch_up_ms": _of_faults("catch-up of the store after a heal", "store catch-up",
+        "store_catch_up_after_{}_ms", "catch-up of the store after {}"),
+    "longest_catch_up_ms": Metric("longest catch-up of the store after a heal", "ms", EXTREME, "store catch-up"),
+    "log_catch_up_ms": _of_faults("catch-up of the log after a heal", "log catch-up",
+        "log_catch_up_after_{}_ms", "catch-up of the log after {}"),
+    "recovery_ms": _of_faults("time from a fault's end until the boards agree, with their boots and joins", "recovery",
+        "recovery_after_{}_ms", "time until the boards agree after {}"),
+    "boot_ms": _of_faults("time from the return of the power until a fault's boards have booted", "boot"),
+    "join_ms": _of_faults("time from their boots until a fault's boards have reached their broker", "join"),
+    "own_spread_ms": Metric("spread in your protocol, if it runs beside gossip or mirror", "ms", STRETCH, SPREAD),
+    "own_catch_up_ms": _of_faults("catch-up in your protocol, if it runs beside gossip or mirror", "own catch-up"),
+    "repair_interval_ms": Metric("mean time between requests to a board to compare stores", "ms", RUN, MESSAGES),
+    "onset_downtime_ms": _of_faults("downtime at the onset or the end of a fault", ONSET_DOWNTIME,
+        "onset_downtime_of_{}_ms", "downtime at the onset or the end of {}"),
+    "downtime_ms": _of_faults("downtime during a fault", "log downtime",
+        "downtime_during_{}_ms", "downtime during {}"),
+    "longest_downtime_ms": Metric("longest downtime during any fault", "ms", EXTREME, "log downtime"),
+    "log_downtime_ms": _of_faults("downtime of the log or of your own operations during a fault", "log downtime"),
+    "gossip_downtime_ms": _of_faults("downtime of the gossip store during a fault", "gossip downtime"),
+    "calm_write_ms": Metric("latency of a write between faults", "ms", RUN, LATENCY),
+    "fault_write_ms": _of_faults("latency of a write during a fault", FAULT_WRITE,
+        "write_during_{}_ms", "latency of a write during {}"),
+    "leaderless_time_ms": _of_faults("time without a leader after a fault that took the leader away", LEADERLESS),
+    "failover_commit_ms": _of_faults("from the proposer's power cut to the next decision", FAILOVER_COMMIT),
+    "failover_takeover_ms": _of_faults("time until another board replaces a dead proposer or leader",
+        FAILOVER_TAKEOVER, statistics=("mean",)),
+    "first_suspicion_ms": _of_faults("time from a fault to the first suspicion", "first suspicion",
+        statistics=("mean",)),
+    "all_suspect_ms": _of_faults("time from a fault until all boards suspect those that it has put out of reach",
+        "all suspect", "all_suspect_during_{}_ms", "time until all boards suspect during {}"),
+    "first_cleared_ms": _of_faults("time from a board's return until the first suspicion of it is cleared",
+        "first cleared"),
+    "all_cleared_ms": _of_faults("time from a board's return until all suspicions of it are cleared", "all cleared",
+        "all_cleared_after_{}_ms", "time until all suspicions are cleared after {}"),
+    "false_suspicions_per_minute": Metric("false suspicions", "per minute", RUN, SUSPICIONS),
+    "false_deaths_per_minute": Metric("false declarations of death", "per minute", RUN, SUSPICIONS),
+    "divergence_share": Metric("share of the time in which stores differ", "", RUN, SPREAD),
+    "longest_divergence_ms": Metric("longest time in which stores differ", "ms", EXTREME, SPREAD),
+    **{
+        f"stale_after_{ms}_ms_share": Metric(f"share of reads that miss a write after {ms} ms", "", RUN, SPREAD)
+        for ms in STALENESS_DELAYS_MS
+    },
+    "residue": Metric("share of boards that an update never reached", "", RUN, SPREAD),
+    "messages_sent": Metric("messages sent by all boards", "", RUN, MESSAGES),
+    "bytes_sent": Metric("bytes sent by all boards", "", RUN, TRAFFIC),
+    "messages_received": Metric("messages received by all boards", "", RUN, MESSAGES),
+    "bytes_received": Metric("bytes received by all boards", "", RUN, TRAFFIC),
+    "messages_sent_per_s": Metric("messages sent by all boards", "per second", RUN, MESSAGES),
+    "bytes_sent_per_s": Metric("bytes sent by all boards", "per second", RUN, TRAFFIC),
+    "messages_per_update": Metric("messages sent", "per update", RUN, MESSAGES),
+    "bytes_per_update": Metric("bytes sent", "per update", RUN, TRAFFIC),
+    "copies_per_board": Metric("copies of an update received", "per board", RUN, TRAFFIC),
+    "redundancy": Metric("copies of updates received", "per copy that was new", RUN, TRAFFIC),
+    "bytes_per_decision": Metric("traffic of the log", "bytes per decision", RUN, TRAFFIC),
+    "calm_messages_per_s": Metric("messages sent by the busiest board between faults", "per second", STRETCH, MESSAGES),
+    "calm_bytes_per_s": Metric("bytes sent by the busiest simulated board between faults", "per second", STRETCH,
+        TRAFFIC),
+    "erases_per_hour": Metric("flash erases of the busiest board", "per hour", STRETCH, ERASES),
+    "flash_life_days": Metric("life of a new flash at that rate of erases", "days", RUN, ERASES, HIGHER),
+    "journal_bytes": Metric("most data in any board's journal", "bytes", STRETCH, JOURNAL),
+    "journal_fill_share": Metric("share of its journal that this data takes", "", RUN, JOURNAL),
+    "memory_bytes": Metric("most memory in use on any board", "bytes", STRETCH, MEMORY),
+    "least_free_memory_bytes": Metric("least free memory on any board", "bytes", RUN, MEMORY, HIGHER),
+    "proposal_to_prevote_ms": Metric("from a proposal to a board's first vote (prevote)", "ms", RUN, LATENCY),
+    "prevote_to_precommit_ms": Metric("from a board's first vote to its second (precommit)", "ms", RUN, LATENCY),
+    "precommit_to_decision_ms": Metric("from a board's second vote to its decision", "ms", RUN, LATENCY),
+}
+# fmt: on
+OPERATION = Metric("latency of {}", "ms", STRETCH, LATENCY, statistics=("p90", "p99"))  # `operation_put_ms`, and so on
+_STATISTIC_PATTERN = re.compile(r"_(mean|p90|p99)(?=(_ms)?$)")
+
+
+def name_kind_metric(name: str, kind: str) -> str:
+    by_kind = METRICS[name].by_kind
+    assert by_kind is not None
+    return by_kind[0].format(kind)
+
+
+@cache
+def list_kind_metrics() -> dict[str, tuple[str, str]]:
+    """The name of each metric of one kind of fault -> (the metric of all faults, the kind)."""
+    divided_names = [name for name, metric in METRICS.items() if metric.by_kind]
+    return {name_kind_metric(name, kind): (name, kind) for name in divided_names for kind in KINDS}
+
+
+def name_statistic(name: str, statistic: str = "p90") -> str:
+    """`spread_p90_ms`, which is the slow tail of `spread_ms`."""
+    return f"{name.removesuffix('_ms')}_{statistic}_ms" if name.endswith("_ms") else f"{name}_{statistic}"
+
+
+def find_metric(name: str) -> Metric | None:
+    """A metric of the table, or one that is named after it: that of an operation, a kind of fault or a statistic."""
+    if name in list_kind_metrics():
+        whole_name, kind = list_kind_metrics()[name]
+        whole = METRICS[whole_name]
+        assert whole.by_kind is not None
+        words = whole.by_kind[1].format(KIND_PHRASES.get(kind, f"the fault {kind.replace('_', ' ')}"))
+        return Metric(words, whole.unit, whole.sampled, whole.figure, part_of=whole_name)
+    whole_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
+    operation = re.fullmatch(r"operation_(.+)_ms", whole_name)
+    metric = replace(OPERATION, words=OPERATION.words.format(operation[1])) if operation else METRICS.get(whole_name)
+    if metric is None or statistic is None:
+        return metric
+    sampled = metric.sampled if statistic[1] == "p90" else EXTREME
+    return Metric(f"{statistic[1]} {metric.words}", metric.unit, sampled, metric.figure, part_of=whole_name)
+
+
+def metric_label(name: str) -> str | None:
+    """What a column of a study is, and its unit; None if there is no such column."""
+    if (metric := find_metric(name)) is None:
+        return None
+    if metric.part_of and name not in list_kind_metrics():
+        statistics = METRICS.get(metric.part_of, OPERATION).statistics
+        if all(name != name_statistic(metric.part_of, statistic) for statistic in statistics):
+            return None
+    return metric.label
+
+
+def metric_sort_key(name: str) -> tuple[int, str]:
+    """Sorts metrics as in the table, each before its mean, its tails and its kinds of fault."""
+    metric = find_metric(name)
+    whole_name = metric.part_of if metric and metric.part_of else name
+    return [*METRICS, whole_name].index(whole_name), name.removesuffix("_ms")
