@@ -86,14 +86,13 @@ def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list
     """One row for each cell and metric."""
     sides = next(iter(groups.trials.values())), groups.trials[group]
     keys = {key for trials in sides for trial in trials for key in trial.figures}
-    sampled_names: set[str] = set()
-    if are_nights:
-        sampled_names = set.intersection(*({name for trial in trials for name in trial.samples} for trials in sides))
+    old_names, new_names = ({name for trial in trials for name in trial.samples if are_nights} for trials in sides)
+    sampled_names = old_names & new_names
     rows = []
     for cell, name in sorted(keys | {("", name) for name in sampled_names}):
         metric, over = _describe_metric(groups, name), RUN
         before, after = (_list_run_values(trials, (cell, name)) for trials in sides)
-        if name in sampled_names and metric.figure:
+        if metric.figure and (name in sampled_names or (name in old_names and not after)):
             over = FAULT if metric.sampled == FAULT else STRETCH
             before, after = (_list_samples(trials, name) for trials in sides)
         if before or after:

@@ -8,10 +8,10 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
+from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-from ... import __version__
 from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
 from ...history.folder import MANIFEST
 from ...util.atomic_write import write_text
@@ -21,7 +21,7 @@ KEPT_METRICS = "metrics.json"
 
 def _seal(folder: Path, fields: Mapping[str, Any]) -> str:
     """Changes with the release, the run and the contents."""
-    contents = (folder / MANIFEST).read_bytes() + json.dumps([__version__, fields]).encode()
+    contents = (folder / MANIFEST).read_bytes() + json.dumps([version("brownout"), fields]).encode()
     return hashlib.sha256(contents).hexdigest()
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from ...checkers.analysis.run.own_metrics import HIGHER
 from ...checkers.analysis.stats.confidence import MIN_VALUES
-from ..metrics.metric_table import EXTREME, FAULT, NEGLIGIBLE_CHANGES, RUN, Metric
+from ..metrics.metric_table import EXTREME, FAULT, NEGLIGIBLE_CHANGES, RUN, Metric, name_statistic
 from .groups import Groups
 
 DEFAULT_LIMIT_PERCENT = 20.0  # what the output shows without `--fail-above`
@@ -95,9 +95,11 @@ def _doubt_cases(row: Mapping[str, Any], metric: Metric) -> str | None:
 
 def _may_have_doubled(row: Mapping[str, Any], metric: Metric, allowed: float) -> bool:
     """Between nights with different faults, luck can hide a doubling. A pass has to rule that out."""
-    if row["over"] == RUN or row["paired"] or metric.part_of:
+    is_tail = row["metric"] == name_statistic(metric.part_of) and row["low"] is not None
+    if row["over"] == RUN or row["paired"] or (metric.part_of and not is_tail):
         return False
-    return _bound_worsening(row)[1] > max(allowed, _find_worsening_at(row, 2.0))
+    # Not every sample of a tail lies in the slowest quarter, so the tail rises by less if that doubles.
+    return _bound_worsening(row)[1] > max(allowed, _find_worsening_at(row, STRIKING_RATIO if is_tail else 2.0))
 
 
 def is_beyond_limit(row: Mapping[str, Any]) -> bool:

@@ -1,7 +1,7 @@
 """Follows every metric of faults over a run, and finds those that grow. Gives no verdicts.
 
-recovery_patterns.py tests a few figures in many ways. This tests all figures of the table of metrics in one way: against
-the logarithm of the time, so that a rise shows even if it soon meets a timeout.
+recovery_patterns.py tests a few figures in many ways. This tests all figures of the table of metrics in one way:
+against the logarithm of the time, so that a rise shows even if it soon meets a timeout.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterator, Sequence
 from statistics import NormalDist
 
-from ...checkers.analysis.stats.rank_test import MIN_GROUP_SIZE, MIN_RATIO, score_association, score_correlation
+from ...checkers.analysis.stats.rank_test import MIN_GROUP_SIZE, MIN_RATIO, score_correlation
 from ..metrics.fault_summary import FaultRow, group_by_kind
 from ..metrics.metric_table import FAULT, METRICS
 from .fault_series import Series, list_cases, merge_kinds
@@ -19,9 +19,9 @@ from .recovery_patterns import DRIFT, Pattern, find_median, lies_above
 FOLLOWED_FIGURES = tuple(dict.fromkeys(metric.figure for metric in METRICS.values() if metric.sampled == FAULT))
 MAX_CHANCE = 0.01  # that a plain run shows any growth
 MIN_RISE_MS = 20.0
-MIN_RANK_SCORE = 1.3  # one odd fault at either end of the run can make a correlation, but not one of ranks
+MIN_INNER_SCORE = 2.0  # without the first and the last fault, since one odd fault there can make a correlation
 MAX_NAMED = 2  # figures that grow together mostly have one cause
-MIN_TIME_S = 10.0  # the logarithm would set earlier faults too far apart
+LEAD_SHARE = 0.05  # of the run; it is added to each time, or the logarithm would set the first faults too far apart
 
 
 def find_growths(rows: Sequence[FaultRow], patterns: Sequence[Pattern]) -> list[Pattern]:
@@ -40,7 +40,7 @@ def is_growth(pattern: Pattern) -> bool:
 
 
 def _iter_candidates(rows: Sequence[FaultRow]) -> Iterator[Pattern]:
-    """Faults that hit some boards and those that hit all take different paths through a protocol, so they stay apart."""
+    """Faults that hit some boards and those that hit all test different parts of a protocol, so they stay apart."""
     board_count = len({board for row in rows for board in row["boards"]})
     rows_by_scope: dict[bool, list[FaultRow]] = {}
     for row in rows:
@@ -60,8 +60,11 @@ def _is_large(pattern: Pattern) -> bool:
 
 
 def _score(series: Series) -> float:
-    times = [math.log(MIN_TIME_S + max(0.0, case.row["began_s"])) for case in series.cases]
+    lead_s = max(1.0, LEAD_SHARE * series.cases[-1].row["began_s"])
+    times = [math.log(lead_s + max(0.0, case.row["began_s"])) for case in series.cases]
     values = [math.log1p(case.duration.ms) for case in series.cases]
-    if len(set(times)) == 1 or score_association(times, values, are_in_order=False) < MIN_RANK_SCORE:
+    if len(set(times[1:-1])) == 1 or len(set(values[1:-1])) == 1:
+        return 0.0
+    if score_correlation(times[1:-1], values[1:-1], are_in_order=False) < MIN_INNER_SCORE:
         return 0.0
     return score_correlation(times, values, are_in_order=True)

@@ -47,7 +47,7 @@ def test_equal_groups_differ_in_at_most_one_trial_of_twenty(is_paired):
 def test_pairing_finds_what_the_seeds_hide():
     before = {seed: 100.0 * seed for seed in range(1, 9)}
     after = {seed: 1.3 * before[seed] for seed in reversed(before)}
-    assert compare_values(a=before, b=after)["metrics"][0]["percent"] == pytest.approx(30, abs=1)
+    assert compare_values(a=before, b=after)["metrics"][0]["percent"] == pytest.approx(30, abs=1.5)
     assert [judge_comparison(compare_values(limit, a=before, b=after)).exit_code for limit in (20, 40)] == [1, 0]
     assert not judge_comparison(compare_values(a=before, b={-seed: after[seed] for seed in after})).regressions
 

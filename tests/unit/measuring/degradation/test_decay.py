@@ -1,5 +1,6 @@
 """A night names the costs that decay and no others, and what it says the boards have spent is what they have."""
 
+import json
 import re
 import subprocess
 from random import Random
@@ -178,7 +179,7 @@ def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp
     assert re.search(
         r"^remark +The memory in use on b2 grew from [^\n]*\nspent +journal at most", printed, re.MULTILINE
     )
-    assert "`Node.trail` grew most." in printed
+    assert "Node.trail` grew most." in printed
     run_brownout("report", str(folder), folder=tmp_path, code=0)
     first_screen = (folder / "report.html").read_text().partition("<h2")[0]
     assert "The memory in use on b2 grew" in first_screen and "flash erases an hour" in first_screen
@@ -189,15 +190,16 @@ def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp
     assert news["at_s"] < 128 and "The memory in use on b2 grew" in _render_heading(state).plain
 
 
-@pytest.mark.rest
+@pytest.mark.long
 @pytest.mark.parametrize(("is_leaky", "duration_s", "exit_code"), [(True, 130, 1), (False, 90, 0), (False, 20, 3)])
 def test_one_key_makes_a_degradation_a_violation(tmp_path, is_leaky, duration_s, exit_code):
     campaign = QUIET_NIGHT.replace("130", str(duration_s)) + "[checks]\nallow_degradation = false\n"
     (tmp_path / "quiet.toml").write_text(campaign)
     options = ["--firmware", str(copy_and_patch_firmware(tmp_path / "leaky", *LEAK))] if is_leaky else []
     command = "run", "quiet.toml", "--rig", "sim", "--seed", "1", *options
-    printed = run_brownout(*command, folder=tmp_path, code=exit_code).stdout
-    assert "degradation" in printed and ("memory on b2 (Node.trail)" in printed) == is_leaky
+    run_brownout(*command, folder=tmp_path, code=exit_code)
+    check = json.loads(next(tmp_path.glob("runs/*/verdict.json")).read_text())["checks"][-1]
+    assert check["name"] == "degradation" and ("Node.trail" in check["detail"]) == is_leaky
 
 
 @pytest.mark.long

@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 from .confidence import MIN_VALUES, student_quantile
 
-LINEAR_SHARE = 0.5  # of the first series' median; the scale is linear below it
-CLEAR_DEPENDENCE = 1.5  # the ratio of a variance from blocks to that for independent values
+LINEAR_SHARE = 0.25  # of the first series' median; the scale is linear below it
+CLEAR_DEPENDENCE = 1.2  # the ratio of a variance from blocks to that for independent values
 DEGREES_PER_BLOCK = 1.5  # overlapping blocks say half as much again as separate ones
 
 
