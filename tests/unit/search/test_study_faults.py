@@ -165,7 +165,8 @@ def test_unchanged_firmware_passes_against_a_released_baseline(tmp_path, capsys)
         assert main(["compare", *map(str, folders), "--fail-above", "10%", "--json"]) == 0
         document = json.loads(capsys.readouterr().out)
         assert document["notes"] == [EARLIER_SUMMARY_NOTE, LOWER_MEDIAN_NOTE, NO_KINDS_NOTE]
-        assert {row["shift"] for row in document["metrics"] if row["name"] in ("downtime_ms", "spread_ms")} == {0}
+        sides = [row["values"].values() for row in document["metrics"] if row["name"] in ("downtime_ms", "spread_ms")]
+        assert {median(new - old for old, new in zip(*values, strict=True)) for values in sides} == {0}
 
 
 @pytest.mark.rest

@@ -70,6 +70,8 @@ def _looks_worse(row: Mapping[str, Any], metric: Metric, allowed: float) -> bool
         return False
     if row["low"] is None and metric.sampled != EXTREME:
         return True
+    if row["over"] != RUN and row["metric"] == name_statistic(metric.part_of):  # a night has few samples of its tails
+        return True
     is_clear = row["within_error"] or _bound_worsening(row)[0] > allowed
     return bool(is_clear or worsening >= _find_worsening_at(row, STRIKING_RATIO))
 

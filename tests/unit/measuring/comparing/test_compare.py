@@ -71,7 +71,8 @@ def test_comparison_page_charts_both_groups(
     runs: list[str], comparison: tuple[dict[str, Any], str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     document, html = comparison
-    assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", html) and "url(" not in html and "<link" not in html
+    assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", html)
+    assert not re.search(r'<link (?!rel="icon" href="data:)', html)
     assert re.search(r"Worse:</strong> latency of put, from 20\S* ms to 26\S* ms \(\+\d+ %\)", html)
 
     # The first chart has a line for each metric. That of `put` lies beyond its limit, and that of `get` within it.
@@ -116,7 +117,7 @@ def test_page_escapes_names_and_reports_write_errors(tmp_path: Path, capsys: pyt
     html = (tmp_path / "page.html").read_text(encoding="utf-8")
     assert "<script>alert" not in html and "&lt;script&gt;alert(1)" in html
     assert main([*argv, str(tmp_path / "no" / "page.html")]) == 2
-    assert "cannot be written" in capsys.readouterr().err
+    assert "existing folder" in capsys.readouterr().err
 
 
 def test_key_without_two_groups_is_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -17,7 +17,6 @@ from .confidence import MIN_VALUES, student_quantile
 
 LINEAR_SHARE = 0.25  # of the first series' median; the scale is linear below it
 CLEAR_DEPENDENCE = 1.2  # the ratio of a variance from blocks to that for independent values
-DEGREES_PER_BLOCK = 1.5  # overlapping blocks say half as much again as separate ones
 
 
 class Change(NamedTuple):
@@ -63,7 +62,7 @@ def _estimate_variance(values: Sequence[float], is_in_order: bool) -> tuple[floa
 
     # The variance from blocks is rough, so it counts only if it clearly shows that neighbours depend on each other.
     if is_in_order and (of_blocks := estimate_block_variance(values)) > CLEAR_DEPENDENCE * variance:
-        return of_blocks, DEGREES_PER_BLOCK * count / choose_block_length(count)
+        return of_blocks, count / choose_block_length(count) - 1
     return variance, count - 1
 
 
