@@ -189,19 +189,19 @@ def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
 
 def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
     from ..measuring.comparing.compare import format_verdict_summary
-    from ..output.report import comparison_text as text
+    from ..output.report import comparison_text
     from ..output.report.convergence import MARKS_NOTE
     from .compare_gate import is_marked
 
     echo_line(f"grouped by {document['by']}; --by chooses another key", err=True)
     for name, reason in document["passed_over"].items():
         echo_line(f"skipped {name}: {reason}", err=True)
-    lines = [f"{role:11} {name}" for role, name in text.list_sides(document)]
-    changes = [f"{sort:11} {change}" for sort, change in text.list_changes(document)]
-    lines += changes or [text.describe_no_change(document)]
-    lines += [format_verdict_summary(document), *text.list_method_lines(document), *document["notes"]]
+    lines = [f"{role:11} {name}" for role, name in comparison_text.list_sides(document)]
+    changes = [f"{sort:11} {change}" for sort, change in comparison_text.list_changes(document)]
+    lines += changes or [comparison_text.describe_no_change(document)]
+    lines += [format_verdict_summary(document), *comparison_text.list_method_lines(document), *document["notes"]]
     if rows:
-        table = text.tabulate(document, rows)
+        table = comparison_text.tabulate(document, rows)
         lines += ["", *_fit_table([table.header, *table.rows], create_layout().width)]
     if hidden_count := len(document["metrics"]) - len(rows):
         lines.append(f"{format_count(hidden_count, 'more row')} on the page; --all prints them")

@@ -10,7 +10,7 @@ from ... import load_rig, plan, simulate
 from ...checkers.analysis.stats.distribution import percentile
 from ...config.campaign.file import Campaign, parse_campaign
 from ...errors import RigError
-from ...measuring.metrics.fault_summary import list_median_writes
+from ...measuring.metrics.fault_summary import FAULT_WRITE, list_samples
 from ...measuring.metrics.figures import measure_run
 from ...util.toml_reader import TomlTable
 from .measurements import Measurement
@@ -49,7 +49,7 @@ def measure_absence(absence: Absence, seeds: Iterable[int]) -> list[Measurement]
             raise RigError(f"the run with {absence.name} is {run.verdict} for seed {seed}")
         figures = measure_run(run.history)
         downtimes_ms += [row["during"]["outage"]["log"]["ms"] for row in figures.study_fault_rows]
-        fault_writes_ms += [write.ms for write in list_median_writes(figures.study_fault_rows)]
+        fault_writes_ms += [write.ms for write in list_samples(figures.study_fault_rows, FAULT_WRITE)]
         calm_writes_ms += [write.ms for write in figures.calm_writes()]
     name = f"downtime after {absence.name}"
     p90_ms = percentile(sorted(downtimes_ms), 90)

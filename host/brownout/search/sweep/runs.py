@@ -50,7 +50,7 @@ from ...measuring.comparing.run_summary import (
     read_own_metrics,
     summarise_run,
 )
-from ...measuring.degradation import costs as degradation_costs
+from ...measuring.degradation import costs
 from ...measuring.metrics.figures import RunFigures
 from ...measuring.metrics.run_database import RunDatabase
 from ...measuring.metrics.traffic import MessageTally, measure_costs, measure_traffic
@@ -244,10 +244,10 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
         index = Run(history)  # checks and figures share its timelines
         checks, figures = checkers.run_checks(history, index), RunFigures(index)
         if is_degradation_checked(index):
-            checks.append(check_degradation(degradation_costs.measure_costs(index), figures.study_fault_rows))
+            checks.append(check_degradation(costs.measure_costs(index), figures.study_fault_rows))
         is_counted = run.cell.campaign.subject.has_clients  # users' own firmware sends no messages of Brownout's
-        costs = measure_costs(index, tally.received, tally.sent_by_kind) if is_counted else None
-        measurement = _measure_run(figures, costs) if _has_figures(run.cell) else Measurement()
+        traffic = measure_costs(index, tally.received, tally.sent_by_kind) if is_counted else None
+        measurement = _measure_run(figures, traffic) if _has_figures(run.cell) else Measurement()
         verdict = str(checkers.overall_verdict(checks))
         row = _make_row(run, verdict, list(map(vars, checks)), measurement)
     row = replace(row, read_files=read_files)

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 from brownout.checkers.analysis.stats.distribution import Duration, summarise_durations
-from brownout.measuring.degradation import cost_table as table
+from brownout.measuring.degradation import cost_table
 from brownout.measuring.degradation.cost_series import SIZES, TIMES, list_cost_series
 from brownout.measuring.degradation.decay import find_decays
 from brownout.measuring.degradation.fault_growth import find_growths
@@ -43,22 +43,24 @@ def find_growing_faults(figure, rise):
 
 
 def find_growing_costs(figure, rise, slow_share=1.0):
-    random, edges_s, bins = Random(figure), table.list_bin_edges_s(600), {}
+    random, edges_s, bins = Random(figure), cost_table.list_bin_edges_s(600), {}
     for index, from_s in enumerate(edge_s for edge_s in edges_s if edge_s < 600):
         factor, usual = 1 + rise * from_s / 600, 10_000 * random.lognormvariate(0, 0.01)
         if figure in TIMES:
             contents = {(usual + step) * (factor if step < 8 * slow_share else 1): 1 for step in range(8)}
         elif figure in SIZES:
-            contents = {table.BYTES: usual * factor, table.READINGS: 1, table.ITEMS: 0}
+            contents = {cost_table.BYTES: usual * factor, cost_table.READINGS: 1, cost_table.ITEMS: 0}
         else:
             contents = {
-                table.COUNT: usual * factor,
-                table.PROGRAMS: usual * factor,
-                table.SECONDS: 1,
-                table.REQUESTS: 1,
+                cost_table.COUNT: usual * factor,
+                cost_table.PROGRAMS: usual * factor,
+                cost_table.SECONDS: 1,
+                cost_table.REQUESTS: 1,
             }
-        bins[table.SeriesKey(figure, "b1"), table.TIME, index] = contents
-    return [decay.series.key.figure for decay in find_decays(list_cost_series(table.CostTable(edges_s, bins)), True)]
+        bins[cost_table.SeriesKey(figure, "b1"), cost_table.TIME, index] = contents
+    return [
+        decay.series.key.figure for decay in find_decays(list_cost_series(cost_table.CostTable(edges_s, bins)), True)
+    ]
 
 
 @pytest.mark.parametrize("figure", sorted({metric.figure for metric in METRICS.values()}))
