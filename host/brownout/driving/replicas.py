@@ -12,12 +12,14 @@ from ..config.campaign.plan_part import PlanPart
 from ..config.campaign.workload import PlannedOperation, read_operation
 from ..errors import UsageError
 from ..execution.clients import Workload
+from ..execution.cluster_state import DIGEST_PERIOD_MS, LATE_TICK_MS
 from ..execution.script.client_script import ClientScriptInjector
 from ..execution.script.moments import Moment
 from ..execution.session import RunSession
 from ..history.observation_reports import MAX_BENCH_TRANSIT_NS, MAX_TRANSIT_NS, ReportedObservation
 from ..history.types import BoardEvent, Operation
 from ..protocols.hooks import OBSERVED_EVENT
+from ..protocols.registry import filter_protocols
 from ..util.toml_reader import TomlTable
 from .script import STEP_S, OpenScript
 from .session import DrivenSession
@@ -80,7 +82,19 @@ class DrivenReplicas(DrivenSession, RunSession):
         for closing_request in self.campaign.workload.operations:
             if all(entry.operation != closing_request.operation for entry in script.operations):
                 script.ask(replace(closing_request, at_s=script.find_next_step_s()))
+        self._wait_for_first_digest()
         script.wait_until_up()
+
+    def _wait_for_first_digest(self) -> None:
+        """The closing steps wait for the digests of all boards, but only once one of them has reported any."""
+        if not filter_protocols(lambda row: row.changes, self.plan.protocols):
+            return
+        period_ms = self.plan.timing.get("digest_period_ms", DIGEST_PERIOD_MS)
+        deadline_ns = self.testbed.now_ns() + (period_ms + LATE_TICK_MS) * 1_000_000
+        while not self.testbed.cluster_state.has_digests and self.testbed.now_ns() < deadline_ns:
+            if self.injector.no_new_faults.is_set():
+                return
+            self.injector.sleep(STEP_S)
 
     def adopt_requests(self) -> None:
         # A script that was interrupted before its first request keeps the closing one, or it would have a random load.

@@ -77,6 +77,12 @@ def test_fault_without_duration_lasts_until_its_heal_and_is_proven(kind, tmp_pat
     assert list_stages(folder)[-2:] == [(kind, "proven"), (kind, "healed")]
 
 
+@pytest.mark.parametrize("seed", [72, 73])
+def test_shortest_test_is_judged(seed, tmp_path):
+    with Lab(seed=seed, out=tmp_path) as lab:
+        assert lab.request("b3", "read", "x").ok
+
+
 def test_request_goes_to_its_board_only(tmp_path):
     with Lab(out=tmp_path) as lab:
         with lab.power.off("b1"):

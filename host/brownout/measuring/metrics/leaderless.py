@@ -6,7 +6,8 @@
                      |<--->|
 
 A protocol reports only that a board takes the lead. So a board counts as the leader until it stops, or loses contact.
-If it is replaced without that, it has stepped down unseen, and the figure is an upper bound. Gives no verdicts.
+If the leader from before the fault is replaced without that, it has stepped down unseen, and the figure is an upper
+bound. A later one that is replaced has handed over, as when the old leader returns. Gives no verdicts.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ def measure_leaderless_time(run: Run, terms: Sequence[Term], beginning: Dated, u
         next_ns = until_ns if successor is None else successor.from_ns
         lost_ns, regained_ns = _find_loss(run, term, from_ns, next_ns)
         if lost_ns == NEVER_NS:
-            unseen_ns += 0 if successor is None else next_ns - from_ns
+            if successor is not None and term is earlier[-1]:
+                unseen_ns += next_ns - from_ns
             continue
         # A leader that returns to boards which have elected no other goes on without a word.
         ended_ns = next_ns if successor is not None else min(next_ns, regained_ns)

@@ -39,8 +39,10 @@ WAIT_MS, TICK_MS = 600, 10
         ('kind = "isolate", select = ["b3"]', 0),
     ],
 )
-def test_time_without_a_leader_is_the_wait_of_its_heir(fault, true_ms, tmp_path):
-    (tmp_path / "heir.py").write_text(PROTOCOL.replace("WAIT_MS", str(WAIT_MS)))
+@pytest.mark.parametrize("takes_lead_back", [False, True])
+def test_time_without_a_leader_is_the_wait_of_its_heir(fault, true_ms, takes_lead_back, tmp_path):
+    protocol = PROTOCOL.replace("node.boot == 1", "True") if takes_lead_back else PROTOCOL
+    (tmp_path / "heir.py").write_text(protocol.replace("WAIT_MS", str(WAIT_MS)))
     text = (
         f'fault = [{{ {fault}, at_s = 1, for_s = 1.5 }}]\n[campaign]\nname = "heir"\nduration_s = 3\nvoters = 3\n'
         f'protocols = ["{tmp_path / "heir.py"}"]\n[timing]\ntick_ms = {TICK_MS}\n'
