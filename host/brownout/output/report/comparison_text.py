@@ -12,7 +12,7 @@ from ...checkers.analysis.run.own_metrics import HIGHER
 from ...measuring.comparing.limits import CANNOT_BE_TOLD, NO_WORSE, WORSE, is_beyond_limit
 from ...measuring.metrics.metric_table import FAULT, RUN, STRETCH, find_metric
 from ...util.plurals import format_count
-from .convergence import NO_VALUE, Table, format_number, mark_figure
+from .convergence import NO_VALUE, Table, format_number, mark_figure, pick_shown_error
 
 HEADER = ("metric", "baseline", "candidate", "change", "95 % interval", "samples", "result")
 BETTER = "better"
@@ -47,8 +47,12 @@ def find_unit(row: Mapping[str, Any]) -> str:
 
 
 def format_side(side: Mapping[str, Any] | None, unit: str = "") -> str:
-    """The typical value of the baseline or of the candidate, with its marks."""
-    return mark_figure(f"{format_number(side['typical'])} {unit}".rstrip(), side) if side else NO_VALUE
+    """The typical value of the baseline or of the candidate, with its marks, and with its error if that is large."""
+    if not side:
+        return NO_VALUE
+    error = pick_shown_error(side, "typical")
+    error_text = f" ± {error}" if error else ""
+    return mark_figure(f"{format_number(side['typical'])}{error_text} {unit}".rstrip(), side)
 
 
 def _format_change(row: Mapping[str, Any], change: float) -> str:
