@@ -193,7 +193,8 @@ def test_comparison_names_its_sides_and_the_numbers_in_a_row_agree(browser, samp
     changed_rows = [row for row in rows if row[3].endswith("%")]
     assert len(changed_rows) > 20 and any(row[3] != "0 %" for row in changed_rows)
     for row in changed_rows:
-        baseline, candidate, change, *interval = map(float, re.findall(r"[-+]?\d+\.?\d*", " ".join(row[1:5])))
+        without_errors = re.sub(r"± \d+", "", " ".join(row[1:5]))
+        baseline, candidate, change, *interval = map(float, re.findall(r"[-+]?\d+\.?\d*", without_errors))
         assert change == pytest.approx(100 * (candidate / baseline - 1), abs=0.501), row
         assert not interval or interval[0] <= change <= interval[1], row
     line_count = browser.evaluate("document.querySelector('figure svg').querySelectorAll('text.name').length")

@@ -192,17 +192,16 @@ def test(
         assert run.callback is not None
         single_seed = None if seeds else "1"
         exit_code: int = run.callback(
-            (str(campaign_file),),
-            "virtual",
-            single_seed,
-            folder,
-            None,
-            False,
-            False,
-            as_json,
-            False,
-            False,
-            0,
+            campaign=(str(campaign_file),),
+            rig_name="virtual",
+            seed=single_seed,
+            folder=folder,
+            firmware=None,
+            trust_switches=False,
+            force=False,
+            as_json=as_json,
+            live=False,
+            live_port=0,
             seeds=seeds,
         )
         return exit_code

@@ -489,6 +489,8 @@ def format_rig_file(
             "id": identity.unique_id or None,
             "mesh": "serial" if identity.model and not is_networked(identity, wifi) else None,
             "psram": identity.has_psram or None,
+            # That is the default of a real ESP32, and a virtual board that imitates one has no more room.
+            "flight": False if identity.model == "virtual" and identity.has_esp32_memory else None,
         }
         sections.append(format_table("[[board]]", board_keys))
     return "\n".join(sections)
