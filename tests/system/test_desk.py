@@ -63,10 +63,12 @@ instead = "nothing"
 """
 
 
-def run_and_collect_proven_kinds(folder: Path, seed: int, campaign_text: str = SHORT_CAMPAIGN) -> set[str]:
+def run_and_collect_proven_kinds(
+    folder: Path, seed: int, campaign_text: str = SHORT_CAMPAIGN, *options: str
+) -> set[str]:
     """The kinds of faults that a short run on that folder's boards has proven."""
     (folder / "short.toml").write_text(campaign_text)
-    result = run_brownout(folder, "run", "short.toml", "--rig", "rig.toml", "--seed", str(seed), "--json")
+    result = run_brownout(folder, "run", "short.toml", "--rig", "rig.toml", "--seed", str(seed), "--json", *options)
     assert json.loads(result.stdout)["verdict"] == "valid"
     faults = fault_records(folder / "runs")
     assert not [fault for fault in faults if fault["stage"] == "unproven"], result.stdout
@@ -86,10 +88,11 @@ def test_rig_new_flash_and_run_give_verdict(tmp_path: Path, monkeypatch: pytest.
         assert (tmp_path / "rig.toml").stat().st_mode & 0o777 == 0o600
         flash_result = run_brownout(tmp_path, "flash", "--rig", "rig.toml", "--json")
         assert [bool(board["written"]) for board in json.loads(flash_result.stdout)] == [True] * 3
-        assert run_and_collect_proven_kinds(tmp_path, 2, SHORT_CAMPAIGN.replace("voters = 3", "voters = 5")) == {
-            "reset",
-            "split",
-        }
+        # These boards have no room to record their inputs beside full stores, which this short run does not reach.
+        assert rig_text.count("flight = false") == 3
+        (tmp_path / "rig.toml").write_text(rig_text.replace("flight = false", "flight = true"))
+        campaign_text = SHORT_CAMPAIGN.replace("voters = 3", "voters = 5")
+        assert run_and_collect_proven_kinds(tmp_path, 2, campaign_text, "--force") == {"reset", "split"}
     (folder,) = (tmp_path / "runs").iterdir()
     manifest_and_plan_text = (folder / "manifest.json").read_text() + (folder / "plan.json").read_text()
     assert '"password"' not in manifest_and_plan_text
