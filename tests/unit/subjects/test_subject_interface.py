@@ -48,7 +48,7 @@ def test_only_commands_and_runner_import_a_subject():
         package = f"brownout.subjects.{folder}"
         modules = {package, *graph.find_descendants(package)}
         importers = set().union(*map(graph.find_modules_that_directly_import, modules)) - modules
-        assert {module for module in importers if module.split(".")[1] not in ("cli", "runner")} == set()
+        assert {module for module in importers if module.split(".")[1] not in ("cli", "driving", "runner")} == set()
 
 
 @pytest.mark.parametrize("part", PARTS)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
-from ...history.folder import MANIFEST
+from ...history.documents import read_manifest
 from ...util.atomic_write import write_text
 
 KEPT_METRICS = "metrics.json"
@@ -21,8 +21,8 @@ KEPT_METRICS = "metrics.json"
 
 def _seal(folder: Path, fields: Mapping[str, Any]) -> str:
     """Changes with the release, the run and the contents."""
-    contents = (folder / MANIFEST).read_bytes() + json.dumps([version("brownout"), fields]).encode()
-    return hashlib.sha256(contents).hexdigest()
+    contents = json.dumps([read_manifest(folder), version("brownout"), fields])
+    return hashlib.sha256(contents.encode()).hexdigest()
 
 
 def keep_metrics(folder: Path, fields: Mapping[str, Any]) -> None:

@@ -320,7 +320,7 @@ TESTED_ELSEWHERE = {
     r"\w+\.faults\.onset_downtime": "test_onset_downtime.py",
     r"analysis\.energy": "test_energy.py",
     r"analysis\.(detection\.expected_|rumours\.curve\.expected)": "test_theory.py",
-    r"analysis\.divergence": "test_true_figures.py",
+    r"analysis\.divergence|metrics\.faults\.failover": "test_true_figures.py",
     r"metrics\.failover\.(?!commit_ms|takeover_ms)": "test_failover.py",
     r"metrics\.anomalies": "test_anomalies.py",
     r"metrics\.costs": "test_decay.py",
@@ -339,6 +339,15 @@ def iter_number_names(node, name=""):
         yield from (name, f"{name}.ms")
     elif isinstance(node, Between | int | float) and not isinstance(node, bool):
         yield name
+
+
+@pytest.mark.rest
+def test_fail_over_of_a_fault_is_the_one_that_the_run_sums_up(run_folder, tmp_path):
+    metrics = json.loads(render_report(run_folder("demo", tmp_path), "json"))["metrics"]
+    failovers = [row["failover"] for row in metrics["faults"] if "failover" in row]
+    for name in ("commit", "takeover"):
+        longest_ms = max(failover[name]["ms"] for failover in failovers)
+        assert longest_ms == pytest.approx(metrics["failover"][f"{name}_ms"]["max"], abs=0.01)
 
 
 @pytest.mark.rest
