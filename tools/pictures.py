@@ -43,7 +43,7 @@ TUTORIAL_STUDIES = {  # picture -> the options with which it sweeps the tutorial
 }
 BROWNOUT = (sys.executable, "-m", "brownout")
 PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 65
-MARGIN = 8
+MARGIN, MAX_HEIGHT = 8, 900
 # Left out, to keep the pictures small and free of this machine's paths.
 OMITTED_PARTS = "p.about, #bug ~ .broken, #commands, #waits, #waits + figure, #lanes, .save"
 DEMO_SECTION = re.compile(r"(<!-- demo: [^>]*>\n).*?(<!-- /demo -->)", re.DOTALL)
@@ -123,6 +123,7 @@ def save_pictures(browser: Browser, name: str, first_selector: str, last_selecto
             for selector, edge in ((first_selector, "top"), (last_selector, "bottom"))
         )
         top = max(0, top - MARGIN)
+        bottom = min(bottom, top + MAX_HEIGHT)
         clip = {"x": 0, "y": top, "width": PAGE_WIDTH, "height": bottom + MARGIN - top, "scale": PIXELS_PER_POINT}
         screenshot = browser.send_command("Page.captureScreenshot", format="webp", quality=WEBP_QUALITY, clip=clip)
         path = PICTURES_FOLDER / f"{name}-{theme}.webp"
@@ -227,7 +228,7 @@ def take_pictures_of_demo(runs_folder: Path, profile: Path) -> None:
         save_pictures(browser, "demo", ".verdict", "#convergence ~ figure")
         with serve_runs(demo_report.parent.parent) as address:
             browser.open(f"{address.rstrip('/')}/run/{demo_report.parent.name}")
-            browser.wait_until("document.querySelector('#room .node')")
+            browser.wait_until("document.querySelector('#room .node') && picture.curves.size >= 20")
             save_pictures(browser, "live", ".room", ".replicas .strip")
 
 
