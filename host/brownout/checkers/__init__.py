@@ -128,7 +128,8 @@ def require_tests(run: Run, checks: list[Check]) -> list[Check]:
         # A study that only measures has nothing that its faults could have tested.
         if any(check.tested and check.name not in RUN_HEALTH_CHECKS for check in required):
             checks = required
-    if not run.plan.is_driven:  # otherwise its own assertions may be the test
+    # Python code that drives the boards without any fault may only want to assert what they show.
+    if run.plan.faults or not run.plan.is_driven:
         checks = downgrade_if_nothing_tested(checks)
     if overall_verdict(checks) is Verdict.VALID and VerdictPart.of(run.subject).were_boards_idle(run):
         checks = _doubt_whole_run(checks, BOARDS_IDLE, Remedy.START_THE_PROTOCOL)

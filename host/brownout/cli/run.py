@@ -72,19 +72,16 @@ def demo(seed: str, folder: Path, as_json: bool, live: bool, live_port: int, fir
 
     Injects a power cut during a vote, a network partition and a torn flash write, then prints the verdict.
     """
-    assert run.callback is not None
-    exit_code: int = run.callback(
-        campaign=("demo",),
-        rig_name="virtual",
-        seed=seed,
-        folder=folder,
-        firmware=firmware,
-        trust_switches=False,
-        force=False,
-        as_json=as_json,
-        live=live,
-        live_port=live_port,
+    return run_on_virtual_boards(
+        "demo", seed=seed, folder=folder, firmware=firmware, as_json=as_json, live=live, live_port=live_port
     )
+
+
+def run_on_virtual_boards(campaign: str, **options: Any) -> int:
+    """Does what `brownout run CAMPAIGN --rig virtual` does. options: the parameters of `run` that differ."""
+    assert run.callback is not None
+    defaults = {"firmware": None, "trust_switches": False, "force": False, "live": False, "live_port": 0}
+    exit_code: int = run.callback(campaign=(campaign,), rig_name="virtual", **(defaults | options))
     return exit_code
 
 

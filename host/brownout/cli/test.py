@@ -30,7 +30,7 @@ from .explore import (
 )
 from .printing import print_json, rich_console
 from .progress import LiveProgress
-from .run import out_option, run
+from .run import out_option, run_on_virtual_boards
 
 if TYPE_CHECKING:
     from ..subjects.programs.scaffold import MaelstromTestSettings
@@ -189,22 +189,8 @@ def test(
                 name, argv, workload, Path.cwd(), _parse_maelstrom_options(workload, voters, maelstrom_options)
             ),
         )
-        assert run.callback is not None
         single_seed = None if seeds else "1"
-        exit_code: int = run.callback(
-            campaign=(str(campaign_file),),
-            rig_name="virtual",
-            seed=single_seed,
-            folder=folder,
-            firmware=None,
-            trust_switches=False,
-            force=False,
-            as_json=as_json,
-            live=False,
-            live_port=0,
-            seeds=seeds,
-        )
-        return exit_code
+        return run_on_virtual_boards(str(campaign_file), seed=single_seed, seeds=seeds, folder=folder, as_json=as_json)
     write_output(campaign_file, program_campaign_text(name, argv, workload, folder=Path.cwd(), voter_count=voters))
     campaign, rig = load_campaign(str(campaign_file)), load_rig("sim")
     first_seed, last_seed = parse_seed_range(seeds or DEFAULT_SEEDS)

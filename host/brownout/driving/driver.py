@@ -34,7 +34,10 @@ PROOF_POLL_S = 0.05
 
 
 class Driver:
-    """run: `runner.run` with all its arguments but `course`."""
+    """One driven run, as a `Lab` and its faults and boards use it.
+
+    run: `runner.run` with all its arguments but `course`.
+    """
 
     _session: DrivenSession
 

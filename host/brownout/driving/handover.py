@@ -15,7 +15,10 @@ Job = Callable[[], None]
 
 
 class Handover:
-    """result: that of the run, once it has ended. An error that ends the run is raised in the user's code."""
+    """The switch between the user's code and its run.
+
+    result: that of the run, once it has ended. An error that ends the run is raised in the user's code.
+    """
 
     def __init__(self) -> None:
         self.result: RunResult | None = None

@@ -16,7 +16,7 @@ from ..execution.cluster_state import DIGEST_PERIOD_MS, LATE_TICK_MS
 from ..execution.script.client_script import ClientScriptInjector
 from ..execution.script.moments import Moment
 from ..execution.session import RunSession
-from ..history.observation_reports import MAX_BENCH_TRANSIT_NS, MAX_TRANSIT_NS, ReportedObservation
+from ..history.observation_reports import MAX_BENCH_TRANSIT_NS, MAX_TRANSIT_NS, ReportedObservation, keep_if_newest
 from ..history.types import BoardEvent, Operation
 from ..protocols.hooks import OBSERVED_EVENT
 from ..protocols.registry import filter_protocols
@@ -60,9 +60,7 @@ class DrivenReplicas(DrivenSession, RunSession):
     def _note_reports(self, events: Sequence[BoardEvent]) -> None:
         for event in events:
             if event.kind == OBSERVED_EVENT:
-                last = self._last_reports.get(event.board, event)
-                if last.boot != event.boot or last.sequence <= event.sequence:
-                    self._last_reports[event.board] = event
+                keep_if_newest(self._last_reports, event)
 
     # Requests.
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from ..config.campaign.planner import Plan
-from ..history.observation_reports import SETTLED_NS, ReportedObservation
+from ..history.observation_reports import SETTLED_NS, ReportedObservation, keep_if_newest
 from ..history.types import BoardEvent
 from ..protocols.check_file import EVENTUALLY, UNTIL, list_check_parts
 from ..protocols.hooks import OBSERVED_EVENT, START_KEY, STARTED_EVENT
@@ -60,9 +60,7 @@ class StartAndEnd:
             if event.kind == STARTED_EVENT:
                 self._started_boots[event.board] = event.boot
             elif event.kind == OBSERVED_EVENT:
-                last = self._last_reports.get(event.board, event)
-                if last.boot != event.boot or last.sequence <= event.sequence:
-                    self._last_reports[event.board] = event
+                keep_if_newest(self._last_reports, event)
 
     def announce_start(self) -> None:
         """Call it when the campaign begins, and then now and then: a board may have been off, or missed it."""

@@ -21,6 +21,13 @@ MAX_TRANSIT_NS, MAX_BENCH_TRANSIT_NS = 50_000_000, 150_000_000
 LOST_TAIL_NS = 250_000_000  # a change this close to a board's stop may never have been sent
 
 
+def keep_if_newest(report_by_board: dict[str, BoardEvent], event: BoardEvent) -> None:
+    """Stores a board's report, unless a later one of the same boot has overtaken it."""
+    last = report_by_board.get(event.board, event)
+    if last.boot != event.boot or last.sequence <= event.sequence:
+        report_by_board[event.board] = event
+
+
 class LeftOutError(Exception):
     """A value was asked for that was too large to be reported."""
 

@@ -33,7 +33,10 @@ FORMER_METRIC_NAMES = {  # the former name -> today's
 
 
 class StoredStudy(NamedTuple):
-    """rows: one for each run. own_metrics: those of a user's check -> `unit` and `better`."""
+    """The results of a study, as read from its folder.
+
+    rows: one for each run. own_metrics: those of a user's check -> `unit` and `better`.
+    """
 
     rows: list[dict[str, Any]]
     own_metrics: dict[str, Any]

@@ -31,7 +31,10 @@ ROUNDING_NS = 1000  # of the times in evidence
 
 
 class _RunWatch(StepWatch):
-    """`lines` has each input that has changed a value of these boards, and each of their restarts, until that time."""
+    """Follows some boards through a run that is simulated again.
+
+    `lines` has each input that has changed a value of these boards, and each of their restarts, until that time.
+    """
 
     def __init__(self, plan: Plan, boards: Collection[str], until_ns: float) -> None:
         super().__init__(plan)

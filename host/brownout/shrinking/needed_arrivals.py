@@ -29,7 +29,10 @@ SORTERS: Sequence[Callable[[Line], Hashable]] = (
 
 
 class ArrivalTrials:
-    """watch: has seen the draft fail with this sentence. Its lines end with the violation, or with the steps."""
+    """The trials that find which arrivals one counterexample needs.
+
+    watch: has seen the draft fail with this sentence. Its lines end with the violation, or with the steps.
+    """
 
     def __init__(self, draft: Draft, trials: StepTrials, watch: StepWatch, sentence: str) -> None:
         self._draft, self._watch, self._sentence = draft, watch, sentence

@@ -7,7 +7,10 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class MemoryModel:
-    """heap_bytes: the heap of a 32-bit chip that is left for Python's objects; 0 on an ESP32, whose heap grows."""
+    """The memory of a real board, which a virtual one imitates.
+
+    heap_bytes: the heap of a 32-bit chip that is left for Python's objects; 0 on an ESP32, whose heap grows.
+    """
 
     platform: str
     heap_bytes: int = 0

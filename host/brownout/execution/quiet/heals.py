@@ -38,7 +38,10 @@ WARM_UP_S = 0.3  # the clients are back for this long before the next fault, who
 
 @dataclass
 class Silence:
-    """recovered_ns: since when the faults have been over, and their boards have joined."""
+    """The silence of one quiet heal, while it lasts.
+
+    recovered_ns: since when the faults have been over, and their boards have joined.
+    """
 
     heal: Heal
     recovered_ns: int | None = None

@@ -26,26 +26,12 @@ Values = Mapping[Hashable, Figure]  # in order; values with the same key make a 
 
 def compare_groups(groups: Groups, limit_percent: float = DEFAULT_LIMIT_PERCENT) -> dict[str, Any]:
     """Builds the output of `brownout compare`. Its rows are sorted, with the worst first."""
-    verdicts = {
-        name: Counter(verdict for trial in trials for verdict in trial.verdicts)
-        for name, trials in groups.trials.items()
-    }
     smallest_size = min(map(len, groups.trials.values()))
     has_samples = all(trial.samples for trials in groups.trials.values() for trial in trials)
     are_nights = smallest_size < MIN_VALUES and has_samples
     rows = [row for name in list(groups.trials)[1:] for row in _compare_with_baseline(groups, name, are_nights)]
-
-    # Many metrics must not make a false alarm likelier. One that cannot raise any does not count.
-    test_count = sum(row["chance"] is not None and row["low"] != row["high"] for row in rows)
-    are_measured_alike = groups.differences is not None and not select_unlike(groups.differences)
-    for row in rows:
-        if row["chance"] is not None:
-            row["chance"] = round_significant(min(1.0, row["chance"] * max(1, test_count)))
-        is_significant = row["chance"] is not None and row["chance"] <= 1 - CONFIDENCE
-        # Runs that were measured alike share the fixed part of each error, and their interval covers the rest.
-        row["within_error"] = is_significant and not are_measured_alike and _is_within_error(row)
-        row["moved"] = is_significant and not row["within_error"]
-        row |= hold_against_limit(row, _describe_metric(groups, row["metric"]), groups, limit_percent)
+    _judge_rows(rows, groups, limit_percent)
+    verdicts = {name: _count_verdicts(trials) for name, trials in groups.trials.items()}
     fault_counts = {name: _count_faults(trials) for name, trials in groups.trials.items()}
     length_s = min(sum(trial.duration_s for trial in trials) for trials in groups.trials.values())
     too_few = f"too few runs to compare: one group has {smallest_size}, and each needs {MIN_VALUES}"
@@ -63,6 +49,26 @@ def compare_groups(groups: Groups, limit_percent: float = DEFAULT_LIMIT_PERCENT)
         "are_heals_alike": groups.are_heals_alike,
         "differences": list(groups.differences or ()),
     }
+
+
+def _judge_rows(rows: Sequence[dict[str, Any]], groups: Groups, limit_percent: float) -> None:
+    """Adds to each row whether it has changed by more than chance, and how it stands against the limit."""
+    # Many metrics must not make a false alarm likelier. One that cannot raise any does not count.
+    test_count = sum(row["chance"] is not None and row["low"] != row["high"] for row in rows)
+    are_measured_alike = groups.differences is not None and not select_unlike(groups.differences)
+    for row in rows:
+        is_significant = False
+        if row["chance"] is not None:
+            row["chance"] = round_significant(min(1.0, row["chance"] * max(1, test_count)))
+            is_significant = row["chance"] <= 1 - CONFIDENCE
+        # Runs that were measured alike share the fixed part of each error, and their interval covers the rest.
+        row["within_error"] = is_significant and not are_measured_alike and _is_within_error(row)
+        row["moved"] = is_significant and not row["within_error"]
+        row |= hold_against_limit(row, _describe_metric(groups, row["metric"]), groups, limit_percent)
+
+
+def _count_verdicts(trials: Sequence[Trial]) -> Counter[str]:
+    return Counter(verdict for trial in trials for verdict in trial.verdicts)
 
 
 def _count_faults(trials: Sequence[Trial]) -> dict[str, int]:
@@ -84,9 +90,10 @@ def _is_within_error(row: Mapping[str, Any]) -> bool:
 
 def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list[dict[str, Any]]:
     """One row for each cell and metric."""
-    sides = next(iter(groups.trials.values())), groups.trials[group]
-    keys = {key for trials in sides for trial in trials for key in trial.figures}
-    old_names, new_names = ({name for trial in trials for name in trial.samples if are_nights} for trials in sides)
+    baseline, candidate = sides = next(iter(groups.trials.values())), groups.trials[group]
+    keys = {key for trial in (*baseline, *candidate) for key in trial.figures}
+    old_names = _list_sampled_names(baseline) if are_nights else set()
+    new_names = _list_sampled_names(candidate) if are_nights else set()
     sampled_names = old_names & new_names
     rows = []
     for cell, name in sorted(keys | {("", name) for name in sampled_names}):
@@ -100,6 +107,10 @@ def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list
             description = {"metric": name, "cell": cell, "group": group, "better": metric.better, "unit": unit}
             rows.append({**description, "over": over, **_measure_change(before, after, over != RUN)})
     return rows
+
+
+def _list_sampled_names(trials: Sequence[Trial]) -> set[str]:
+    return {name for trial in trials for name in trial.samples}
 
 
 def _list_run_values(trials: Sequence[Trial], key: tuple[str, str]) -> Values:
@@ -126,7 +137,10 @@ def _measure_change(before: Values, after: Values, is_in_order: bool) -> dict[st
     shared_keys = [key for key in before if key in after]
     is_paired = len(shared_keys) >= MIN_PAIRED_SHARE * max(len(before), len(after))
     is_paired &= len(shared_keys) >= MIN_VALUES or min(len(before), len(after)) < MIN_VALUES
-    old, new = ([side[key] for key in (shared_keys if is_paired else side)] for side in (before, after))
+    if is_paired:
+        old, new = [before[key] for key in shared_keys], [after[key] for key in shared_keys]
+    else:
+        old, new = list(before.values()), list(after.values())
     old_values, new_values = [figure.value for figure in old], [figure.value for figure in new]
     entries: dict[str, Any] = {
         "paired": is_paired,

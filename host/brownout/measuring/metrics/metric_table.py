@@ -31,7 +31,9 @@ KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power 
 
 @dataclass(frozen=True)
 class Metric:
-    """words: what it is. sampled: FAULT, STRETCH, RUN or EXTREME.
+    """One row of the table of metrics.
+
+    words: what it is. sampled: FAULT, STRETCH, RUN or EXTREME.
 
     figure: the series in which its degradation shows, which is one of COSTS or a figure of fault_summary.py.
     by_kind: its name and its words for the faults of one kind. statistics: those that a study has beside the median.

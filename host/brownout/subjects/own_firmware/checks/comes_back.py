@@ -169,7 +169,8 @@ def _report_unjudged_outages(run: Run, recoveries: Sequence[OutageRecovery], fin
         if of_cause and not any(recovery.is_conclusive or recovery.has_resumed for recovery in of_cause):
             detail = f"none of {_format_outage_counts(of_cause)} could be judged: {NOT_JUDGED}"
             findings.open(detail, {"board": of_cause[0].board})
-    needs_outage = not (run.plan.is_driven or _has_worked_through_trial(run, recoveries))
+    is_test_without_outage = run.plan.is_driven and not proven
+    needs_outage = not (is_test_without_outage or _has_worked_through_trial(run, recoveries))
     if needs_outage and not any(recovery.is_conclusive for recovery in proven):
         findings.open("the run did not see the end of any outage")
     for recovery in recoveries:
