@@ -29,7 +29,8 @@ OUTSIDE_PAGES = {
         for file in ROOT.glob("host/brownout/subjects/bundled/examples/*.*")
     },
 }
-OPTIONS_PAGE = "reference/options.md"  # it repeats `--help`, so only the site has it
+# Pages that repeat what a command prints, so that only the site has them -> their function in reference.py.
+GENERATED_PAGES = {"reference/cli.md": "cli_page", "reference/shipped-campaigns.md": "shipped_campaigns_page"}
 TARGET_PATTERN = re.compile(r"""(\]\(|src="|srcset=")([\w./-]+\.(?:md|svg|webp|py|c)\b)""")
 
 
@@ -40,20 +41,21 @@ def site_path(path: Path, from_folder: Path = DOCS) -> str:
 def on_config(config: MkDocsConfig) -> None:
     config.nav = [{"Contents": "README.md"}, {"What Brownout is": "about.md"}]
     for section in (DOCS / "README.md").read_text(encoding="utf-8").split("\n## ")[1:]:
-        links = re.findall(r"\| \[([^]]+)\]\(([^)#]+)\) \|", section)
+        links = re.findall(r"(?m)^(?:-|\d+\.) \[([^]]+)\]\(([^)#]+)\)", section)
         config.nav.append({section.partition("\n")[0]: [{title: site_path(DOCS / target)} for title, target in links]})
-    config.nav.append({"All options": OPTIONS_PAGE})
+    config.nav.append({"Listings": list(GENERATED_PAGES)})
 
 
 def on_files(files: Files, config: MkDocsConfig) -> None:
     for page in OUTSIDE_PAGES:
         files.append(File.generated(config, site_path(page), abs_src_path=str(page)))
     reference = runpy.run_path(str(ROOT / "tools" / "reference.py"))
-    files.append(File.generated(config, OPTIONS_PAGE, content=reference["cli_page"]()))
+    for path, function in GENERATED_PAGES.items():
+        files.append(File.generated(config, path, content=reference[function]()))
 
 
 def on_page_markdown(markdown: str, page: Page, **_context: object) -> str:
-    if page.file.src_uri == OPTIONS_PAGE:
+    if page.file.src_uri in GENERATED_PAGES:
         return markdown
     source_folder, site_folder = Path(page.file.abs_src_path).parent, (DOCS / page.file.src_uri).parent
     markdown = TARGET_PATTERN.sub(lambda match: match[1] + site_path(source_folder / match[2], site_folder), markdown)

@@ -24,9 +24,8 @@ from .own_service import report_ignored_clients
 from .service import report_silent_boards
 
 WRONG = (
-    "a client got a wrong answer: a wrong value, an `ok` for a request that had no effect, or a refusal that neither "
-    "other requests nor a fault explain. It also fails if a board leaves most requests of some kind unanswered for "
-    "`progress_within_s`, although no fault affects that board"
+    "a client got a wrong value, an `ok` for a request that had no effect, or a refusal without a reason. Or a "
+    "working board [left requests unanswered](../reference/rules.md#unanswered-requests)"
 )
 
 

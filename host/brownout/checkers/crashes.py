@@ -23,12 +23,10 @@ from .analysis.timeline.unplanned import DEGRADING_KINDS, SELF_RECOVERY_GRACE_NS
 from .evidence import Findings
 
 WRONG = (
-    "a board's firmware crashed, even before the campaign began: with a traceback, a native panic or a hard fault. Or "
-    "its watchdog restarted it, or it reported a flash failure or a lack of memory, and "
-    "no fault explains that. (The fault `pressure` takes memory away, so running out of it then is excused.) "
-    "A board that starts twice with the same boot number fails it too, unless a fault has damaged its journal. "
-    "The result is `unknown` instead if a board lacks the memory for Wi-Fi, or if firmware on an emulated Pico uses "
-    "[hardware that is not emulated](../guides/chips.md#what-is-emulated)"
+    "a board's firmware crashed with a traceback, a native panic or a hard fault, even before the campaign began. "
+    "Or, without a fault to explain it, the board was restarted by its watchdog, reported failing flash or a lack "
+    "of memory, or started twice with the same boot number. The result is `unknown` if a board lacks the memory for "
+    "Wi-Fi, or uses [hardware that is not emulated](../guides/chips.md#what-is-emulated)"
 )
 RESUME_GRACE_NS = 2_000_000_000  # a suspended process may fail this long after it resumes: its waits were interrupted
 LASTING_DAMAGE_KINDS = kinds_where(lambda kind: kind.damages_flash)

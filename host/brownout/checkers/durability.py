@@ -31,7 +31,7 @@ from .gossip_store import (
 )
 from .ledger import check_reads_against_ledger
 
-WRONG = "an acknowledged write is lost. A gossip write is excused if all boards that had it lost their journals"
+WRONG = "an acknowledged write is lost. A gossip write is exempt if all boards that had it lost their journals"
 EVENT_DELIVERY_NS = 2_000_000_000  # the last events of a run may not have arrived
 GossipStore = dict[str, GossipItem]  # by key
 UpdateVersion = tuple[int, int]  # stamp, writer

@@ -19,10 +19,9 @@ from .analysis.stats.interval_index import duration_excluding_ns
 from .evidence import Findings
 
 WRONG = (
-    "after the last fault, a board did not serve some kind of operation within `progress_within_s`, did not return "
-    "what the others return within `converge_within_s`, or did not regain its right to vote within the longer of the "
-    "two. Or a restart would have changed a simulated board's state, because part of it is not in its journal, or is "
-    "not read back at a boot"
+    "in the [final reads](../reference/rules.md#what-clients-see), a board did not serve some operation within "
+    "`progress_within_s`, did not return what the others return within `converge_within_s`, or did not regain its "
+    "vote within the longer of the two. Or part of a simulated board's state would not survive a restart"
 )
 FLASH_DAMAGING_KINDS = kinds_where(lambda kind: kind.damages_flash)
 

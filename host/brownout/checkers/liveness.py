@@ -21,10 +21,9 @@ from .analysis.timeline.board_lives import NEVER_NS
 from .evidence import Findings, step
 
 WRONG = (
-    "after the last fault had ended, no client operation succeeded within `progress_within_s` of the first attempt, or "
-    "a voter did not fetch the log entries that it had missed. A board serves the built-in gossip store's writes and "
-    "reads without the others, so those operations do not count here, and a run with no others is `not tested`. "
-    "In a run of `explore`, boards also must not flood each other with messages"
+    "after the last fault, no operation succeeded within `progress_within_s` of the first attempt, or a voter did "
+    "not catch up. Operations on the gossip store do not count, since a board serves them alone. In `explore`, it "
+    "also fails on a [storm of messages](../reference/search.md#storms)"
 )
 # a board answers these by itself, whatever happens to the others
 SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)

@@ -35,9 +35,8 @@ from .missing_votes import report_missing_votes
 from .quorums import QuorumTimeline
 
 WRONG = (
-    "although enough voters (usually a majority) were up and connected, waiting requests made no progress for "
-    "`progress_within_s`, or one of these voters did not fetch the log entries that it had missed, or"
-    " cast hardly any vote for that long"
+    "although a [quorum](../reference/rules.md#rules-of-progress) was connected, requests made no progress for "
+    "`progress_within_s`, or one of its voters did not catch up, or hardly voted"
 )
 EMPTY_BATCH_ID = sha256(codec.pack(schema.BATCH, ([],))).digest()[:8].hex()
 MIN_REPORTED_STALL_NS = 1_000_000_000

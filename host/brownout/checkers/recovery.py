@@ -19,9 +19,8 @@ from .evidence import Findings, operation
 from .voting import may_have_lost_admission_event
 
 WRONG = (
-    "the host gave a wiped board a backup of its state (the fault `restore`), and the board then had another state "
-    "than the others had when the backup was taken, or voted before they readmitted it. Or so many voters lost their "
-    "journals that no majority is left, even if the campaign planned that; the check then lists any lost writes"
+    "after the fault `restore`, a board's state was not that of the backup, or it voted before it was readmitted. "
+    "Or so many voters lost their journals that no majority is left, even if the campaign planned that"
 )
 MAX_RESTORE_NS = 30_000_000_000  # how late a refusal may arrive after the end of its fault
 MAX_LISTED_OPERATIONS = 30  # lost operations in the evidence; the metrics count them all

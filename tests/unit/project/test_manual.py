@@ -452,11 +452,9 @@ def test_every_check_is_documented() -> None:
 def test_every_fault_kind_has_documented_proof() -> None:
     from brownout.config.faults.kinds import KINDS
 
-    proven = {
-        name
-        for row in table_rows(DOCS / "reference/faults.md", "## How each kind is proven")
-        for name in backticked_names(row[0])
-    }
+    tables = re.findall(r"(?s)\| kinds \| proof \|\n(.*?)(?:\n\n|\Z)", read_page(DOCS / "reference/faults.md"))
+    rows = "\n".join(tables).splitlines()
+    proven = {name for row in rows for name in backticked_names(row.split("|")[1])}
     assert proven == set(KINDS)
 
 

@@ -14,7 +14,7 @@ MAX_DELAY_IN_TIMEOUTS = 0.1  # a message that takes no longer than this share of
 VOTING_TIMEOUTS = ("propose_timeout_ms", "vote_timeout_ms")
 TIMING_KEYS = TableKeys(CAMPAIGN_FILE, "[timing]", "The intervals and timeouts of Brownout's firmware.", {
     "tick_ms": Key(integer_in(1, 1000),
-        "interval at which the firmware calls each protocol's timer function, `on_tick`", None, stretch=TIME),
+        "interval between calls of each protocol's `on_tick`", None, stretch=TIME),
     "gossip_period_ms": Key(integer_in(10, 60_000),
         "interval between gossip rounds; there is at most one round per `tick_ms`", None, stretch=TIME),
     "gossip_fanout": Key(integer_in(1, 8),
@@ -31,17 +31,16 @@ TIMING_KEYS = TableKeys(CAMPAIGN_FILE, "[timing]", "The intervals and timeouts o
         "if 1, the peer to probe or to compare stores with is picked at random each time instead of from a shuffled"
         " list", None),
     "sync_period_ms": Key(integer_in(10, 86_400_000),
-        "interval at which a board compares its gossip store with a peer's, to repair what gossip missed"
-        " (anti-entropy); a board that is refilling a lost store uses `gossip_period_ms` instead", None, stretch=TIME),
+        "interval at which a board compares its gossip store with a peer's (anti-entropy); one that is refilling a "
+        "lost store uses `gossip_period_ms`", None, stretch=TIME),
     "probe_period_ms": Key(integer_in(10, 60_000),
-        "interval at which a board probes a peer, to see whether it is alive; with the protocol `lifeguard`, a board"
-        " that seems slow itself lengthens this and `probe_timeout_ms`", None, stretch=TIME),
+        "interval at which a board pings a peer; with `lifeguard`, a slow board lengthens this and "
+        "`probe_timeout_ms`", None, stretch=TIME),
     "probe_timeout_ms": Key(integer_in(5, 60_000),
         "how long a board waits for the reply to a probe before it asks others to try; must be less than the probe"
         " period", None, stretch=TIME),
     "suspicion_ms": Key(integer_in(10, 600_000),
-        "time until a peer that is suspected, because it missed a probe, is declared dead; with the protocol"
-        " `lifeguard`, the shortest such time", None, stretch=TIME),
+        "time until a suspected peer is declared dead; with `lifeguard`, the shortest such time", None, stretch=TIME),
     "propose_timeout_ms": Key(integer_in(10, 60_000),
         "the longest time that a voter waits for a proposal; the protocol `byzantine` has its own options"
         " instead of this key and the next two", None, stretch=TIME),
@@ -55,16 +54,14 @@ TIMING_KEYS = TableKeys(CAMPAIGN_FILE, "[timing]", "The intervals and timeouts o
         "interval at which a board repeats its votes, and its requests for decisions that it knows it has missed",
         None, stretch=TIME),
     "fetch_period_ms": Key(integer_in(10, 60_000),
-        "interval at which a board polls its peers for decisions that it may have missed. A voter that keeps finding"
-        " none polls less often; a board that knows that it is behind asks every `resend_ms`", None, stretch=TIME),
+        "interval at which a board polls its peers for missed decisions. A voter that keeps finding none polls less "
+        "often", None, stretch=TIME),
     "catch_up_early": Key(integer_in(0, 1),
-        "if 1, a board [asks for what it has missed](../concepts/convergence.md#how-boards-catch-up) as soon as it has"
-        " a reason; if 0, it waits for its timers, and no protocol's `on_reachable` is called. In a campaign with"
-        " `[[step]]` tables, the default is 0", None),
+        "if 1, a board [asks for what it has missed](../internals/algorithms.md#catching-up-early) without waiting "
+        "for its timers; if 0, `on_reachable` is never called. With `[[step]]` tables, the default is 0", None),
     "notice_absence": Key(integer_in(0, 1),
-        "if 1, voters [do not wait for a voter that has fallen silent](../internals/algorithms.md#absent-voters), and"
-        " both halves of an even split look for each other; if 0, voters wait for each other until a timeout, or until"
-        " membership declares a death. In a campaign with `[[step]]` tables, the default is 0", None),
+        "if 1, voters [do not wait for a voter that has fallen silent](../internals/algorithms.md#absent-voters), "
+        "and both halves of an even split look for each other. With `[[step]]` tables, the default is 0", None),
     "digest_period_ms": Key(integer_in(10, 600_000),
         "interval at which a board reports a hash of its state; most protocols skip the report if nothing has changed",
         None, stretch=TIME),
@@ -83,15 +80,13 @@ BOUND_KEYS = TableKeys(CAMPAIGN_FILE, "[bounds]",
     "sessions": Key(integer_in(9, 32),
         "largest number of clients whose last reply the voted store remembers, to recognise repeated requests", None),
     "pool": Key(integer_in(8, 64),
-        "size of a board's queue of client requests that wait to enter the log. When it is full, the board takes no"
-        " more requests that other boards pass on. Requests that clients send to it directly have a separate limit of"
-        " half this number", None,
+        "size of a board's queue of requests that wait to enter the log. When it is full, the board refuses those "
+        "that other boards forward. Its own clients have a separate limit of half this number", None,
         needs=Need("a log other than `byzantine`", lambda use: "byzantine" not in use.campaign.protocols)),
     "journal_blocks": Key(integer_in(6, 32),
         "size of the journal, in which a board stores its state, in flash blocks", None),
     "fetch_bytes": Key(integer_in(1, 420),
-        "size at which a board stops adding log entries to one reply, when it sends a peer the entries that the peer"
-        " has missed; the default is 96 on an ESP32 with Wi-Fi", None),
+        "size of one reply to a peer that has missed log entries; the default is 96 on an ESP32 with Wi-Fi", None),
 })  # fmt: skip
 
 

@@ -107,35 +107,29 @@ FAULT_KEYS = TableKeys(CAMPAIGN_FILE, "[[fault]]",
     "One fault. Its kind may have [keys of its own](faults.md).", {
     "kind": Key(TEXT.read_by(_read_kind), "one of the [kinds of fault](faults.md)"),
     "at_s": Key(seconds_in(0, MAX_DURATION_S),
-        "when the fault starts, counted from the start of the campaign. On boards that boot slowly, and in a test of"
-        " your own firmware, it may start later, so that boards can recover from earlier faults. `at_s` + `jitter_s` +"
-        " `for_s` must not exceed `duration_s`", stretch=TIME),
+        "the start, counted from that of the campaign. It may be put off until boards have recovered from earlier "
+        "faults. `at_s` + `jitter_s` + `for_s` must not exceed `duration_s`", stretch=TIME),
     "for_s": Key(seconds_in(MIN_FAULT_S, MAX_DURATION_S),
-        "how long the fault is planned to last. It is required, unless the kind has a default or takes no duration",
+        "the duration; [some kinds](faults.md#kinds) have a default, or take none",
         None, stretch=TIME, needs=AN_END),
     "jitter_s": Key(seconds_in(0, MAX_DURATION_S),
         "the longest random delay that is added to the start", 0.0, stretch=TIME),
-    "select": Key(SELECTOR, "which boards the fault hits: a list of board names, or a selector such as `all`,"
-                  " `one` (a random voter), `random:2` (two random boards) or `random:30%`."
-                  " [Faults](faults.md#choosing-boards-and-times) explains every selector, and gives each kind's"
-                  " default", None),
+    "select": Key(SELECTOR, "the boards that it hits: a list of names, or a "
+        "[selector](faults.md#choosing-boards-and-times) such as "
+    "`one`", None),
     "when": Key(one_of(kinds.TRIGGERS),
-        "delays the fault beyond `at_s`, by up to 5 s, until the boards are in the middle of a vote: a log entry has"
-        " been proposed but not yet decided", None),
+        "delays the fault, by up to 5 s, until a log entry has been proposed but not yet decided", None),
     "instead": Key(one_of((*FALLBACK_KINDS, "nothing")),
-        "what to do if the rig cannot cause this fault. `reset` resets the"
-        " selected boards, `isolate` cuts their network for `for_s`, `link_flap` cuts it three times within `for_s`,"
-        " and `nothing` skips the fault. With any of them, a fault that needs more boards than the rig has is skipped."
-        " Without this key, such a rig refuses the campaign", None),
+        "the [substitute](faults.md#faults-that-a-rig-supports) on a rig that cannot cause this fault. Without one, "
+        "such a rig refuses the campaign", None),
     kinds.FOR_GOOD: Key(BOOLEAN,
         "the fault [is never healed](../guides/field-failures.md), and the survivors are judged. Only for the kinds"
         f" `{'`, `'.join(kinds.LASTING_KINDS)}`", False),
     "shape": Key(one_of(kinds.SHAPES),
-        "how the fault `split` [partitions the network](faults.md#notes-on-individual-faults). A"
-        " `split` needs either this key or `groups`", None),
+        "how a `split` [partitions the network](faults.md#partitions); it needs either this key or `groups`", None),
     "groups": Key(ValueType("list of lists", TomlTable.get_board_groups),
-        "for the fault `split`, in place of `shape`: one list of board names for each side of the partition. A board"
-        " that is in no list stays connected to all", None),
+        "for `split`, in place of `shape`: one list of boards for each side. A board that is in no list stays "
+        "connected to all", None),
 })  # fmt: skip
 
 

@@ -112,8 +112,8 @@ class NemesisSpec:
     for_s: tuple[float, float] = declare(interval_in(0.05, MAX_DURATION_S),
         "the range of each fault's duration, for the kinds that take one", stretch=TIME)
     spares_one_board: bool = declare(BOOLEAN,
-        "if true, the seed chooses one board that these faults never restart, so that it grows old and its leaks show."
-        " Another board takes its place. A fault that restarts all boards, such as `blackout`, still hits it", False)
+        "these faults never restart one board, which the seed chooses, so that its leaks can show. A fault of all "
+        "boards, such as `blackout`, still hits it", False)
     # fmt: on
 
 
@@ -121,41 +121,36 @@ class NemesisSpec:
 class CheckLimits:
     # fmt: off
     progress_within_s: float = declare(seconds_in(0.1, 3600),
-        "how long the boards may take to complete a client operation after the last fault, counted from the first"
-        " attempt. During faults, it limits how long requests may wait without progress (a decided log entry or a"
-        " successful operation, depending on the protocol) while enough voters are connected (see `progress_needs`)."
-        " With the protocol `work`, the default is as long as that of `operation_timeout_s`", 10.0, stretch=TIME)
+        "how long the boards may take to serve a request after the last fault, or [may stall during a "
+        "fault](rules.md#rules-of-progress). With the protocol `work`, the default is that of "
+        "`operation_timeout_s`", 10.0, stretch=TIME)
     converge_within_s: float = declare(seconds_in(0.1, 3600),
         "how long the boards may take to reach the same state after the last fault and the last write. Each gossip"
         " update after the last fault must also spread within this time", 10.0, stretch=TIME)
     operations_at_least: int = declare(integer_in(0, 1_000_000),
-        "if fewer client operations than this succeed, the run is too short to be `valid`. In a campaign whose"
-        " clients make no requests, the default is 0", 10)
+        "a run with fewer successful operations is `unknown`. Without clients, the default is 0", 10)
     unjudged_faults_percent: float = declare(number_in(0, 50),
-        "the share of the faults that may stay unjudged in a `valid` run, because they were not proven or a"
-        " [mishap](rules.md#mishaps) touched them. Each kind of fault must still be judged once. If this"
-        " is above 0, the run may also lack the events that a mishap has destroyed", 0.0)
+        "the share of the faults that may stay unjudged in a `valid` run, because they were unproven or overlapped "
+        "an [infrastructure failure](rules.md#infrastructure-failures). Above 0, it also allows the loss of events "
+        "in such a failure", 0.0)
     lost_boards_at_most: int | str = declare(ValueType("integer or `minority`", _read_lost_board_limit),
         "how many boards may be lost for good, without a fault, in a `valid` run", 0)
     ranges: Mapping[str, tuple[int, int]] = declare(TABLE.read_by(_parse_register_ranges),
-        "the expected range of the value under each key, as `key = [least, most]`. A value written to the voted store"
-        " that is not an integer in this range counts as an anomaly, and does not change the verdict. The report lists"
-        " the first 100 anomalies", dict)
+        "the expected values in the voted store, as `key = [least, most]`. The report lists the first 100 other "
+        "values as anomalies; they do not change the verdict", dict)
     reroute_within_s: float = declare(seconds_in(0.1, 3600),
         "how long a board may take to switch to another broker, or to its serial cable, after its own broker fails",
         3.0, stretch=TIME, needs=Need("`[sites]`", lambda use: use.campaign.sites or not use.rig or use.rig.sites))
     progress_needs: str = declare(one_of(registry.PROGRESS_NEEDS),
-        "when the boards must keep working during faults. `hub`: while one voter reaches a majority. `majority`: while"
-        " a majority of the voters all reach each other. `all`: only while all voters do. The default is the weakest"
-        " promise that the protocols declare; your own protocol or program counts as `majority` if it declares none",
+        "the [quorum](rules.md#rules-of-progress) that must keep working during faults. By default it is the "
+        "weakest guarantee that the protocols declare",
         "")
     unexplained_at_most: int = declare(integer_in(0, 999),
         "how many times boards may [restart, freeze or lose their network](rules.md#restarts-and-freezes) in a"
         " `valid` run although nothing explains it. A crash is never allowed", 0)
     allow_idle_faults: bool = declare(BOOLEAN,
-        "whether a run may be `valid` although a fault found nothing to act on, such as no message to drop, or a"
-        " `[[wait]]` was in vain. `shrink` sets it, because fixed code may no longer send the message that showed"
-        " the bug", False)
+        "a run may be `valid` although a fault found nothing to act on, or a `[[wait]]` timed out. `shrink` sets "
+        "it, because fixed code may no longer send the message that showed the bug", False)
     allow_degradation: bool = declare(BOOLEAN,
         "whether a run may be `valid` although a metric [grows over it](../guides/long-runs.md#decay), as memory does"
         " with a leak. If it is false, `run` and `sweep` have the check `degradation`, which needs 90 s or more", True)
@@ -297,38 +292,35 @@ class CampaignPart(SubjectPart):
 
 MAX_REPEAT = 100
 CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its boards.", {
-    "name": Key(IDENTIFIER, "the campaign's name, which run folders carry; lower-case letters, digits, - and _"),
-    "description": Key(text_up_to(1000, 0), "what the campaign tests; shown in lists and studies", ""),
+    "name": Key(IDENTIFIER, "names the run folders; lower-case letters, digits, - and _"),
+    "description": Key(text_up_to(1000, 0), "shown in lists and studies", ""),
     "duration_s": Key(seconds_in(0.05, MAX_DURATION_S),
-        "the planned length of the run, in which clients send requests and faults occur", stretch=TIME),
+        "how long clients send requests and faults occur", stretch=TIME),
     "voters": Key(integer_in(1, MAX_MAELSTROM_NODES),
         f"how many boards vote on the replicated log: up to {MAX_VOTERS}, or {MAX_MAELSTROM_NODES} for a `[program]`"
         " that speaks `maelstrom`", 5),
     "learners": Key(integer_in(0, MAX_SIMULATED_BOARDS - 1),
         "how many further boards follow the log without voting", 0),
     "serial_only": Key(integer_in(0, MAX_SIMULATED_BOARDS),
-        "how many of the voters and learners communicate only over their serial cable, without a network; emulated"
-        " chips all do", 0),
-    "protocols": Key(TEXTS, "the protocols that the boards run: names of shipped ones, or your own Python files",
+        "how many of the boards have only a serial cable, and no network; emulated chips all do", 0),
+    "protocols": Key(TEXTS, "names of shipped protocols, or your own Python files",
                      registry.DEFAULT_PROTOCOLS),
     "expects": Key(texts_of('a list of names of checks, such as ["agreement"]'),
-        "for a campaign that is meant to fail: the names of the checks that should find a violation", None),
+        "the checks that [should find a violation](../guides/campaigns.md#a-campaign-that-is-meant-to-fail)", None),
     "explore_without": Key(texts_of(choices=tuple(KINDS)),
         "kinds of fault that the protocol does not claim to survive, and that `explore` therefore"
         " [leaves out](search.md#your-own-protocol)", None),
     "repeat": Key(integer_in(1, MAX_REPEAT),
-        "for a campaign that fails only sometimes: run it up to so many times, each with another seed, until one run is"
-        " invalid. `shrink` writes it", 1),
+        "the most runs to try, each with another seed, until one is invalid. `shrink` sets it if a bug shows only "
+        "sometimes", 1),
     "boards": Key(integer_in(1, MAX_SIMULATED_BOARDS),
-        "all boards, in place of `learners`: up to 1,000 in the simulator. In a test of your own firmware it is 3 by"
-        " default; such a campaign has an `[under_test]` table, and no `voters`, `learners`, `serial_only` or"
-        " `protocols`", None),
+        "the number of all boards, in place of `learners`. With `[under_test]` it is 3 by default, and the campaign "
+        "has no `voters`, `learners`, `serial_only` or `protocols`", None),
     "names": Key(TEXTS, "what files of links and outages call the first board, the second, and so on; by default the"
                  " names in those files, sorted", None),
 })  # fmt: skip
 NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]",
-    "Adds random faults until one would outlast the run. The run's seed decides their kinds, times and targets; a"
-    " target may be whichever board is the proposer at that moment.", keys_of(NemesisSpec))  # fmt: skip
+    "Adds random faults, whose kinds, times and targets the seed decides.", keys_of(NemesisSpec))  # fmt: skip
 CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
     "The limits by which a run is judged. A test of your own firmware (`[under_test]`) takes only `file`,"
     " `converge_within_s` and `unjudged_faults_percent`.", {

@@ -65,14 +65,13 @@ class Step:
 
     # fmt: off
     wait_ms: float | None = declare(number_in(0, MAX_WAIT_MS),
-        "so much time passes on all boards. Each tick and timer that is due before its end fires", None)
+        "this much time passes on all boards, and the timers that are due fire", None)
     board: str | None = declare(TEXT, "the board that takes the step", None)
     gets: str | None = declare(TEXT,
-        "it receives the newest message of this type that `sender` has sent to it, and that it has not had yet. Without"
-        " such a message, the step [waits for one](rules.md#steps)", None)
+        "the board receives the newest undelivered message of this type from `sender`", None)
     sender: str | None = declare(TEXT, "the board that sent the message", None)
-    older: int = declare(integer_in(0, 1_000_000), "so many newer messages of that type are passed over", 0)
-    request: str | None = declare(TEXT, "a client asks it for this operation", None)
+    older: int = declare(integer_in(0, 1_000_000), "skips this many newer messages of that type", 0)
+    request: str | None = declare(TEXT, "a client asks the board for this operation", None)
     key: str | None = declare(OPERATION_KEYS.keys["key"].type, "the request's key", None)
     value: str | None = declare(_VALUE, "the request's value; by default null", None)
     expected: str | None = declare(_VALUE, "what a conditional write expects; by default null", None)
@@ -80,21 +79,20 @@ class Step:
         "the client's id. If it still waits for an answer, a new client takes its place", 1000)
     again: bool = declare(BOOLEAN, "the message or the request may be a copy of one that has arrived before", False)
     power: str | None = declare(one_of((OFF, TORN, WIPED, ON, RESET)),
-        "its power is cut, or comes back. `off in a write` lets later steps go on until that write, and"
-        " `reset` restarts it at once, without a switch", None)
+        "switches the board. With `off in a write`, later steps go on until that write; `reset` needs no switch", None)
     write: int = declare(integer_in(1, 100_000), "which flash write or erase from now on is interrupted", 1)
     byte: int = declare(integer_in(0, 4096), "how far that write gets", 0)
-    starts: bool | None = declare(BOOLEAN, "it learns that the campaign has begun, and calls `on_start`", None)
+    starts: bool | None = declare(BOOLEAN, "the board calls `on_start`", None)
     connects: bool | None = declare(BOOLEAN,
-        "its protocols learn that its link has come up; this needs `catch_up_early = 1` in `[timing]`", None)
+        "the board's protocols learn that its link has come up; this needs `catch_up_early = 1`", None)
     late_ms: float | None = declare(number_in(0, MAX_WAIT_MS),
-        "it has booted so much later than the first board; only before the first wait", None)
+        "the board has booted this much later than the first; only before the first wait", None)
     drift_ppm: int | None = declare(integer_in(-1_000_000, 10_000_000),
-        "from now until the last step, its clock gains so many millionths", None)
-    ahead_ms: int = declare(integer_in(-(2**30), 2**30), "beside that drift, its clock is so far ahead", 0)
+        "until the last step, the board's clock gains this many millionths", None)
+    ahead_ms: int = declare(integer_in(-(2**30), 2**30), "with `drift_ppm`: how far the clock is ahead", 0)
     faulty_links: tuple[str, ...] = declare(texts_of(f"a list of links, {_LINK_EXAMPLE}"),
-        "links, such as `b1>b2`, that lose or delay what is sent on them during this step, unless a later step names"
-        " it. [`[[leading.link]]`](#leadinglink) says how far", ())
+        "links, such as `b1>b2`, that [lose or delay](#leadinglink) what is sent during this step, unless a later "
+        "step delivers it", ())
     did: str | None = declare(TEXT,
         "a checksum of what the boards sent, stored and scheduled in this step when `shrink` wrote it", None)
     # fmt: on
@@ -136,16 +134,16 @@ class LinkLimits:
     # fmt: off
     name: str = declare(TEXT, "its sender and its receiver, such as `b1>b2`")
     lost_for_ms: int = declare(integer_in(0, MAX_WAIT_MS),
-        "it loses messages for so long in a row, and then lets one through", 0)
+        "the link loses messages for this long, and then lets one through", 0)
     arrive_within_ms: int | None = declare(integer_in(1, MAX_WAIT_MS),
-        "a message that it does not lose arrives after so much time; by default as in `[leading]`", None)
+        "the delay of a message that is not lost; by default as in `[leading]`", None)
     in_order: bool = declare(BOOLEAN, "if false, its messages may overtake each other", True)
     # fmt: on
 
 
 LINK_LIMIT_KEYS = TableKeys(CAMPAIGN_FILE, "[[leading.link]]",
-    "What one direction of a link does to messages while a step lists it in `faulty_links`. Without such a table, it"
-    " loses them all. `shrink` writes here no more than that link did in the failed run.",
+    "How one direction of a link behaves while a step lists it in `faulty_links`. Without such a table, it loses "
+    "all messages.",
     keys_of(LinkLimits))  # fmt: skip
 
 
@@ -168,15 +166,17 @@ class Leading:
 
     # fmt: off
     arrive_within_ms: int = declare(integer_in(1, MAX_WAIT_MS),
-        "such a message arrives after so much of the steps' time, unless it is lost", 5)
-    in_order: bool = declare(BOOLEAN, "it also arrives before a later one of its link that a step names", True)
+        "the delay of another message, unless it is lost", 5)
+    in_order: bool = declare(BOOLEAN, "when a step delivers a message, the other messages that were sent earlier on "
+        "that link are delivered first", True)
     lost_for_ms: int = declare(integer_in(0, MAX_WAIT_MS),
-        "every link loses such messages for so long in a row, and then lets one through", 0)
-    lost_at_cuts: bool = declare(BOOLEAN, "those that are on their way when their sender stops are lost", False)
+        "every link loses the other messages for this long, and then lets one through", 0)
+    lost_at_cuts: bool = declare(BOOLEAN, "other messages that are in flight when their sender stops are lost", False)
     join_ms: int = declare(integer_in(0, MAX_WAIT_MS),
-        "those to and from a board are lost for so long after its boot, or until a step gives it an input", 0)
+        "other messages to and from a board are lost for this long after its boot, or until a step gives it an "
+        "input", 0)
     message_types: tuple[str, ...] = declare(TEXTS,
-        "the types of message that a program sent in the failed run, by which a renamed one is noticed", ())
+        "the types of message that a program sent in the failed run, so that a renamed type is noticed", ())
     link: tuple[LinkLimits, ...] = declare(ValueType("array of tables", _read_link_limits),
         "single links; see the next table", ())
     # fmt: on
@@ -195,9 +195,8 @@ class Leading:
 
 
 LEADING_KEYS = TableKeys(CAMPAIGN_FILE, "[leading]",
-    "What becomes of the messages that no [`[[step]]`](#step) names; without this table, they are lost. `shrink` writes"
-    " here what the faults of the failed run did to its messages. With it, a run whose steps have"
-    " [gone stale](rules.md#steps) is `unknown`.", keys_of(Leading))  # fmt: skip
+    "What happens to the *other* messages: those that no [`[[step]]`](#step) delivers. Without this table, they are "
+    "lost. `shrink` writes it.", keys_of(Leading))  # fmt: skip
 
 
 def read_leading(document: TomlTable) -> Leading | None:

@@ -18,9 +18,8 @@ DEFAULT_SEEDS = "1-10"
 TEXT_TABLES = ("formulas", "labels")
 MAX_TEXT_LENGTH = 300
 SWEEP_KEYS = TableKeys(CAMPAIGN_FILE, "[sweep]",
-    "Settings for `brownout sweep`, which runs the campaign with every combination of the values that you list, and"
-    " compares the results. To vary a key of the campaign, add it here with its values, such as `timing.gossip_fanout ="
-    " [1, 2, 3]`. `brownout run` ignores this table.", {
+    "A [study](../guides/studies.md), which only `brownout sweep` runs. To vary a key of the campaign, add it here "
+    "with its values, such as `timing.gossip_fanout = [1, 2, 3]`.", {
     "seeds": Key(TEXT, "the range of random seeds; each combination of values runs once with each seed", DEFAULT_SEEDS),
     "metrics": Key(TEXTS,
         "the [metrics](metrics.md) to show first; by default spread, catch-up and downtime", ()),

@@ -317,25 +317,22 @@ STATE_SIGN = TABLE.read_by(read_state_sign)
 VALUE_PATTERN = PATTERN.read_by(read_regex, groups=("key", "value"))
 PEM_FILE = PATH.read_by(_read_existing_path, allowed="a PEM file")
 UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a test of your own firmware.", {
-    "works": Key(TABLE, "the *sign of work*: the console line, MQTT topic, TCP port or URL that shows that a board is"
-                 " working; see `[under_test.works]`"),
+    "works": Key(TABLE, "the [health signal](#under_testworks), which shows that a board is working"),
     "alone": Key(ValueType("table, or false"),
-        "the sign that a board keeps doing its local work without a network, in the same form as `works`. By default"
-        " it is `works`, if that is a console line; `false` turns the check off", None),
+        "the signal that a board does its local work without a network. By default it is `works`, if that is a "
+        "console line; `false` turns the check off", None),
     "every_s": Key(seconds_in(0.05, 3600),
-        "the longest usual interval between two signs of work; a board fails if it pauses for more than twice this"
-        " time plus 1 s, unless a fault or a restart that it announced explains the pause", UnderTest.every_s),
+        "the longest usual interval between two health signals. A pause of more than twice this time plus 1 s "
+        "fails, unless a fault or an announced restart explains it", UnderTest.every_s),
     "back_within_s": Key(seconds_in(0.1, 3600),
-        "how long a board may take to show its sign of work again after an outage", UnderTest.back_within_s),
+        "how long a board may take to work again after an outage", UnderTest.back_within_s),
     "attempts_per_s": Key(integer_in(1, 1000),
         "how many times a board may try to connect to the broker within one second", UnderTest.attempts_per_s),
     "promised": Key(VALUE_PATTERN,
-        "matches the console line that your firmware prints once it has stored a value, such as `promised count 7`."
-        " Brownout takes the line as a promise that this value survives power cuts. The groups `key` and `value`"
-        " capture the name and the value", DEFAULT_PROMISED_PATTERN),
+        "matches the console line that acknowledges a stored value, such as `promised count 7`. That value must "
+        "survive power cuts", DEFAULT_PROMISED_PATTERN),
     "found": Key(VALUE_PATTERN,
-        "matches the console line that your firmware prints at startup for each stored value that it has loaded, such"
-        " as `found count 7`. Brownout compares it with the `promised` lines for that key, to detect lost data",
+        "matches the console line for each value that is loaded at startup, such as `found count 7`",
         DEFAULT_FOUND_PATTERN),
     "saving": Key(VALUE_PATTERN,
         "matches a console line that announces a value before it is written; if the power fails in that write, the"
@@ -359,24 +356,23 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         "a certificate (PEM) that makes the broker that Brownout starts use TLS; not allowed on a bench, which has its"
         " own broker", None),
     "key": Key(PEM_FILE, "the private key (PEM) for `certificate`; give both or neither", None),
-    "ask": Key(TABLE, "a test message that Brownout keeps sending to each board; see `[under_test.ask]`", None),
+    "ask": Key(TABLE, "a repeated [test message](#under_testask)", None),
     "writes_within_s": Key(seconds_in(0.1, 3600),
-        "a time limit for firmware that rarely writes to flash. If the write that the fault `cut_mid_write` is meant"
-        " to interrupt does not come, the fault waits this long to interrupt any write, and then cuts the power anyway",
+        "if the write that `cut_mid_write` aims at does not come, the fault waits this long for any write, and then "
+        "cuts the power anyway",
         UnderTest.writes_within_s),
     "search_s": Key(seconds_in(0, MAX_SEARCH_S),
-        "the time limit of an extra check after the faults, which boots the firmware from the states that a power cut"
-        " can leave in flash; 0 turns it off. The check needs a rig whose [`[virtual]` table](rig-file.md#virtual) has"
-        " `run` and `flash`", UnderTest.search_s),
+        "the time limit of an extra check, which boots the firmware from the states that a power cut can leave in "
+        "flash; 0 turns it off. It needs `run` and `flash` in the rig's "
+        "[`[virtual]`](rig-file.md#virtual)", UnderTest.search_s),
     "staggered": Key(BOOLEAN, "if true, the run fails when the boards keep retrying the broker at the same instants;"
                      " see [the rule](outage-tests.md#notes-on-keys)", UnderTest.staggered),
     "library": Key(TEXT.read_by(_read_library),
-        "where to get the few common packages, such as `umqtt`, that Brownout adds to a virtual board if `program`"
-        " imports them: a checkout of micropython-lib, or the URL of a package index; by default the index of `mip`,"
-        " MicroPython's installer",
+        "the source of common packages that `program` imports, such as `umqtt`: a checkout of micropython-lib, or "
+        "the URL of a package index; by default that of `mip`",
         None),
     "board": Key(one_of(BOARDS),
-        "the hardware that a virtual board imitates, `esp32` or `pico-w`; by default guessed from `program`", None),
+        "the hardware that a virtual board imitates; by default guessed from `program`", None),
     "heap_kib": Key(integer_in(0, 32_768),
         "the memory that `program` finds free on a virtual board, in KiB; by default that of `board`", None),
     "own_networks": Key(TEXTS,
@@ -413,8 +409,9 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
                    " no longer repeats `leads`", None),
     "inputs": Key(ValueType("list of tables", read_inputs),
         "what changes the boards' state during the run; see `[[under_test.inputs]]`", None),
-    "needs": Key(TABLE.read_by(read_needs), 'the boards without which a board cannot work or agree, as in `{ others ='
-                 ' ["b1"] }`. It is excused while one of them is off or out of its reach', None),
+    "needs": Key(TABLE.read_by(read_needs), "the boards on which a board depends, as in `{ others = [\"b1\"] }`. It "
+        "need not work or agree while one of "
+    "them is off or out of its reach", None),
     "boards": Key(TABLE, "settings for individual boards; see `[under_test.boards.NAME]`", None),
 })  # fmt: skip
 REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "A test message that Brownout keeps sending to each board,"
@@ -423,8 +420,8 @@ REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "A test message that
     "text": Key(text_up_to(MAX_REQUEST_LENGTH),
         "the text of the message; `{count}` becomes a number that grows by one with each message"),
     "topic": Key(PUBLISH_TOPIC,
-        "the MQTT topic to publish to, in which `{board}` becomes the board's `topic_name`, by default its name."
-        " Without a topic, the text is sent as a line to the serial console", None),
+        "the MQTT topic to publish to, which may have `{board}`. Without a topic, the text is typed on the serial "
+        "console", None),
     "retain": Key(BOOLEAN, "whether the message is published with MQTT's retain flag", False),
     "also_without": Key(BOOLEAN, "with `by_kind`, repeats each outage without these messages, which may hide a missed"
         " update of `state`", False),

@@ -76,29 +76,27 @@ def _read_resend_delays(table: TomlTable, name: str) -> dict[str, float]:
 class PlannedOperation:
     # fmt: off
     at_s: float = declare(seconds_in(0, MAX_DURATION_S),
-        "when the operation starts, counted from the start of the campaign; later if the client's previous operation"
-        " has not finished by then", stretch=TIME)
+        "the start, counted from that of the campaign; later if the client is still busy", stretch=TIME)
     client: int = declare(integer_in(1, 31),
-        "the number of the client that sends it; each client runs one operation at a time")
+        "the client that sends it")
     operation: str = declare(TEXT,
-        "what the client requests: `put`, `get` or `cas` (compare and set) on the replicated log, `write`, `read` or"
-        " `delete` on the gossip store, or an operation that another loaded protocol defines")
+        "`put`, `get` or `cas` (compare and set) on the replicated log; `write`, `read` or `delete` on the gossip "
+        "store; or another protocol's operation")
     key: str = declare(TEXT.read_by(_read_request_text, max_bytes=32), "the key to read or write, up to 32 bytes")
     value: str | None = declare(TEXT.read_by(_read_request_text, max_bytes=64, min_length=0),
-        "the value to write, up to 64 bytes; by default a generated one. Operations that take no value, such as `get`,"
-        " refuse it", None)
+        "the value to write, up to 64 bytes; by default a generated one", None)
     expected: str | None = declare(TEXT.read_by(_read_request_text, max_bytes=64),
-        "for a conditional write such as `cas`: the value that the key must have for the write to happen, up to 64"
-        " bytes; by default the value that the client last saw, or null if it remembers none, as after a timeout", None)
+        "for `cas`: the value that the key must have; by default the last one that the client saw, or null if it "
+        "remembers none", None)
     boards: tuple[str, ...] = declare(texts_of('a list of board names, such as ["b1"]'),
-        "the boards to send the request to, in the order of the attempts; the other boards follow in random order."
-        " Some operations, such as `write`, get only one attempt, and some are retried only at the first board", ())
+        "the boards to ask first, in order; the others follow at random, if the operation may be "
+        "[retried](workloads.md#clients)", ())
     null: bool = declare(BOOLEAN,
         "sends null instead of a generated value, so that a `put` deletes the key",
         False, needs=Need("an operation without a `value`", lambda use: "value" not in use.table))
     again: Mapping[str, float] = declare(TABLE.read_by(_read_resend_delays),
-        "sends duplicates of the request, even if it was answered. Each entry is a board and a delay from the"
-        " operation's start, in seconds and without a unit, such as `{ b2 = 0.4 }`", dict, stretch=TIME)
+        "sends duplicates, even of an answered request: `{ b2 = 0.4 }` sends one to b2, 0.4 s "
+        "after the start", dict, stretch=TIME)
     only: bool = declare(BOOLEAN, "whether the request goes to no other boards than those in `boards`",
         False, needs=Need("`boards`", lambda use: "boards" in use.table))
     # fmt: on
@@ -109,71 +107,61 @@ class WorkloadPlan:
     # fmt: off
     clients: int = declare(integer_in(0, 31), "the number of clients; each runs one operation at a time", 3)
     operations_per_s: float = declare(number_in(0, 1000),
-        "the planned average rate of operations, for all clients together",
+        "the average rate of operations, for all clients together",
         20.0, stretch=LOAD, needs=replace(REQUESTS, idle_value=0))
     keys: int = declare(integer_in(1, 60),
-        "how many different keys of the boards' store the operations read and write. Some data types (see `model`)"
-        " also choose their own keys", 4, needs=REQUESTS)
+        "how many different keys the operations use. Some models also choose their own", 4, needs=REQUESTS)
     mix: Mapping[str, float] = declare(TABLE,
-        "the relative frequency of each operation, such as `{ put = 3, get = 1 }`; by default the frequencies that the"
-        " protocols or the `model` define", lambda: default_mix(DEFAULT_PROTOCOLS))
+        "the relative frequency of each operation, such as `{ put = 3, get = 1 }`; by default as the protocols or "
+        "the `model` define it", lambda: default_mix(DEFAULT_PROTOCOLS))
     rumours_per_s: float = declare(number_in(0, 1000),
-        "the planned average rate of updates that the boards spread by gossip, in addition to `operations_per_s`",
+        "the average rate of gossip updates, in addition to `operations_per_s`",
         4.0, stretch=LOAD, needs=replace(GOSSIP, idle_value=0))
     deletes: float = declare(SHARE, "the share of the gossip updates that delete a key", 0.2, needs=RUMOURS)
     around_faults_per_s: float = declare(number_in(0, 100),
-        "how often, at least, the log and the gossip store are each asked around a fault. Further requests fill the"
-        " pauses in the load, so that a downtime's error is about the time between two requests. They come during the"
-        " first minute of a fault, for 5 s after its end, and whenever a request is not served. One also ends"
-        " each pause that is longer than 1 s, and than the load's average pause", 0.0, stretch=LOAD)
+        "the least rate of requests to the log and to the gossip store around a fault, which [bounds a downtime's "
+        "error](workloads.md#requests-around-faults)", 0.0, stretch=LOAD)
     onset_per_s: float = declare(number_in(0, 200),
-        "how often, at most, the boards are asked from just before a fault acts or ends until they serve 0.3 s after"
-        " it. That gives the [onset downtime](../concepts/convergence.md#downtime). Boards that answer slowly are asked"
-        " less often. With `around_faults_per_s`, the default is 50", 0.0, stretch=LOAD)
+        "the highest rate of the requests that [measure the onset downtime](workloads.md#requests-around-faults). "
+        "With `around_faults_per_s`, the default is 50", 0.0, stretch=LOAD)
     quiet_heals: float = declare(SHARE,
-        "the share of the faults that end with a [quiet heal](../concepts/convergence.md#quiet-heals): clients send"
-        " nothing until the boards agree. Only these give a recovery and a catch-up. 0 turns them off, which is the"
-        " default in a file that `shrink` or a run has written", 0.0)
+        "the share of the faults that end with a [quiet heal](../concepts/convergence.md#quiet-heals). The default "
+        "is 0 in a file that `shrink` or a run has written", 0.0)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
-        "how long a client waits for an answer, including retries, before it gives up. The final reads at the end of a"
-        " run use `progress_within_s` instead. With the protocol `work`, the default is eight times what its"
-        " confirmations usually take", 5.0, stretch=TIME)
+        "how long a client waits for an answer, including retries. The final reads use `progress_within_s` instead. "
+        "With the protocol `work`, the default is eight times its usual time to confirm", 5.0, stretch=TIME)
     operations: tuple[PlannedOperation, ...] = ()  # if there are any, clients do only these
     odd: float = declare(SHARE,
-        "the share of operations that test an edge case, such as an empty or maximum-length value, a new client, or a"
-        " repeat of an old request. Operations do so only during the full load", 0.0)
+        "the share of operations, during the full load, that test an edge case: an empty or maximum-length value, a "
+        "new client, or a repeated old request", 0.0)
     long_values: bool = declare(BOOLEAN,
-        "whether clients pad the texts that they write to the greatest length, 64 bytes, so that batches and messages"
-        " reach their limits. It does not apply to gossip updates", False, needs=REQUESTS)
+        "clients pad their values to 64 bytes, so that batches and messages reach their limits. Gossip updates are "
+        "not padded", False, needs=REQUESTS)
     full_s: float = declare(seconds_in(0, MAX_DURATION_S),
-        "how long the full load lasts; 0 means the whole run. Afterwards, operations and gossip updates each drop to"
-        " an average of at most 3 a second, so that overloaded boards can recover. A client that the boards have"
-        " forgotten (see `sessions`) may send an extra request", 0.0, stretch=TIME)
+        "how long the full load lasts; 0 means the whole run. Afterwards, operations and gossip updates each drop "
+        "to about 3 a second at most, so that overloaded boards can recover", 0.0, stretch=TIME)
     ebb: float = declare(SHARE,
-        "the share of each second in which clients favour removing data: for example, most `put` operations then"
-        " delete their key. It applies only during the full load, and not to gossip updates", 0.0, needs=REQUESTS)
+        "the share of each second of the full load in which most operations remove data, so that stores run empty. "
+        "Gossip updates are not affected", 0.0, needs=REQUESTS)
     model: str | None = declare(TEXT,
-        "the [data type](workloads.md#models) that the boards implement, such as `counter` or `set`. It"
-        " decides which operations are sent and how the answers are checked. Without it, clients send the operations"
-        " that the protocols define", None)
+        "the [data type](workloads.md#models) that the boards implement, such as `counter`. Without it, clients "
+        "send the operations that the protocols define", None)
     consistency: str | None = declare(TEXT,
-        "the guarantee against which the answers are checked: `eventual` (the default) or `strong` if `model` is a"
-        " counter or a set, or an isolation level for transactions (by default `strict-serializable`)", None)
+        "the guarantee to check: `eventual` (the default) or `strong` for a counter or a set, or an isolation level "
+        "for transactions (by default `strict-serializable`)", None)
     availability: float = declare(SHARE,
         "the share of all operations that must succeed at the first board asked, even during faults", 0.0)
     spare_clients: int = declare(integer_in(0, 1000),
-        "how many spare clients may keep up the rate of operations while the regular ones wait for answers; by default"
-        " none on rigs with an ESP32 or a Pico", 128)
+        "the most [spare clients](workloads.md#clients); by default none on rigs with an ESP32 or a Pico", 128)
     quiet_s: float = declare(seconds_in(0, MAX_DURATION_S),
-        "a pause without new requests that begins when `full_s` is over, to test that boards catch up without new"
-        " traffic. Requests that were already due still start",
+        "a pause in the load after `full_s`, to test that boards catch up without new traffic",
         0.0, stretch=TIME, needs=Need("`full_s`", lambda use: use.campaign.workload.full_s))
     is_brief: bool = declare(BOOLEAN,
-        "whether the closing examination asks only a sample of boards and keys, and no extra reads verify gossip"
-        " writes. `explore` sets it, to keep its runs short", False)
+        "the final reads ask only a sample of boards and keys, and no extra reads verify gossip writes. `explore` "
+        "sets it to save time", False)
     until_served: bool = declare(BOOLEAN,
-        "whether clients go on after the campaign, with new requests like the scripted ones, until one succeeds. The"
-        " run then ends without further waiting. `explore` and `shrink` set it",
+        "after the campaign, clients send requests like the scripted ones until one succeeds, and the run then ends "
+        "at once. `explore` and `shrink` set it",
         False, needs=Need("`[[operation]]` tables", lambda use: use.campaign.workload.operations))
     # fmt: on
 
@@ -210,8 +198,8 @@ class WorkloadPlan:
 
 
 OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
-    "Each `[[operation]]` table of a campaign scripts one request from a client to the boards. A campaign that has"
-    " such tables generates no random load.", keys_of(PlannedOperation)).with_defaults(client=1)  # fmt: skip
+    "One scripted request of a client. A campaign with such tables has no "
+    "random load.", keys_of(PlannedOperation)).with_defaults(client=1)  # fmt: skip
 
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",

@@ -167,16 +167,17 @@ _MESSAGE_FILTER_PARAMETERS = (
     FaultParameter(
         "body",
         "pattern",
-        meaning="if the boards run your own program (`[program]`): limits the fault to messages whose JSON body has"
-        " these fields and values",
+        meaning="for a `[program]`: limits the fault to messages whose JSON body has these fields and values",
     ),
     FaultParameter(
         "nth",
         "integer",
         1,
         1_000_000,
-        meaning="limits the fault to one of the messages that match the other keys: with 3, only the third is affected."
-        " Messages are counted separately for each pair of sender and receiver",
+        meaning=(
+            "with 3, only the third matching message is affected. Each pair of sender and receiver is counted "
+            "separately"
+        ),
     ),
     FaultParameter(
         "from", "ends", meaning="the senders whose messages are affected; by default all boards, but not `host`"
@@ -199,8 +200,11 @@ _HAND_OVER_PARAMETERS = (
         "first",
         "choice",
         choices=(HAND_OVER,),
-        meaning="makes the cut a planned shutdown. Boards take turns to propose log entries, and each selected board is"
-        " first asked to pass its turns to others. The campaign's `protocols` must include `hand_over`",
+        meaning=(
+            "a planned shutdown: each board first gets up to 5 s to [hand "
+            "over](../../firmware/protocols/hand_over/hand_over.md) its turns to propose. It needs the protocol "
+            "`hand_over`"
+        ),
     ),
 )  # a planned restart, not a crash
 
@@ -218,14 +222,12 @@ _ALL_KINDS = (
               allowed_in_nemesis=True, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 50, default=3, meaning="the number of power cycles"),
                   FaultParameter("period_s", "number", 0.02, 60, default=0.3, unit="seconds",
-                                 meaning="the length of one cycle, half with the power off and half with it on. The"
-                                 " time that the rig takes to switch is added"),
+                                 meaning="the length of one cycle, half of it with the power off"),
               )),
     FaultKind("blackout", "power", "the boards, by default all, lose power together or one after another",
               POWER, "all", power_effect=POWERS_OFF, allowed_in_nemesis=True, parameters=(
                   FaultParameter("stagger_s", "number", 0, 60, default=0, unit="seconds",
-                                 meaning="the pause between switching off one board and the next. The time that the"
-                                 " rig takes to switch is added"),
+                                 meaning="the pause between switching off one board and the next"),
               )),
     FaultKind("reset", "power", "the board is restarted, normally with the power on: by its reset pin, or from its"
               " MicroPython prompt",
@@ -309,8 +311,7 @@ _ALL_KINDS = (
               LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True,
               link_effect=CUT, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 50, default=3,
-                                 meaning="how many times the network is cut. Together the cycles last `for_s`, plus the"
-                                 " time that the rig takes to cut and restore the network"),
+                                 meaning="how many times the network is cut within `for_s`"),
               )),
     FaultKind("roaming", "link", "an access point goes down, and all its boards lose Wi-Fi until it returns. Where the"
               " rig cannot take Wi-Fi away, only their connections to the broker fail",
@@ -343,15 +344,13 @@ _ALL_KINDS = (
                   FaultParameter("reason", "choice", default=LOGIN_REFUSALS[0], choices=LOGIN_REFUSALS,
                                  meaning="the error with which the broker answers an MQTT login, or no answer at all"),
                   FaultParameter("tries", "integer", 1, 1000, default=1,
-                                 meaning="extends the fault until each board that was connected has been refused this"
-                                 " many times, but not beyond 180 s from its start"),
+                                 meaning="how often each board must be [refused](faults.md#brokers)"),
               )),
     FaultKind("broker_drop", "broker", "the boards' connections to the broker are reset repeatedly, each time after all"
               " boards have reconnected",
               DEVICE, None, 25.0, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 10_000, default=25,
-                                 meaning="how many times the connections are reset; fewer if a board does not reconnect"
-                                 " in time, or once both `for_s` and 180 s have passed"),
+                                 meaning="how many times the connections are [reset](faults.md#brokers)"),
               )),
     FaultKind("broker", "broker", "one site's broker is killed, and restarts without its state; the others stay up",
               SITES, stops_broker=True, link_effect=CUT, takes_route=True, loses_sessions=True, parameters=(
@@ -360,8 +359,7 @@ _ALL_KINDS = (
     FaultKind("bridge", "broker", "the bridge between the brokers of two sites is cut; each side runs on its own",
               SITES, stops_broker=True, link_effect=CUT, parameters=(
                   FaultParameter("between", "sites", required=True,
-                                 meaning="the two neighbouring sites whose brokers are disconnected from each other, in"
-                                 " the order in which `[sites]` lists them"),
+                                 meaning="two neighbouring sites, in the order of `[sites]`"),
               )),
     FaultKind("uplink", "link",
               "the selected boards can no longer connect to one site's broker, which keeps running and stays reachable"
@@ -377,8 +375,7 @@ _ALL_KINDS = (
     FaultKind("duplicate", "message", "the messages that match a filter are delivered several times",
               LINKS, makes_copies=True, parameters=(
                   *_MESSAGE_FILTER_PARAMETERS,
-                  FaultParameter("copies", "integer", 1, 10, default=1, meaning="how many copies of each matching"
-                                 " message are delivered in addition to the original"),
+                  FaultParameter("copies", "integer", 1, 10, default=1, meaning="how many extra copies are delivered"),
                   FaultParameter("late_ms", "integer", 1, 600_000, unit="milliseconds",
                                  meaning="the copies arrive this much later, even if the fault has ended by then, or"
                                  " other faults drop the original or cut the link; by default they follow at once"),
@@ -389,8 +386,7 @@ _ALL_KINDS = (
               " receives it again each time it subscribes",
               DEVICE, "all", may_restart_boards=True, leaves_command=True, hides_work=True, parameters=(
                   FaultParameter("topic", "topic", required=True,
-                                 meaning="the MQTT topic on which the command is retained; `{board}` becomes the"
-                                 " board's `topic_name`, by default its name"),
+                                 meaning="the MQTT topic of the retained command, which may have `{board}`"),
                   FaultParameter("text", "text", required=True,
                                  meaning="the payload of the retained message; `{board}` becomes the board's name"),
               )),
@@ -412,10 +408,9 @@ _ALL_KINDS = (
                                  random_values=range(1, 31), is_varied_by_search=True,
                                  meaning="the board stops when it has reached `point` this many times"),
                   FaultParameter("action", "choice", default="power off", choices=tuple(TRAP_ACTIONS),
-                                 meaning="whether the board hangs with its power on, or shuts down. A real ESP32 shuts"
-                                 " down by going into deep sleep, and a real Pico resets; Brownout then switches the"
-                                 " board's outlet off. Use `halt` for boards without a power switch; at a desk that"
-                                 " cannot cut power, Brownout uses it in every `[[fault]]`"),
+                                 meaning=("whether the board hangs or shuts down. A real ESP32 shuts down into deep "
+"sleep, and a real Pico resets; Brownout then switches its outlet off. A local "
+"rig without power switches always uses `halt`")),
               )),
     FaultKind("pause", "board", "the board freezes and then resumes, as in a long garbage collection or erase",
               PAUSE, "one", separation=ISOLATES_BOARDS,
@@ -452,8 +447,8 @@ _ALL_KINDS = (
               CONDITION, "one", 0.5, power_effect=RESTARTS, journal_effect=JOURNAL_LOST,
               damages_flash=True, parameters=(
                   FaultParameter("bits", "integer", 1, 4096, default=16, random_values=BITROT_BIT_COUNTS,
-                                 is_varied_by_search=True, meaning="how many bits flip. One of them is chosen so that"
-                                 " it damages a stored record, and the others at random"),
+                                 is_varied_by_search=True, meaning="how many bits flip. One of them always damages a "
+                                     "stored record"),
                   FaultParameter("board", "choice", default="off", choices=BITROT_BOARD_STATES,
                                  meaning="whether the board is off or running while the bits flip"),
               )),
@@ -495,8 +490,7 @@ _ALL_KINDS = (
               " `millis()` overflows at the end of the fault's duration, or sooner if it cannot count that long",
               UPTIME, "one", 5.0, power_effect=RESTARTS, clock_effect=WRAPS, parameters=(
                   FaultParameter("counter", "choice", default="millis", choices=tuple(WRAP_US_BY_COUNTER),
-                                 meaning="the [time counter](faults.md#notes-on-individual-faults) that overflows. The"
-                                 " choices listed before it overflow at the same moment, so `millis` tests all four"),
+                                 meaning="the [time counter](faults.md#clocks) that overflows"),
               )),
     FaultKind("age", "clock", "the values of `ticks_ms()` that a program does not renew grow 6.3 days old, which is"
               " more than `ticks_diff` can tell. They stay so until the board restarts",

@@ -16,11 +16,9 @@ from ...util.toml_reader import TomlTable, short_repr
 
 LINE, TOPIC, PORT, HTTP = "line", "topic", "port", "http"
 HEALTH_CHECK_KINDS = {
-    LINE: "a regular expression that matches a line of the board's console",
-    TOPIC: "an MQTT topic that the board publishes to, such as `plant/{board}/temperature`, where `{board}` becomes its"
-    " `topic_name`, by default its name",
-    PORT: "a TCP address that accepts connections, such as `{address}:80`, where `{address}` becomes the IP `address`"
-    " that you set for the board",
+    LINE: "matches a line of the board's console",
+    TOPIC: "an MQTT topic that the board publishes to, such as `plant/{board}/temperature`",
+    PORT: "a TCP address that accepts connections, such as `{address}:80`",
     HTTP: "a URL that answers with an HTTP status of 200 to 299 after any redirects, such as `http://{address}/health`",
 }
 MAX_PATTERN_LENGTH = 400  # also of a topic or an address
@@ -84,11 +82,9 @@ def _read_mac(table: TomlTable, name: str) -> str:
 PATTERN = ValueType("regular expression", read_regex)
 OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "Settings for the board NAME alone.", {
     "works": Key(TABLE,
-        'how Brownout sees that your own firmware works on this board, such as `{ line = "ready" }` for a console'
-        " line; overrides `works` in the `[under_test]` table of the campaign", None),
+        "this board's health signal, in place of that in `[under_test]`", None),
     "alone": Key(ValueType("table, or false"),
-        "how Brownout sees that this board keeps doing its local work while it has no network. It is written like"
-        " `works`, and is allowed only if this table also has `works`", None),
+        "this board's `alone`; only together with `works`", None),
     "topic_name": Key(TEXT,
         "the text that replaces `{board}` in the campaign's MQTT topics; by default the board's name", ""),
     "client_id": Key(TEXT,
@@ -105,7 +101,7 @@ OVERRIDE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.boards.NAME]", "Settings f
         " peers. As on an ESP32, it is also the `unique_id()`, and the board's own access point has the next one", ""),
 })  # fmt: skip
 SIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.works]",
-    "How Brownout sees that a board is working. Give exactly one of these keys; `alone` takes the same ones.", {
+    "The health signal. Give exactly one of these keys; `alone` takes the same ones.", {
     **{kind: Key(PATTERN if kind == LINE else text_up_to(MAX_PATTERN_LENGTH), meaning, None)
        for kind, meaning in HEALTH_CHECK_KINDS.items()},
     "running": Key(BOOLEAN, "for virtual MicroPython boards that show nothing regularly: a board counts as working"

@@ -73,22 +73,19 @@ class Program:
         "the folder with the files that `run` names. In the simulator it is the working directory; a virtual board"
         " runs in a folder of its own", ".")
     speaks: str = declare(one_of(BACKENDS_BY_LINE_PROTOCOL),
-        "the message format on the program's standard input and output: Brownout's JSON lines, or that of Maelstrom,"
-        " Jepsen's workbench for distributed systems", LINES)
+        "the message format on standard input and output: [JSON lines or Maelstrom's](../guides/programs.md)", LINES)
     latency_ms: float = declare(number_in(0, MAX_LATENCY_MS, description="milliseconds"),
-        "only if `speaks` is `maelstrom`: the network delay of each message between boards", 0.0)
+        "for `maelstrom`: the delay of each message between boards", 0.0)
     topology: str = declare(one_of(TOPOLOGIES),
-        "only if `speaks` is `maelstrom`: which boards each board is told are its neighbours, if the workload's"
-        " `model` is `broadcast`. They form a grid, a line, or a tree with 2, 3 or 4 children per node (`tree` means"
-        " `tree2`); with `total`, all boards are neighbours", "grid")
+        "for `maelstrom` with the model `broadcast`: the neighbours that each board is told about. `tree` means "
+        "`tree2`, with two children per node; with `total`, all boards are neighbours", "grid")
     same: bool | None = declare(BOOLEAN,
-        "only if `speaks` is `lines`: whether all boards must report the same digest (a hash of their state) at the"
-        " end; by default this is required only if the program reports digests", None)
+        "for `lines`: all boards must report the same digest at the end; by default, if the program reports any", None)
     operations: tuple[str, ...] = declare(TEXTS.read_by(_read_custom_operations),
-        "only if `speaks` is `lines`: the names of further operations that your program serves, for clients to request",
+        "for `lines`: further operations that the program serves",
         ())
     store_bytes: int = declare(integer_in(1, MAX_STORE_BYTES),
-        "only if `speaks` is `lines`: how much data the program may keep across power cuts, on each board",
+        "for `lines`: how much data each board may keep across power cuts",
         DEFAULT_STORE_BYTES)
     # fmt: on
 

@@ -51,17 +51,16 @@ class ServerTable:
     folder: str = declare(PATH.read_by(TomlTable.get_text, max_length=1024),
         "the folder from which the paths in `start` and `client` count", ".")
     refusal: str | None = declare(TEXT,
-        "the name of an exception in the client, or of a tuple of them, which means that a request has certainly not"
-        " happened. Any other means that it may have", None)
+        "an exception in the client, or a tuple of them, which means that a request has certainly not happened", None)
     session: str | None = declare(TEXT,
-        "the name of a function in the client that takes an address and returns a session. The client's other functions"
-        " get that session in place of the address, until one raises an exception", None)
+        "a function in the client that opens a session to an address. The other functions then get the session "
+        "instead of the address, until one raises an exception", None)
     setup: str | None = declare(TEXT,
-        "the name of a function in the client that takes the list of all addresses and sets the cluster up. It is"
-        " called before any request, and again only if it raises an exception", None)
+        "a function in the client that takes all addresses and sets the cluster up. It is called before any "
+        "request, and repeated if it raises an exception", None)
     leader: str | None = declare(TEXT,
-        "the name of a function in the client that takes an address, and returns whether that board leads, or the"
-        ' name or address of its leader. Faults may then have `select = "leader"` or `"follower"`', None)
+        "a function in the client that takes an address, and returns whether that board leads, or the name or "
+        "address of its leader. It enables the selectors `leader` and `follower`", None)
     # fmt: on
     has_cas: bool = False
     has_marker: bool = True  # the client has `put` and `get`, which one for a `model` need not
