@@ -16,6 +16,10 @@ FORMER_KEY = re.compile(
 )
 
 
+# Clients sent requests through every heal of the stored demo, so its catch-ups are no samples of a metric.
+METRIC_UNDER_LOAD = re.compile(r"virtual report: \.analysis\.metrics\.(log|store)_catch_up_ms\b")
+
+
 def mask_drawn_kinds(paths):
     """`acted` counts the kinds of fault that the seeds drew, and each release's search draws in its own way."""
     return {re.sub(r"^\.acted\.\w+$", ".acted.*", path) for path in paths if path}
@@ -49,6 +53,7 @@ def test_documents_keep_released_keys(group, tmp_path):
         for document, paths in RELEASED_KEYS[group].items()
         for path in sorted(list_promised_keys(paths) - mask_drawn_kinds(keys.get(document, ())))
     ]
+    missing = [key for key in missing if not METRIC_UNDER_LOAD.match(key)]
     assert not missing, "\n".join(missing)
 
 

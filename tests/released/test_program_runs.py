@@ -29,7 +29,7 @@ PROGRAM_CHANGES = {
 def prepare_program_run(release: str, folder: Path) -> Path:
     """Puts the program into `folder`/counter, and returns the folder of a run of it."""
     shutil.copytree(
-        DATA_FOLDER / (RELEASES[-1] if release == CURRENT_VERSION else release) / "counter", folder / "counter"
+        DATA_FOLDER / (RELEASES[0] if release == CURRENT_VERSION else release) / "counter", folder / "counter"
     )
     if release == CURRENT_VERSION:
         return run(load_campaign(str(folder / "counter" / "counter.toml")), load_rig("sim"), 1, folder).folder

@@ -26,7 +26,7 @@ SOUND = """
 [campaign]
 name = "sound"
 boards = 3
-duration_s = 3
+duration_s = 3.6
 
 [[fault]]
 kind = "cut"
@@ -37,7 +37,7 @@ for_s = 0.5
 [[fault]]
 kind = "isolate"
 select = ["b2"]
-at_s = 1.5
+at_s = 2.1
 for_s = 0.8
 """
 LATE = """
@@ -128,7 +128,8 @@ def describe_stored_run(label: str, run: Path) -> Documents:
     yield f"{label} check", run_json(run.parent, "check", str(run))
     yield f"{label} report", json.loads(run_in_process("report", str(run), "--format", "json").stdout)
     follower = RunFollower(run)
-    follower.poll()
+    while follower.poll():
+        pass
     yield f"{label} live", json.loads(json.dumps(follower.state.snapshot()))
 
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 MAX_HEADLINE_LINES, MAX_STEP_LINES, MAX_OMISSION_LINES = 5, 3, 2
 MAX_FULL_STEPS = 2  # so many of the traced steps before the offence are never cut to one line
 MAX_EVIDENCE_LINES = 5  # of a check that is listed in full; the report has all of them
-MAX_FAULTS_SHOWN, MAX_FOLDED_FAULTS_SHOWN = 10, 5
+MAX_FAULTS_SHOWN = 10
 MAX_FOLDED_KINDS_SHOWN = 5
 MAX_ANOMALIES_SHOWN = 5
 MAX_UNKNOWNS_SHOWN = 3
@@ -49,7 +49,7 @@ def print_verdict(document: VerdictDocument, folder: Path | None = None, notes: 
     if story is not None:
         print_lines(_tell_story(story, layout, SCREEN_LINES - len(ending)))
     _print_each_check(document, story)
-    print_lines(_describe_figures(document, layout, MAX_FAULTS_SHOWN))
+    print_lines(_describe_figures(document, layout, is_folded=False))
     _print_outage_results(document)
     print_lines(ending)
 
@@ -81,7 +81,7 @@ def _fold_screen(
     if document["verdict"] == "valid":
         if rows:  # they give the time to recover, with the time to connect, which that check's own metric leaves out
             document = document | {"checks": [check for check in document["checks"] if check["name"] != "comes back"]}
-        return _describe_figures(document, layout, MAX_FOLDED_FAULTS_SHOWN) + ending
+        return _describe_figures(document, layout, is_folded=True) + ending
     return _explain_unknown(document, layout) + ending
 
 
@@ -187,9 +187,9 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
         are_counted = story is not None or len(names[NOT_TESTED]) > MAX_IDLE_CHECKS_NAMED
         if are_counted:
             parts.append(f"{len(names[NOT_TESTED])} had nothing to test")
-        else:  # A check may share its name with a figure, so its own words say what it has missed.
-            idle_checks = [check for check in document["checks"] if check_status(check) == NOT_TESTED]
-            parts += [f"`{check['name']}` tested nothing: {check['detail']}" for check in idle_checks]
+        else:  # A check may share its name with a metric, so the line says which of the two it means.
+            noun = "check" if len(names[NOT_TESTED]) == 1 else "checks"
+            parts.append(f"not tested: the {noun} {join_names(names[NOT_TESTED])}")
     if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
         parts.append(format_count(count, "anomaly", "anomalies"))
     if count := sum(check.get("metrics", {}).get("lost_frames", 0) for check in document["checks"]):
@@ -258,8 +258,8 @@ def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[
 # Figures, and the full list of checks.
 
 
-def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int) -> list[Line]:
-    """The main figures: a line for the whole run, one for each fault, and what their marks mean."""
+def _describe_figures(document: VerdictDocument, layout: Layout, is_folded: bool) -> list[Line]:
+    """The main metrics: a line for the whole run, one for each fault, and what their names and marks mean."""
     from ..output.report import convergence, incidents, outage_text
 
     metrics = document.get("metrics", {})
@@ -269,27 +269,28 @@ def _describe_figures(document: VerdictDocument, layout: Layout, max_faults: int
         lines += layout.wrap("times      ", ", ".join(f"{label} {text}" for label, text in times))
     if "faults" not in metrics or ("provisions" in document and not times):
         return lines
-    if summary := convergence.describe_convergence(metrics["overall"]):
+    if summary := convergence.describe_convergence(metrics["overall"], with_divergence=not is_folded):
         lines += layout.wrap("spread     ", summary)
     if outages_text := outage_text.describe_outages_without_fault(metrics):
         lines += layout.wrap("downtime   ", outages_text, "yellow")
     if len(metrics["faults"]) > convergence.MAX_FAULTS_IN_ORDER:
-        lines += _summarise_faults(metrics["faults"], layout, max_faults)
+        lines += _summarise_faults(metrics["faults"], layout, has_room=not is_folded)
     else:
-        table = convergence.fault_table(metrics["faults"], convergence.TERMINAL_COLUMNS)
+        columns = convergence.MAIN_COLUMNS if is_folded else convergence.TERMINAL_COLUMNS
+        table = convergence.fault_table(metrics["faults"], columns)
         header, rows = convergence.drop_gaps_between_requests(table)
         lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
-    if note := convergence.explain_marks(text for text, _style in lines):
+    texts = [text for text, _style in lines]
+    for note in filter(None, [*convergence.explain_columns(texts), convergence.explain_marks(texts)]):
         lines += layout.wrap("", note, "dim")
     return lines
 
 
-def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_faults: int) -> list[Line]:
+def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, has_room: bool) -> list[Line]:
     """The medians of each kind of fault, the slowest case and the remarks; if there is room, the slowest faults too."""
     from ..measuring.metrics.fault_summary import list_slowest
     from ..output.report import convergence, recovery_text, remarks
 
-    has_room = max_faults >= MAX_FAULTS_SHOWN
     header, rows = convergence.drop_gaps_between_requests(recovery_text.median_table(faults))
     shown_rows = rows if has_room else rows[:MAX_FOLDED_KINDS_SHOWN]
     lines = [(line, "") for line in _fit_table([header, *shown_rows], layout.width)] if rows else []
@@ -298,10 +299,11 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, max_f
     for remark in remarks.list_remarks(faults, "{:.0f} s".format):
         lines += layout.wrap("remark     ", remark, "yellow")
     header, fault_rows = convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)
-    header, slowest_rows = convergence.drop_gaps_between_requests(convergence.Table(header, fault_rows[:max_faults]))
+    slowest = convergence.Table(header, fault_rows[:MAX_FAULTS_SHOWN])
+    header, slowest_rows = convergence.drop_gaps_between_requests(slowest)
     if has_room and slowest_rows:
         lines += [(line, "") for line in _fit_table([header, *slowest_rows], layout.width)]
-        omitted_text = format_count(len(fault_rows) - max_faults, "more is", "more are")
+        omitted_text = format_count(len(fault_rows) - MAX_FAULTS_SHOWN, "more is", "more are")
         lines += layout.wrap("", f"these are the slowest faults; {omitted_text} in faults.csv, beside the report")
     elif len(shown_rows) < len(rows):
         lines += layout.wrap("", f"the report has {format_count(len(rows) - len(shown_rows), 'more kind')} of fault")

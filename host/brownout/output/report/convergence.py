@@ -46,9 +46,12 @@ MARKS_NOTE = (
     "“>” marks a case that had not finished, “≤” an upper bound, “±” the error of the measurement, and “?” a figure"
     " whose error has no bound. “*” marks a figure that another fault cut into."
 )
+COLUMN_MEANINGS = {
+    ONSET_DOWNTIME: "how long clients were not served when the fault began or ended",
+    RECOVERY: "how long the boards took to agree again after the fault",
+}
 # The pattern of each mark in a figure, and its meaning.
 MARK_MEANINGS = {
-    r"onset downtime": "onset downtime: only the outage that began as the fault began or ended",
     r"medians +faults": "faults: how many left a board behind at a quiet heal, of how many",
     r"> \d": "> had not finished",
     r"≤ \d": "≤ an upper bound",
@@ -96,6 +99,12 @@ def mark_figure(text: str, marks: Figures) -> str:
     """marks: any table of a report or a study that has the keys of `Figure.marks`."""
     bound = "> " if marks.get("more_than") else "≤ " if marks.get("at_most") else ""
     return f"{bound}{text}{'?' if marks.get('uncertain') else ''}"
+
+
+def explain_columns(lines: Iterable[str]) -> list[str]:
+    """A line for each main metric that heads a column of a table in these lines."""
+    cells = {cell for line in lines for cell in re.split(r" {2,}", line)[1:]}
+    return [f"{name}: {meaning}" for name, meaning in COLUMN_MEANINGS.items() if name in cells]
 
 
 def explain_marks(lines: Iterable[str]) -> str:
@@ -265,10 +274,8 @@ COUNTED_STATES = {
     UNDER_LOAD: UNDER_LOAD_TEXT,
 }
 DOWNTIME_COLUMNS = (ONSET_DOWNTIME, "log downtime", "downtime")
-TERMINAL_COLUMNS = (
-    *(LEADERLESS, ONSET_DOWNTIME, "log downtime", "median spread"),
-    *("store catch-up", "log catch-up", "boot", "join"),
-)
+MAIN_COLUMNS = (LEADERLESS, ONSET_DOWNTIME, "log downtime", RECOVERY)
+TERMINAL_COLUMNS = (*MAIN_COLUMNS, "median spread", "store catch-up", "log catch-up", "boot", "join")
 PERIOD_COLUMNS: Columns = {
     "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
     "median spread": lambda period: format_statistic(period["spread_ms"], "p50"),
@@ -370,7 +377,7 @@ def _is_noticeable(duration: Figures | None) -> bool:
     return duration is not None and duration["ms"] >= MIN_HEADLINE_BOOT_MS
 
 
-def describe_convergence(overall: Figures) -> str:
+def describe_convergence(overall: Figures, with_divergence: bool = True) -> str:
     """The whole run in one line; empty if nothing spread."""
     spread = overall["spread_ms"]
     if not spread["count"]:
@@ -381,11 +388,12 @@ def describe_convergence(overall: Figures) -> str:
     if unfinished_count:
         reach = f"{count - unfinished_count} of {reach}, and {unfinished_count} did not"
         reach += ", to go by the digests" if is_inferred else ""
-    return (
-        f"{reach}: median {format_statistic(spread, 'p50')}, longest {format_statistic(spread, 'max')};"
-        f" stores differed {_format_divergence(overall)} of the time (normal while updates spread)"
-        + (". Digests give only bounds; for exact times, report each update with `holds`" if is_inferred else "")
-    )
+    text = f"{reach}: median {format_statistic(spread, 'p50')}, longest {format_statistic(spread, 'max')}"
+    if with_divergence:
+        text += f"; stores differed {_format_divergence(overall)} of the time (normal while updates spread)"
+    if is_inferred:
+        text += ". Digests give only bounds; for exact times, report each update with `holds`"
+    return text
 
 
 # The chart.
