@@ -29,7 +29,7 @@ from typing import Any
 
 from brownout.output.report import study, study_tables
 from brownout.util import resources
-from reference import DOCS, markdown_table
+from reference import DOCS
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "tests" / "support"))
@@ -181,26 +181,19 @@ def run_study_once(folder: Path, *args: str) -> dict[str, Any]:
 
 
 def write_studies(runs_folder: Path) -> None:
-    """Saves the first chart of each study, and writes its tables into the results, where those have marks for it."""
+    """Saves the first chart of each study."""
     campaign = runs_folder / "gossip.toml"
     tutorial = (DOCS / "tutorials/measure-convergence.md").read_text(encoding="utf-8")
     campaign.write_text(tutorial.partition("file=gossip.toml\n")[2].partition("```")[0], encoding="utf-8")
     studies = {name: [name] for name in resources.bundled_studies()}
     studies |= {name: [str(campaign), *options.split()] for name, options in TUTORIAL_STUDIES.items()}
-    page = (DOCS / "results.md").read_text(encoding="utf-8")
     for name, args in studies.items():
         summary = run_study_once(runs_folder / name, *args)
         metrics = study_tables.list_answer_metrics(summary)
         study.write_study_report(summary, runs_folder / name)
         shutil.copy(runs_folder / name / "charts" / f"{metrics[0]}.svg", PICTURES_FOLDER / f"{name}.svg")
-        text = f'<img src="pictures/{name}.svg" width="560" alt="{summary["metrics"][metrics[0]]}">\n'
-        for metric in metrics:
-            title = study_tables.describe_metric(summary, metric).capitalize()
-            text += f"\n{title}.\n\n{markdown_table(*study_tables.metric_table(summary, metric))}"
-        page = re.sub(rf"(?s)(<!-- {name}: [^>]*>\n).*?(<!-- /{name} -->)", rf"\1\n{text}\n\2", page)
     partition_chart = runs_folder / "catch-up-by-fault" / "charts" / "store_catch_up_after_split_ms.svg"
     shutil.copy(partition_chart, PICTURES_FOLDER / "catch-up-after-partition.svg")
-    (DOCS / "results.md").write_text(page, encoding="utf-8")
 
 
 def prepare_window(browser: Browser) -> None:

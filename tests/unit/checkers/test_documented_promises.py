@@ -27,7 +27,7 @@ MODELS_FOLDER = ROOT / "host/brownout/consistency/protocols"
 PROTOCOLS_PAGE = DOCS / "concepts/protocols.md"  # one section for each of DEFAULT_PROTOCOLS
 GENERAL_RUN_CHECKS = {"crashes", "faults", "telemetry"}  # checks of the run, whatever protocols promise
 PROTOCOLS_WITHOUT_PROMISES = {"adversary"}  # it breaks the promises of others
-PROMISE_TABLE = re.compile(r"^\| promise \| check \|\n\|[-|]+\|\n((?:\|.*\n)+)", re.MULTILINE)
+PROMISE_TABLE = re.compile(r"^\| guarantee \| check \|\n\|[-|]+\|\n((?:\|.*\n)+)", re.MULTILINE)
 PROTOCOL_LIST = re.compile(r'\[((?:"\w+"(?:, )?)+)\]')  # the first list of protocols on a page
 
 
@@ -139,4 +139,4 @@ def test_every_promise_has_check_with_failure_message(protocol: str) -> None:
 @pytest.mark.parametrize("name", ["stake", "`stake` and `vote`", "by design"])
 def test_promise_without_check_is_rejected(name: str) -> None:
     with pytest.raises(AssertionError, match="is not one check"):
-        parse_promises(f"| promise | check |\n|---|---|\n| nothing is lost | {name} |\n")
+        parse_promises(f"| guarantee | check |\n|---|---|\n| nothing is lost | {name} |\n")
